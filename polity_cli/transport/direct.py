@@ -20,7 +20,7 @@ from polity_cli.transport.endpoint import socket_address
 from polity_cli.transport.port import Heard
 from polity_cli.transport.serf_queries import SerfNetwork
 from polity_cli.wire import codec
-from polity_cli.wire.frames import HEAD, MAX_BYTES, REPLY_BYTES, frame
+from polity_cli.wire.frames import MAX_BYTES, REPLY_BYTES, frame, take_frame
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -93,6 +93,7 @@ class AgentLink:
         try:
             self._socket.settimeout(_SEND_TIMEOUT_S)
             self._socket.sendall(message)
+            self._socket.setblocking(False)
         except OSError:
             self.close()
 
@@ -102,15 +103,11 @@ class AgentLink:
         The bytes are None if the agent cannot reach the node.
         """
         while self.is_open:
-            if len(self._received) >= HEAD.size:
-                size, number = HEAD.unpack_from(self._received)
-                end = HEAD.size + size
-                if len(self._received) >= end:
-                    node, answer = msgpack.unpackb(self._received[HEAD.size : end])
-                    del self._received[:end]
-                    return number, node, answer
+            # The agent adds a node's name to the longest answer.
+            if (message := take_frame(self._received, 2 * MAX_BYTES)) is not None:
+                node, answer = msgpack.unpackb(message[1])
+                return message[0], node, answer
             try:
-                self._socket.setblocking(False)
                 data = self._socket.recv(1 << 16)  # much larger buffers take longer than the rest
             except BlockingIOError:
                 return None

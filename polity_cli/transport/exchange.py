@@ -205,7 +205,8 @@ class Exchange:
         while True:
             number, message = yield from channel.read()
             self._answer(message, partial(channel.send, number))
-            yield select.EPOLLOUT  # now it is the turn of the other connections
+            if channel.has_unread:
+                yield select.EPOLLOUT  # now it is the turn of the other connections
             while channel.has_unsent:
                 yield select.EPOLLOUT
 

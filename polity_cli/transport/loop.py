@@ -27,7 +27,7 @@ from itertools import count
 from time import monotonic
 
 from polity_cli.system.log import report_bug
-from polity_cli.wire.frames import HEAD, MAX_BYTES, frame
+from polity_cli.wire.frames import MAX_BYTES, frame, take_frame
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -41,6 +41,7 @@ _MAX_UNSENT_BYTES = 4 << 20
 _SENT_BYTES = 16 << 10
 """TLS sends so much at a time."""
 _READ_BYTES = 1 << 16
+"""More than a record of TLS has. So TLS keeps back no bytes, of which epoll could not tell."""
 _HAS_FAILED = select.EPOLLHUP | select.EPOLLERR
 
 
@@ -126,6 +127,7 @@ class Channel:
         self._talk = talk(self)
         self._on_end = on_end
         self._unsent = bytearray()
+        self._unread = bytearray()
 
     def take(self, event: int) -> None:
         """Handle an event of epoll."""
@@ -202,13 +204,21 @@ class Channel:
 
     def read(self, most: int = MAX_BYTES) -> Generator[int, None, tuple[int, bytes]]:
         """The next message and its number. Raises EOFError, and ValueError if it is longer than `most`."""
-        size, number = HEAD.unpack((yield from self.receive(HEAD.size)))
-        if size > most:
-            raise ValueError(f"{size} bytes, {most} at most")
-        return number, (yield from self.receive(size))
+        while (message := take_frame(self._unread, most)) is None:
+            yield select.EPOLLIN  # first, so that other connections have their turn
+            part = yield from self.when_ready(partial(self.socket.recv, _READ_BYTES))
+            if not part:
+                raise EOFError
+            self._unread += part
+        return message
+
+    @property
+    def has_unread(self) -> bool:
+        """Whether `read` may return without a wait."""
+        return bool(self._unread)
 
     def receive(self, size: int) -> Generator[int, None, bytes]:
-        """The next bytes, without a message's head."""
+        """Exactly so many bytes, which come before all messages."""
         parts = []
         while size:
             part = yield from self.when_ready(partial(self.socket.recv, min(size, _READ_BYTES)))
