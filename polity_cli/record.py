@@ -54,7 +54,7 @@ else:
     _MANY_CALLS = 50
 
     def _constructor(fields, defaults):
-        """Return a `__new__` that compiles a faster one after some calls, or when it gets names.
+        """Return a `__new__` that compiles a faster one after some calls, or to report wrong arguments.
 
         Compiling takes as long as a hundred of the slow calls, and most processes make few.
         """
@@ -63,9 +63,10 @@ else:
         def __new__(cls, /, *args, **kwargs):
             nonlocal calls
             calls += 1
-            missing = len(fields) - len(args)
-            if calls < _MANY_CALLS and not kwargs and 0 <= missing <= len(defaults):
-                return tuple.__new__(cls, args + defaults[len(defaults) - missing :])
+            if calls < _MANY_CALLS and len(args) <= len(fields):
+                rest, named = fields[len(args) :], cls._field_defaults | kwargs
+                if kwargs.keys() <= set(rest) <= named.keys():
+                    return tuple.__new__(cls, (*args, *map(named.get, rest)))
             record = next(it for it in cls.__mro__ if "_fields" in vars(it))  # cls may be a subclass
             names = "".join(f", {field}" for field in fields)
             values = "".join(f"{field}, " for field in fields)

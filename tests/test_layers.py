@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 import pytest
@@ -37,7 +38,8 @@ def imports(node):
             case ast.Import(names=names):
                 yield from (name.name for name in names)
             case ast.ImportFrom(module=str(module), names=names):
-                yield from (f"{module}.{name.name}" for name in names) if module == "polity_cli" else [module]
+                is_package = (PACKAGE.parent / module.replace(".", "/")).is_dir()
+                yield from (f"{module}.{name.name}" for name in names) if is_package else [module]
             case _:
                 yield from imports(child)
 
@@ -62,6 +64,15 @@ def violations(package, source):
 def test_a_package_imports_only_from_packages_below_it(path):
     package = path.relative_to(PACKAGE).parts[0].removesuffix(".py")
     assert violations(package, path.read_text()) == []
+
+
+def test_modules_import_each_other_in_no_circle():
+    graph = TopologicalSorter()
+    for path in PACKAGE.rglob("*.py"):
+        module = ".".join(path.relative_to(PACKAGE.parent).with_suffix("").parts)
+        graph.add(module, *imports(ast.parse(path.read_text())))
+    order = list(graph.static_order())  # raises CycleError
+    assert order.index("polity_cli.wire.codec") < order.index("polity_cli.voter.handler")
 
 
 @pytest.mark.parametrize(

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import click
 
+from polity_cli.cli.terminal import print_version
+
 # In the order of `polity --help`: the module and the name of each command.
 COMMANDS = {
     "found": ("polity_cli.cli.found", "found"),
@@ -48,8 +50,6 @@ class LazyGroup(click.Group):
 
 def _print_version(ctx: click.Context, _: click.Parameter, wanted: bool) -> None:
     if wanted:
-        from polity_cli.cli.main import print_version
-
         print_version()
 
 

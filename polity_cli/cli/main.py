@@ -26,7 +26,7 @@ def main() -> NoReturn:
         if stream is not None:
             stream.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
     _forget_coerced_locale()
-    from polity_cli.cli.terminal import exit_now
+    from polity_cli.cli.terminal import exit_now, print_version
 
     if sys.argv[1:] == ["--version"]:
         print_version()
@@ -76,14 +76,6 @@ def _forget_coerced_locale() -> None:
             return
         if b"\0LC_CTYPE=" not in b"\0" + given:
             del os.environ["LC_CTYPE"]
-
-
-def print_version() -> NoReturn:
-    """Print the version and end the process."""
-    from polity_cli import __version__
-    from polity_cli.cli.terminal import exit_now, write_answer
-
-    exit_now(0 if write_answer(f"polity {__version__}") else 1)
 
 
 def _fail(error: BaseException) -> NoReturn:

@@ -98,7 +98,7 @@ def above_zero(_: click.Context, __: click.Parameter, value: float) -> float:
 
 def from_home(_: click.Context, __: click.Parameter, path: str | None) -> str | None:
     """Return the path of a file, with the home directory for `~`."""
-    from polity_cli.config.settings import expanded
+    from polity_cli.config.paths import expanded
 
     return None if path is None else expanded(path)
 

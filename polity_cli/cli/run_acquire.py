@@ -14,10 +14,10 @@ run can give the role back if this process is killed.
 
 from __future__ import annotations
 
-import signal
 from math import ceil
 from time import monotonic, sleep
 
+from polity_cli.c_modules import signal
 from polity_cli.cli import terminal
 from polity_cli.cli.command import with_session
 from polity_cli.cli.interruption import Interruption

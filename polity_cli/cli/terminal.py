@@ -9,6 +9,7 @@ import contextlib
 import os
 import sys
 
+from polity_cli import __version__
 from polity_cli.cli.interruption import handle_ending_signals, stop_timer
 from polity_cli.errors import PolityError
 
@@ -39,6 +40,11 @@ def write_answer(text: str) -> bool:
         print_error(PolityError(f"cannot write the answer to stdout: {error.strerror}"))
         return False
     return True
+
+
+def print_version() -> NoReturn:
+    """Print the version and end the process."""
+    exit_now(0 if write_answer(f"polity {__version__}") else 1)
 
 
 def print_error(error: PolityError) -> None:

@@ -26,7 +26,6 @@ from polity_cli.errors import (
 )
 from polity_cli.transport.direct import connect
 from polity_cli.voter.database import LedgerDb
-from polity_cli.voter.handler import handle
 from polity_cli.voter.ledger import BUSY_TIMEOUT_S, Ledger, ledger_path
 from polity_cli.voter.schema import DiskFull, file_of, open_file
 from polity_cli.wire import electorate_codec
@@ -228,6 +227,8 @@ class LocalNode:
         offers = epochs.offers(self.operations.draws.id(), electorate, electorate_codec, chosen=True)
         with suppress(LedgerError):  # the operation does not depend on it
             if self.ledger is not None and self.ledger.me().epoch < electorate.epoch:
+                from polity_cli.voter.handler import handle  # few commands meet a newer record
+
                 for offer in offers:
                     handle(self.ledger, offer)
 

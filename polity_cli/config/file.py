@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import re
 
-from polity_cli.config.settings import in_home, is_in_use
+from polity_cli.config.paths import in_home, is_in_use
 from polity_cli.consensus.names import invisible_in
 from polity_cli.errors import BadConfiguration
 from polity_cli.system.text import decoded

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 
+from polity_cli.config.paths import expanded, in_home
 from polity_cli.errors import BadConfiguration, BadInput
 from polity_cli.record import Record
 
@@ -34,7 +35,6 @@ _VARIABLES = {
 _TABLES = ("voters", "direct", "http", "watch", "roles")
 # The keys of the table [voters].
 _VOTERS_KEYS = ("tend_every_s", "leave_grace_s", "strike_failed_after_s")
-_HOMES = "$HOME", "${HOME}"
 _NO_HOME = "/nonexistent"
 """The home directory that Debian gives to system users without one."""
 _NAMESPACE_LETTERS = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.")
@@ -189,39 +189,6 @@ def unquoted(text: str) -> str:
     text = text.strip()
     is_quoted = len(text) > 1 and text[0] == text[-1] and text[0] in "\"'"
     return text[1:-1] if is_quoted else text
-
-
-def expanded(path: str) -> str:
-    """Return a path with the home directory for `~` or `$HOME`.
-
-    No shell expands them in `--state-dir=~/polity`, or in the variables of a service. An earlier version may
-    have made a file or a ledger in a folder that is really called `~`.
-    """
-    return in_home(path) if path.startswith(("~", *_HOMES)) and not is_in_use(path) else path
-
-
-def is_in_use(path: str) -> bool:
-    """Return whether there is a file, or a folder with a ledger."""
-    try:
-        return any(name.endswith(".ledger") for name in os.listdir(path))
-    except NotADirectoryError:
-        return True
-    except OSError:
-        return False
-
-
-def in_home(path: str) -> str:
-    """Return a path with the home directory for `~` or `$HOME`. An empty HOME counts as unset."""
-    first, slash, rest = path.partition("/")
-    path = f"~{slash}{rest}" if first in _HOMES else path
-    if os.environ.get("HOME") == "" and path.partition("/")[0] == "~":
-        import pwd
-
-        try:
-            path = f"~{pwd.getpwuid(os.getuid()).pw_name}{path[1:]}"
-        except KeyError:
-            return path
-    return os.path.expanduser(path)
 
 
 def namespace_words(namespace: str) -> str:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import os
-import signal
 from contextlib import suppress
 from math import inf
 
+from polity_cli.c_modules import signal
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import ctypes
 import os
-import signal
 
+from polity_cli.c_modules import signal
 from polity_cli.run.command import ENDING, Command
 from polity_cli.run.parent_death import ParentDeathSignal
 

@@ -1,15 +1,13 @@
-"""Kills a process group as soon as the process that started it ends.
-
-Standard library only, like the watchdog that uses it.
-"""
+"""Kills a process group as soon as the process that started it ends."""
 
 from __future__ import annotations
 
 import errno
 import fcntl
 import os
-import signal
-import socket
+import struct
+
+from polity_cli.c_modules import CSocket, signal, socket
 
 
 class ParentDeathSignal:
@@ -24,7 +22,7 @@ class ParentDeathSignal:
     """
 
     def __init__(self) -> None:
-        self._group_end: socket.socket | None = None
+        self._group_end: CSocket | None = None
         try:
             self._parent_end, self._group_end = socket.socketpair()
         except OSError as error:
@@ -33,7 +31,8 @@ class ParentDeathSignal:
             if error.errno not in (errno.EAFNOSUPPORT, errno.EPERM, errno.EACCES):
                 raise
         else:
-            socket.send_fds(self._group_end, [b"."], [self._group_end.fileno()])
+            descriptor = struct.pack("i", self._group_end.fileno())
+            self._group_end.sendmsg([b"."], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, descriptor)])
 
     def arm(self) -> None:
         """Make the calling process's group the one to kill. Call this in the child, which leads the group."""

@@ -16,10 +16,10 @@ from __future__ import annotations
 import errno
 import os
 import select
-import signal
 import sys
 from contextlib import suppress
 
+from polity_cli.c_modules import signal
 from polity_cli.errors import PolityError
 from polity_cli.record import Record
 from polity_cli.run import watchdog
@@ -178,7 +178,9 @@ class Runner:
                 self._lose("its last confirmation is too old", "The command was not started")
                 self._ended = Ended(122, self._lost, unstarted=self._lost)
             case "refused":
-                name = signal.Signals(int(rest[0])).name
+                from signal import Signals
+
+                name = Signals(int(rest[0])).name
                 self._say(
                     f"cannot pass {name} on, because the command runs as another user. To end it: "
                     f"`sudo kill -- -{self._pid}`"

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import os
-import signal
 
+from polity_cli.c_modules import signal
 from polity_cli.system import processes
 
 

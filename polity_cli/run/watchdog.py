@@ -29,11 +29,11 @@ from __future__ import annotations
 import gc
 import os
 import select
-import signal
 import sys
 from contextlib import suppress
 from math import ceil
 
+from polity_cli.c_modules import signal
 from polity_cli.record import Record
 from polity_cli.run.command import ENDING, KILL_TAKES_S, Command
 from polity_cli.run.launch import launch, restore_signals

@@ -6,7 +6,6 @@ from polity_cli.consensus import acceptor, horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.wire import codec, electorate_codec
-from polity_cli.wire import electorate_delta as delta_codec
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -44,16 +43,18 @@ def handle(ledger: Ledger, message: m.Offer | m.Delta | m.Fetch) -> m.Reply:
     """Handle a message about records. What the reply says is durable when this returns."""
     match message:
         case m.Offer():
-            if not message.page < message.pages <= electorate_codec.MAX_PAGES or not message.digest:
+            if not message.page < message.pages <= codec.MAX_PAGES or not message.digest:
                 raise codec.Garbled("an impossible page of an electorate record")
             return _save(ledger, message, {message.page: message.data}, message.pages)
         case m.Delta():
+            from polity_cli.wire import electorate_delta  # commands import this module only for `load`
+
             if not message.digest:
                 raise codec.Garbled("a delta without the digest of its result")
             # A voter that does not hold the base record replies that it lacks the new one, and is sent its
             # pages.
             base = ledger.record(message.base)
-            record = b"" if base is None else delta_codec.apply(base, message.data)
+            record = b"" if base is None else electorate_delta.apply(base, message.data)
             is_right = electorate_codec.digest(record) == message.digest
             pages = electorate_codec.pages(record) if is_right else []
             return _save(ledger, message, dict(enumerate(pages)), len(pages))

@@ -8,7 +8,7 @@ unlocked file with content shows a role that was left behind: this node holds it
 from __future__ import annotations
 
 import os
-from contextlib import suppress
+from contextlib import closing, suppress
 
 from polity_cli.errors import BadConfiguration
 from polity_cli.system import locks
@@ -117,9 +117,9 @@ def has_runner(namespace: str, node: str, role: str, *, agent: str) -> bool:
 
     False if that cannot be determined.
     """
-    import socket
+    from polity_cli.c_modules import socket
 
-    with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as visitor:
+    with suppress(OSError), closing(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)) as visitor:
         visitor.connect(_runner_socket(namespace, node, role, agent))
         return True
     return False
@@ -150,13 +150,14 @@ def _bind(name: str) -> int | None:
     some services.
     """
     import errno
-    import socket
+
+    from polity_cli.c_modules import socket
 
     try:
         place = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     except OSError:
         return None
-    with place:
+    with closing(place):
         try:
             place.bind(name)
         except OSError as error:

@@ -33,6 +33,8 @@ QUERY_BYTES = 670
 RESPONSE_BYTES = 650
 EVENT_BYTES = 440
 PAGE_BYTES = 512
+MAX_PAGES = 160
+"""Enough for the largest electorate: a joint record of twice 255 voters, whose names have 128 bytes each."""
 DIGEST_BYTES = 16
 
 _ID_SIZES = (0, ID_BYTES)

@@ -14,8 +14,6 @@ from polity_cli.wire.fields import Garbled, array, check_version, sized, text, u
 
 RECORD_VERSION = 1
 """Independent of the version of messages: the bytes of a record must not change, as their digest names it."""
-MAX_PAGES = 160
-"""Enough for the largest record: a joint one with twice MAX_VOTERS, whose names have 128 bytes each."""
 MAX_VOTERS = 255
 
 
@@ -37,7 +35,7 @@ def _pack_record(record: Electorate) -> bytes:
 
 def decode_record(data: bytes) -> Electorate:
     """Decode a record. Raises Garbled, also for duplicate or unsorted voters and for unsafe rules."""
-    fields = array(unpack(data, MAX_PAGES * codec.PAGE_BYTES))
+    fields = array(unpack(data, codec.MAX_PAGES * codec.PAGE_BYTES))
     check_version(fields[0] if fields else None, RECORD_VERSION, "an electorate's record")
     _, polity, epoch, rolls = array(fields, 4)
     record = Electorate(

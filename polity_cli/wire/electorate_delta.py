@@ -9,8 +9,7 @@ from __future__ import annotations
 
 import msgpack
 
-from polity_cli.wire.codec import PAGE_BYTES, Garbled
-from polity_cli.wire.electorate_codec import MAX_PAGES
+from polity_cli.wire.codec import MAX_PAGES, PAGE_BYTES, Garbled
 
 _LEAST = 8
 """The shortest piece to copy. To copy less would save nothing."""

@@ -342,7 +342,7 @@ def test_replies_do_not_reach_the_ledger(reply):
         m.Offer(ATTEMPT, b"d" * 16, 1, 1, b"x", False),
         m.Offer(ATTEMPT, b"d" * 16, 0, 0, b"x", False),
         m.Offer(ATTEMPT, b"d" * 16, 9, 3, b"x", True),
-        m.Offer(ATTEMPT, b"d" * 16, 0, electorate_codec.MAX_PAGES + 1, b"x", False),
+        m.Offer(ATTEMPT, b"d" * 16, 0, codec.MAX_PAGES + 1, b"x", False),
         m.Offer(ATTEMPT, b"", 0, 1, b"x", False),
         m.Delta(ATTEMPT, b"b" * 16, b"", b"x", False),
     ],

@@ -251,7 +251,7 @@ def test_a_message_that_is_too_long_is_not_encoded(message: m.Message | m.Reply,
 def test_the_record_of_many_voters_with_the_longest_names_travels_in_pages(record: Electorate) -> None:
     data = electorate_codec.encode_record(record)
     pages = electorate_codec.pages(data)
-    assert 1 < len(pages) <= electorate_codec.MAX_PAGES
+    assert 1 < len(pages) <= codec.MAX_PAGES
     carried = []
     for at, page in enumerate(pages):
         offer = m.Offer(ID, electorate_codec.digest(data), at, len(pages), page, True)
@@ -541,10 +541,10 @@ def test_a_message_that_is_too_long_is_refused_before_it_is_decoded() -> None:
     with pytest.raises(codec.Garbled, match="too many"):
         codec.decode_message(b"\x90" * (2 * codec.RESPONSE_BYTES + 1))
     with pytest.raises(codec.Garbled, match="too many"):
-        electorate_codec.decode_record(b"\x90" * (electorate_codec.MAX_PAGES * codec.PAGE_BYTES + 1))
+        electorate_codec.decode_record(b"\x90" * (codec.MAX_PAGES * codec.PAGE_BYTES + 1))
 
 
-MOST = electorate_codec.MAX_PAGES * codec.PAGE_BYTES
+MOST = codec.MAX_PAGES * codec.PAGE_BYTES
 BOMBS = {
     "array of 4 G items": b"\xdd\xff\xff\xff\xff",
     "map of 4 G items": b"\xdf\xff\xff\xff\xff",

@@ -96,7 +96,7 @@ def test_any_bytes_are_a_delta_or_garbled(data: bytes) -> None:
         made = apply(BASE, data)
     except codec.Garbled:
         return
-    assert len(made) <= electorate_codec.MAX_PAGES * codec.PAGE_BYTES
+    assert len(made) <= codec.MAX_PAGES * codec.PAGE_BYTES
 
 
 def test_a_delta_with_a_result_that_is_too_long_is_garbled() -> None:
