@@ -45,7 +45,9 @@ def respond(
     """Handle a decoded message with its reminders; see `answer`."""
     if ledger.is_rolled_back(reminders):
         reply = _abstain(ledger, message)
-    elif isinstance(message, m.ListRegisters | m.ListBallots):
+    elif isinstance(message, m.ListRegisters):
+        return _list_registers(ledger, message, reply_bytes)
+    elif isinstance(message, m.ListBallots):
         reply = _list(ledger, message, reply_bytes)
     else:
         reply = handle(ledger, message)
@@ -145,6 +147,21 @@ def _list_roles(ledger: Ledger, query: m.ListRoles) -> m.Reply:
         roles.append(role)
     more = len(roles) < len(found) or len(found) == _ROLES_PER_REPLY
     return m.RoleList(query.attempt, *me[:3], tuple(roles), more, leased_s, me.serial)
+
+
+def _list_registers(ledger: Ledger, query: m.ListRegisters, reply_bytes: int) -> bytes:
+    """Return the encoded list. The metrics and watchers of all nodes ask for the same one again and again.
+
+    Each change of a register, by any process, increases the serial. So the last list still holds if the
+    identity is the same as before that list was read.
+    """
+    key = ledger.me(), query._replace(attempt=b""), reply_bytes
+    if key != ledger.last_list[0]:
+        reply = _list(ledger, query, reply_bytes)
+        if not isinstance(reply, m.RegisterList):
+            return codec.encode(reply)
+        ledger.last_list = key, _encode_what_fits(reply, reply_bytes)
+    return codec.with_attempt(ledger.last_list[1], query.attempt)
 
 
 def _list(ledger: Ledger, query: m.ListRegisters | m.ListBallots, reply_bytes: int) -> m.Reply:

@@ -75,6 +75,9 @@ _ELECTORATE_TYPES = (int, bytes, int, int, bytes, bytes)
 class Ledger:
     """An open ledger; not to be shared between threads. Every method may raise LedgerError."""
 
+    last_list: tuple[object, bytes] = None, b""
+    """The handler's latest list of registers: what it depends on, and its bytes."""
+
     def __init__(self, db: LedgerDb) -> None:
         self.path = db.path
         self._db = db

@@ -263,6 +263,8 @@ _FIRST_REPLY = 33
 _LONG_LISTS = (bytes([VERSION, 41]), bytes([VERSION, 42]))
 _ABOUT_MANY = tuple(bytes([VERSION, kind]) for kind in (14, 15, 16, 17))
 _LIST_AT = 2 + len(_REPLY_HEAD)
+_ATTEMPT_AT = 5
+"""One byte each for the array, the version and the kind, and two for the length of the attempt."""
 
 
 def encode(
@@ -300,6 +302,11 @@ def encode_reminding(query: m.Query, reminders: Sequence[bytes], most: int = QUE
         return data
     first = query.attempt[0] % len(reminders)
     return encode(query, [*reminders[first:], *reminders[:first]][:room], most=most)
+
+
+def with_attempt(reply: bytes, attempt: bytes) -> bytes:
+    """Return an encoded reply as the answer to another attempt."""
+    return reply[:_ATTEMPT_AT] + attempt + reply[_ATTEMPT_AT + ID_BYTES :]
 
 
 def is_about_many(data: bytes) -> bool:

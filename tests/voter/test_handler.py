@@ -1062,3 +1062,20 @@ def test_a_voter_knows_the_last_term_in_which_a_run_has_ended(tmp_path):
     assert isinstance(other, m.RunEnd)
     assert other.term == 0
     ledger.close()
+
+
+def test_a_list_of_registers_is_read_again_only_if_a_process_has_changed_one(tmp_path, monkeypatch):
+    ledger, other = open_ledger(tmp_path / "x"), open_ledger(tmp_path / "x")
+    found(ledger)
+    promise(other, "a", 1)
+    query = m.ListRegisters(ATTEMPT, POLITY, 1, "")
+    first = ask(ledger, query)
+    with monkeypatch.context() as patch:
+        patch.delattr(Ledger, "registers")
+        assert ask(ledger, query._replace(attempt=b"attempt2")) == first._replace(attempt=b"attempt2")
+    changed = promise(other, "a", 2)
+    assert ask(ledger, query).registers == (("a", changed),)
+    assert isinstance(ask(ledger, query._replace(epoch=3)), m.Refusal)
+    assert ask(ledger, query._replace(after="a")).registers == ()
+    ledger.close()
+    other.close()
