@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 
 TENURES = 20
 """The default length of a role's log."""
+_LISTED = 10
+"""A list of all roles takes as long as reading a tenth of them one by one."""
 
 
 class Session(RoleNames):
@@ -198,18 +200,30 @@ class Session(RoleNames):
         """
         deadline = deadline_of(timeout_s)
         found: dict[str, Tenure] = {}
-        if roles is None:
+        listed = None
+        if roles is None or self.is_listing_quicker(len(roles)):
             listed = self._query(
                 lambda electorate, left_s: self.operations.list_holders(electorate, timeout_s=left_s),
                 timeout_s,
             )
+        if roles is None:
             found, names = ({}, self.roles(timeout_s=left(deadline))) if listed is None else listed
             for name in names:
                 found[name] = self.tenure_of(name, timeout_s=left(deadline), patient=patient)
         for role in roles or ():
+            # Other names may mean a role that is listed in another form.
+            tenure = listed[0].get(role) if listed and role.isascii() else None
+            if tenure is not None and not tenure.is_unused:
+                found[role] = tenure
+                continue
             name, outcome = self.who_is_meant(role, timeout_s=left(deadline), patient=patient)
             found[name] = answered(name, outcome, self.electorate())
         return dict(sorted(found.items(), key=lambda item: item[0].encode()))
+
+    def is_listing_quicker(self, count: int) -> bool:
+        """Whether a list of all roles probably takes less time than questions about `count` of them."""
+        few = _LISTED * count
+        return count > 1 and self.ledger is not None and len(self.ledger.roles(limit=few + 1)) <= few
 
     def tenures(
         self,

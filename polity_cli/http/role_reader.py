@@ -36,8 +36,6 @@ _PAUSE_S = 0.05
 """Between readings, so that clients who ask for many names cause few."""
 _SESSION_S = 10.0
 """What a session knows of its node and the electorate may be out of date later."""
-_LISTED = 10
-"""A list of all roles takes as long as reading a tenth of them one by one."""
 _DATES_S = 0.5
 """If a reading takes longer than this, the dates of new tenures wait for the next one."""
 _MAX_KNOWN = 1000
@@ -182,8 +180,7 @@ def _tenures(session: Session, roles: list[str]) -> dict[str, Tenure]:
 
     Raises the errors of a query.
     """
-    few = _LISTED * len(roles)
-    if len(roles) > 1 and session.ledger is not None and len(session.ledger.roles(limit=few + 1)) <= few:
+    if session.is_listing_quicker(len(roles)):
         listed = session.holders(timeout_s=_TIMEOUT_S)
         return {role: _find(role, listed) for role in roles}
     try:

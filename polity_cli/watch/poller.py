@@ -40,6 +40,8 @@ _MIN_PAUSE_S = 0.2
 _MAX_NAMES = 1000
 _FIRST_RETRY_S = 1.0
 _QUERY_TIMEOUT_S = 5.0
+_LIST_TIMEOUT_S = 15.0
+"""As for `polity roles`: slow hooks need 6 s for a hundred roles."""
 _HISTORY_TIMEOUT_S = 60.0
 """The history comes in pages of a dozen tenures, and each page takes a round of gossip."""
 
@@ -239,7 +241,7 @@ def ask_quorum(
 def _readings(session: Session, roles: frozenset[str] | None, last_term: LastTerm) -> Iterator[Reading]:
     electorate = session.electorate(timeout_s=_QUERY_TIMEOUT_S)
     polity = electorate.polity.hex()
-    tenures = session.holders(roles, timeout_s=_QUERY_TIMEOUT_S)
+    tenures = session.holders(roles, timeout_s=_LIST_TIMEOUT_S)
     if not tenures:
         yield Reading(polity, "", 0, None)
     for role, tenure in tenures.items():

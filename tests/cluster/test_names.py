@@ -144,3 +144,14 @@ def test_a_new_role_beside_one_of_another_case_is_told(node):
     ran = node.polity("run", "CAFÉ", "--", "echo", "ran")
     assert (ran.stdout, ran.stderr) == ("ran\n", "polity: " + note.format("CAFÉ", "café"))
     assert node.polity("run", "CAFÉ", "--", "true").stderr == ""
+
+
+def test_many_named_roles_are_read_in_one_list(session, monkeypatch):
+    plain = [f"role-{number}" for number in range(12)]
+    for role in plain:
+        session.elect(role)
+    names = [*plain[1:], *SEEN, *ONE_VACANT, FROM_A_MAC[0], "never held"]
+    one_by_one = {role: tenure for name in names for role, tenure in session.holders([name]).items()}
+    assert session.holders(names) == one_by_one
+    monkeypatch.delattr(Session, "who")
+    assert session.holders(plain).keys() == set(plain)
