@@ -30,7 +30,7 @@ def metrics(output: str | None, location: Location) -> None:
     from polity_cli.system import files
 
     settings = location.settings()
-    text = Metrics(settings).text(Status(settings).look().data)
+    text = Metrics(settings).text(Status(settings, is_once=True).look().data)
     if output is None:
         exit_now(0 if write_answer(text.decode().rstrip()) else 1)
     try:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
+from functools import partial
 
 from polity_cli.client.broadcast import deadline_of, left, two_polities
 from polity_cli.client.explain import error_of_founding
@@ -91,6 +92,10 @@ class LocalNode:
                 remembered=None if self.ledger is None else self.ledger.known_serials(),
             )
             self._network.reminders = self.operations.rollbacks.reminders
+            if os.path.exists(counts := file_of(state_dir, namespace, self.node, "counts")):
+                from polity_cli.transport.outcomes import report
+
+                self.operations.on_outcome = partial(report, counts)
             self._is_bound = electorate is not None
             if electorate is not None:
                 own = self._own_record()

@@ -22,9 +22,6 @@ if TYPE_CHECKING:
     from polity_cli.consensus.quorum import QuorumRule
     from polity_cli.consensus.reconfiguration_state import Reconfiguration, ReconfigurationOutcome
 
-observers: list[Callable[[Purpose, Verdict, float], None]] = []
-"""Called after each operation on a role in this process, with its outcome and duration in seconds."""
-
 
 class OperationRunner(Queries):
     """Runs operations on one network, each to its outcome.
@@ -32,6 +29,9 @@ class OperationRunner(Queries):
     Every method raises TwoPolities if a voter of another polity has answered, whatever the outcome is. The
     error says what was decided, or that it may still take effect.
     """
+
+    on_outcome: Callable[[Purpose, Verdict, float], None] | None = None
+    """Called after each operation on a role, with its duration in seconds."""
 
     def run(
         self,
@@ -67,8 +67,8 @@ class OperationRunner(Queries):
             advice="ask `polity who`",
         )
         assert op.outcome is not None
-        for observe in observers:
-            observe(order.purpose, op.outcome.verdict, self._clock() - begun_s)
+        if self.on_outcome is not None:
+            self.on_outcome(order.purpose, op.outcome.verdict, self._clock() - begun_s)
         self.electorate = op.electorate
         if op.outcome.chosen is not None:
             news = m.Announce(op.electorate.polity, op.electorate.epoch, order.role, *op.outcome.chosen)

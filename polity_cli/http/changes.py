@@ -37,6 +37,9 @@ _TENURES = 2 * SLOTS_OF_ROLE + 2
 _ROWS = 2 * _TENURES
 """A ledger also has tenures that were never chosen."""
 _ASK_FOR_S = 0.02
+_ASK_ONCE_FOR_S = 10.0
+_REASONS_AT_ONCE = 2
+"""Few, because the other voters seldom know more: most changes were made without a reason."""
 _ANSWER_S = 2.0
 _RECENT_S = 86_400
 _BRIEF_S = 60
@@ -60,11 +63,17 @@ class Change(Record):
 
 
 class Changes:
-    """What the logs of all roles say. Call `update` with the current tenures, as a quorum reported them."""
+    """What the logs of all roles say. Call `update` with the current tenures, as a quorum reported them.
 
-    def __init__(self) -> None:
+    With `is_once` there will be only one update, for metrics. So it takes more time to ask for missing logs.
+    """
+
+    def __init__(self, *, is_once: bool = False) -> None:
+        self._is_once = is_once
         self._tenures: dict[str, Tenure] = {}
         self._to_ask: dict[str, Tenure] = {}
+        self._unexplained: dict[str, int] = {}
+        """Roles of which only the reason is missing, and when each has changed."""
         self._latest: dict[str, Change] = {}
         self._changes: dict[tuple[str, int], Change] = {}
         self._slots: dict[str, list[SlotRun]] = {}
@@ -90,19 +99,33 @@ class Changes:
             self._forget(role)
         for role, tenure in tenures.items():
             if self._tenures.get(role) != tenure:
-                self._tenures[role] = tenure
-                ledger = session.ledger
-                rows = [] if ledger is None else ledger.history(role, MAX_TERM, _ROWS)
-                known = merged([rows], tenure)
-                if not self._take(role, tenure, known) or _lacks_reason(known[0]):
-                    self._to_ask[role] = tenure
+                self._read(session, role, tenure)
         if may_ask:
             self._ask(session)
         self._changes = {(change.role, change.term): change for change in self.newest()}
 
+    def _read(self, session: Session, role: str, tenure: Tenure) -> None:
+        """Take a new tenure from this node's ledger, and note what the other voters have to add."""
+        self._tenures[role] = tenure
+        for outdated in (self._latest, self._to_ask, self._unexplained):
+            outdated.pop(role, None)
+        rows = [] if session.ledger is None else session.ledger.history(role, MAX_TERM, _ROWS)
+        known = merged([rows], tenure)
+        if not self._take(role, tenure, known):
+            self._to_ask[role] = tenure
+        elif _lacks_reason(known[0]):
+            if tenure.is_vacant and tenure.slot:  # this reason tells how the command has ended
+                self._to_ask[role] = tenure
+            else:
+                self._unexplained[role] = known[0].at
+
     def _ask(self, session: Session) -> None:
         """Ask a quorum about roles of which too little is known, until the time for that is used up."""
-        until_s = monotonic() + _ASK_FOR_S
+        until_s = monotonic() + (_ASK_ONCE_FOR_S if self._is_once else _ASK_FOR_S)
+        if not self._to_ask and not self._is_once:
+            for role in nlargest(_REASONS_AT_ONCE, self._unexplained, key=self._unexplained.__getitem__):
+                del self._unexplained[role]
+                self._to_ask[role] = self._tenures[role]
         while self._to_ask and monotonic() < until_s:
             role, tenure = next(iter(self._to_ask.items()))
             try:
@@ -126,7 +149,7 @@ class Changes:
         return True
 
     def _forget(self, role: str) -> None:
-        for known in (self._tenures, self._to_ask, self._latest, self._slots):
+        for known in (self._tenures, self._to_ask, self._unexplained, self._latest, self._slots):
             known.pop(role, None)
         self._changes = {key: change for key, change in self._changes.items() if key[0] != role}
 

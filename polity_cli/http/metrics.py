@@ -10,6 +10,8 @@ import os
 import threading
 from bisect import bisect_left
 from datetime import datetime
+from functools import partial
+from itertools import islice
 from time import monotonic
 
 from polity_cli import __version__
@@ -20,7 +22,7 @@ from polity_cli.watch.outbox import pending_changes
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
     from typing import Any
 
     from prometheus_client.core import GaugeMetricFamily, Metric
@@ -35,7 +37,7 @@ _BOUNDS_S = (0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0)
 
 
 class Durations:
-    """Counts the operations of this process by outcome and duration. Thread-safe."""
+    """Counts the operations of this node by outcome and duration. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -54,7 +56,7 @@ class Durations:
 
         found = HistogramMetricFamily(
             "polity_operation_duration_seconds",
-            "Operations on roles by this agent itself, such as a failover, by outcome.",
+            "Operations on roles by the commands, programs and agent of this node, by outcome.",
             labels=("operation", "outcome"),
         )
         with self._lock:
@@ -66,22 +68,30 @@ class Durations:
 
 
 class Metrics:
-    """Makes the samples. `durations` are those of this process, if it runs for long."""
+    """Makes the samples. Only an agent has `durations`."""
 
     def __init__(self, settings: Settings, durations: Durations | None = None) -> None:
         self._settings = settings
         self._durations = durations
         self._is_healthy = False
         self._checked_at_s: float | None = None
+        self._terms = _RoleGauge(
+            "role_term", "The term of a role; its holder is empty if it is vacant.", "holder"
+        )
+        self._changed = _RoleGauge("role_changed_timestamp_seconds", "When a role changed hands last.")
+        self._gone = _RoleGauge("role_holder_gone", "Roles whose holder is gone, says Serf.", "holder")
 
     def text(self, status: dict[str, Any]) -> bytes:
         """Return the samples for an object of `GET /status`."""
-        from prometheus_client import generate_latest
+        text = _text(self._all_but_roles(status))
+        if status["outcome"] == "told":
+            roles = status["roles"]
+            text += self._terms.text((it["role"], it["holder"] or "", it["term"]) for it in roles)
+            text += self._changed.text((it["role"], _seconds(it["since"])) for it in roles if it["since"])
+            text += self._gone.text((it["role"], it["holder"], 1) for it in roles if _is_gone(it))
+        return text
 
-        collected: Any = _Collected(self._all(status))
-        return generate_latest(collected)
-
-    def _all(self, status: dict[str, Any]) -> Iterator[Metric]:
+    def _all_but_roles(self, status: dict[str, Any]) -> Iterator[Metric]:
         from prometheus_client import ProcessCollector
 
         yield from _cluster(status)
@@ -122,13 +132,39 @@ class Metrics:
         return self._is_healthy
 
 
+class _RoleGauge:
+    """A gauge with a sample for each role. It keeps its lines: the library is slow, and few change."""
+
+    def __init__(self, name: str, text: str, *more_labels: str) -> None:
+        self._empty = partial(_gauge, name, text, labels=("role", *more_labels))
+        self._lines: dict[tuple[Any, ...], bytes] = {}
+
+    def text(self, samples: Iterable[tuple[Any, ...]]) -> bytes:
+        """Return the gauge with these samples, each of which has its labels and then its value."""
+        lines = {sample: self._lines.get(sample, b"") for sample in islice(samples, _MAX_ROLES)}
+        new, gauge = [sample for sample, line in lines.items() if not line], self._empty()
+        for *labels, value in new:
+            gauge.add_metric(labels, value)
+        help_line, type_line, *new_lines, end = _text([gauge]).split(b"\n")
+        lines.update(zip(new, new_lines, strict=True))
+        self._lines = lines
+        return b"\n".join([help_line, type_line, *lines.values(), end])
+
+
+def _text(metrics: Iterable[Metric]) -> bytes:
+    from prometheus_client import generate_latest
+
+    collected: Any = _Collected(metrics)
+    return generate_latest(collected)
+
+
 class _Collected:
     """Samples in place of the library's registry, made one after the other to take less memory."""
 
-    def __init__(self, metrics: Iterator[Metric]) -> None:
+    def __init__(self, metrics: Iterable[Metric]) -> None:
         self._metrics = metrics
 
-    def collect(self) -> Iterator[Metric]:
+    def collect(self) -> Iterable[Metric]:
         return self._metrics
 
 
@@ -141,7 +177,7 @@ def _cluster(status: dict[str, Any]) -> Iterator[Metric]:
     if electorate is not None:
         yield from _voters(electorate)
     if is_told:
-        yield from _roles(status["roles"])
+        yield _roles(status["roles"])
         yield _slots(status["slots"])
 
 
@@ -150,33 +186,27 @@ def _voters(electorate: dict[str, Any]) -> Iterator[Metric]:
     yield _gauge("voters_may_fail", "Answering voters that may still fail.", electorate["may_fail"])
     up = _gauge("voter_up", "Whether a voter answers.", labels=("voter",))
     states = dict.fromkeys(("answers", "silent", "rolled_back"), 0)
+    answers: dict[str, bool] = {}  # a node has two voters while a new ledger replaces a lost one
     for voter in electorate["voters"]:
         if voter["enrolled"]:
             state = "rolled_back" if voter["set_back"] else "answers" if voter["answers"] else "silent"
             states[state] += 1
-            up.add_metric([voter["node"]], state == "answers")
+            answers[voter["node"]] = state == "answers" or answers.get(voter["node"], False)
+    for node, is_up in answers.items():
+        up.add_metric([node], is_up)
     yield up
     yield _by_state("voters", "Voters by state.", states)
 
 
-def _roles(roles: list[dict[str, Any]]) -> Iterator[Metric]:
-    term = _gauge(
-        "role_term", "The term of a role; its holder is empty if it is vacant.", labels=("role", "holder")
-    )
-    since = _gauge("role_changed_timestamp_seconds", "When a role changed hands last.", labels=("role",))
-    gone = _gauge("role_holder_gone", "Roles whose holder is gone, says Serf.", labels=("role", "holder"))
+def _roles(roles: list[dict[str, Any]]) -> Metric:
     states = dict.fromkeys(("held", "holder_gone", "vacant"), 0)
-    for at, row in enumerate(roles):
-        is_gone = row["holder"] is not None and row["holder_status"] not in ("alive", "leaving")
-        states["vacant" if row["holder"] is None else "holder_gone" if is_gone else "held"] += 1
-        if at < _MAX_ROLES:
-            term.add_metric([row["role"], row["holder"] or ""], row["term"])
-            if is_gone:
-                gone.add_metric([row["role"], row["holder"]], 1)
-            if row["since"] is not None:
-                since.add_metric([row["role"]], _seconds(row["since"]))
-    yield from (term, since, gone)
-    yield _by_state("roles", "Roles by state.", states)
+    for row in roles:
+        states["vacant" if row["holder"] is None else "holder_gone" if _is_gone(row) else "held"] += 1
+    return _by_state("roles", "Roles by state.", states)
+
+
+def _is_gone(row: dict[str, Any]) -> bool:
+    return row["holder"] is not None and row["holder_status"] not in ("alive", "leaving")
 
 
 def _slots(slots: list[dict[str, Any]]) -> Metric:

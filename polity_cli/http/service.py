@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import threading
 from contextlib import closing, suppress
 
@@ -10,11 +11,15 @@ from polity_cli.consensus.names import composed
 from polity_cli.errors import LedgerError
 from polity_cli.http import web
 from polity_cli.http.health import Health, Readiness
+from polity_cli.http.metrics import Durations
 from polity_cli.http.role_reader import RoleReader
 from polity_cli.http.roles import Roles
 from polity_cli.http.server import Server
 from polity_cli.serf.types import UserEvent
+from polity_cli.transport.listener import listen_locally
+from polity_cli.transport.outcomes import reports
 from polity_cli.voter.ledger import Ledger
+from polity_cli.voter.schema import file_of
 from polity_cli.wire import codec
 
 TYPE_CHECKING = False
@@ -31,10 +36,14 @@ class HttpService:
     def __init__(self, settings: Settings, log: Callable[[str], None]) -> None:
         assert settings.http is not None
         self._namespace = settings.namespace
+        self._state_dir = settings.state_dir
+        self._log = log
+        self._durations = Durations()
+        self._counting: threading.Thread | None = None
         self._reader = RoleReader(settings, log)
         self._roles = Roles(self._reader)
         self._health = Health()
-        routes = web.routes(settings) | {
+        routes = web.routes(settings, self._durations) | {
             "/role/": self._roles.answer,
             "/health": self._health.answer,
             "/ready": Readiness(self._reader).answer,
@@ -54,6 +63,21 @@ class HttpService:
         self._roles.node = node
         self._health.set_ledger(path, node)
         threading.Thread(target=self._read_held, args=(node, path), name="http-begin", daemon=True).start()
+        if self._counting is None:
+            self._counting = threading.Thread(
+                target=self._count, args=(node,), name="http-count", daemon=True
+            )
+            self._counting.start()
+
+    def _count(self, node: str) -> None:
+        """Count the operations that the processes of this node report."""
+        path = file_of(self._state_dir, self._namespace, node, "counts")
+        try:
+            with listen_locally(path, socket.SOCK_DGRAM) as receiver:
+                for report in reports(receiver):
+                    self._durations.add(*report)
+        except OSError as error:
+            self._log(f"the metrics count no operations, because the socket {path} fails: {error}")
 
     def _read_held(self, node: str, path: str) -> None:
         """Have the roles of this node read before a client asks, since a new holder waits from then on."""

@@ -28,10 +28,14 @@ if TYPE_CHECKING:
     from polity_cli.consensus.tenure import Tenure
 
 _FRESH_S = 2.0
-_LARGEST_SHARE = 0.01
-"""The largest share of a core for this. If a look takes 0.1 s, the next one follows after 10 s."""
+_STALE_S = 14.0
+"""Less than the 15 s after which Prometheus often asks again."""
+_SHARE = 0.001
+"""The share of a core to aim at. If a look takes 10 ms, it is good for 10 s."""
 _SERF_S = 5.0
 _ROLES_S = 3.0
+_MANY_ROLES_S = 15.0
+"""For the list of roles if a quorum is known to answer: by hooks, each dozen takes a round of gossip."""
 _VOTERS_S = 2.0
 
 
@@ -43,13 +47,14 @@ class View(Record):
 
 
 class Status:
-    """Looks at the cluster. Thread-safe; `look` waits for the voters."""
+    """Looks at the cluster. Thread-safe; `look` waits for the voters. For `is_once` see `Changes`."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, *, is_once: bool = False) -> None:
+        self._is_once = is_once
         self._settings = settings
         self._lock = threading.Lock()
         self._view = View({}, b"")
-        self._look_at_s = 0.0
+        self._look_at_s = self._took_s = 0.0
         self._node: str | None = None
         self._polity: bytes | None = None
         self._changes = Changes()
@@ -64,8 +69,9 @@ class Status:
                 self._view = View({}, b"")  # the old one goes first, as they are large with many roles
                 data = self._ask()
                 self._view = View(data, json.dumps(data, separators=(",", ":")).encode())
-                took_s = thread_time() - begun_s
-                self._look_at_s = monotonic() + max(_FRESH_S, took_s / _LARGEST_SHARE)
+                before_s, self._took_s = self._took_s, thread_time() - begun_s
+                usual_s = min(before_s, self._took_s)  # a single look may have much to catch up on
+                self._look_at_s = monotonic() + min(max(_FRESH_S, usual_s / _SHARE), _STALE_S)
             return self._view
 
     def _ask(self) -> dict[str, object]:
@@ -75,13 +81,10 @@ class Status:
         try:
             with open_session(self._settings, _SERF_S) as session:
                 self._node = session.node
-                try:
-                    self._read_roles(session)
-                except NoQuorum as failure:
-                    error = failure
                 electorate = summary(voter_list(session, timeout_s=_VOTERS_S))
+                self._read_roles(session, _MANY_ROLES_S if electorate["has_quorum"] else _ROLES_S)
         except PolityError as failure:
-            error = error or failure
+            error = failure
         return {
             "node": self._node,
             "outcome": "told" if error is None else "no_quorum" if isinstance(error, NoQuorum) else "error",
@@ -95,7 +98,7 @@ class Status:
             "slots": [{"role": role, **run.data()} for role, run in self._changes.slots()],
         }
 
-    def _read_roles(self, session: Session) -> None:
+    def _read_roles(self, session: Session, timeout_s: float) -> None:
         """Ask a quorum who holds what. Raises NoQuorum.
 
         If no quorum has answered since this process began, take what this node's ledger remembers.
@@ -103,9 +106,9 @@ class Status:
         polity = session.electorate(timeout_s=_ROLES_S).polity
         if polity != self._polity:  # its terms have nothing to do with those of another one
             self._polity, self._confirmed_at = polity, None
-            self._roles, self._changes = [], Changes()
+            self._roles, self._changes = [], Changes(is_once=self._is_once)
         try:
-            tenures = session.holders(timeout_s=_ROLES_S)
+            tenures = session.holders(timeout_s=timeout_s)
         except NoQuorum:
             if self._confirmed_at is None and session.ledger is not None:
                 ledger = session.ledger

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import threading
 
-from polity_cli.client.operations import observers
 from polity_cli.http.future import Future, complete
 from polity_cli.http.metrics import Durations, Metrics
 from polity_cli.http.server import Response
@@ -35,11 +34,10 @@ _HEADERS = (
 )
 
 
-def routes(settings: Settings) -> dict[str, Route]:
+def routes(settings: Settings, durations: Durations) -> dict[str, Route]:
     """Return the function of each path."""
-    status, durations = Status(settings), Durations()
+    status = Status(settings)
     metrics = Metrics(settings, durations)
-    observers.append(durations.add)
     return {
         **files(),
         "/status": Later(lambda: Response(200, "application/json", status.look().body)),

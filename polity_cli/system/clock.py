@@ -24,6 +24,4 @@ def boot_id() -> str:
 
 def utc(at: int) -> str:
     """A time in seconds since 1970, for JSON."""
-    from datetime import UTC, datetime
-
-    return datetime.fromtimestamp(at, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(at))

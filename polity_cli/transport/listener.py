@@ -38,16 +38,17 @@ def _listen(host: str, port: int) -> socket.socket:
     return listener
 
 
-def listen_locally(path: str) -> socket.socket:
+def listen_locally(path: str, kind: int = socket.SOCK_STREAM) -> socket.socket:
     """Listen at a unix socket that only this user and root can use. Raises OSError."""
     with suppress(FileNotFoundError):
         os.unlink(path)
-    listener = socket.socket(socket.AF_UNIX)
+    listener = socket.socket(socket.AF_UNIX, kind)
     try:
         with socket_address(path) as address:
             listener.bind(address)
         os.chmod(path, 0o600)  # nobody can connect before `listen`
-        listener.listen()
+        if kind == socket.SOCK_STREAM:
+            listener.listen()
     except BaseException:
         listener.close()
         raise

@@ -11,14 +11,13 @@ import argparse
 import contextlib
 import json
 import os
-import random
 import statistics
 import subprocess
 import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 from polity_cli.client.broadcast import SystemDraws
@@ -34,8 +33,10 @@ from polity_cli.wire import codec
 from tests.bench.changes import measure_changes
 from tests.bench.etcd import measure_beside_etcd
 from tests.bench.failover import measure_successions
-from tests.bench.http import measure_checks, measure_memory
+from tests.bench.faults import measure_faults
+from tests.bench.http import measure_checks, measure_monitoring
 from tests.bench.soak import measure_long_life
+from tests.bench.ticks import moments, wait_for_moment
 
 ROLE = "bench"
 
@@ -45,10 +46,10 @@ def main() -> None:
     parser.add_argument(
         "what",
         nargs="?",
-        choices=("elections", "succession", "changes", "etcd", "soak", "http"),
+        choices=("elections", "succession", "changes", "etcd", "faults", "soak", "http"),
         default="elections",
         help="elections; how long a role has no living holder (needs root); many roles and voters; "
-        "elections beside etcd; what checks by HTTP cost an agent; "
+        "elections beside etcd; under faults (needs root); what checks by HTTP cost an agent; "
         "or whether 100,000 elections in one process leave memory and open files where they were",
     )
     parser.add_argument("--quick", action="store_true", help="a quarter of the rounds, or a tenth")
@@ -61,8 +62,10 @@ def main() -> None:
         measure_changes(report, options.quick)
     elif options.what == "etcd":
         measure_beside_etcd(report, 25 if options.quick else 100)
+    elif options.what == "faults":
+        measure_faults(report, 15 if options.quick else 60)
     elif options.what == "http":
-        measure_memory(report)
+        measure_monitoring(report, 4 if options.quick else 16)
         measure_checks(report, 5 if options.quick else 20)
     elif options.what == "soak":
         measure_long_life(report, 10_000 if options.quick else 100_000)
@@ -127,24 +130,6 @@ def p95(times_s: list[float]) -> float:
 
 def session(node: DevNode) -> Session:
     return Session(node.serf().__enter__(), namespace="polity", state_dir=str(node.state_dir))
-
-
-def moments(rounds: int) -> Iterator[float]:
-    """Delays after a gossip tick in seconds, evenly distributed over a tick and in random order.
-
-    The time of an operation mostly depends on when in a tick it starts. With random starts, the median of
-    some dozens of measurements would vary by a tenth.
-    """
-    return iter(random.sample([(at + 0.5) / rounds * 0.2 for at in range(rounds)], rounds))
-
-
-def wait_for_moment(node: DevNode, after_s: float) -> None:
-    """Waits until `after_s` seconds after the node's gossip tick, when other nodes receive its queries."""
-    with node.serf() as serf:
-        query = serf.query("tick", request_ack=True, timeout_s=5)
-        while isinstance(record := query.next(5), Ack) and record.node == node.name:
-            pass
-        time.sleep(after_s)
 
 
 def timed(node: DevNode, after_s: float, work: Callable[[], Outcome], *expected: Verdict) -> float:

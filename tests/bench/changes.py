@@ -108,11 +108,12 @@ def voters_with_roles(count, **settings):
         cluster.add_node()
         cluster.wait_converged()
         wait_for(lambda: "not enrolled" in node.polity("voters").stdout, 30, "the new voter to answer")
-        yield node
+        yield cluster
 
 
 def measure_with_agents(report, roles):
-    with voters_with_roles(roles, voters="agent") as node:
+    with voters_with_roles(roles, voters="agent") as cluster:
+        node = cluster.nodes[0]
         wait_for(
             lambda: "n1, n2, n3, n4 can be reached" in node.polity("doctor").stdout, 30, "direct connections"
         )
@@ -125,7 +126,8 @@ def measure_with_agents(report, roles):
 def measure_with_slow_hooks(report):
     """With hooks that take 300 ms each, as on busy machines."""
     slow = f"sleep {HOOK_S - 0.03:.2f}; {shlex.quote(hook_path())}"
-    with voters_with_roles(100, voters="hook", handler=slow) as node:
+    with voters_with_roles(100, voters="hook", handler=slow) as cluster:
+        node = cluster.nodes[0]
         _measure(report, node, 100, lambda role: _polity(node, "elect", role), "hooks of 300 ms", (15, 60), 2)
 
 

@@ -1,12 +1,12 @@
 """`scripts/bench http`: what HTTP costs an agent.
 
-That is the memory with 500 roles, and the processor time of 1,000 checks of a role a second, beside nginx
-with a fixed answer. Needs Debian's package nginx.
+That is memory and processor with 500 roles, and the processor for 1,000 checks of a role a second, beside
+nginx with a fixed answer. Needs Debian's package nginx.
 """
 
 from __future__ import annotations
 
-import os
+import ctypes
 import socket
 import subprocess
 import time
@@ -24,6 +24,7 @@ from tests.support.http_nodes import AGENT_WITH_HTTP, PORT, ask, host_of
 _LOADED_S = 6
 """Agents load the rest of their code in this time."""
 _ROLES = 500
+_PAGE_S = 3
 _RATE = 1000
 _BALANCERS = 50
 _NGINX = """
@@ -58,21 +59,36 @@ def measure_checks(report, rounds):
             mine, theirs = map(median, zip(*shares, strict=True))
             detail = f"{mine:.1%} of a core; nginx {theirs:.1%}"
             report.at_most(f"{_RATE} checks a second", mine / theirs, 1, "x", detail)
+            report.at_most("... of a core", 100 * mine, 5, "%")
         finally:
             nginx.terminate()
             nginx.wait()
 
 
-def measure_memory(report):
-    """The memory while Prometheus asks each second, and somebody looks at the page."""
-    with voters_with_roles(_ROLES, voters="agent", agent_command=AGENT_WITH_HTTP) as node:
+def measure_monitoring(report, scrapes):
+    """Prometheus asks all four agents every 15 s. On n1 the page is open, and a role changes as often."""
+    settings = {"voters": "agent", "agent_command": AGENT_WITH_HTTP, "env": {"POLITY_TEND": "20"}}
+    with voters_with_roles(_ROLES, **settings) as cluster:
+        node = cluster.nodes[0]
+        wait_for(lambda: "not enrolled" not in node.polity("voters").stdout, 90, "the fourth voter")
         time.sleep(_LOADED_S)
         idle_mb = resident_mb(node.voter_pid)
-        for _ in range(25):
-            assert [ask(node, path)[0] for path in ("/metrics", "/status", "/")] == [200] * 3
-            time.sleep(1)
+        _monitor(cluster, "first")  # loads the library of Prometheus
+        used_s, begun_s = _used_s(node.voter_pid), time.monotonic()
+        for number in range(scrapes):
+            _monitor(cluster, f"job {number}")
+        share = (_used_s(node.voter_pid) - used_s) / (time.monotonic() - begun_s)
+        report.at_most(f"processor with {_ROLES} roles, Prometheus and the page", 100 * share, 0.5, "%")
         detail = f"{idle_mb:.1f} MB before the first request"
         report.at_most(f"memory with {_ROLES} roles", resident_mb(node.voter_pid), 35, "MB", detail)
+
+
+def _monitor(cluster, role):
+    assert cluster.nodes[0].polity("elect", role).returncode == 0
+    for scraped in (*cluster.nodes, None):
+        assert scraped is None or ask(scraped, "/metrics")[0] == 200
+        assert len(ask(cluster.nodes[0], "/status")[1]["roles"]) >= _ROLES
+        time.sleep(_PAGE_S)
 
 
 def _children(process):
@@ -80,11 +96,10 @@ def _children(process):
 
 
 def _used_s(process):
-    """The processor time that all threads of a process have used."""
-    threads = [
-        Path(f"/proc/{process}/task/{thread}/schedstat") for thread in os.listdir(f"/proc/{process}/task")
-    ]
-    return sum(int(thread.read_text().split()[0]) for thread in threads) / 1e9
+    """The processor time that a process has used, also in threads that have ended."""
+    clock = ctypes.c_int()
+    assert ctypes.CDLL(None).clock_getcpuclockid(process, ctypes.byref(clock)) == 0
+    return time.clock_gettime(clock.value)
 
 
 def _core_share(address, process):

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from concurrent.futures import ThreadPoolExecutor
+from urllib.request import urlopen
 
 from polity_cli.devcluster import wait_for
 from tests.cluster.commands import OK
-from tests.support.http_nodes import AGENT_WITH_HTTP, ask
+from tests.support.http_nodes import AGENT_WITH_HTTP, PORT, ask, host_of
 
 
 def test_one_node_says_that_it_holds_a_role(cluster):
@@ -66,3 +68,19 @@ def test_one_node_says_that_it_holds_a_role(cluster):
     assert (status, data["holder"]) == (503, None)
     assert "cannot tell who holds clé: 2 of 3 voters are needed; no answer from n1" in data["error"]
     assert ask(n2, "/health") == (200, {"ok": True, "error": ""})
+
+
+def test_metrics_count_the_elections_of_commands(cluster):
+    (node,) = cluster(1, voters="agent", agent_command=AGENT_WITH_HTTP).nodes
+    wait_for((node.state_dir / "polity@n1.counts").exists, 20, "the agent to count")
+    assert node.polity("found", "--expect", "1", "--min-votes", "1").returncode == OK
+    for line in ("elect db", "elect db", "run job -- true"):
+        assert node.polity(*line.split()).returncode == OK
+
+    def elections():
+        with urlopen(f"http://{host_of(node)}:{PORT}/metrics", timeout=30) as response:
+            return dict(
+                re.findall(r'_count\{operation="elect",outcome="(\w+)"\} (.*)', response.read().decode())
+            )
+
+    wait_for(lambda: elections() == {"won": "2.0", "held": "1.0"}, 10, "three elections")

@@ -11,6 +11,7 @@ import pytest
 
 from polity_cli.config import settings
 from polity_cli.http import web
+from polity_cli.http.metrics import Durations
 from polity_cli.http.server import Server
 from tests.cluster.commands import OK, ask
 from tests.docs.json_reference import HTTP
@@ -32,7 +33,7 @@ def url(nodes):
     """The address of a server that shows what n1 sees."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = free.getsockname()
-    server = Server(*address, web.routes(settings.load(environ=nodes["n1"].env)), print)
+    server = Server(*address, web.routes(settings.load(environ=nodes["n1"].env), Durations()), print)
     thread = threading.Thread(target=server.run, daemon=True)
     thread.start()
     yield "http://{}:{}/".format(*address)
@@ -49,7 +50,7 @@ def status(url):
 
 def test_status_tells_what_is_known_and_since_when(nodes, url, monkeypatch):
     monkeypatch.setattr("polity_cli.http.status._FRESH_S", 0)
-    monkeypatch.setattr("polity_cli.http.status._LARGEST_SHARE", 1000)
+    monkeypatch.setattr("polity_cli.http.status._SHARE", 1000)
     ask(nodes["n2"], "elect", "db", "--reason", "first")
     assert nodes["n3"].polity("run", "job", "--slot-id", "7", "--", "false").returncode == 1
     found = status(url)

@@ -135,3 +135,29 @@ def test_many_unknown_roles_are_asked_about_bit_by_bit(monkeypatch):
     for expected in (4, 8, 12):
         session.update(found)
         assert len(session.asked) == len(set(session.asked)) == expected
+
+
+def test_a_single_update_asks_about_all_unknown_roles(monkeypatch):
+    monkeypatch.setattr(changes, "monotonic", (0.2 * tick for tick in range(1000)).__next__)
+    found = Changes(is_once=True)
+    Session({f"r{n}": Log().fill("n1", -90, slot="1") for n in range(20)}, {}).update(found)
+    assert len(found.slots()) == 20
+
+
+def test_few_reasons_are_asked_for_at_once_and_those_of_slots_first(monkeypatch):
+    monkeypatch.setattr(changes, "monotonic", lambda: 0)
+    logs = {f"r{n}": Log().fill("n1", n - 90) for n in range(5)}
+    session, found = Session(logs | {"job": Log().fill("n1", -900, slot="1").empty(-800)}), Changes()
+    for expected in (["job"], ["r4", "r3"], ["r2", "r1"], ["r0"], []):
+        session.asked.clear()
+        session.update(found)
+        assert session.asked == expected
+
+
+def test_a_new_holder_does_not_get_the_date_and_reason_of_the_old_one():
+    session, found = Session({"db": Log().fill("n1", -900, "start")}), Changes()
+    session.update(found)
+    session.known, session.has_quorum = {}, False
+    session.logs["db"].empty(-20).fill("n2", -10)
+    session.update(found)
+    assert found.of("db") is None

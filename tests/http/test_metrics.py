@@ -96,10 +96,29 @@ def test_without_a_quorum_nothing_is_said_of_roles(metrics):
 
 
 def test_names_that_a_program_invents_do_not_fill_prometheus(metrics):
-    roles = [{**STATUS["roles"][0], "role": f"job-{n}"} for n in range(1500)]
+    roles = [{**STATUS["roles"][0], "role": f"job-{n}"} for n in range(1500)] + [ROLES[1]]
     found = samples(metrics.text(STATUS | {"roles": roles}))
     assert found["polity_roles", "held"] == 1500
     assert sum(key[0] == "polity_role_term" for key in found) == 1000
+    assert found["polity_role_holder_gone", "n3", ROLES[1]["role"]] == 1, "its alarm is needed all the same"
+
+
+def test_samples_follow_the_roles(metrics):
+    def terms(*roles):
+        found = samples(metrics.text(STATUS | {"roles": list(roles)}))
+        return [(*key[1:], value) for key, value in found.items() if key[0] == "polity_role_term"]
+
+    a, b, c = ({**ROLES[0], "role": role, "holder": "n\n1"} for role in "abc")
+    assert terms(a, c) == [("n\n1", "a", 1), ("n\n1", "c", 1)]
+    assert terms(a | {"term": 3}, b, c) == [("n\n1", "a", 3), ("n\n1", "b", 1), ("n\n1", "c", 1)]
+    assert terms(c) == [("n\n1", "c", 1)]
+
+
+def test_a_node_has_one_sample_while_its_ledger_is_replaced(metrics):
+    new, *others = STATUS["electorate"]["voters"]
+    electorate = STATUS["electorate"] | {"voters": [new, new | {"answers": False}, *others]}
+    text = metrics.text(STATUS | {"electorate": electorate}).decode()
+    assert re.findall(r'polity_voter_up\{voter="n1"\} (.*)', text) == ["1.0"]
 
 
 def expressions():

@@ -1,0 +1,42 @@
+"""Processes tell the agent of their node how each operation has ended, so that its metrics can count it.
+
+Only an agent that answers HTTP has the socket for that. A report is one datagram, which is dropped unless it
+can be sent at once: no operation waits for the metrics, or fails because of them.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing, suppress
+from math import inf
+
+from polity_cli.c_modules import socket
+from polity_cli.consensus.operation import Purpose, Verdict
+from polity_cli.transport.endpoint import socket_address
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from polity_cli.c_modules import CSocket
+
+_MAX_BYTES = 100
+
+
+def report(path: str, purpose: Purpose, verdict: Verdict, seconds: float) -> None:
+    """Send a report to the socket at `path`, if an agent listens there."""
+    with (
+        suppress(OSError),
+        socket_address(path) as address,
+        closing(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)) as sender,
+    ):
+        sender.setblocking(False)
+        sender.sendto(f"{purpose.value} {verdict.value} {seconds}".encode(), address)
+
+
+def reports(receiver: CSocket) -> Iterator[tuple[Purpose, Verdict, float]]:
+    """Yield the reports as they arrive, except those that this version cannot read."""
+    while True:
+        with suppress(ValueError):
+            purpose, verdict, seconds = receiver.recv(_MAX_BYTES).decode().split()
+            if 0 <= float(seconds) < inf:
+                yield Purpose(purpose), Verdict(verdict), float(seconds)
