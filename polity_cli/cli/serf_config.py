@@ -21,9 +21,9 @@ _MEMBER_EVENTS = "member-join,member-failed,member-leave,member-reap"
 def serf_config(for_agent: bool, location: Location) -> None:
     """Print the configuration that makes a node a voter, as JSON for `serf agent -config-file`.
 
-    It has the tag that marks voters and, unless --agent is given, the event handler that votes. If the
-    configuration has tables [roles.NAME], the handler also starts when nodes come or go, so that it can take
-    over roles. Serf merges several configuration files. No agent needs to run.
+    It has the tag that marks voters and, unless --agent is given, the event handler that votes and records
+    who leaves. If the configuration has tables [roles.NAME], the handler also starts when nodes fail, so that
+    it can take over roles. Serf merges several configuration files. No agent needs to run.
     """
     import json
     import os
@@ -32,6 +32,7 @@ def serf_config(for_agent: bool, location: Location) -> None:
     from polity_cli.cli.command import Answer, print_and_exit
     from polity_cli.config.direct import DirectSettings
     from polity_cli.config.serf_handler import handler_command
+    from polity_cli.voter.departures import query_name
 
     settings = location.settings()
     config: dict[str, object] = {"tags": {settings.namespace: "voter"}}
@@ -54,7 +55,11 @@ def serf_config(for_agent: bool, location: Location) -> None:
             f"query:{settings.namespace}={query_handler}",
             f"user:{settings.namespace}={event_handler}",
         ]
+        left = f"query:{query_name(settings.namespace)}"
         if settings.roles:
-            handlers.append(f"{_MEMBER_EVENTS}={event_handler}")
+            handlers.append(f"{_MEMBER_EVENTS},{left}={event_handler}")
+        else:
+            # The default file may have the roles of another namespace.
+            handlers.append(f"member-join,member-leave,{left}=POLITY_CONFIG={os.devnull} {query_handler}")
         config["event_handlers"] = handlers
     print_and_exit(Answer({}, json.dumps(config, indent=2), note=note), as_json=False)

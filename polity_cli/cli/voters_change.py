@@ -129,9 +129,10 @@ def sync(dry_run: bool, even_if_it_blocks: bool, options: Options) -> None:
     from polity_cli.membership import voters
 
     def wish(invocation: Invocation, found: VoterList) -> Wish:
-        from polity_cli.membership.reconcile import nodes_that_left
+        from polity_cli.membership.reconcile import learn_departures, nodes_that_left
 
         session, names = invocation.session, [e.node for e in found.electorate.voters]
+        learn_departures(session, invocation.settings)
         gone = nodes_that_left(session, names, invocation.settings.state_dir)
         return voters.wish_to_sync(session, found, gone=gone)
 

@@ -13,7 +13,7 @@ checks, and goes on while a node that has left may still come back.
 
 Absent nodes are recorded in a file beside the ledger, because Serf forgets them after a day and when it
 restarts, and so that the grace period continues across processes. The file's modification time shows when the
-last check was.
+last check was. Between checks, the hook records who leaves (`witnesses.py`).
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from polity_cli.client.session import Session
-    from polity_cli.config.settings import ReconcileSettings
+    from polity_cli.config.settings import ReconcileSettings, Settings
     from polity_cli.consensus.electorate import Electorate
     from polity_cli.membership.voters import VoterList
     from polity_cli.transport.port import Node
@@ -155,6 +155,17 @@ def _match(session: Session, found: VoterList, gone: frozenset[str], log: Callab
     return False
 
 
+def learn_departures(session: Session, settings: Settings) -> None:
+    """Record what the hooks know of the voters that Serf has forgotten. Raises PolityError.
+
+    A grace period begins now, because the whole cluster may have been off and be starting node by node.
+    """
+    from polity_cli.membership.witnesses import forgotten_voters
+
+    if forgotten := forgotten_voters(session, settings):
+        _look(session, [e.node for e in session.electorate().voters], settings.state_dir, time(), forgotten)
+
+
 def nodes_that_left(session: Session, voters: Iterable[str], state_dir: str) -> frozenset[str]:
     """The nodes that have left Serf, and those of the `voters` that it has forgotten since."""
     seen = _look(session, voters, state_dir, time()).seen
@@ -228,11 +239,13 @@ def _turn(electorate: Electorate, session: Session) -> int:
     return min(names.index(session.node) if session.node in names else len(names), _MOST_TURNS)
 
 
-def _look(session: Session, voters: Iterable[str], state_dir: str, now_s: float) -> Absences:
-    """Find out which nodes are absent, and record it."""
+def _look(
+    session: Session, voters: Iterable[str], state_dir: str, now_s: float, forgotten: Iterable[Node] = ()
+) -> Absences:
+    """Find out which nodes are absent, and record it. Serf overrules the status of the `forgotten`."""
     path = file_of(state_dir, session.namespace, session.node, "absences")
     known = _read(path, now_s)
-    absences = known.look(session.members(), now_s, voters)
+    absences = known.look([*forgotten, *session.members()], now_s, voters)
     if absences != known:
         _write(path, absences)
     with suppress(OSError):

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from polity_cli.consensus.messages import Message
     from polity_cli.voter.ledger import Ledger
 
+_NAME_BYTES = 128
 _RECONCILE_EVERY_S = 60.0
 """How often commands in the cluster may start the process that looks after the electorate."""
 
@@ -56,12 +57,23 @@ def _handle_event() -> bytes | None:
     name = os.environ.get({"query": "SERF_QUERY_NAME", "user": "SERF_USER_EVENT"}.get(kind, ""), "")
     node = os.environ.get("SERF_SELF_NAME", "")
     if kind.startswith("member-"):
-        if has_roles():
-            _start_failover(state_dir, namespace, kind)
+        import sys
+
+        from polity_cli.voter.departures import Departures
+
+        try:
+            if has_roles():
+                _start_failover(state_dir, namespace, kind)
+        finally:  # a bad configuration file must not hide that a node is back
+            Departures(state_dir, namespace, node).note(kind, sys.stdin.buffer)
         return None
     if name != namespace or not node:
         if not kind:
             raise RuntimeError("this is an event handler for serf agent; see `polity serf-config`")
+        from polity_cli.voter.departures import Departures, query_name
+
+        if kind == "query" and name == query_name(namespace):
+            return Departures(state_dir, namespace, node).answer(_read_stdin(_NAME_BYTES))
         return None
     from polity_cli.voter.handler import respond
     from polity_cli.voter.ledger import Ledger, ledger_path

@@ -16,7 +16,8 @@ def test_the_handler_is_a_command_that_serf_can_run(tmp_path: Path) -> None:
     assert done.returncode == 0, done
     config = json.loads(done.stdout)
     assert config["tags"] == {"db": "voter"}
-    assert [handler.split("=")[0] for handler in config["event_handlers"]] == ["query:db", "user:db"]
+    events = [handler.split("=")[0] for handler in config["event_handlers"]]
+    assert events == ["query:db", "user:db", "member-join,member-leave,query:db/left"]
     command = config["event_handlers"][0].split("=", 1)[1]
     hook = command.split()[-1]
     assert os.path.isabs(hook)
@@ -38,7 +39,7 @@ def test_the_handler_gets_the_address_and_the_file_of_the_token_but_not_the_toke
     token = tmp_path / "token"
     token.write_text("secret\n")
     done = polity("serf-config", "--rpc-addr", "127.0.0.2:7373", "--rpc-auth-file", str(token))
-    (handler, _) = json.loads(done.stdout)["event_handlers"]
+    handler, *_ = json.loads(done.stdout)["event_handlers"]
     assert f"SERF_RPC_ADDR=127.0.0.2:7373 POLITY_RPC_AUTH_FILE={token} " in handler
     assert ("secret" in done.stdout, done.stderr) == (False, "")
     assert "SERF_RPC_ADDR" not in polity("serf-config", SERF_RPC_ADDR="").stdout
@@ -59,9 +60,10 @@ def test_configured_roles_need_a_handler_for_member_events(tmp_path: Path) -> No
     made = json.loads(polity("serf-config", "--state-dir", "/x", "--config", str(config)).stdout)
     query, user, members = made["event_handlers"]
     events, _, command = members.partition("=")
-    assert events == "member-join,member-failed,member-leave,member-reap"
+    assert events == "member-join,member-failed,member-leave,member-reap,query:polity/left"
     # Only the handler of events reads the tables, because there are many queries.
     assert command == user.partition("=")[2] == f"POLITY_CONFIG={config} {query.partition('=')[2]}"
-    assert len(json.loads(polity("serf-config", "--state-dir", "/x").stdout)["event_handlers"]) == 2
+    without = json.loads(polity("serf-config", "--state-dir", "/x").stdout)["event_handlers"][2]
+    assert "=POLITY_CONFIG=/dev/null " in without
     for_agent = polity("serf-config", "--agent", "--config", str(config))
     assert json.loads(for_agent.stdout) == {"tags": {"polity": "voter"}}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import time
 from pathlib import Path
 
@@ -93,3 +94,53 @@ def test_without_agents_commands_keep_the_voters_in_line_with_the_cluster(
         return now.keys() == {"n1", "n2", "n3", "n4"} and now["n4"] != before["n4"]
 
     wait_for(is_in_line, 2 * PATIENCE_S, "n4 to be enrolled anew, and n5 to be removed")
+
+
+@pytest.mark.slow
+def test_hooks_remember_who_left_when_every_serf_has_forgotten(
+    cluster: ClusterFactory, tmp_path: Path
+) -> None:
+    config = tmp_path / "polity.toml"
+    config.write_text("[voters]\nleave_grace_s = 0\n")
+    nodes = cluster(5, voters="none", env={"POLITY_TEND": "1", "POLITY_CONFIG": str(config)})
+    n1, n2, n3, n4, n5 = nodes.nodes
+
+    def restart(*some: DevNode) -> None:
+        for node in some:
+            node.kill()
+        for node in some:
+            node.start()
+        nodes.wait_converged()
+
+    def wait_for_marks(count: int, *some: DevNode) -> None:
+        def are_there() -> bool:
+            return all(len(list(node.state_dir.glob("*.left"))) == count for node in some)
+
+        wait_for(are_there, PATIENCE_S, "Serf to start the hooks")
+
+    for node in nodes.nodes:
+        file = node.folder / "serf.json"
+        printed = json.loads(node.polity("serf-config").stdout)
+        file.write_text(json.dumps(json.loads(file.read_text()) | printed))
+    restart(*nodes.nodes)
+    founded(nodes)
+    n4.leave()
+    wait_for_marks(1, n1)
+    assert ask(n1, "voters", "sync", "--dry-run").code == OK  # so a check has recorded that too
+    n5.leave()
+    wait_for_marks(2, n1, n2, n3)
+    # n4 comes back and fails. n1, which is the first to make changes, misses both.
+    n1.kill()
+    n4.start()
+    wait_for_marks(1, n2, n3)
+    n4.kill()
+    restart(n1, n2, n3)
+    assert all(node.members().keys() == {"n1", "n2", "n3"} for node in (n1, n2, n3))
+    assert ask(n2, "elect", "leader", "--wait", "--timeout", "60").code == OK
+
+    def is_removed() -> bool:
+        time.sleep(2)  # each question starts a hook on every node
+        return "n5" not in enrolled(n1)
+
+    wait_for(is_removed, PATIENCE_S, "n5 to be removed")
+    assert enrolled(n1).keys() == {"n1", "n2", "n3", "n4"}

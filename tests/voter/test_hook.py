@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 import random
 import signal
@@ -369,6 +370,22 @@ def test_a_hook_paused_at_any_time_overwrites_nothing_when_it_continues(founded:
     assert overtaken, "no hook was stopped before it reached the ledger"
 
 
+def test_the_hook_tells_which_voters_left_and_were_not_seen_since(node: HookNode) -> None:
+    def tell(event: str, *names: str, tags: str = "a=b,polity=voter") -> None:
+        lines = "".join(f"{name}\t10.0.0.2\t\t{tags}\n" for name in names)
+        assert node.run(lines.encode(), SERF_EVENT=f"member-{event}") == Result(0, b"", b""), node.log_text()
+
+    tell("join", "n1")
+    tell("leave", "n2", "n3", "../größe 4")
+    tell("leave", "n5", tags="")
+    tell("join", "n2", tags="")
+    tell("failed", "n3")
+    tell("reap", "../größe 4")
+    names = ("n1", "n2", "n3", "../größe 4", "n5")
+    answers = [node.run(name.encode(), SERF_QUERY_NAME="polity/left").out for name in names]
+    assert answers == [b"no", b"no", b"no", b"yes", b"no"]
+
+
 # Failover.
 
 
@@ -391,6 +408,7 @@ def test_a_member_event_starts_the_failover_process_if_there_are_roles(
     config = tmp_path / "polity.toml"
     for name, value in node.env(SERF_EVENT=event, POLITY_CONFIG=str(config)).items():
         monkeypatch.setenv(name, value)
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO()))
     config.write_text("[voters]\n")
     assert (hook._handle_event(), spawned) == (None, [])
     config.write_text("[roles.x]\n")
