@@ -14,6 +14,7 @@ from polity_cli.config.settings import namespace_words
 from polity_cli.doctor.direct import check_direct
 from polity_cli.doctor.electorate import check_electorate, check_holders
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
+from polity_cli.doctor.keys import check_keys
 from polity_cli.doctor.node import (
     check_hook,
     check_ledger,
@@ -48,6 +49,7 @@ def run_checks(load: Callable[[], Settings]) -> list[Finding]:
     try:
         with connect_to_agent(settings) as serf:
             findings += _check_cluster(settings, serf)
+            findings += check_keys(serf)
     except SerfError as error:
         findings.append(Finding("serf", FAIL, str(error), error.hint))
     return [*findings, check_hook()]

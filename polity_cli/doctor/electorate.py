@@ -66,6 +66,8 @@ def check_electorate(
         text = f"Serf does not know {', '.join(forgotten)} any more, but the electorate does"
         advice = f"if the node is gone for good, `polity voters remove {forgotten[0]}`"
         yield Finding("forgotten voters", WARN, text, advice)
+    if has_quorum:
+        yield from _check_changed_nodes(electorate, node, present, status)
     if rolled_back:
         yield rollback("set back", rolled_back)
     yield from _check_copies(electorate, node, present)
@@ -123,6 +125,22 @@ def _check_quorum(electorate: Electorate, present: Present, status: Mapping[str,
     if answering == roll.n:
         advice = way_to_spare(roll)
     return Finding("quorum", WARN, f"{text}: none of them may fail", advice)
+
+
+def _check_changed_nodes(
+    electorate: Electorate, node: str, present: Present, status: Mapping[str, str]
+) -> Iterator[Finding]:
+    """Other nodes that were retired or renamed, or got another disk, and are still enrolled as before."""
+    others = sorted({e.node for e in electorate.voters} - {node})
+    left = [name for name in others if status.get(name) == "left" and name not in present]
+    if left:
+        advice = "start serf there again; if the node is retired or renamed, run `polity voters sync` here"
+        yield Finding("left voters", WARN, f"{', '.join(left)}: left Serf, but still enrolled", advice)
+    anew = [name for name in others if name in present and electorate.node_of(present[name].voter) is None]
+    if anew:
+        text = f"{', '.join(anew)}: the node answers with another ledger than the enrolled one"
+        advice = "if the old ledger is lost, as with another disk, `polity voters sync` enrols the new one"
+        yield Finding("new ledgers", WARN, text, advice)
 
 
 def _check_enrolment(

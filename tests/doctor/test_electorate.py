@@ -64,3 +64,21 @@ def test_a_renamed_node_that_was_enrolled_already_is_told_to_remove_its_old_name
     network.kill("n3")
     found = findings(network, "n4", {"n3": voter_id(3), "n2": voter_id(2)})
     assert found["former name"].advice == "if it is, `polity voters remove n3`"
+
+
+@pytest.mark.parametrize("status", ["left", "failed"])
+def test_a_voter_that_has_left_is_named_even_if_more_may_fail(status):
+    network, _ = polity(5, 5)
+    network.kill("n5")
+    network.status["n5"] = status
+    advised = [found.text for found in findings(network, "n1").values() if "voters sync" in found.advice]
+    assert advised == (["n5: left Serf, but still enrolled"] if status == "left" else [])
+
+
+def test_other_nodes_tell_that_a_voter_has_another_disk():
+    network, _ = polity(5, 6)
+    network.voters["n5"] = network.voters.pop("n6")
+    found = findings(network, "n1")["new ledgers"]
+    assert (found.level, found.text[:3]) == (WARN, "n5:")
+    assert "polity voters sync" in found.advice
+    assert "new ledgers" not in findings(network, "n5"), "the check of its enrolment tells"

@@ -1,0 +1,39 @@
+"""Checks whether a change of Serf's encryption key was left half done. Findings never include a key."""
+
+from __future__ import annotations
+
+from polity_cli.doctor.finding import OK, WARN, Finding
+from polity_cli.errors import SerfRequestError, SerfTimeout
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from polity_cli.serf.client import SerfClient
+
+_TIMEOUT_S = 1.0
+"""Enough for 200 nodes. Serf itself would wait 3 s or more for a node that is silent."""
+
+
+def check_keys(serf: SerfClient) -> Iterator[Finding]:
+    """Compare the keys of the nodes that are alive. Call it last: after a time-out the connection is busy."""
+    if serf.stats().get("serf", {}).get("encrypted") != "true":
+        return
+    try:
+        answer = serf.list_keys(timeout_s=_TIMEOUT_S)
+    except (SerfTimeout, SerfRequestError):
+        yield Finding("keys", OK, "not compared, because a node did not answer in time")
+        return
+    if len(answer.keys) == 1:
+        yield Finding("keys", OK, "Serf has one key, the same on all nodes that are alive")
+        return
+    # Serf does not tell which key is in use, but it does no harm to repeat a step.
+    where, steps = "on all nodes that are alive", "`serf keys -use NEW && serf keys -remove OLD`"
+    if any(count < answer.num_resp for count in answer.keys.values()):
+        where, steps = "but some nodes lack one", f"`serf keys -install NEW`, then {steps}"
+    yield Finding(
+        "keys",
+        WARN,
+        f"a change of Serf's key is not finished: there are {len(answer.keys)} keys, {where}",
+        f"`serf keys -list` shows them. When all nodes are alive and have a `keyring_file`: {steps}",
+    )
