@@ -130,6 +130,25 @@ def check_voter(settings: Settings, serf: SerfClient, node: str, *, has_ledger: 
     """
     program = _voting_program(settings, serf, node)
     timeout_s = _BUSY_TIMEOUT_S if program and has_ledger else _VOTER_TIMEOUT_S
+    answers: list[bytes] = []
+    if program == "polity agent":
+        # Serf logs an error for a query that outlives its client, so try one whose end is worth waiting for.
+        answers, took_ms = _ask_voter(settings, serf, node, _MORE_ANSWERS_S)
+    if not answers:
+        answers, took_ms = _ask_voter(settings, serf, node, timeout_s)
+    if not answers:
+        yield _silence(settings, node, program, has_ledger, timeout_s)
+        return
+    if len(answers) > 1:
+        text = f"{len(answers)} answers came to one query to {node}"
+        yield Finding("answers", WARN, text, "if two nodes have this name, give each a name of its own")
+    yield from _check_answer(settings, node, answers[0], took_ms)
+
+
+def _ask_voter(
+    settings: Settings, serf: SerfClient, node: str, timeout_s: float
+) -> tuple[list[bytes], float]:
+    """The answers to a query to this node, and the milliseconds until the first."""
     started = monotonic()
     question = codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0))
     query = serf.query(settings.namespace, question, filter_nodes=[node], timeout_s=timeout_s)
@@ -143,15 +162,10 @@ def check_voter(settings: Settings, serf: SerfClient, node: str, *, has_ledger: 
         if isinstance(record, Response):
             if not answers:
                 took_ms = (monotonic() - started) * 1000
-                deadline = monotonic() + _MORE_ANSWERS_S
+                if timeout_s > _MORE_ANSWERS_S:
+                    deadline = monotonic() + _MORE_ANSWERS_S
             answers.append(record.payload)
-    if not answers:
-        yield _silence(settings, node, program, has_ledger, timeout_s)
-        return
-    if len(answers) > 1:
-        text = f"{len(answers)} answers came to one query to {node}"
-        yield Finding("answers", WARN, text, "if two nodes have this name, give each a name of its own")
-    yield from _check_answer(settings, node, answers[0], took_ms)
+    return answers, took_ms
 
 
 def _voting_program(settings: Settings, serf: SerfClient, node: str) -> str:
@@ -175,7 +189,8 @@ def _silence(settings: Settings, node: str, program: str, has_ledger: bool, wait
     if not program:
         text = f"no program on {node} answers polity's queries"
         advice = (
-            f"run `polity agent{words}`, or configure serf with the output of `polity serf-config{words}`"
+            f"run `polity agent{words}`, or configure serf with the output of `polity serf-config{words}`. "
+            "If the node shall vote no more, remove the tag from serf's configuration and restart serf"
         )
     elif not has_ledger:
         advice = "it cannot vote without its ledger: see above"

@@ -62,6 +62,7 @@ def test_without_handler_and_agent_the_program_is_missing(settings):
     found = check(settings, Serf(["user:deploy"]))
     assert (found.level, found.text) == (FAIL, "no program on n1 answers polity's queries")
     assert "polity serf-config" in found.advice
+    assert "remove the tag" in found.advice
 
 
 def test_a_handler_that_is_slow_or_queued_is_not_called_missing(settings):
