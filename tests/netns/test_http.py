@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import threading
 import time
+from contextlib import ExitStack, closing
+from itertools import groupby
 
 import pytest
 
 from polity_cli.devcluster import wait_for
+from polity_cli.devcluster.children import Children
 from tests.cluster.commands import OK
+from tests.cluster.test_load_balancers import reached, serve, start
 from tests.netns.cluster import NetCluster
 from tests.support.http_nodes import ask
 
@@ -51,3 +55,42 @@ def test_a_holder_that_is_cut_off_says_503_before_another_says_200(networks, tmp
             checks.join(5)
     assert first.held[-1][0] > cut_s, "a cut alone changes nothing at once"
     assert first.held[-1][0] < second.held[0][1], "n1 still said 200 when n2 had said so"
+
+
+@pytest.mark.slow
+def test_haproxy_leaves_a_holder_that_is_paused_or_cut_off(networks, tmp_path):
+    config = tmp_path / "polity.toml"
+    config.write_text('[http]\nlisten = "0.0.0.0:7380"\n')
+    with NetCluster(3, env={"POLITY_CONFIG": str(config)}) as cluster, ExitStack() as stack:
+        n1, n2, n3 = cluster.nodes
+        assert n1.polity("found", "--expect", "3", "--min-votes", "2", "--wait").returncode == OK
+        assert n1.polity("elect", "web").returncode == OK
+        # The services go on, and HAProxy reaches them all: only its checks keep it from a former holder.
+        for node in cluster.nodes:
+            with cluster.spaces[node.name].inside():
+                serve(node, stack)
+        children = stack.enter_context(closing(Children()))
+        with cluster.outside():
+            wait_for(lambda: ask(n1, "/role/web")[0] == 200, 10, "n1 to say 200")
+            port = start("haproxy", cluster.nodes, tmp_path, children)
+        answers = []
+
+        def wait_until_reached(node):
+            def is_steady():
+                with cluster.outside():
+                    answers.append(reached(port))
+                return answers[-10:] == [node.name] * 10
+
+            wait_for(is_steady, 30, f"requests to reach {node.name}", seen=lambda: str(answers[-10:]))
+
+        wait_until_reached(n1)
+        n1.pause()
+        assert n2.polity("transfer", "web", "--to", "n2", "--wait").returncode == OK
+        wait_until_reached(n2)
+        cluster.heal()
+        cluster.isolate("n2")
+        assert n3.polity("transfer", "web", "--to", "n3", "--wait").returncode == OK
+        wait_until_reached(n3)
+    # HAProxy would take turns between two nodes.
+    names = ["n1", "n2", "n3"]
+    assert [name for name, _ in groupby(answer for answer in answers if answer in names)] == names
