@@ -99,7 +99,12 @@ class Browser:
         message, _, self._received = self._received.partition(b"\0")
         return json.loads(message)
 
-    def open(self, url, *, width=1400, height=900, dark=False):
+    def open(self, url, **screen):
+        self.emulate(**screen)
+        self.ask("Page.navigate", url=url)
+        self.wait_for("document.readyState == 'complete'")
+
+    def emulate(self, *, width=1400, height=900, dark=False):
         self.ask(
             "Emulation.setDeviceMetricsOverride",
             width=width,
@@ -109,8 +114,6 @@ class Browser:
         )
         scheme = {"name": "prefers-color-scheme", "value": "dark" if dark else "light"}
         self.ask("Emulation.setEmulatedMedia", features=[scheme])
-        self.ask("Page.navigate", url=url)
-        self.wait_for("document.readyState == 'complete'")
 
     def run(self, script):
         """Return the value of a JavaScript expression."""

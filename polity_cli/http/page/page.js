@@ -59,6 +59,9 @@ function lasted(begun, ended) {
   return seconds < 7200 ? `${Math.round(seconds / 60)} min` : `${Math.round(seconds / 3600)} h`;
 }
 
+// shard-2 comes before shard-10.
+const byName = new Intl.Collator("en", { numeric: true }).compare;
+
 const isGone = (row) => row.holder !== null && !["alive", "leaving"].includes(row.holder_status);
 
 // What matters most now: a headline, a detail, and what to do.
@@ -184,7 +187,7 @@ function show(id, data, makeItem) {
 function showRoles() {
   const wanted = $("filter").value.trim().toLowerCase();
   const matches = (row) => `${row.role}\n${row.holder ?? "vacant"}`.toLowerCase().includes(wanted);
-  const rows = told.roles.filter(matches).sort((a, b) => isGone(b) - isGone(a));
+  const rows = told.roles.filter(matches).sort((a, b) => isGone(b) - isGone(a) || byName(a.role, b.role));
   const total = told.roles.length;
   const isLong = rows.length > FEW && !showsAll;
   show("roles", isLong ? rows.slice(0, FEW) : rows, roleRow);
