@@ -13,6 +13,7 @@ import pytest
 
 from tests.netns.namespace import ENV
 from tests.samples.machine import ROOT, Site, obstacle
+from tests.samples.test_recipes import recipe
 from tests.samples.test_use import node_json, on_all, wait_until_together
 from tests.support.needs import demand
 
@@ -89,7 +90,7 @@ def test_the_package_is_installed_elects_and_is_removed(debian: Site) -> None:
     old = db2.property("polity", "MainPID")
     db2.do("dpkg --install polity_*.deb")
     assert db2.property("polity", "MainPID") not in (old, "0")
-    db3.do(commands("docs/operations.md", "## Upgrades")[-1])
+    db3.do("\n".join(line for _, line in next(recipe("Removing polity"))))
     left = db3.do("find /etc /usr /var -name '*polity*' -not -path '/var/lib/polity/*'").splitlines()
-    assert sorted(left) == ["/etc/serf/polity.json", "/var/lib/polity"]
+    assert left == ["/var/lib/polity"]
     assert db3.do("ls /var/lib/polity/*.ledger") == "/var/lib/polity/polity@db3.ledger\n"

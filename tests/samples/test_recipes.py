@@ -97,7 +97,7 @@ def test_the_recipes_for_changing_nodes(new_site: Sites) -> None:
     follow(site, retire)
     wait_for_voters(site, "db1", "db2")
 
-    (remove,) = recipe("Removing polity")
+    _, remove = recipe("Removing polity")  # test_debian.py removes the package
     follow(site, remove)
     for host in site.hosts[:2]:
         assert host.run("command -v polity || ls /var/lib/polity /etc/serf/polity.json").stdout == ""
