@@ -12,11 +12,12 @@ from polity_cli.wire import codec, electorate_codec
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterator
     from typing import TypeVar
 
     from polity_cli.consensus.electorate import Electorate
     from polity_cli.consensus.history import HistoryEntry
+    from polity_cli.consensus.listing import Listing
     from polity_cli.consensus.survey import Head
     from polity_cli.consensus.tenure import Tenure
     from polity_cli.transport.port import Heard
@@ -24,7 +25,8 @@ if TYPE_CHECKING:
     R = TypeVar("R", m.RoleList, m.RegisterList, m.TenureList, m.Lease)
 
 _MOST_ASKS = 6
-_UNKNOWN = m.Register()
+_FEW_UNSETTLED = 2
+"""Operations are probably under way on so few roles of a list, and more answers would not settle them."""
 _OLD_VERSION_S = 3.0
 """How long to wait for answers to a question that voters of earlier versions do not know."""
 
@@ -138,34 +140,42 @@ class Queries(Broadcaster):
                 if first and self._clock() < deadline:
                     return None
                 raise
-            if any(answer.more and not answer.registers for answer in answers):
-                return None  # a register does not fit into an answer by Serf
-            # Beyond its last role, an incomplete answer says nothing.
-            ends = [answer.registers[-1][0] for answer in answers if answer.more and answer.registers]
-            cut = min(ends, key=str.encode, default=None)
-            registers = {answer.voter: dict(answer.registers) for answer in answers}
-            for role in sorted(set().union(*registers.values()), key=str.encode):
-                if cut is not None and role.encode() > cut.encode():
-                    break
-                tenure = self._tenure_in(registers, role)
-                if tenure is None:
-                    unsettled.append(role)
-                else:
-                    found[role] = tenure
-            if cut is None:
+            page = self._listing(answers, deadline)
+            if page is None:
+                return None
+            found |= page.tenures
+            unsettled += page.unsettled
+            if page.cut is None:
                 self._report_other_polities(electorate.polity)
                 return found, unsettled
-            after = cut
+            after = page.cut
 
-    def _tenure_in(self, registers: Mapping[bytes, Mapping[str, m.Register]], role: str) -> Tenure | None:
-        """Return the current tenure of a role as the registers of these voters show it, if they settle it."""
-        shown = [known.get(role, _UNKNOWN) for known in registers.values()]
-        tenure = tally.unanimous(shown)
-        if tenure is not None:
-            return tenure
-        assert self.electorate is not None
-        chosen = tally.settled(dict(zip(registers, shown, strict=True)), self.electorate)
-        return chosen and chosen.tenure
+    def _listing(self, answers: list[m.RegisterList], deadline: float) -> Listing | None:
+        """Merge the answers of a quorum, and wait a little for the others if it leaves many roles open.
+
+        A voter that is new or was away knows few roles, and so it answers first.
+        """
+        from polity_cli.consensus import listing  # most commands are about one role
+
+        electorate = self.electorate
+        assert electorate is not None
+        page = listing.read(answers, electorate)
+        if page is None or len(page.unsettled) <= _FEW_UNSETTLED:
+            return page
+        silent = self._alive(electorate.voters) - {answer.voter for answer in answers}
+        until_s = min(deadline, self._clock() + self._ask_again_s())
+        while silent and self._clock() < until_s and not self.should_stop():
+            node, reply = self._listen(until_s) or ("", None)
+            if (
+                isinstance(reply, m.RegisterList)
+                and reply.attempt == answers[0].attempt
+                and reply.voter in silent
+                and electorate.node_of(reply.voter) == node
+            ):
+                self._watch(Got(node, reply, True))
+                silent -= {reply.voter}
+                answers = [*answers, reply]
+        return listing.read(answers, electorate) or page
 
     def list_tenures(
         self, electorate: Electorate, role: str, *, current: Tenure | None, limit: int, timeout_s: float

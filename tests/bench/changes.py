@@ -156,6 +156,9 @@ def _measure(report, node, roles, elect, voters, bars, pause_s):
     assert change.returncode == 0
     report.at_most(f"{roles:,} roles, {voters}: adding a voter", took_s, bars[1], "s")
     report.ratio("... an election meanwhile, to before", during_s, before_s, 2)
+    took_s, lines = timed(_polity, node, "roles")
+    assert lines.count("customer") == roles
+    report.at_most("... `polity roles` afterwards", took_s, bars[0], "s")
 
 
 def _polity(node, *args):

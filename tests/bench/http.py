@@ -15,8 +15,8 @@ from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
 
+from polity_cli import Polity
 from polity_cli.devcluster import DevCluster, wait_for
-from tests.bench.changes import voters_with_roles
 from tests.bench.soak import resident_mb
 from tests.netns.namespace import ENV
 from tests.support.http_nodes import AGENT_WITH_HTTP, PORT, ask, host_of
@@ -68,9 +68,14 @@ def measure_checks(report, rounds):
 def measure_monitoring(report, scrapes):
     """Prometheus asks all four agents every 15 s. On n1 the page is open, and a role changes as often."""
     settings = {"voters": "agent", "agent_command": AGENT_WITH_HTTP, "env": {"POLITY_TEND": "20"}}
-    with voters_with_roles(_ROLES, **settings) as cluster:
+    with DevCluster(3, **settings) as cluster:
         node = cluster.nodes[0]
-        wait_for(lambda: "not enrolled" not in node.polity("voters").stdout, 90, "the fourth voter")
+        assert node.polity("found", "--expect", "3", "--min-votes", "2", "--wait").returncode == 0
+        with Polity.connect(node.rpc_addr, state_dir=str(node.state_dir), vote=False) as polity:
+            for number in range(_ROLES):
+                polity.run_election(f"customer {number:05}").result()
+        cluster.add_node()  # lists take more work if a voter knows few of the roles
+        wait_for(lambda: "4 voters" in node.polity("voters").stdout, 90, "the fourth voter")
         time.sleep(_LOADED_S)
         idle_mb = resident_mb(node.voter_pid)
         _monitor(cluster, "first")  # loads the library of Prometheus

@@ -19,7 +19,7 @@ from collections.abc import Iterable
 from itertools import combinations, pairwise
 from typing import TYPE_CHECKING
 
-from polity_cli.consensus import tally
+from polity_cli.consensus import listing, tally
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.horizon import NO_CLAIM
 from polity_cli.consensus.operation import Verdict
@@ -99,13 +99,17 @@ class Judge:
             there = tuple([i for i, it in enumerate(voters) if it.epoch == epoch])
             for some in self._quorums_of(record, there):
                 self.looks += 1
-                found = tally.settled({self._ids[i]: voters[i].role for i in some}, record)
+                registers = {self._ids[i]: voters[i].role for i in some}
+                found = tally.settled(registers, record)
                 if found is not None and (found not in chosen or found.tenure.term < term):
                     listed = ", ".join(f"{c.tenure} at {c.ballot}" for c in sorted(chosen))
                     raise Violation(
                         f"S3: a look in epoch {epoch} settles {found.tenure} at {found.ballot}, "
                         f"and chosen are {listed}"
                     )
+                shown = listing.current(registers, record)
+                if shown is not None and (shown.term < term or all(shown != c.tenure for c in chosen)):
+                    raise Violation(f"S3: a list in epoch {epoch} shows {shown}, and the term is {term}")
 
     def _quorums_of(self, record: Electorate, positions: tuple[int, ...]) -> list[tuple[int, ...]]:
         """All quorums among the voters at these positions."""
