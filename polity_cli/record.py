@@ -36,7 +36,9 @@ else:
             return record
 
         def _replace(self, /, **changes):
-            record = tuple.__new__(self.__class__, map(changes.pop, self._fields, self))
+            # From a list: Python resizes a tuple that it makes from an iterator, and so collects up to 2,000
+            # free tuples of each size, a megabyte in an agent.
+            record = tuple.__new__(self.__class__, [*map(changes.pop, self._fields, self)])
             if changes:
                 raise ValueError(f"Got unexpected field names: {list(changes)!r}")
             return record

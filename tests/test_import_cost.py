@@ -86,6 +86,7 @@ def test_the_hook_imports_only_these_modules_of_polity():
     assert modules == {
         "polity_cli",
         "polity_cli.config",
+        "polity_cli.config.paths",
         "polity_cli.config.settings",
         "polity_cli.consensus",
         "polity_cli.consensus.acceptor",

@@ -63,12 +63,14 @@ def settled(states: Mapping[bytes, State | Register], electorate: Electorate) ->
 
 
 def unanimous(quorum: Sequence[Register]) -> Tenure | None:
-    """What `settled` finds if a quorum agrees, as for most roles in a long list; otherwise None."""
+    """The settled tenure if a whole quorum has accepted one ballot, as for most roles of a list; or None."""
     first = quorum[0]
-    is_settled = first.confirmed_ballot == first.accepted or (
-        first.confirmed_ballot < first.accepted and not first.accepted.is_fast
-    )
-    return first.tenure if is_settled and quorum.count(first) == len(quorum) else None
+    for other in quorum:
+        if other.accepted != first.accepted or other.confirmed_ballot > first.accepted:
+            return None
+    if first.confirmed_ballot == first.accepted:
+        return first.confirmed  # its own fast vote may have been for a loser
+    return None if first.accepted.is_fast else first.tenure
 
 
 def votes(states: States, base: Ballot, tenure: Tenure) -> frozenset[bytes]:

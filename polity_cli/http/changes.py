@@ -38,8 +38,6 @@ _ROWS = 2 * _TENURES
 """A ledger also has tenures that were never chosen."""
 _ASK_FOR_S = 0.02
 _ASK_ONCE_FOR_S = 10.0
-_REASONS_AT_ONCE = 2
-"""Few, because the other voters seldom know more: most changes were made without a reason."""
 _ANSWER_S = 2.0
 _RECENT_S = 86_400
 _BRIEF_S = 60
@@ -122,10 +120,11 @@ class Changes:
     def _ask(self, session: Session) -> None:
         """Ask a quorum about roles of which too little is known, until the time for that is used up."""
         until_s = monotonic() + (_ASK_ONCE_FOR_S if self._is_once else _ASK_FOR_S)
-        if not self._to_ask and not self._is_once:
-            for role in nlargest(_REASONS_AT_ONCE, self._unexplained, key=self._unexplained.__getitem__):
-                del self._unexplained[role]
-                self._to_ask[role] = self._tenures[role]
+        if self._unexplained and not self._to_ask and not self._is_once:
+            # Only the newest, because the others seldom know more: most changes are made without a reason.
+            role = max(self._unexplained, key=self._unexplained.__getitem__)
+            del self._unexplained[role]
+            self._to_ask[role] = self._tenures[role]
         while self._to_ask and monotonic() < until_s:
             role, tenure = next(iter(self._to_ask.items()))
             try:

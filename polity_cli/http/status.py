@@ -18,6 +18,7 @@ from polity_cli.membership.advice import summary
 from polity_cli.membership.voters import voter_list
 from polity_cli.record import Record
 from polity_cli.system.clock import utc
+from polity_cli.system.memory import return_memory
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -32,6 +33,7 @@ _STALE_S = 14.0
 """Less than the 15 s after which Prometheus often asks again."""
 _SHARE = 0.001
 """The share of a core to aim at. If a look takes 10 ms, it is good for 10 s."""
+_AT_ONCE = 50
 _SERF_S = 5.0
 _ROLES_S = 3.0
 _MANY_ROLES_S = 15.0
@@ -68,7 +70,8 @@ class Status:
                 begun_s = thread_time()
                 self._view = View({}, b"")  # the old one goes first, as they are large with many roles
                 data = self._ask()
-                self._view = View(data, json.dumps(data, separators=(",", ":")).encode())
+                self._view = View(data, _as_json(data, self._roles))
+                return_memory()
                 before_s, self._took_s = self._took_s, thread_time() - begun_s
                 usual_s = min(before_s, self._took_s)  # a single look may have much to catch up on
                 self._look_at_s = monotonic() + min(max(_FRESH_S, usual_s / _SHARE), _STALE_S)
@@ -124,13 +127,19 @@ class Status:
         self._roles = []
         for role, tenure in tenures.items():
             change = self._changes.of(role)
-            self._roles.append(
-                {
-                    "role": role,
-                    "holder": tenure.holder,
-                    "term": tenure.term,
-                    "holder_status": status.get(tenure.holder or ""),
-                    "since": None if change is None else utc(change.at),
-                    "reason": "" if change is None else change.reason,
-                }
-            )
+            row: dict[str, object] = {
+                "role": role,
+                "holder": tenure.holder,
+                "term": tenure.term,
+                "holder_status": status.get(tenure.holder or ""),
+                "since": None if change is None else utc(change.at),
+                "reason": "" if change is None else change.reason,
+            }
+            self._roles.append(row)
+
+
+def _as_json(data: dict[str, object], roles: list[dict[str, object]]) -> bytes:
+    """Encode a few roles at a time, because the encoder takes ten times the memory of its result."""
+    encode = json.JSONEncoder(separators=(",", ":")).encode
+    rows = ",".join(encode(roles[at : at + _AT_ONCE])[1:-1] for at in range(0, len(roles), _AT_ONCE))
+    return encode(data | {"roles": []}).replace('"roles":[]', f'"roles":[{rows}]').encode()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 _M_TRIM_THRESHOLD = -1
 _M_ARENA_MAX = -8
 _KEPT_BYTES = 128 << 10
@@ -19,3 +21,11 @@ def share_memory() -> None:
     if mallopt is not None:
         mallopt(_M_ARENA_MAX, 1)
         mallopt(_M_TRIM_THRESHOLD, _KEPT_BYTES)
+
+
+def return_memory() -> None:
+    """Return to the system what glibc has free between blocks that are in use."""
+    import ctypes
+
+    with suppress(AttributeError):
+        ctypes.pythonapi.malloc_trim(0)

@@ -15,7 +15,7 @@ _is_done = False
 
 
 def load_all(*but: str) -> None:
-    """Import every module that a service or a run may need later, except the packages in `but`.
+    """Import all that a service or a run may need later, except the packages and modules in `but`.
 
     A second call does nothing, since it could find the files of another version.
     """
@@ -29,11 +29,12 @@ def load_all(*but: str) -> None:
 
     # `pkgutil` finds modules too, but imports others for that, which take 2 MB.
     root = os.path.dirname(polity_cli.__file__)
+    unused = tuple(f"polity_cli.{name}." for name in (*_NOT_NEEDED, *but))
     for folder, _, files in os.walk(root):
         package = "polity_cli" + folder.removeprefix(root).replace("/", ".")
         for file in files:
             module = f"{package}.{file.removesuffix('.py')}"
-            if file.endswith(".py") and module.split(".")[1] not in (*_NOT_NEEDED, *but):
+            if file.endswith(".py") and not f"{module}.".startswith(unused):
                 import_module(module.removesuffix(".__init__"))
     # A short command leaves its garbage to its end (`cli/main.py`).
     gc.collect()

@@ -20,6 +20,7 @@ from polity_cli.transport.endpoint import socket_address
 from polity_cli.transport.port import Heard
 from polity_cli.transport.serf_queries import SerfNetwork
 from polity_cli.wire import codec
+from polity_cli.wire.fields import pack
 from polity_cli.wire.frames import MAX_BYTES, REPLY_BYTES, frame, take_frame
 
 TYPE_CHECKING = False
@@ -79,7 +80,7 @@ class AgentLink:
         Returns the number that the answers repeat. With None it is an announcement, without answers.
         """
         self._number = (self._number + 1) % 2**32
-        payload = msgpack.packb([nodes, data])
+        payload = pack([nodes, data])
         message = frame(self._number, payload)
         if nodes is None:
             # Not on this connection: if it is closed while answers are on their way, the agent reads no more.

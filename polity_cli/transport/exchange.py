@@ -33,6 +33,7 @@ from polity_cli.transport.loop import Loop
 from polity_cli.transport.tls import SECRET_BYTES, as_text, client_context, server_context
 from polity_cli.transport.worker import Worker
 from polity_cli.wire.codec import is_about_many
+from polity_cli.wire.fields import pack
 from polity_cli.wire.frames import REPLY_BYTES
 
 TYPE_CHECKING = False
@@ -216,7 +217,7 @@ class Exchange:
         """Send the messages of a process to all voters, or to some, and return their answers."""
 
         def pass_on(number: int, node: str, answer: bytes | None) -> None:
-            channel.send(number, msgpack.packb([node, answer]))
+            channel.send(number, pack([node, answer]))
 
         channel.open()
         while True:

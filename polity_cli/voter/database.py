@@ -94,7 +94,7 @@ class LedgerDb:
 
         SQLite would store values of other types, but no ledger does.
         """
-        if tuple(map(type, row)) == types:
+        if (*map(type, row),) == types:  # `tuple` would leave free tuples behind; see `record.py`
             return
         for value, kind in zip(row, types, strict=True):
             if type(value) is not kind and not (value is None and kind is str):

@@ -11,8 +11,6 @@ bytes, there are 677 left for a query, 658 for a relayed response, and 448 for a
 
 from __future__ import annotations
 
-import msgpack
-
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import FAST, ID_BYTES, MAX_ROUND, Ballot
 from polity_cli.consensus.history import MAX_AT, HistoryEntry
@@ -22,7 +20,7 @@ from polity_cli.consensus.tenure import MAX_NODE_BYTES, MAX_REASON_BYTES, MAX_RO
 from polity_cli.record import make
 from polity_cli.wire.fields import FutureVersion as FutureVersion
 from polity_cli.wire.fields import Garbled as Garbled
-from polity_cli.wire.fields import array, check_version, each, sized, split, text, unpack, whole
+from polity_cli.wire.fields import array, check_version, each, pack, sized, split, text, unpack, whole
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -280,7 +278,7 @@ def encode(
         message = message._replace(registers=packed)  # type: ignore[arg-type]
     if isinstance(message, m.BallotList):
         message = message._replace(roles=tuple(map(_pack_ballots, message.roles)))  # type: ignore[arg-type]
-    data: bytes = msgpack.packb([VERSION, _KINDS[type(message)], *message, *more])
+    data = pack([VERSION, _KINDS[type(message)], *message, *more])
     if most is None:
         most = EVENT_BYTES if isinstance(message, m.Announce) else QUERY_BYTES
         if _KINDS[type(message)] >= _FIRST_REPLY:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from _thread import _local  # `threading` would cost the hook a millisecond
+from collections import deque
+
 import msgpack
 
 TYPE_CHECKING = False
@@ -17,8 +20,10 @@ _MAX_ITEMS = 512
 
 _MIN_REGISTER_BYTES = 16
 """No entry of a long list is shorter."""
-_MAX_KNOWN = 8192
-"""The most decoded entries to keep, which take some megabytes."""
+_KEPT_LISTS = 4
+"""The decoded entries of so many lists are kept."""
+
+_of_thread = _local()
 
 
 class Garbled(ValueError):
@@ -71,11 +76,12 @@ def each(check: Callable[[object], T]) -> Callable[[object], tuple[T, ...]]:
 
     Voters answer much the same, so entries with equal bytes are decoded once.
     """
-    known: dict[object, T] = {}
+    recent: deque[dict[object, T]] = deque(maxlen=_KEPT_LISTS)
 
     def checked(value: object) -> tuple[T, ...]:
-        if len(known) > _MAX_KNOWN:
-            known.clear()
+        known: dict[object, T] = {}
+        for entries in recent.copy():  # other threads may add some
+            known |= entries
         found = []
         for data in array(value):
             if not isinstance(data, bytes):
@@ -84,6 +90,7 @@ def each(check: Callable[[object], T]) -> Callable[[object], tuple[T, ...]]:
             if entry is None:
                 entry = known[data] = check(unpack(data, len(data)))
             found.append(entry)
+        recent.append(dict(zip(array(value), found, strict=True)))
         return tuple(found)
 
     return checked
@@ -118,6 +125,14 @@ def split(data: bytes, most: int, at: int) -> list[object]:
     if data[unpacker.tell() :] not in (b"", b"\n"):
         raise Garbled("something follows the message")
     return fields
+
+
+def pack(value: object) -> bytes:
+    """Encode a value. `msgpack.packb` would get a large buffer from the kernel for each call."""
+    if not hasattr(_of_thread, "packer"):
+        _of_thread.packer = msgpack.Packer()
+    data: bytes = _of_thread.packer.pack(value)
+    return data
 
 
 def unpack(data: bytes, most: int) -> object:

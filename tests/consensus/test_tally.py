@@ -85,7 +85,12 @@ def test_a_quorum_with_one_state_settles_what_it_always_does(accepted, confirmed
     settled = tally.settled(states(same, same), electorate(3))
     assert tenure is None or (settled is not None and tenure == settled.tenure)
     assert (tenure is None) == (confirmed[0] > accepted[0] or (accepted[0].is_fast and confirmed != accepted))
-    assert tally.unanimous([same, same._replace(promised=B3)]) is None
+    assert tally.unanimous([same, same._replace(promised=B4, accepted=B4)]) is None
+
+
+def test_a_voter_that_voted_for_a_loser_lists_the_winner():
+    loser = Register(B1, ZERO.fast, T1._replace(holder="loser"), ZERO.fast, T1)
+    assert tally.unanimous([loser, VOTED]) == T1
 
 
 def test_a_role_without_any_operation_is_settled_as_vacant() -> None:

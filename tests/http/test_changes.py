@@ -146,9 +146,9 @@ def test_a_single_update_asks_about_all_unknown_roles(monkeypatch):
 
 def test_few_reasons_are_asked_for_at_once_and_those_of_slots_first(monkeypatch):
     monkeypatch.setattr(changes, "monotonic", lambda: 0)
-    logs = {f"r{n}": Log().fill("n1", n - 90) for n in range(5)}
+    logs = {f"r{n}": Log().fill("n1", n - 90) for n in range(3)}
     session, found = Session(logs | {"job": Log().fill("n1", -900, slot="1").empty(-800)}), Changes()
-    for expected in (["job"], ["r4", "r3"], ["r2", "r1"], ["r0"], []):
+    for expected in (["job"], ["r2"], ["r1"], ["r0"], []):
         session.asked.clear()
         session.update(found)
         assert session.asked == expected

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from polity_cli.consensus import electorate, proposer, tally
+from polity_cli.consensus import electorate, listing, proposer, tally
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Electorate, Roll
 from polity_cli.consensus.machine import Step
@@ -26,6 +26,7 @@ from tests.model.operations.small_cases import (
     TWO_ELECTIONS_OF_FOUR,
 )
 from tests.model.operations.transitions import NOT_ANSWERS, NOT_LOOKS
+from tests.model.reconfiguration.cases import ANNOUNCED
 from tests.planted_bugs.checks import Directed, ModelCheck, RandomSchedules
 from tests.planted_bugs.registry import bug, harmless
 from tests.simulation import scenarios
@@ -170,6 +171,15 @@ def settled_by_the_highest_accepted(patch: Patch) -> None:
 @bug(ModelCheck(QUERY_AFTER_MISSED_RECALL, "S3", assume=NOT_LOOKS), RandomSchedules("3"))
 def settled_by_any_confirmation(patch: Patch) -> None:
     _settled_with(patch, any_confirmed=True)
+
+
+@bug(ModelCheck(ANNOUNCED, "S3"))
+def listed_by_any_confirmation(patch: Patch) -> None:
+    def confirmed(registers, _):
+        tenure = max(registers.values(), key=lambda it: it.confirmed_ballot).confirmed
+        return None if tenure.is_vacant else tenure
+
+    patch.setattr(listing, "_still_confirmed", confirmed)
 
 
 @bug(ModelCheck(TWO_ELECTIONS, "S3", assume=NOT_LOOKS), RandomSchedules("5"))

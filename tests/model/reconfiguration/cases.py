@@ -152,6 +152,9 @@ MEETING = across("1-3", "meeting", elect("A", 0, 2), elect("B", 5, 2))
 SETTLED = across("3-4", "settled", elect("A", 0, 1), elect("B", 5, 3, stands=True))
 """What all old voters accepted need not be carried over, as they are a quorum of the new ones."""
 
+ANNOUNCED = across("1-3", "announced", elect("A", 0, 1), recall("R", 3), news=True)
+"""Voters know a tenure as confirmed, accept it again in the change, and may miss that it is over."""
+
 FORGOTTEN = across("1-3", "forgotten", elect("A", 0, 2), elect("B", 5, 3, stands=True), forgotten=True)
 """The change leaves a forgotten role behind, while its name comes back."""
 
@@ -182,6 +185,7 @@ CI = (
     *(STANDS[shape] for shape in ("1-3", "3-1", "3-4", "3-others")),
     MEETING,
     SETTLED,
+    ANNOUNCED,
     FORGOTTEN,
     OVERLOOKED,
     HANDED_ON,
@@ -190,6 +194,7 @@ CI = (
 """These take half a minute."""
 
 FULL = (
+    across("3-4", "announced", elect("A", 0, 1, stands=True), recall("R", 3), news=True),
     STANDS["3-5"],
     STANDS["5-3"],
     *(JOINT[shape] for shape in ("1-3", "3-1", "3-4", "3-5", "3-others")),
@@ -202,6 +207,8 @@ FULL = (
 FLOORS = {
     "1-3/forgotten": 2_500,
     "1-3/overlooked": 70,
+    "1-3/announced": 1_100,
+    "3-4/announced": 8_600,
     "1-4/votes-travel": 21_900,
     "1-3/stands": 700,
     "3-1/stands": 1_100,
