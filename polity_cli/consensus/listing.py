@@ -33,16 +33,10 @@ def read(answers: Sequence[RegisterList], electorate: Electorate) -> Listing | N
     cut = min((answer.registers[-1][0] for answer in answers if answer.more), key=str.encode, default=None)
     lists = {answer.voter: dict(answer.registers) for answer in answers}
     found = Listing({}, [], cut)
-    is_quorum: dict[tuple[bytes, ...], bool] = {}
     for role in sorted(set().union(*lists.values()), key=str.encode):
         if cut is not None and role.encode() > cut.encode():
             break
-        registers = {voter: known[role] for voter, known in lists.items() if role in known}
-        knowing = tuple(registers)
-        if knowing not in is_quorum:
-            is_quorum[knowing] = electorate.is_quorum(knowing)
-        tenure = tally.unanimous(list(registers.values())) if is_quorum[knowing] else None
-        tenure = tenure or current(dict.fromkeys(lists, _UNKNOWN) | registers, electorate)
+        tenure = current({voter: known.get(role, _UNKNOWN) for voter, known in lists.items()}, electorate)
         if tenure is None:
             found.unsettled.append(role)
         else:
@@ -52,7 +46,7 @@ def read(answers: Sequence[RegisterList], electorate: Electorate) -> Listing | N
 
 def current(registers: Mapping[bytes, Register], electorate: Electorate) -> Tenure | None:
     """The tenure of a role at some instant after a quorum was asked for these; None if that is not known."""
-    tenure = _still_confirmed(registers, electorate)
+    tenure = tally.unanimous([*registers.values()]) or _still_confirmed(registers, electorate)
     if tenure is not None:
         return tenure
     chosen = tally.settled(registers, electorate)
@@ -69,4 +63,4 @@ def _still_confirmed(registers: Mapping[bytes, Register], electorate: Electorate
     newest = max(registers.values(), key=lambda it: it.confirmed_ballot)
     ballot, tenure = newest.confirmed_ballot, newest.confirmed
     agreeing = {voter for voter, it in registers.items() if it.accepted <= ballot or it.tenure == tenure}
-    return tenure if electorate.is_quorum(agreeing) else None
+    return tenure if len(agreeing) == len(registers) or electorate.is_quorum(agreeing) else None

@@ -148,7 +148,8 @@ class Server:
             before_s, used_s = used_s, time.thread_time()
             rests_until_s = max(rests_until_s, now_s - _SAVED_S) + (used_s - before_s) / _SHARE
             rests_until_s = min(rests_until_s, now_s + _REST_S)
-            time.sleep(max(0.0, rests_until_s - now_s))
+            if rests_until_s > now_s:
+                time.sleep(rests_until_s - now_s)
         while self._waiting:
             self._end(self._oldest())
 

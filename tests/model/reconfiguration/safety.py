@@ -107,9 +107,9 @@ class Judge:
                         f"S3: a look in epoch {epoch} settles {found.tenure} at {found.ballot}, "
                         f"and chosen are {listed}"
                     )
-                for shown in listing.current(registers, record), tally.unanimous([*registers.values()]):
-                    if shown is not None and (shown.term < term or all(shown != c.tenure for c in chosen)):
-                        raise Violation(f"S3: a list in epoch {epoch} shows {shown}, and the term is {term}")
+                shown = listing.current(registers, record)
+                if shown is not None and (shown.term < term or all(shown != c.tenure for c in chosen)):
+                    raise Violation(f"S3: a list in epoch {epoch} shows {shown}, and the term is {term}")
 
     def _quorums_of(self, record: Electorate, positions: tuple[int, ...]) -> list[tuple[int, ...]]:
         """All quorums among the voters at these positions."""
