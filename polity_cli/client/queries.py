@@ -5,8 +5,9 @@ from __future__ import annotations
 from polity_cli.client.broadcast import Broadcaster, Got
 from polity_cli.consensus import history, survey, tally
 from polity_cli.consensus import messages as m
+from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.epochs import Learning
-from polity_cli.consensus.tenure import MAX_TERM
+from polity_cli.consensus.tenure import ELECTORATE, MAX_TERM
 from polity_cli.errors import NoQuorum
 from polity_cli.wire import codec, electorate_codec
 
@@ -22,11 +23,11 @@ if TYPE_CHECKING:
     from polity_cli.consensus.tenure import Tenure
     from polity_cli.transport.port import Heard
 
-    R = TypeVar("R", m.RoleList, m.RegisterList, m.TenureList, m.Lease)
+    R = TypeVar("R", m.RoleList, m.RegisterList, m.TenureList, m.Lease, m.State)
 
 _MOST_ASKS = 6
 _FEW_UNSETTLED = 2
-"""Operations are probably under way on so few roles of a list, and more answers would not settle them."""
+"""If a list leaves this few roles open, a query for each is as quick as waiting for more answers."""
 _OLD_VERSION_S = 3.0
 """How long to wait for answers to a question that voters of earlier versions do not know."""
 
@@ -151,7 +152,7 @@ class Queries(Broadcaster):
             after = page.cut
 
     def _listing(self, answers: list[m.RegisterList], deadline: float) -> Listing | None:
-        """Merge the answers of a quorum, and wait a little for the others if it leaves many roles open.
+        """Merge the answers of a quorum, and find out more if they leave many roles open.
 
         A voter that is new or was away knows few roles, and so it answers first.
         """
@@ -160,8 +161,21 @@ class Queries(Broadcaster):
         electorate = self.electorate
         assert electorate is not None
         page = listing.read(answers, electorate)
-        if page is None or len(page.unsettled) <= _FEW_UNSETTLED:
-            return page
+        if page is not None and len(page.unsettled) > _FEW_UNSETTLED:
+            answers = self._with_late(answers, electorate, deadline)
+            page = listing.read(answers, electorate)
+        if page is not None and len(page.unsettled) > _FEW_UNSETTLED and electorate.epoch > 1:
+            # Horizons only rise: a voter that shows none now had none when it made its list.
+            states = self._of_quorum(lambda head: m.Read(*head, ELECTORATE), m.State, deadline, "try again")
+            page = listing.read(
+                answers, electorate, {it.voter for it in states if it.confirmed_ballot == ZERO}
+            )
+        return page
+
+    def _with_late(
+        self, answers: list[m.RegisterList], electorate: Electorate, deadline: float
+    ) -> list[m.RegisterList]:
+        """Return the answers of a quorum, with those of the other voters that follow soon."""
         silent = self._alive(electorate.voters) - {answer.voter for answer in answers}
         until_s = min(deadline, self._clock() + self._ask_again_s())
         while silent and self._clock() < until_s and not self.should_stop():
@@ -175,7 +189,7 @@ class Queries(Broadcaster):
                 self._watch(Got(node, reply, True))
                 silent -= {reply.voter}
                 answers = [*answers, reply]
-        return listing.read(answers, electorate) or page
+        return answers
 
     def list_tenures(
         self, electorate: Electorate, role: str, *, current: Tenure | None, limit: int, timeout_s: float

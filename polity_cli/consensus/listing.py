@@ -1,4 +1,9 @@
-"""Who holds which role, from the lists of registers with which a quorum has answered one question."""
+"""Who holds which role, from the lists of registers with which a quorum has answered one question.
+
+A voter that does not list a role has never heard of it, or has deleted it below its horizon (`horizon.py`).
+In the second case another voter, which was away, may still list a holder that was recalled long ago. So only
+voters without a horizon count for roles that they do not list.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +13,7 @@ from polity_cli.record import Record
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Collection, Mapping, Sequence
 
     from polity_cli.consensus.electorate import Electorate
     from polity_cli.consensus.messages import RegisterList
@@ -25,7 +30,9 @@ class Listing(Record):
     cut: str | None
 
 
-def read(answers: Sequence[RegisterList], electorate: Electorate) -> Listing | None:
+def read(
+    answers: Sequence[RegisterList], electorate: Electorate, without_horizon: Collection[bytes] = ()
+) -> Listing | None:
     """Merge the answers of a quorum; None if a register does not fit into an answer by Serf."""
     if any(answer.more and not answer.registers for answer in answers):
         return None
@@ -33,10 +40,16 @@ def read(answers: Sequence[RegisterList], electorate: Electorate) -> Listing | N
     cut = min((answer.registers[-1][0] for answer in answers if answer.more), key=str.encode, default=None)
     lists = {answer.voter: dict(answer.registers) for answer in answers}
     found = Listing({}, [], cut)
+    # Only a change of the electorate raises a horizon.
+    blank = {voter: _UNKNOWN for voter in lists if electorate.epoch == 1 or voter in without_horizon}
+    is_quorum: dict[tuple[bytes, ...], bool] = {}
     for role in sorted(set().union(*lists.values()), key=str.encode):
         if cut is not None and role.encode() > cut.encode():
             break
-        tenure = current({voter: known.get(role, _UNKNOWN) for voter, known in lists.items()}, electorate)
+        registers = blank | {voter: known[role] for voter, known in lists.items() if role in known}
+        if (voters := tuple(registers)) not in is_quorum:
+            is_quorum[voters] = electorate.is_quorum(voters)
+        tenure = current(registers, electorate) if is_quorum[voters] else None
         if tenure is None:
             found.unsettled.append(role)
         else:

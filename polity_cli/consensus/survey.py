@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     Head = tuple[bytes, bytes, int]
     """The first fields of a question: attempt, polity and epoch."""
-    Answer = m.RoleList | m.RegisterList | m.TenureList | m.Lease
+    Answer = m.RoleList | m.RegisterList | m.TenureList | m.Lease | m.State
 
 QUICK_ASKS = 4
 """This many questions make up for lost packets. Gossip also goes to dead nodes: with three of five nodes

@@ -1,11 +1,15 @@
 """Lists of roles, also if a new voter knows none of them."""
 
+from itertools import count
+
 import pytest
 
 from polity_cli.client.operations import OperationRunner
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.tenure import VACANT
+from polity_cli.consensus.enrolment import Wish
+from polity_cli.consensus.operation import Order, Purpose
+from polity_cli.consensus.tenure import VACANT, forgetting_claim
 from polity_cli.voter.handler import handle
 from tests.support.fake_network import SeededDraws, founded
 
@@ -16,6 +20,8 @@ ROLES = [f"role {number:02}" for number in range(30)]
 def carried_over(*, is_confirmed):
     """Four voters, of which n1 is new and answers first."""
     network, record = founded(4)
+    record = record._replace(epoch=3)
+    network.enter(record)
     network.message_bytes = 2000
     for node in ("n2", "n3", "n4"):
         for role in ROLES:
@@ -58,3 +64,29 @@ def test_a_late_answer_counts_only_from_its_own_node(senders):
     network, record = carried_over(is_confirmed=False)
     network.tamper = lambda node, data: [(it, data) for it in (senders if node == "n4" else [node])]
     assert listed(network, record) == ({}, ROLES)
+
+
+@pytest.mark.parametrize("forgotten", [ROLES[:1], ROLES[:4]], ids=["one", "several"])
+def test_a_voter_that_was_away_brings_back_no_holder_of_a_forgotten_role(forgotten):
+    network, record = founded(5)
+    draws = SeededDraws()
+    draws.round_floor = count(1, 10).__next__
+    runner = OperationRunner(network, clock=network.clock, draws=draws)
+
+    def run(purpose, *roles):
+        for role in roles:
+            claim = forgetting_claim(draws.id()) if purpose is Purpose.FORGET else draws.id()
+            runner.run(Order(purpose, role, "n1", claim), record, local=None, timeout_s=15)
+
+    run(Purpose.ELECT, *forgotten, "web")
+    network.kill("n1")
+    run(Purpose.RECALL, *forgotten)
+    run(Purpose.FORGET, *forgotten)
+    fewer = Wish(strike=frozenset({"n5"})).applied_to(record.current)
+    record = runner.change(record, fewer, node="n2", timeout_s=60).electorate
+    network.down.clear()
+    network.status.clear()
+    network.enter(record, "n1")
+    assert network.voters["n2"].roles() == ["web"]
+    tenures, unsettled = listed(network, record)
+    assert ([*tenures], unsettled) == (["web"], forgotten)
