@@ -201,7 +201,8 @@ class Session(RoleNames):
         deadline = deadline_of(timeout_s)
         found: dict[str, Tenure] = {}
         listed = None
-        if roles is None or self.is_listing_quicker(len(roles)):
+        # Not for few roles: finding out that voters of earlier versions make no lists takes seconds.
+        if roles is None or (len(roles) > _LISTED and self.is_listing_quicker(len(roles))):
             listed = self._query(
                 lambda electorate, left_s: self.operations.list_holders(electorate, timeout_s=left_s),
                 timeout_s,

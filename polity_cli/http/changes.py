@@ -63,7 +63,7 @@ class Change(Record):
 class Changes:
     """What the logs of all roles say. Call `update` with the current tenures, as a quorum reported them.
 
-    With `is_once` there will be only one update, for metrics. So it takes more time to ask for missing logs.
+    With `is_once` there will be only one update, for metrics. It takes more time, and asks only about slots.
     """
 
     def __init__(self, *, is_once: bool = False) -> None:
@@ -110,7 +110,8 @@ class Changes:
         rows = [] if session.ledger is None else session.ledger.history(role, MAX_TERM, _ROWS)
         known = merged([rows], tenure)
         if not self._take(role, tenure, known):
-            self._to_ask[role] = tenure
+            if tenure.slot or not self._is_once:
+                self._to_ask[role] = tenure
         elif _lacks_reason(known[0]):
             if tenure.is_vacant and tenure.slot:  # this reason tells how the command has ended
                 self._to_ask[role] = tenure

@@ -173,7 +173,8 @@ def _cluster(status: dict[str, Any]) -> Iterator[Metric]:
     info = _gauge("info", "The version, and the node that tells this.", labels=("version", "node"))
     info.add_metric([__version__, status["node"] or ""], 1)
     yield info
-    yield _gauge("has_quorum", "Whether a quorum of the voters answers this node.", is_told)
+    has_quorum = is_told or bool(electorate and electorate["has_quorum"])  # a long list may time out
+    yield _gauge("has_quorum", "Whether a quorum of the voters answers this node.", has_quorum)
     if electorate is not None:
         yield from _voters(electorate)
     if is_told:

@@ -32,10 +32,13 @@ if TYPE_CHECKING:
 
 _TIMEOUT_S = 1.5
 """An answer that takes longer is hardly worth anything to a load balancer."""
+_PROBE_S = 0.5
 _PAUSE_S = 0.05
 """Between readings, so that clients who ask for many names cause few."""
 _SESSION_S = 10.0
 """What a session knows of its node and the electorate may be out of date later."""
+_NO_LIST_S = 600.0
+"""If a quorum makes no list, as voters of earlier versions do not, roles are read one by one for so long."""
 _DATES_S = 0.5
 """If a reading takes longer than this, the dates of new tenures wait for the next one."""
 _MAX_KNOWN = 1000
@@ -66,6 +69,7 @@ class RoleReader:
         self._settings = settings
         self._log = log
         self._failures = 0
+        self._no_list_until_s = 0.0
         self._memory: Memory | None = None
         self._changed = threading.Condition()
         self._current = _Batch()
@@ -147,12 +151,24 @@ class RoleReader:
         roles = sorted(wanted, key=self._age_s)
         while roles:
             begun_s = boottime_s()
-            tenures = _tenures(session, roles)
+            tenures = self._some_tenures(session, roles)
             ended_s = boottime_s()
             for role, tenure in tenures.items():
                 self.known[role] = updated(self.known.get(role), tenure, begun_s, ended_s)
             roles = roles[len(tenures) :]
             self.read_s = begun_s
+
+    def _some_tenures(self, session: Session, roles: list[str]) -> dict[str, Tenure]:
+        """Return the tenures of all these roles, of the first, or of none. Raises the errors of a query."""
+        if monotonic() < self._no_list_until_s or not session.is_listing_quicker(len(roles)):
+            return {roles[0]: _tenure(session, roles[0])}
+        try:
+            listed = session.holders(timeout_s=_TIMEOUT_S)
+        except NoQuorum:
+            _tenure(session, roles[0], _PROBE_S)  # raises if there really is no quorum
+            self._no_list_until_s = monotonic() + _NO_LIST_S
+            return {}  # the next reading counts from its own beginning
+        return {role: _find(role, listed) for role in roles}
 
     def _read_dates(self, session: Session, roles: set[str], until_s: float) -> None:
         """Read since when the tenures of these roles last, unless it is known or later than `until_s`."""
@@ -175,19 +191,13 @@ class RoleReader:
             self._log(f"HTTP clients cannot be told who holds a role: {self.problem}")
 
 
-def _tenures(session: Session, roles: list[str]) -> dict[str, Tenure]:
-    """Return the tenures of the first of these roles, or of all, as a quorum knows them.
-
-    Raises the errors of a query.
-    """
-    if session.is_listing_quicker(len(roles)):
-        listed = session.holders(timeout_s=_TIMEOUT_S)
-        return {role: _find(role, listed) for role in roles}
+def _tenure(session: Session, role: str, timeout_s: float = _TIMEOUT_S) -> Tenure:
+    """Return the tenure of a role as a quorum knows it. Raises the errors of a query."""
     try:
-        (tenure,) = session.holders(roles[:1], timeout_s=_TIMEOUT_S).values()
-        return {roles[0]: tenure}
+        (tenure,) = session.holders([role], timeout_s=timeout_s).values()
+        return tenure
     except BadInput:  # no node has held a role of that name, nor can any
-        return {roles[0]: VACANT}
+        return VACANT
 
 
 def _find(role: str, listed: Mapping[str, Tenure]) -> Tenure:

@@ -12,7 +12,7 @@ from time import monotonic, thread_time, time
 
 from polity_cli.client.connect import open_session
 from polity_cli.client.local import known_roles, tenure_in
-from polity_cli.errors import NoQuorum, PolityError
+from polity_cli.errors import NoQuorum, PolityError, TwoPolities
 from polity_cli.http.changes import Changes
 from polity_cli.membership.advice import summary
 from polity_cli.membership.voters import voter_list
@@ -36,8 +36,9 @@ _SHARE = 0.001
 _AT_ONCE = 50
 _SERF_S = 5.0
 _ROLES_S = 3.0
-_MANY_ROLES_S = 15.0
-"""For the list of roles if a quorum is known to answer: by hooks, each dozen takes a round of gossip."""
+_MANY_ROLES_S = 7.0
+"""For the list of roles if a quorum is known to answer. Hooks are slow, but Prometheus waits only 10 s."""
+_ONCE_ROLES_S = 30.0
 _VOTERS_S = 2.0
 
 
@@ -84,8 +85,14 @@ class Status:
         try:
             with open_session(self._settings, _SERF_S) as session:
                 self._node = session.node
-                electorate = summary(voter_list(session, timeout_s=_VOTERS_S))
-                self._read_roles(session, _MANY_ROLES_S if electorate["has_quorum"] else _ROLES_S)
+                limit_s = _ROLES_S
+                try:
+                    electorate = summary(voter_list(session, timeout_s=_VOTERS_S))
+                    if electorate["has_quorum"]:
+                        limit_s = _ONCE_ROLES_S if self._is_once else _MANY_ROLES_S
+                except TwoPolities as failure:  # this node's own polity may still tell its roles
+                    error = failure
+                self._read_roles(session, limit_s)
         except PolityError as failure:
             error = failure
         return {

@@ -44,7 +44,7 @@ def forgotten_voters(session: Session, settings: Settings) -> list[Node]:
 
 
 def _ask(serf: SerfClient, query: str, name: str, electorate: Electorate, alive: set[str]) -> str | None:
-    """The status of the node `name`; None if too few saw it leave, but no voter contradicts them."""
+    """The status of the node `name`; None if too few voters answer, but all of these saw it leave."""
     payload = name.encode(errors="surrogateescape")
     answers: dict[str, bytes] = {}
     queries = (serf.query(query, payload, relay_factor=RELAY_FACTOR, timeout_s=s) for s in _TIMEOUTS_S)

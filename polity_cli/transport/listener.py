@@ -44,9 +44,9 @@ def listen_locally(path: str, kind: int = socket.SOCK_STREAM) -> socket.socket:
         os.unlink(path)
     listener = socket.socket(socket.AF_UNIX, kind)
     try:
+        os.fchmod(listener.fileno(), 0o600)  # `bind` gives the file this mode
         with socket_address(path) as address:
             listener.bind(address)
-        os.chmod(path, 0o600)  # nobody can connect before `listen`
         if kind == socket.SOCK_STREAM:
             listener.listen()
     except BaseException:

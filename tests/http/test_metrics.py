@@ -89,9 +89,11 @@ def test_what_a_quorum_tells(metrics):
     assert ("polity_slot_begun_timestamp_seconds", "done", "backup") not in found
 
 
-def test_without_a_quorum_nothing_is_said_of_roles(metrics):
-    found = samples(metrics.text(STATUS | {"outcome": "no_quorum"}))
-    assert found["polity_has_quorum",] == 0
+@pytest.mark.parametrize("has_quorum", [False, True])
+def test_without_a_list_nothing_is_said_of_roles(metrics, has_quorum):
+    electorate = STATUS["electorate"] | {"has_quorum": has_quorum}
+    found = samples(metrics.text(STATUS | {"outcome": "no_quorum", "electorate": electorate}))
+    assert found["polity_has_quorum",] == has_quorum
     assert not [key for key in found if key[0].startswith(("polity_role", "polity_slot"))]
 
 

@@ -10,6 +10,7 @@ import pytest
 from polity_cli.client.explain import error_of
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import VACANT
+from polity_cli.errors import NoQuorum
 from polity_cli.http import roles
 from polity_cli.http.future import Future
 from polity_cli.http.holding import Known
@@ -106,3 +107,19 @@ def test_names_that_no_role_can_have_are_not_asked_for(web):
         with pytest.raises(BadRequest):
             web.answer(name)
     assert not web._reader.wanted
+
+
+def test_roles_are_read_one_by_one_if_voters_make_no_list():
+    lists = []
+
+    def holders(names=None, *, timeout_s):
+        if names is None:
+            lists.append(timeout_s)
+            raise NoQuorum("voters of an earlier version are silent")
+        return {names[0]: HELD}
+
+    reader, session = RoleReader(None, print), SimpleNamespace(holders=holders, is_listing_quicker=bool)
+    for wanted in ({"a", "b"}, {"c", "d"}):
+        reader._read_tenures(session, wanted)
+    assert {role: known.tenure for role, known in reader.known.items()} == dict.fromkeys("abcd", HELD)
+    assert len(lists) == 1

@@ -1,5 +1,6 @@
 """Reports of operations reach the agent, and never hinder the process that sends them."""
 
+import os
 import socket
 
 from polity_cli.consensus.operation import Purpose, Verdict
@@ -13,6 +14,7 @@ WON = Purpose.ELECT, Verdict.WON, 0.25
 def test_unreadable_reports_are_skipped(tmp_path):
     path = str(tmp_path / "counts")
     with listen_locally(path, socket.SOCK_DGRAM) as receiver, socket_address(path) as address:
+        assert os.stat(path).st_mode & 0o777 == 0o600
         for data in (b"", b"\xff", b"elect newer 1", b"elect won nan", b"elect won -1"):
             receiver.sendto(data, address)
         report(path, *WON)
