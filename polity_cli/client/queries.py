@@ -160,8 +160,8 @@ class Queries(Broadcaster):
 
         electorate = self.electorate
         assert electorate is not None
-        page = listing.read(answers, electorate)
-        if page is not None and len(page.unsettled) > _FEW_UNSETTLED:
+        page = listing.read(answers, electorate, most_unsettled=_FEW_UNSETTLED)
+        if page is None:
             answers = self._with_late(answers, electorate, deadline)
             page = listing.read(answers, electorate)
         if page is not None and len(page.unsettled) > _FEW_UNSETTLED and electorate.epoch > 1:

@@ -31,9 +31,13 @@ class Listing(Record):
 
 
 def read(
-    answers: Sequence[RegisterList], electorate: Electorate, without_horizon: Collection[bytes] = ()
+    answers: Sequence[RegisterList],
+    electorate: Electorate,
+    without_horizon: Collection[bytes] = (),
+    *,
+    most_unsettled: int | None = None,
 ) -> Listing | None:
-    """Merge the answers of a quorum; None if a register does not fit into an answer by Serf."""
+    """Merge the answers of a quorum; None if too many roles stay open, or a register fits in no answer."""
     if any(answer.more and not answer.registers for answer in answers):
         return None
     # Beyond its last role, an incomplete answer says nothing.
@@ -51,6 +55,8 @@ def read(
             is_quorum[voters] = electorate.is_quorum(voters)
         tenure = current(registers, electorate) if is_quorum[voters] else None
         if tenure is None:
+            if len(found.unsettled) == most_unsettled:
+                return None
             found.unsettled.append(role)
         else:
             found.tenures[role] = tenure

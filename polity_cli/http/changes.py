@@ -69,6 +69,7 @@ class Changes:
     def __init__(self, *, is_once: bool = False) -> None:
         self._is_once = is_once
         self._tenures: dict[str, Tenure] = {}
+        self._changed: set[str] = set()
         self._to_ask: dict[str, Tenure] = {}
         self._unexplained: dict[str, int] = {}
         """Roles of which only the reason is missing, and when each has changed."""
@@ -91,8 +92,8 @@ class Changes:
         found = latest + nlargest(MAX_SLOTS - len(latest), others, key=_begun_at)
         return sorted(found, key=_begun_at, reverse=True)
 
-    def update(self, session: Session, tenures: Mapping[str, Tenure], *, may_ask: bool = True) -> None:
-        """Read the logs of the roles that have changed since the last call."""
+    def update(self, session: Session, tenures: Mapping[str, Tenure], *, may_ask: bool = True) -> set[str]:
+        """Read the logs of the roles that have changed; return the roles with news since the last return."""
         for role in self._tenures.keys() - tenures.keys():
             self._forget(role)
         for role, tenure in tenures.items():
@@ -101,10 +102,13 @@ class Changes:
         if may_ask:
             self._ask(session)
         self._changes = {(change.role, change.term): change for change in self.newest()}
+        changed, self._changed = self._changed, set()
+        return changed
 
     def _read(self, session: Session, role: str, tenure: Tenure) -> None:
         """Take a new tenure from this node's ledger, and note what the other voters have to add."""
         self._tenures[role] = tenure
+        self._changed.add(role)
         for outdated in (self._latest, self._to_ask, self._unexplained):
             outdated.pop(role, None)
         rows = [] if session.ledger is None else session.ledger.history(role, MAX_TERM, _ROWS)
@@ -133,6 +137,7 @@ class Changes:
             except NoQuorum:
                 return  # the next update asks again
             del self._to_ask[role]
+            self._changed.add(role)
             self._take(role, tenure, log)
 
     def _take(self, role: str, tenure: Tenure, log: Sequence[HistoryEntry]) -> bool:

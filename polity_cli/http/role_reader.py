@@ -212,5 +212,8 @@ def _find(role: str, listed: Mapping[str, Tenure]) -> Tenure:
 
 def _date(session: Session, role: str, tenure: Tenure) -> str | None:
     """Return since when a tenure lasts, by the voters' clocks."""
-    entries = session.tenures(role, limit=1, timeout_s=_TIMEOUT_S) if tenure.term else []
+    # The voters know the role by this name if the ledger has the tenure under it. That saves a query.
+    is_named = session.ledger is not None and session.ledger.register(role).tenure == tenure
+    current = tenure if is_named else None
+    entries = session.tenures(role, current=current, limit=1, timeout_s=_TIMEOUT_S) if tenure.term else []
     return next((utc(entry.at) for entry in entries if entry.term == tenure.term), None)

@@ -129,19 +129,22 @@ class Status:
 
     def _take(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
         tenures = {role: tenure for role, tenure in tenures.items() if not tenure.is_unused}
-        self._changes.update(session, tenures, may_ask=self._confirmed_at is not None)
+        changed = self._changes.update(session, tenures, may_ask=self._confirmed_at is not None)
         status = {node.name: node.status for node in session.last_members}
+        before = {row["role"]: row for row in self._roles if row["role"] not in changed}
         self._roles = []
         for role, tenure in tenures.items():
-            change = self._changes.of(role)
-            row: dict[str, object] = {
-                "role": role,
-                "holder": tenure.holder,
-                "term": tenure.term,
-                "holder_status": status.get(tenure.holder or ""),
-                "since": None if change is None else utc(change.at),
-                "reason": "" if change is None else change.reason,
-            }
+            row, holder_status = before.get(role), status.get(tenure.holder or "")
+            if row is None or row["holder_status"] != holder_status:
+                change = self._changes.of(role)
+                row = {
+                    "role": role,
+                    "holder": tenure.holder,
+                    "term": tenure.term,
+                    "holder_status": holder_status,
+                    "since": None if change is None else utc(change.at),
+                    "reason": "" if change is None else change.reason,
+                }
             self._roles.append(row)
 
 

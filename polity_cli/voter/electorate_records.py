@@ -91,7 +91,8 @@ def _save(ledger: Ledger, message: m.Offer | m.Delta, pages: dict[int, bytes], c
         is_complete = not is_new
         for page, data in pages.items():
             is_complete = is_complete or transaction.save_page(message.digest, page, count, data)
-        record = ledger.record(message.digest) if is_complete and (is_new or message.chosen) else None
+        is_news = is_new or (message.chosen and message.digest != transaction.me.digest)
+        record = ledger.record(message.digest) if is_complete and is_news else None
         if record is not None:
             # A voter must not hold a record that it cannot decode: it would accept the record and never enter
             # it. So an error here rolls back the transaction, and with it the last page.

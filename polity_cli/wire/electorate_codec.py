@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import msgpack
-
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
 from polity_cli.consensus.quorum import QuorumRule, classic_quorum
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, is_joint_epoch
 from polity_cli.errors import BadInput
+from polity_cli.record import make
 from polity_cli.wire import codec
-from polity_cli.wire.fields import Garbled, array, check_version, sized, text, unpack, whole
+from polity_cli.wire.fields import Garbled, array, check_version, pack, sized, text, unpack, whole
 
 RECORD_VERSION = 1
 """Independent of the version of messages: the bytes of a record must not change, as their digest names it."""
@@ -25,12 +24,8 @@ def encode_record(record: Electorate) -> bytes:
 
 
 def _pack_record(record: Electorate) -> bytes:
-    rolls = [
-        [[[e.voter, e.node] for e in roll.voters], roll.rule.millionths, roll.rule.min_votes]
-        for roll in record.rolls
-    ]
-    data: bytes = msgpack.packb([RECORD_VERSION, record.polity, record.epoch, rolls])
-    return data
+    rolls = [[roll.voters, roll.rule.millionths, roll.rule.min_votes] for roll in record.rolls]
+    return pack([RECORD_VERSION, record.polity, record.epoch, rolls])
 
 
 def decode_record(data: bytes) -> Electorate:
@@ -55,7 +50,7 @@ def _roll(value: object) -> Roll:
     enrolled = []
     for entry in array(voters):
         voter, node = array(entry, 2)
-        enrolled.append(Enrolled(sized(voter, ID_BYTES), text(node, 1, MAX_NODE_BYTES)))
+        enrolled.append(make(Enrolled, (sized(voter, ID_BYTES), text(node, 1, MAX_NODE_BYTES))))
     if (
         not enrolled
         or len(enrolled) > MAX_VOTERS

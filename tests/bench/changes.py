@@ -47,10 +47,11 @@ def measure_growth(report, is_quick):
         report.ratio(
             f"adding a voter: {roles:,} roles to 10, by role", [cost_of_change(roles, 3)], [few], 1.2
         )
-    few = cost_of_change(100, 3)
     for voters in (9,) if is_quick else (9, 30):
-        cost = cost_of_change(100, voters)
-        report.ratio(f"adding a voter: {voters} voters to 3, by role and voter", [cost], [few], 1.2)
+        turns = [(cost_of_change(100, voters), cost_of_change(100, 3)) for _ in range(7)]
+        report.ratio(
+            f"adding a voter: {voters} voters to 3, by role and voter", *zip(*turns, strict=True), 1.2
+        )
 
 
 def cost_of_change(roles, voters):

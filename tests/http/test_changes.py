@@ -51,7 +51,7 @@ class Session:
         return self.logs[role].entries
 
     def update(self, changes):
-        changes.update(self, {role: log.tenure for role, log in self.logs.items()})
+        return changes.update(self, {role: log.tenure for role, log in self.logs.items()})
 
 
 def rows(found):
@@ -150,8 +150,9 @@ def test_few_reasons_are_asked_for_at_once_and_those_of_slots_first(monkeypatch)
     session, found = Session(logs | {"job": Log().fill("n1", -900, slot="1").empty(-800)}), Changes()
     for expected in (["job"], ["r2"], ["r1"], ["r0"], []):
         session.asked.clear()
-        session.update(found)
+        changed = session.update(found)
         assert session.asked == expected
+        assert changed == set(session.logs if expected == ["job"] else expected)
 
 
 def test_a_new_holder_does_not_get_the_date_and_reason_of_the_old_one():
