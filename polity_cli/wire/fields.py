@@ -10,7 +10,7 @@ import msgpack
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from typing import TypeVar
+    from typing import Any, TypeVar
 
     T = TypeVar("T")
 
@@ -20,9 +20,9 @@ _MAX_ITEMS = 512
 
 _MIN_REGISTER_BYTES = 16
 """No entry of a long list is shorter."""
-_KEPT_LISTS = 4
-"""The decoded entries of so many lists are kept."""
 
+_recent: deque[tuple[object, dict[object, Any]]] = deque(maxlen=4)
+"""The latest lists: the check of each, and its decoded entries by their bytes."""
 _of_thread = _local()
 
 
@@ -76,12 +76,12 @@ def each(check: Callable[[object], T]) -> Callable[[object], tuple[T, ...]]:
 
     Voters answer much the same, so entries with equal bytes are decoded once.
     """
-    recent: deque[dict[object, T]] = deque(maxlen=_KEPT_LISTS)
 
     def checked(value: object) -> tuple[T, ...]:
         known: dict[object, T] = {}
-        for entries in recent.copy():  # other threads may add some
-            known |= entries
+        for kind, entries in _recent.copy():  # other threads may add some
+            if kind is check:
+                known |= entries
         found = []
         for data in array(value):
             if not isinstance(data, bytes):
@@ -90,7 +90,7 @@ def each(check: Callable[[object], T]) -> Callable[[object], tuple[T, ...]]:
             if entry is None:
                 entry = known[data] = check(unpack(data, len(data)))
             found.append(entry)
-        recent.append(dict(zip(array(value), found, strict=True)))
+        _recent.append((check, dict(zip(array(value), found, strict=True))))
         return tuple(found)
 
     return checked
@@ -130,7 +130,7 @@ def split(data: bytes, most: int, at: int) -> list[object]:
 def pack(value: object) -> bytes:
     """Encode a value. `msgpack.packb` would get a large buffer from the kernel for each call."""
     if not hasattr(_of_thread, "packer"):
-        _of_thread.packer = msgpack.Packer()
+        _of_thread.packer = msgpack.Packer(**{"buf_size": 1024} if msgpack.version >= (1, 1) else {})
     data: bytes = _of_thread.packer.pack(value)
     return data
 
