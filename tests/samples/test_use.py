@@ -140,6 +140,21 @@ def test_with_the_serf_sample_hooks_vote(cron: Site) -> None:
 
 
 @pytest.mark.slow
+def test_commands_leave_no_error_in_the_log_of_serf(site: Site) -> None:
+    host = site["db3"]
+    host.do("systemd-run --unit=monitor sh -c 'serf monitor -log-level=err >/run/errors'")
+    host.do("polity elect quiet --wait --timeout 60", timeout_s=90)
+    wait_for(lambda: "Failed to stream" in host.read("/run/errors"), 60, "Serf to report the query")
+    with without_cron(host):
+        host.do("systemctl stop monitor serf")
+        assert host.property("serf", "Result") == "success"
+        host.do("systemctl start serf")
+        wait_until_together(site)
+    assert "Gracefully shutting down" in host.log()
+    assert "Failed to stream" not in host.log()
+
+
+@pytest.mark.slow
 def test_the_agent_unit_is_active_when_it_votes_and_stops_cleanly(site: Site) -> None:
     start = "systemctl enable --now polity"
     install, _, without_hook = installation("Agent service").partition(f"{start}\n")
