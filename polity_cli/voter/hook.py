@@ -91,13 +91,13 @@ def _handle_event() -> bytes | None:
 
 
 def _is_about_role(message: Message) -> bool:
-    """Return whether a message comes from a command about a role.
+    """Return whether a message comes from a command about one role, or about all.
 
     Messages about the electorate must start nothing, as they may come from the process that would be started.
     """
-    from polity_cli.consensus.messages import Read, Stand
+    from polity_cli.consensus.messages import ListRegisters, Read, Stand
 
-    return isinstance(message, Read | Stand) and message.role != ""
+    return isinstance(message, ListRegisters) or (isinstance(message, Read | Stand) and message.role != "")
 
 
 def _start_reconciling(state_dir: str, namespace: str, node: str) -> None:

@@ -488,6 +488,8 @@ def test_a_command_about_a_role_starts_a_look_at_the_electorate_once_a_minute(
     os.close(lock)
     assert ask(about_role) == 1
     file.unlink()
+    assert ask(m.ListRegisters(ATTEMPT, POLITY, 1, "")) == 1
+    file.unlink()
     file.mkdir()
     os.utime(file, (0, 0))
     assert ask(about_role) == 0, "it answers, and starts nothing that it could not limit"
