@@ -255,17 +255,8 @@ def serve(settings: Settings) -> None:
 
 def unused_packages(settings: Settings) -> list[str]:
     """Return the packages and modules that an agent with these settings never needs."""
-    unused = [
-        "api",
-        "cli",
-        "fencing",
-        "run",
-        "voter.hook",
-        "voter.hook_log",
-        "voter.backup",
-        "consensus.rescue",
-    ]
-    unused += ["membership.rescue", "membership.dissolve"]
+    unused = ["api", "cli", "fencing", "run", "voter.hook", "voter.hook_log"]
+    unused += ["consensus.rescue", "membership.rescue", "membership.dissolve", "voter.backup"]
     unused += [] if settings.roles else ["failover"]
     unused += [] if settings.watch else ["watch"]
     unused += [] if settings.http else ["http"]

@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 
 TENURES = 20
 """The default length of a role's log."""
+_FEW_NAMES = 10
 _LISTED = 10
 """A list of all roles takes as long as reading a tenth of them one by one."""
 
@@ -202,7 +203,7 @@ class Session(RoleNames):
         found: dict[str, Tenure] = {}
         listed = None
         # Not for few roles: finding out that voters of earlier versions make no lists takes seconds.
-        if roles is None or (len(roles) > _LISTED and self.is_listing_quicker(len(roles))):
+        if roles is None or (len(roles) > _FEW_NAMES and self.is_listing_quicker(len(roles))):
             listed = self._query(
                 lambda electorate, left_s: self.operations.list_holders(electorate, timeout_s=left_s),
                 timeout_s,

@@ -64,7 +64,7 @@ def read(
 
 
 def current(registers: Mapping[bytes, Register], electorate: Electorate) -> Tenure | None:
-    """The tenure of a role at some instant after a quorum was asked for these; None if that is not known."""
+    """The tenure of a role at some instant after the question, or None. `registers` must be a quorum's."""
     tenure = tally.unanimous([*registers.values()]) or _still_confirmed(registers, electorate)
     if tenure is not None:
         return tenure

@@ -14,7 +14,7 @@ from polity_cli.client.connect import open_session
 from polity_cli.client.local import only_look_alike
 from polity_cli.consensus.names import current_form, forms_of
 from polity_cli.consensus.tenure import VACANT
-from polity_cli.errors import BadInput, NoQuorum
+from polity_cli.errors import BadInput, LedgerError, NoQuorum
 from polity_cli.http.future import Future
 from polity_cli.http.holding import Known, updated
 from polity_cli.http.memory import Memory
@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 _TIMEOUT_S = 1.5
 """An answer that takes longer is hardly worth anything to a load balancer."""
 _PROBE_S = 0.5
+"""For one role after a list has failed. Short, because clients have waited for the list already."""
 _PAUSE_S = 0.05
 """Between readings, so that clients who ask for many names cause few."""
 _SESSION_S = 10.0
@@ -176,7 +177,7 @@ class RoleReader:
             tenure = self.known[role].tenure
             is_dated = self.dates.get(role, (0, None))[0] == tenure.term
             if not is_dated and boottime_s() < until_s:
-                with suppress(NoQuorum):
+                with suppress(NoQuorum, LedgerError):  # a missing date must not fail the reading
                     self.dates[role] = tenure.term, _date(session, role, tenure)
 
     def _age_s(self, role: str) -> float:

@@ -33,6 +33,8 @@ _STALE_S = 14.0
 """Less than the 15 s after which Prometheus often asks again."""
 _SHARE = 0.001
 """The share of a core to aim at. If a look takes 10 ms, it is good for 10 s."""
+_LARGEST_SHARE = 0.01
+"""Goes before `_STALE_S`, which matters with thousands of roles."""
 _AT_ONCE = 50
 _SERF_S = 5.0
 _ROLES_S = 3.0
@@ -75,7 +77,8 @@ class Status:
                 return_memory()
                 before_s, self._took_s = self._took_s, thread_time() - begun_s
                 usual_s = min(before_s, self._took_s)  # a single look may have much to catch up on
-                self._look_at_s = monotonic() + min(max(_FRESH_S, usual_s / _SHARE), _STALE_S)
+                pause_s = max(_FRESH_S, min(usual_s / _SHARE, _STALE_S), usual_s / _LARGEST_SHARE)
+                self._look_at_s = monotonic() + pause_s
             return self._view
 
     def _ask(self) -> dict[str, object]:
@@ -94,7 +97,7 @@ class Status:
                     error = failure
                 self._read_roles(session, limit_s)
         except PolityError as failure:
-            error = failure
+            error = error or failure
         return {
             "node": self._node,
             "outcome": "told" if error is None else "no_quorum" if isinstance(error, NoQuorum) else "error",

@@ -43,6 +43,7 @@ def url(nodes, monkeypatch):
     """The address of a server that shows what n1 sees."""
     monkeypatch.setattr("polity_cli.http.status._FRESH_S", 0)
     monkeypatch.setattr("polity_cli.http.status._SHARE", 1000)
+    monkeypatch.setattr("polity_cli.http.status._LARGEST_SHARE", 1000)
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = free.getsockname()
     server = Server(*address, web.routes(settings.load(environ=nodes["n1"].env), Durations()), print)
