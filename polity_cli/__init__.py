@@ -6,9 +6,8 @@ this package for every query and needs none of them.
 
 from __future__ import annotations
 
-__version__ = "0.1.0"
-
 _MODULES = {
+    "__version__": "polity_cli.version",
     "Polity": "polity_cli.api",
     "Election": "polity_cli.api",
     "SerfClient": "polity_cli.serf.client",
@@ -43,6 +42,7 @@ if TYPE_CHECKING:
     from polity_cli.errors import SlotTaken as SlotTaken
     from polity_cli.serf.client import SerfClient as SerfClient
     from polity_cli.serf.lamport import LamportWindow as LamportWindow
+    from polity_cli.version import __version__ as __version__
 
 
 def __getattr__(name: str) -> object:

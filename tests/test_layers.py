@@ -14,14 +14,14 @@ PACKAGE = Path(__file__).parents[1] / "polity_cli"
 LAYERS = [
     ["__main__"],
     ["cli"],
-    ["api", "agent", "devcluster", "edges", "runner", "successor", "caretaker", "settings"],
-    ["doctor", "http"],
-    ["failover", "fencing", "membership", "run", "watch"],
+    ["agent", "devcluster", "edges", "runner", "successor", "caretaker", "settings"],
+    ["__init__", "doctor", "http"],
+    ["api", "failover", "fencing", "membership", "run", "watch"],
     ["client"],
     ["transport", "voter"],
     ["config", "wire"],
     ["consensus", "serf", "system"],
-    ["c_modules", "errors", "record", "__init__"],
+    ["c_modules", "errors", "record", "version"],
 ]
 LAYER_OF = {name: len(LAYERS) - at for at, names in enumerate(LAYERS) for name in names}
 
@@ -29,19 +29,15 @@ LAYER_OF = {name: len(LAYERS) - at for at, names in enumerate(LAYERS) for name i
 PURE = {"__future__", "collections", "collections.abc", "enum", "typing", "unicodedata"}
 
 
-def imports(node):
-    """Yield the modules that the code may import when it runs, including those inside functions."""
-    for child in ast.iter_child_nodes(node):
-        match child:
-            case ast.If(test=ast.Name(id="TYPE_CHECKING")):
-                yield from imports(ast.Module(child.orelse, []))
+def imports(tree):
+    """Yield the modules that the code imports anywhere: also inside functions, and for annotations."""
+    for node in ast.walk(tree):
+        match node:
             case ast.Import(names=names):
                 yield from (name.name for name in names)
             case ast.ImportFrom(module=str(module), names=names):
                 is_package = (PACKAGE.parent / module.replace(".", "/")).is_dir()
                 yield from (f"{module}.{name.name}" for name in names) if is_package else [module]
-            case _:
-                yield from imports(child)
 
 
 def violations(package, source):
@@ -82,9 +78,8 @@ def test_modules_import_each_other_in_no_circle():
         ("client", "def f():\n    from polity_cli import agent"),
         ("run", "import polity_cli.watch.poller"),
         ("consensus", "try:\n    pass\nexcept E:\n    import random"),
-        ("consensus", "if TYPE_CHECKING:\n    pass\nelse:\n    import time"),
+        ("consensus", "if TYPE_CHECKING:\n    from polity_cli.wire.codec import Garbled"),
     ],
 )
 def test_a_wrong_import_is_found(package, source):
     assert len(violations(package, source)) == 1
-    assert violations(package, f"if TYPE_CHECKING:\n    {source.splitlines()[-1].strip()}") == []

@@ -9,9 +9,9 @@ import contextlib
 import os
 import sys
 
-from polity_cli import __version__
 from polity_cli.cli.interruption import handle_ending_signals, stop_timer
 from polity_cli.errors import PolityError
+from polity_cli.version import __version__
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

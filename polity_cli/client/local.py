@@ -8,14 +8,14 @@ from __future__ import annotations
 import os
 
 from polity_cli.consensus.history import merged
-from polity_cli.consensus.names import composed, current_form, forms_of, look_alikes
+from polity_cli.consensus.names import composed, forms_of, look_alikes
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, MAX_TERM, check_name, check_role
 from polity_cli.errors import BadInput, SerfProtocolError, Unfit
 from polity_cli.voter.ledger import Ledger, ledger_path
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Mapping
 
     from polity_cli.consensus.history import HistoryEntry
     from polity_cli.consensus.tenure import Tenure
@@ -100,3 +100,19 @@ def known_roles(ledger: Ledger) -> tuple[str, ...]:
 def known_history(ledger: Ledger, role: str, *, limit: int) -> list[HistoryEntry]:
     """The latest decided tenures of a role in the ledger, the newest first."""
     return merged([ledger.history(_meant_name(ledger, role), MAX_TERM, -1)])[:limit]
+
+
+def current_form(
+    tenures: Mapping[str, Tenure], *, holder: str | None = None, forgets: bool = False
+) -> str | None:
+    """Return the form of a name that a command means, or None if no node has held any.
+
+    `tenures` has the forms in the order of `forms_of`. The first form that is held counts; with a `holder`,
+    the first that this node holds. A command that `forgets` a role begins with the last form that is vacant.
+    """
+    used = {form: tenure for form, tenure in tenures.items() if tenure.term}
+    if forgets:
+        wanted = [form for form, t in reversed(used.items()) if t.is_vacant and not t.is_forgotten]
+    else:
+        wanted = [form for form, t in used.items() if not t.is_vacant and holder in (None, t.holder)]
+    return next(iter((*wanted, *used)), None)

@@ -17,11 +17,10 @@ from contextlib import suppress
 
 from polity_cli.client.broadcast import deadline_of, left
 from polity_cli.client.explain import error_of, shell_word
-from polity_cli.client.local import only_look_alike
+from polity_cli.client.local import current_form, only_look_alike
 from polity_cli.client.node import DEFAULT_TIMEOUT_S, LocalNode
 from polity_cli.consensus.names import (
     composed,
-    current_form,
     forms_of,
     invisible_in,
     is_quoted,

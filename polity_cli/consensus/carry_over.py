@@ -21,19 +21,15 @@ from __future__ import annotations
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import tally
-from polity_cli.consensus.ballot import ZERO, Ballot
+from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.machine import Step
+from polity_cli.consensus.reconfiguration_state import Carry
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.record import Record
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from polity_cli.consensus.machine import Draws
-    from polity_cli.consensus.reconfiguration_state import Reconfiguration
-
-    Registers = dict[str, m.Register]
-    Waiting = tuple[tuple[int, str], ...]
-    """Roles that are not carried over yet, each behind the highest round that is known of it."""
+    from polity_cli.consensus.reconfiguration_state import Reconfiguration, Registers, Waiting
 
 AT_ONCE = 1
 """The most messages under way at a time. Elections wait until voters have handled them, and a hook takes long
@@ -51,27 +47,6 @@ _HEAD_BYTES = 64
 """More than a message or an answer takes without its roles."""
 _REGISTER_BYTES = 90
 """What a role usually takes in an answer, without names and slots. In a message it takes less."""
-
-
-class Carry(Record):
-    """Roles that are carried over together, at one ballot.
-
-    It first waits for promises, and when it has sent `tenures`, one for each role, for acceptances. `agreed`
-    has the registers with which each voter has given them. `highest_round` is the highest that a voter has
-    promised for one of these roles. Without an attempt, this waits: for another proposer, or to let the
-    voters rest.
-    """
-
-    roles: tuple[str, ...]
-    highest_round: int
-    attempt: bytes = b""
-    ballot: Ballot = ZERO
-    tenures: tuple[Tenure, ...] = ()
-    agreed: tuple[tuple[bytes, Registers], ...] = ()
-    outbid: frozenset[str] = frozenset()
-    asks: int = 0
-    begun_at_s: float = 0.0
-    wake_at_s: float = 0.0
 
 
 def begin(change: Reconfiguration, now_s: float, draws: Draws) -> Step[Reconfiguration]:

@@ -18,16 +18,40 @@ from polity_cli.record import Record
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from typing import TypeVar
+    from typing import Protocol, Self, TypeVar
 
     from polity_cli.consensus.electorate import Electorate
-    from polity_cli.consensus.machine import Codec, Draws
-    from polity_cli.consensus.operation import Proposer
-    from polity_cli.consensus.reconfiguration_state import Reconfiguration
-    from polity_cli.consensus.survey import Survey
+    from polity_cli.consensus.machine import Codec, Draws, Running
 
-    Asking = TypeVar("Asking", Proposer, Survey)
-    Offering = TypeVar("Offering", Proposer, Survey, Reconfiguration)
+    class MayOffer(Running, Protocol):
+        """The state of an operation that offers its record to voters that are behind."""
+
+        @property
+        def has_offered(self) -> bool: ...
+        def _replace(self, *, has_offered: bool = ...) -> Self: ...
+
+    class MayLearn(MayOffer, Protocol):
+        """The state of an operation that also fetches a newer record, and goes on with that."""
+
+        @property
+        def electorate(self) -> Electorate: ...
+        @property
+        def attempt(self) -> bytes: ...
+        @property
+        def learning(self) -> Learning | None: ...
+        @property
+        def fetches(self) -> int: ...
+        def _replace(
+            self,
+            *,
+            has_offered: bool = ...,
+            learning: Learning | None = ...,
+            fetches: int = ...,
+            wake_at_s: float = ...,
+        ) -> Self: ...
+
+    Offering = TypeVar("Offering", bound=MayOffer)
+    Asking = TypeVar("Asking", bound=MayLearn)
 
 FETCHES = 4
 """How many times a page of a newer record is requested before the operation continues without it."""
@@ -142,13 +166,13 @@ def hear(
     return Step(state)
 
 
-def fetch_again(state: Asking, now_s: float) -> Step[Asking] | None:
+def fetch_again(state: Asking, until_s: float) -> Step[Asking] | None:
     """Request the current page of a newer record again; None if nothing is fetched, or it takes too long.
 
-    The operation itself waits meanwhile: voters that are silent in its old epoch may be no voters any more.
+    The operation waits `until_s` for it: voters that are silent in its old epoch may be no voters any more.
     """
     if state.learning is None or state.fetches >= FETCHES:
         return None
-    state = state._replace(wake_at_s=now_s + state.pace.ask_again_s, fetches=state.fetches + 1)
+    state = state._replace(wake_at_s=until_s, fetches=state.fetches + 1)
     assert state.learning is not None
     return Step(state, (state.learning.message,), again=True)

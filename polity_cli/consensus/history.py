@@ -19,7 +19,6 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from polity_cli.consensus.messages import Register
     from polity_cli.consensus.tenure import Tenure
 
 
@@ -60,21 +59,6 @@ def entry_of(tenure: Tenure, at: int, *, is_chosen: bool, reason: str = "") -> H
     at = max(0, min(at, MAX_AT))
     slot = "" if tenure.is_vacant or tenure.slot == tenure.after_slot else tenure.slot
     return HistoryEntry(*tenure[:4], slot, at, is_chosen, reason)
-
-
-def new_entries(before: Register, after: Register, at: int, reason: str = "") -> list[HistoryEntry]:
-    """The new entries of a voter whose register of a role changes. `reason` belongs to the new tenure.
-
-    A vote also shows the vacancy that is to be filled, which the voter may have missed.
-    """
-    found = []
-    if after.tenure != before.tenure:
-        if after.accepted.is_fast:
-            found.append(entry_of(after.tenure.vacancy_before(), at, is_chosen=False))
-        found.append(entry_of(after.tenure, at, is_chosen=False, reason=reason))
-    if after.confirmed != before.confirmed:
-        found.append(entry_of(after.confirmed, at, is_chosen=True))
-    return [entry for entry in found if entry.term]
 
 
 def whole_terms(page: Sequence[HistoryEntry], more: bool) -> Sequence[HistoryEntry]:

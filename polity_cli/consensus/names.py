@@ -15,9 +15,8 @@ from __future__ import annotations
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping
+    from collections.abc import Collection, Iterable
 
-    from polity_cli.consensus.tenure import Tenure
 
 _JOINERS = "\u200c\u200d"
 """They join letters in some scripts, and parts of emoji, but nothing in ASCII."""
@@ -60,22 +59,6 @@ def forms_of(name: str, stored: Iterable[str]) -> list[str]:
     """Return the forms of a name among these, the composed one first."""
     forms = [form for form in stored if composed(form) == composed(name)]
     return sorted(forms, key=lambda form: (form != composed(name), form))
-
-
-def current_form(
-    tenures: Mapping[str, Tenure], *, holder: str | None = None, forgets: bool = False
-) -> str | None:
-    """Return the form of a name that a command means, or None if no node has held any.
-
-    `tenures` has the forms in the order of `forms_of`. The first form that is held counts; with a `holder`,
-    the first that this node holds. A command that `forgets` a role begins with the last form that is vacant.
-    """
-    used = {form: tenure for form, tenure in tenures.items() if tenure.term}
-    if forgets:
-        wanted = [form for form, t in reversed(used.items()) if t.is_vacant and not t.is_forgotten]
-    else:
-        wanted = [form for form, t in used.items() if not t.is_vacant and holder in (None, t.holder)]
-    return next(iter((*wanted, *used)), None)
 
 
 def invisible_in(name: str) -> str | None:

@@ -9,9 +9,10 @@ from polity_cli.consensus import epochs, horizon, tally
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.machine import Step
-from polity_cli.consensus.reconfiguration_state import Reconfiguration, back_off, end, enter, offer_pages
+from polity_cli.consensus.reconfiguration_state import Reconfiguration
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
+from polity_cli.consensus.reconfiguration_steps import back_off, end, enter, offer_pages
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

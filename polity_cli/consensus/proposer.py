@@ -148,7 +148,7 @@ def wake(
     if op.phase is Phase.DONE:
         return Step(op)
     op = op._replace(has_offered=False)
-    if (fetch := epochs.fetch_again(op, now_s)) is not None:
+    if (fetch := epochs.fetch_again(op, now_s + op.pace.ask_again_s)) is not None:
         return fetch
     op = op._replace(learning=None, fetches=0)
     if alive is not None:

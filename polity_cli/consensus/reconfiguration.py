@@ -49,8 +49,10 @@ from polity_cli.consensus import carry_over, inventory, next_record
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.electorate import Electorate, Roll
 from polity_cli.consensus.machine import Step
-from polity_cli.consensus.reconfiguration_state import (
-    Reconfiguration,
+from polity_cli.consensus.reconfiguration_state import Reconfiguration
+from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
+from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
+from polity_cli.consensus.reconfiguration_steps import (
     back_off,
     end,
     enter,
@@ -58,8 +60,6 @@ from polity_cli.consensus.reconfiguration_state import (
     offer_missing,
     offer_pages,
 )
-from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
-from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -1,30 +1,29 @@
-"""The state of a change of the electorate, the messages of each phase, and the steps between phases."""
+"""A change of the electorate: its phases, its state while it runs, and its outcome."""
 
 from __future__ import annotations
 
 from enum import Enum
 
-from polity_cli.consensus import carry_over, epochs, horizon, inventory
+from polity_cli.consensus import epochs, inventory
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
-from polity_cli.consensus.machine import Progress, Step
+from polity_cli.consensus.machine import Progress
 from polity_cli.consensus.operation import Pace
-from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.consensus.tenure import Tenure
 from polity_cli.record import Record
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from polity_cli.consensus.machine import Codec, Draws
+    Registers = dict[str, m.Register]
+    Waiting = tuple[tuple[int, str], ...]
+    """Roles that are not carried over yet, each behind the highest round that is known of it."""
 
 _ASK_AGAIN_S = 0.5
 _MANY = 50
 """With this many voters, questions are repeated half as often. One asker has to process all answers."""
 _MANY_ROLES_BYTES = 10_000
 """Serf carries much shorter messages."""
-_YIELD_S = (0.5, 2.0)
-_LONGEST_YIELD = 4
-"""Repeated waits for another node grow to so many times the first one."""
 
 
 def ask_again_s(voters: int) -> float:
@@ -77,6 +76,27 @@ class ReconfigurationOutcome(Record):
     silent: tuple[str, ...] = ()
 
 
+class Carry(Record):
+    """Roles that are carried over together, at one ballot.
+
+    It first waits for promises, and when it has sent `tenures`, one for each role, for acceptances. `agreed`
+    has the registers with which each voter has given them. `highest_round` is the highest that a voter has
+    promised for one of these roles. Without an attempt, this waits: for another proposer, or to let the
+    voters rest.
+    """
+
+    roles: tuple[str, ...]
+    highest_round: int
+    attempt: bytes = b""
+    ballot: Ballot = ZERO
+    tenures: tuple[Tenure, ...] = ()
+    agreed: tuple[tuple[bytes, Registers], ...] = ()
+    outbid: frozenset[str] = frozenset()
+    asks: int = 0
+    begun_at_s: float = 0.0
+    wake_at_s: float = 0.0
+
+
 class Reconfiguration(Record):
     """The state of a change of the electorate; see `reconfiguration.py`.
 
@@ -115,9 +135,9 @@ class Reconfiguration(Record):
     listed: inventory.Page = inventory.EMPTY
     horizon: Ballot = ZERO
     raises_horizon: bool = False
-    roles: carry_over.Waiting = ()
-    carries: tuple[carry_over.Carry, ...] = ()
-    apart: carry_over.Waiting = ()
+    roles: Waiting = ()
+    carries: tuple[Carry, ...] = ()
+    apart: Waiting = ()
     rests_until_s: float = 0.0
     carried: tuple[str, ...] = ()
     message_bytes: int = 0
@@ -184,108 +204,3 @@ class Reconfiguration(Record):
 
     def counts(self, node: str, reply: m.Reply) -> bool:
         return self.electorate.node_of(reply.voter) == node
-
-
-def messages(change: Reconfiguration, codec: Codec) -> tuple[m.Query, ...]:
-    """The messages of the current phase."""
-    head = (change.attempt, change.electorate.polity, change.electorate.epoch)
-    match change.phase:
-        case ReconfigurationPhase.READ:
-            return (m.Read(*head, ELECTORATE),)
-        case ReconfigurationPhase.PREPARE:
-            return (m.Prepare(*head, ELECTORATE, change.ballot),)
-        case ReconfigurationPhase.LEARN:
-            assert change.learning is not None
-            return (change.learning.message,)
-        case ReconfigurationPhase.OFFER | ReconfigurationPhase.ENTER:
-            delta = _delta(change, codec) if change.asks == 1 else None
-            return _pages(change, codec) if delta is None else (delta,)
-        case ReconfigurationPhase.ACCEPT:
-            known = horizon.packed(change.horizon) if change.electorate.is_joint else b""
-            value = Tenure(change.electorate.epoch + 1, change.digest.hex(), change.claim, known)
-            return (m.Accept(*head, ELECTORATE, change.ballot, value),)
-        case ReconfigurationPhase.LIST:
-            return (
-                m.ListBallots(*head, change.after)
-                if change.message_bytes
-                else m.ListRoles(*head, change.after),
-            )
-        case ReconfigurationPhase.CARRY:
-            return tuple(
-                message for carry in change.carries for message in carry_over.messages(change, carry)
-            )
-        case ReconfigurationPhase.LEASE:
-            return (m.Renew(*head, ELECTORATE, change.node, 0, change.leased_s),)
-    raise AssertionError(f"nothing is asked while {change.phase.value}")
-
-
-def _pages(change: Reconfiguration, codec: Codec) -> tuple[m.Offer, ...]:
-    """The messages that offer the next record."""
-    return epochs.offers(
-        change.attempt, change.successor, codec, chosen=change.phase is ReconfigurationPhase.ENTER
-    )
-
-
-def _delta(change: Reconfiguration, codec: Codec) -> m.Delta | None:
-    """The next record in one message for voters that hold the current one, as most do."""
-    is_chosen = change.phase is ReconfigurationPhase.ENTER
-    return epochs.delta(change.attempt, change.electorate, change.successor, codec, chosen=is_chosen)
-
-
-def enter(
-    change: Reconfiguration, phase: ReconfigurationPhase, now_s: float, codec: Codec
-) -> Step[Reconfiguration]:
-    """Begin a phase: send its messages, and count the answers anew."""
-    change = change._replace(
-        phase=phase,
-        states=(),
-        done_by=frozenset(),
-        has_offered=False,
-        asks=1,
-        round_trips=change.round_trips + 1,
-        wake_at_s=now_s + change.wait_s,
-    )
-    return Step(change, messages(change, codec))
-
-
-def offer_missing(change: Reconfiguration, refusal: m.Refusal, codec: Codec) -> Step[Reconfiguration]:
-    """Offer the record that a voter lacks, and repeat the messages of the phase."""
-    if change.phase is ReconfigurationPhase.YIELD:
-        return Step(change)
-    if refusal.reason == m.NO_RECORD:
-        offered = _pages(change, codec)
-    else:
-        offered = epochs.offers(refusal.attempt, change.electorate, codec, chosen=True)
-    return epochs.offer_and_repeat(change, offered, messages(change, codec))
-
-
-def offer_pages(change: Reconfiguration, codec: Codec) -> Step[Reconfiguration]:
-    """Offer the whole record to a voter that could not use the delta, as it lacks the current record."""
-    if change.asks > 1 or _delta(change, codec) is None:
-        return Step(change)
-    return epochs.offer_and_repeat(change, _pages(change, codec), ())
-
-
-def back_off(change: Reconfiguration, now_s: float, draws: Draws) -> Step[Reconfiguration]:
-    """Wait for another node that is changing the electorate."""
-    low, high = _YIELD_S
-    # Each PREPARE outbids the other nodes. Waiting longer each time lets one of them finish.
-    wait_s = (low + (high - low) * draws.jitter()) * min(2 ** (change.attempts - 1), _LONGEST_YIELD)
-    return Step(change._replace(phase=ReconfigurationPhase.YIELD, wake_at_s=now_s + wait_s))
-
-
-def end(change: Reconfiguration, verdict: ReconfigurationVerdict) -> Step[Reconfiguration]:
-    """End the operation with this verdict."""
-    silent = tuple(e.node for e in change.electorate.voters if e.voter not in change.answered)
-    if change.asks <= 1 or change.phase is ReconfigurationPhase.YIELD:
-        silent = ()  # the voters had no time to answer
-    is_in_doubt = verdict in (ReconfigurationVerdict.UNFINISHED, ReconfigurationVerdict.UNKNOWN)
-    is_undecided = is_in_doubt or verdict is ReconfigurationVerdict.NO_QUORUM
-    outcome = ReconfigurationOutcome(
-        verdict,
-        change.electorate,
-        may_take_effect=is_in_doubt or (verdict is ReconfigurationVerdict.OVERTAKEN and change.proposed),
-        carried=tuple(dict.fromkeys(change.carried)),
-        silent=silent if is_undecided else (),
-    )
-    return Step(change._replace(phase=ReconfigurationPhase.DONE, outcome=outcome))

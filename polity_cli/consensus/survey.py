@@ -103,7 +103,7 @@ def wake(
 ) -> Step[Survey]:
     """Ask again, unless too few voters are alive."""
     s = s._replace(has_offered=False, alive=s.alive if alive is None else frozenset(alive))
-    if (fetch := epochs.fetch_again(s, now_s)) is not None:
+    if (fetch := epochs.fetch_again(s, now_s + s.pace.ask_again_s)) is not None:
         return fetch
     if s.asks >= 2 and not s.electorate.is_quorum(s.alive):
         return _done(s)

@@ -14,8 +14,8 @@ from functools import partial
 from itertools import islice
 from time import monotonic
 
-from polity_cli import __version__
 from polity_cli.errors import BadConfiguration, LedgerError
+from polity_cli.version import __version__
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.schema import file_of
 from polity_cli.watch.outbox import pending_changes

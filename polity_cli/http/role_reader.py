@@ -11,8 +11,8 @@ from contextlib import suppress
 from time import monotonic
 
 from polity_cli.client.connect import open_session
-from polity_cli.client.local import only_look_alike
-from polity_cli.consensus.names import current_form, forms_of
+from polity_cli.client.local import current_form, only_look_alike
+from polity_cli.consensus.names import forms_of
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.errors import BadInput, LedgerError, NoQuorum
 from polity_cli.http.future import Future

@@ -28,11 +28,24 @@ from polity_cli.serf.types import Done, StreamClosed, StreamOverflow
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from typing import Generic, TypeVar
-
-    from polity_cli.serf.connection import Connection
+    from threading import Condition
+    from typing import Generic, Protocol, TypeVar
 
     T = TypeVar("T")
+
+    class Connection(Protocol):
+        """What a stream needs of its connection (`connection.py`)."""
+
+        lock: Condition
+        buffer_records: int
+
+        @property
+        def closed(self) -> bool: ...
+        def read_until(self, ready: Callable[[], bool], deadline: float | None) -> None: ...
+        def call(self, command: str, request: object, parse: Callable[[object], None]) -> None: ...
+        def forget(self, seq: int) -> None: ...
+        def lost_error(self, command: str) -> SerfError: ...
+        def timed_out(self, command: str, timeout_s: float) -> SerfError: ...
 
 else:
 

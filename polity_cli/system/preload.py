@@ -25,10 +25,8 @@ def load_all(*but: str) -> None:
     _is_done = True
     from importlib import import_module
 
-    import polity_cli
-
     # `pkgutil` finds modules too, but imports others for that, which take 2 MB.
-    root = os.path.dirname(polity_cli.__file__)
+    root = os.path.dirname(os.path.dirname(__file__))
     unused = tuple(f"polity_cli.{name}." for name in (*_NOT_NEEDED, *but))
     for folder, _, files in os.walk(root):
         package = "polity_cli" + folder.removeprefix(root).replace("/", ".")

@@ -39,11 +39,15 @@ from polity_cli.wire.frames import REPLY_BYTES
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Mapping
+    from typing import Protocol
 
     from polity_cli.serf.client import SerfClient
     from polity_cli.transport.directory import Seen
     from polity_cli.transport.loop import Channel, Conversation
-    from polity_cli.voter.events import Voter
+
+    class Voter(Protocol):
+        def answer(self, message: bytes, reply_bytes: int) -> bytes | None: ...
+
 
 _LOOK_EVERY_S = 5.0
 _MAX_STRANGERS = 64

@@ -1,42 +1,15 @@
-"""Electorate records in a voter's ledger, which receives them in pages, and the messages about them."""
+"""Handles the messages that offer a voter an electorate record, or fetch one from it."""
 
 from __future__ import annotations
 
 from polity_cli.consensus import acceptor, horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.tenure import ELECTORATE
-from polity_cli.wire import codec, electorate_codec
+from polity_cli.wire import codec, electorate_codec, electorate_delta
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from polity_cli.voter.database import LedgerDb
     from polity_cli.voter.ledger import Ledger, Transaction
-
-
-def load(db: LedgerDb, digest: bytes) -> bytes | None:
-    """Return the encoded record with this digest, or None unless the ledger holds all its pages."""
-    rows = db.execute("SELECT pages, data FROM page WHERE digest = ? ORDER BY page", (digest,))
-    if not rows or rows[0][0] != len(rows):
-        return None
-    return b"".join(data for _, data in rows)
-
-
-def save_page(db: LedgerDb, digest: bytes, page: int, pages: int, data: bytes) -> bool:
-    """Save a page within a transaction, and return whether the record is complete.
-
-    If the complete record does not have this digest, all its pages are deleted.
-    """
-    known = db.execute("SELECT pages, data FROM page WHERE digest = ? AND page = ?", (digest, page))
-    if known != [(pages, data)]:
-        db.execute("DELETE FROM page WHERE digest = ? AND pages != ?", (digest, pages))
-        db.execute("INSERT OR REPLACE INTO page VALUES (?, ?, ?, ?)", (digest, page, pages, data))
-    record = load(db, digest)
-    if record is None:
-        return False
-    if digest != electorate_codec.digest(record):
-        db.execute("DELETE FROM page WHERE digest = ?", (digest,))
-        return False
-    return True
 
 
 def handle(ledger: Ledger, message: m.Offer | m.Delta | m.Fetch) -> m.Reply:
@@ -47,8 +20,6 @@ def handle(ledger: Ledger, message: m.Offer | m.Delta | m.Fetch) -> m.Reply:
                 raise codec.Garbled("an impossible page of an electorate record")
             return _save(ledger, message, {message.page: message.data}, message.pages)
         case m.Delta():
-            from polity_cli.wire import electorate_delta  # commands import this module only for `load`
-
             if not message.digest:
                 raise codec.Garbled("a delta without the digest of its result")
             # A voter that does not hold the base record replies that it lacks the new one, and is sent its

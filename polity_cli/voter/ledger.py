@@ -181,9 +181,9 @@ class Ledger:
 
     def record(self, digest: bytes) -> bytes | None:
         """Return the encoded electorate record with this digest, or None unless all its pages are here."""
-        from polity_cli.voter import electorate_records  # most messages are about roles
+        from polity_cli.voter import pages  # most messages are about roles
 
-        return electorate_records.load(self._db, digest)
+        return pages.load(self._db, digest)
 
     def known_serials(self) -> dict[tuple[str, bytes], int]:
         """Return the highest serial that each voter has shown, by node and voter id."""
@@ -366,9 +366,9 @@ class Transaction:
 
     def save_page(self, digest: bytes, page: int, pages: int, data: bytes) -> bool:
         """Save a page of an electorate record, and return whether the record is complete."""
-        from polity_cli.voter import electorate_records
+        from polity_cli.voter.pages import save_page
 
-        if not electorate_records.save_page(self._db, digest, page, pages, data):
+        if not save_page(self._db, digest, page, pages, data):
             return False
         self.held |= {digest}
         return True

@@ -6,7 +6,7 @@ from time import time
 
 from polity_cli.consensus import horizon
 from polity_cli.consensus.ballot import FAST, Ballot
-from polity_cli.consensus.history import HistoryEntry, new_entries
+from polity_cli.consensus.history import HistoryEntry, entry_of
 from polity_cli.consensus.messages import Register, RoleBallots
 from polity_cli.consensus.tenure import ELECTORATE, FORGOTTEN, Tenure
 from polity_cli.record import Record, make
@@ -187,3 +187,18 @@ def ballots_after(db: LedgerDb, role: str, limit: int) -> list[RoleBallots]:
         forgotten = row[7] if row[8] is None and Tenure(row[7], row[8], row[9]).is_forgotten else 0
         found.append(RoleBallots(row[0], make(Ballot, row[1:4]), make(Ballot, row[4:7]), forgotten))
     return found
+
+
+def new_entries(before: Register, after: Register, at: int, reason: str = "") -> list[HistoryEntry]:
+    """The new entries of a voter whose register of a role changes. `reason` belongs to the new tenure.
+
+    A vote also shows the vacancy that is to be filled, which the voter may have missed.
+    """
+    found = []
+    if after.tenure != before.tenure:
+        if after.accepted.is_fast:
+            found.append(entry_of(after.tenure.vacancy_before(), at, is_chosen=False))
+        found.append(entry_of(after.tenure, at, is_chosen=False, reason=reason))
+    if after.confirmed != before.confirmed:
+        found.append(entry_of(after.confirmed, at, is_chosen=True))
+    return [entry for entry in found if entry.term]

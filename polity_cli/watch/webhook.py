@@ -185,7 +185,7 @@ class WebhookSink:
         return answer
 
     def _post_signed(self, change: RoleChange, secret: bytes) -> _Answer:
-        from polity_cli import __version__
+        from polity_cli.version import __version__
 
         body, timestamp = json.dumps(change.data()).encode("ascii"), str(int(self._now_s()))
         try:

@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from polity_cli.client.local import current_form
 from polity_cli.consensus.names import (
     as_seen,
     composed,
-    current_form,
     forms_of,
     invisible_in,
     known_as,

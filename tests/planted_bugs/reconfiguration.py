@@ -14,7 +14,7 @@ from polity_cli.consensus import (
     next_record,
     proposer,
     reconfiguration,
-    reconfiguration_state,
+    reconfiguration_steps,
     tally,
 )
 from polity_cli.consensus import messages as m
@@ -123,7 +123,7 @@ def _list_in_any_epoch(patch: Patch) -> None:
 def roles_are_listed_before_the_joint_epoch_is_entered(patch: Patch) -> None:
     """The old epoch may still decide something after that, which is then forgotten."""
     _list_in_any_epoch(patch)
-    shipped = reconfiguration_state.enter
+    shipped = reconfiguration_steps.enter
 
     def enter(c: Reconfiguration, phase: Phase, now_s: float, codec: Codec) -> Step[Reconfiguration]:
         if phase is Phase.ENTER and c.successor.is_joint:

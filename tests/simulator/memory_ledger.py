@@ -7,14 +7,13 @@ from math import ceil
 from polity_cli.consensus import horizon
 from polity_cli.consensus.acceptor import VoterIdentity, on_entering
 from polity_cli.consensus.ballot import ZERO
-from polity_cli.consensus.history import new_entries
 from polity_cli.consensus.messages import NO_POLITY, Leased, Register, RoleBallots
 from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.errors import LedgerError
 from polity_cli.system.clock import boottime_s
 from polity_cli.voter import leases
 from polity_cli.voter.ledger import Ledger, Transaction
-from polity_cli.voter.registers import Snapshot
+from polity_cli.voter.registers import Snapshot, new_entries
 from polity_cli.wire import electorate_codec
 
 

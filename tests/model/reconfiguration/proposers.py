@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import proposer as proposer_rules
-from polity_cli.consensus import reconfiguration, reconfiguration_state
+from polity_cli.consensus import reconfiguration, reconfiguration_steps
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import Register
@@ -220,7 +220,7 @@ class Proposers:
                 return None
         elif c.phase is ChangePhase.PREPARE and c.ballot.round != self._ranks[proposer, 1]:
             return None
-        (message,) = reconfiguration_state.messages(c, electorate_codec)
+        (message,) = reconfiguration_steps.messages(c, electorate_codec)
         assert isinstance(message, m.ListBallots | m.Prepare | m.Accept | m.ManyQuery)
         return Action(Progress(_reduced_change(c), message), tuple(news))
 

@@ -1,0 +1,120 @@
+"""The messages of each phase of a change of the electorate, and the steps between the phases."""
+
+from __future__ import annotations
+
+from polity_cli.consensus import carry_over, epochs, horizon
+from polity_cli.consensus import messages as m
+from polity_cli.consensus.machine import Step
+from polity_cli.consensus.reconfiguration_state import Reconfiguration, ReconfigurationOutcome
+from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
+from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
+from polity_cli.consensus.tenure import ELECTORATE, Tenure
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from polity_cli.consensus.machine import Codec, Draws
+
+_YIELD_S = (0.5, 2.0)
+_LONGEST_YIELD = 4
+"""Repeated waits for another node grow to so many times the first one."""
+
+
+def messages(change: Reconfiguration, codec: Codec) -> tuple[m.Query, ...]:
+    """The messages of the current phase."""
+    head = (change.attempt, change.electorate.polity, change.electorate.epoch)
+    match change.phase:
+        case Phase.READ:
+            return (m.Read(*head, ELECTORATE),)
+        case Phase.PREPARE:
+            return (m.Prepare(*head, ELECTORATE, change.ballot),)
+        case Phase.LEARN:
+            assert change.learning is not None
+            return (change.learning.message,)
+        case Phase.OFFER | Phase.ENTER:
+            delta = _delta(change, codec) if change.asks == 1 else None
+            return _pages(change, codec) if delta is None else (delta,)
+        case Phase.ACCEPT:
+            known = horizon.packed(change.horizon) if change.electorate.is_joint else b""
+            value = Tenure(change.electorate.epoch + 1, change.digest.hex(), change.claim, known)
+            return (m.Accept(*head, ELECTORATE, change.ballot, value),)
+        case Phase.LIST:
+            return (
+                m.ListBallots(*head, change.after)
+                if change.message_bytes
+                else m.ListRoles(*head, change.after),
+            )
+        case Phase.CARRY:
+            return tuple(
+                message for carry in change.carries for message in carry_over.messages(change, carry)
+            )
+        case Phase.LEASE:
+            return (m.Renew(*head, ELECTORATE, change.node, 0, change.leased_s),)
+    raise AssertionError(f"nothing is asked while {change.phase.value}")
+
+
+def _pages(change: Reconfiguration, codec: Codec) -> tuple[m.Offer, ...]:
+    """The messages that offer the next record."""
+    return epochs.offers(change.attempt, change.successor, codec, chosen=change.phase is Phase.ENTER)
+
+
+def _delta(change: Reconfiguration, codec: Codec) -> m.Delta | None:
+    """The next record in one message for voters that hold the current one, as most do."""
+    is_chosen = change.phase is Phase.ENTER
+    return epochs.delta(change.attempt, change.electorate, change.successor, codec, chosen=is_chosen)
+
+
+def enter(change: Reconfiguration, phase: Phase, now_s: float, codec: Codec) -> Step[Reconfiguration]:
+    """Begin a phase: send its messages, and count the answers anew."""
+    change = change._replace(
+        phase=phase,
+        states=(),
+        done_by=frozenset(),
+        has_offered=False,
+        asks=1,
+        round_trips=change.round_trips + 1,
+        wake_at_s=now_s + change.wait_s,
+    )
+    return Step(change, messages(change, codec))
+
+
+def offer_missing(change: Reconfiguration, refusal: m.Refusal, codec: Codec) -> Step[Reconfiguration]:
+    """Offer the record that a voter lacks, and repeat the messages of the phase."""
+    if change.phase is Phase.YIELD:
+        return Step(change)
+    if refusal.reason == m.NO_RECORD:
+        offered = _pages(change, codec)
+    else:
+        offered = epochs.offers(refusal.attempt, change.electorate, codec, chosen=True)
+    return epochs.offer_and_repeat(change, offered, messages(change, codec))
+
+
+def offer_pages(change: Reconfiguration, codec: Codec) -> Step[Reconfiguration]:
+    """Offer the whole record to a voter that could not use the delta, as it lacks the current record."""
+    if change.asks > 1 or _delta(change, codec) is None:
+        return Step(change)
+    return epochs.offer_and_repeat(change, _pages(change, codec), ())
+
+
+def back_off(change: Reconfiguration, now_s: float, draws: Draws) -> Step[Reconfiguration]:
+    """Wait for another node that is changing the electorate."""
+    low, high = _YIELD_S
+    # Each PREPARE outbids the other nodes. Waiting longer each time lets one of them finish.
+    wait_s = (low + (high - low) * draws.jitter()) * min(2 ** (change.attempts - 1), _LONGEST_YIELD)
+    return Step(change._replace(phase=Phase.YIELD, wake_at_s=now_s + wait_s))
+
+
+def end(change: Reconfiguration, verdict: Verdict) -> Step[Reconfiguration]:
+    """End the operation with this verdict."""
+    silent = tuple(e.node for e in change.electorate.voters if e.voter not in change.answered)
+    if change.asks <= 1 or change.phase is Phase.YIELD:
+        silent = ()  # the voters had no time to answer
+    is_in_doubt = verdict in (Verdict.UNFINISHED, Verdict.UNKNOWN)
+    is_undecided = is_in_doubt or verdict is Verdict.NO_QUORUM
+    outcome = ReconfigurationOutcome(
+        verdict,
+        change.electorate,
+        may_take_effect=is_in_doubt or (verdict is Verdict.OVERTAKEN and change.proposed),
+        carried=tuple(dict.fromkeys(change.carried)),
+        silent=silent if is_undecided else (),
+    )
+    return Step(change._replace(phase=Phase.DONE, outcome=outcome))

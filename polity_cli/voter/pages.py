@@ -1,0 +1,35 @@
+"""The electorate records in a voter's ledger, as rows of its table `page`: a voter receives them in pages."""
+
+from __future__ import annotations
+
+from polity_cli.wire import electorate_codec
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from polity_cli.voter.database import LedgerDb
+
+
+def load(db: LedgerDb, digest: bytes) -> bytes | None:
+    """Return the encoded record with this digest, or None unless the ledger holds all its pages."""
+    rows = db.execute("SELECT pages, data FROM page WHERE digest = ? ORDER BY page", (digest,))
+    if not rows or rows[0][0] != len(rows):
+        return None
+    return b"".join(data for _, data in rows)
+
+
+def save_page(db: LedgerDb, digest: bytes, page: int, pages: int, data: bytes) -> bool:
+    """Save a page within a transaction, and return whether the record is complete.
+
+    If the complete record does not have this digest, all its pages are deleted.
+    """
+    known = db.execute("SELECT pages, data FROM page WHERE digest = ? AND page = ?", (digest, page))
+    if known != [(pages, data)]:
+        db.execute("DELETE FROM page WHERE digest = ? AND pages != ?", (digest, pages))
+        db.execute("INSERT OR REPLACE INTO page VALUES (?, ?, ?, ?)", (digest, page, pages, data))
+    record = load(db, digest)
+    if record is None:
+        return False
+    if digest != electorate_codec.digest(record):
+        db.execute("DELETE FROM page WHERE digest = ?", (digest,))
+        return False
+    return True
