@@ -8,7 +8,15 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.support.privileges import sudo as sudo  # a fixture, for all tests
+# Fixtures for all tests, and the hook that reports their logs.
+from tests.support.clusters import (  # noqa: F401
+    _module_clusters,
+    cluster,
+    pytest_runtest_makereport,
+    shared_cluster,
+    used_clusters,
+)
+from tests.support.privileges import sudo as sudo
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -64,6 +72,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         return 1 if item.get_closest_marker("slow") else 2
 
     for item in items:
-        if any(folder in item.path.parents for folder in _WITH_AGENTS):
+        has_cluster = "used_clusters" in getattr(item, "fixturenames", ())
+        if has_cluster or any(folder in item.path.parents for folder in _WITH_AGENTS):
             item.add_marker(pytest.mark.serf)
     items.sort(key=turn)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from polity_cli.devcluster import wait_for
 from tests.cluster.commands import OK, ask
-from tests.cluster.conftest import ClusterFactory
+from tests.support.clusters import ClusterFactory
 
 
 def test_agents_log_that_voters_of_another_polity_are_in_the_cluster(cluster: ClusterFactory) -> None:

@@ -10,7 +10,7 @@ import pytest
 from polity_cli.devcluster import DevCluster, DevNode, wait_for
 from polity_cli.voter.ledger import Ledger
 from tests.cluster.commands import KINDS, NO, OK, UNFIT, Answer, ask, ask_all, describe, founded, ledger_of
-from tests.cluster.conftest import ClusterFactory
+from tests.support.clusters import ClusterFactory
 
 USAGE = 2
 

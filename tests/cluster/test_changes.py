@@ -22,7 +22,7 @@ from tests.cluster.commands import (
     founded,
     ledger_files,
 )
-from tests.cluster.conftest import ClusterFactory
+from tests.support.clusters import ClusterFactory
 
 
 def add_nodes(cluster: DevCluster, more: int) -> list[DevNode]:

@@ -17,7 +17,7 @@ import pytest
 
 from polity_cli.devcluster import DevCluster, DevNode, wait_for
 from tests.cluster.commands import ledger_of
-from tests.cluster.conftest import ClusterFactory
+from tests.support.clusters import ClusterFactory
 from tests.support.shapes import mismatches
 from tests.support.terminals import read_to_end
 

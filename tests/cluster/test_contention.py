@@ -8,7 +8,7 @@ import pytest
 
 from polity_cli.devcluster import DevCluster
 from tests.cluster.commands import KINDS, NO, OK, UNKNOWN, VACANT, Answer, ask, ask_all, describe, founded
-from tests.cluster.conftest import ClusterFactory
+from tests.support.clusters import ClusterFactory
 
 ROUNDS = {"agent": 15, "hook": 5}
 # Five candidates and five hooks are slow on two busy cores. The result counts here, not the time.

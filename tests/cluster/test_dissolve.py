@@ -11,7 +11,7 @@ import pytest
 from polity_cli.devcluster import DevCluster, wait_for
 from polity_cli.voter.ledger import Ledger
 from tests.cluster.commands import NO, OK, UNFIT, ask, founded, ledger_of
-from tests.cluster.conftest import ClusterFactory
+from tests.support.clusters import ClusterFactory
 from tests.support.shapes import mismatches
 
 USAGE = 2

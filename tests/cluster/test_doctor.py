@@ -9,7 +9,7 @@ import pytest
 
 from polity_cli.devcluster import DevNode, wait_for
 from tests.cluster.commands import OK, UNFIT, Answer, ask
-from tests.cluster.conftest import ClusterFactory
+from tests.support.clusters import ClusterFactory
 
 PATIENCE_S = 30
 

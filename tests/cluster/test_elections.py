@@ -25,7 +25,7 @@ from tests.cluster.commands import (
     founded,
     wait_until_all_know,
 )
-from tests.cluster.conftest import ClusterFactory
+from tests.support.clusters import ClusterFactory
 from tests.support.shapes import mismatches
 
 

@@ -21,7 +21,7 @@ from tests.cluster.commands import (
     wait_until_all_know,
     wait_until_gossiped,
 )
-from tests.cluster.conftest import ClusterFactory
+from tests.support.clusters import ClusterFactory
 
 
 def quick(answer: Answer) -> bool:

@@ -23,7 +23,7 @@ from tests.cluster.commands import (
     start,
     wait_until_all_know,
 )
-from tests.cluster.conftest import ClusterFactory
+from tests.support.clusters import ClusterFactory
 
 
 def kill_all(nodes: DevCluster) -> None:

@@ -21,7 +21,7 @@ from tests.cluster.commands import (
     register_of,
     wait_until_all_know,
 )
-from tests.cluster.conftest import ClusterFactory
+from tests.support.clusters import ClusterFactory
 
 PATIENT = ("--timeout", "60")
 

@@ -10,7 +10,7 @@ import pytest
 
 from polity_cli.devcluster import DevNode, wait_for
 from tests.cluster.commands import OK, ask, founded, ledger_files
-from tests.cluster.conftest import ClusterFactory
+from tests.support.clusters import ClusterFactory
 
 PATIENCE_S = 60
 

@@ -19,7 +19,7 @@ from tests.cluster.commands import (
     start,
     wait_until_all_know,
 )
-from tests.cluster.conftest import ClusterFactory
+from tests.support.clusters import ClusterFactory
 from tests.support.shapes import mismatches
 
 SURE = "--i-know-that-decisions-may-be-lost"

@@ -23,7 +23,7 @@ from tests.cluster.commands import (
     start,
     wait_until_gossiped,
 )
-from tests.cluster.conftest import ClusterFactory
+from tests.support.clusters import ClusterFactory
 
 
 def ok(answer: Answer) -> Answer:

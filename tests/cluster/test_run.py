@@ -21,8 +21,8 @@ import pytest
 from polity_cli.devcluster import DevCluster, DevNode, wait_for
 from polity_cli.system.processes import children, is_running
 from tests.cluster.commands import KINDS, LOST, NO, NO_QUORUM, OK, UNKNOWN, VACANT, ask, founded
-from tests.cluster.conftest import ClusterFactory
 from tests.netns.supervised_runs import BEHIND_A_SHELL
+from tests.support.clusters import ClusterFactory
 from tests.support.privileges import AS_NOBODY
 from tests.support.shapes import mismatches
 

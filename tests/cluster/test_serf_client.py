@@ -25,7 +25,7 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change, follow
 from polity_cli.serf.streams import Stream
 from polity_cli.serf.types import Ack, Done, MemberEvent, QueryEvent, Response, SerfKeyError, UserEvent
-from tests.cluster.conftest import ClusterFactory
+from tests.support.clusters import ClusterFactory
 
 pytestmark = pytest.mark.serf
 

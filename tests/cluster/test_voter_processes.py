@@ -24,7 +24,7 @@ from polity_cli.devcluster import DevCluster, DevNode, wait_for
 from polity_cli.serf.types import Done, Response
 from polity_cli.wire import codec
 from tests.cluster.commands import OK, UNFIT, ask, dump_all, founded, register_of, wait_until_all_know
-from tests.cluster.conftest import ClusterFactory
+from tests.support.clusters import ClusterFactory
 
 ATTEMPT = b"attempt1"
 POLITY = b"pol-ity1"

@@ -14,7 +14,7 @@ import pytest
 
 from polity_cli.devcluster import DevCluster, wait_for
 from tests.cluster.commands import OK, ask
-from tests.cluster.conftest import ClusterFactory
+from tests.support.clusters import ClusterFactory
 from tests.support.shapes import mismatches
 from tests.support.watching import Receiver, receiver, secret_file
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from polity_cli.devcluster import DevCluster
-from tests.cluster.conftest import ClusterFactory
+from tests.support.clusters import ClusterFactory
 
 received: list[DevCluster] = []
 

@@ -3,7 +3,8 @@
     def test_a(cluster):             nodes = cluster(3).nodes                  stopped after the test
     def test_b(shared_cluster):      nodes = shared_cluster(5, voters="agent").nodes
 
-The report of a failed test includes the end of each node's logs: their folder is deleted with the cluster.
+Tests that use them get the mark `serf`. The report of a failed test includes the end of each node's logs:
+their folder is deleted with the cluster.
 """
 
 from __future__ import annotations
@@ -22,13 +23,19 @@ _LOG_LINES = 40
 
 
 @pytest.fixture
-def cluster(request: pytest.FixtureRequest) -> Iterator[ClusterFactory]:
+def used_clusters(request: pytest.FixtureRequest) -> list[DevCluster]:
+    """The clusters of this test. A fixture that provides one appends it."""
+    return request.node.stash.setdefault(_CLUSTERS, [])
+
+
+@pytest.fixture
+def cluster(used_clusters: list[DevCluster]) -> Iterator[ClusterFactory]:
     """Starts clusters that stop with the test. The arguments are those of DevCluster."""
     with ExitStack() as stack:
 
         def make(size: int, **options: Any) -> DevCluster:
             made = stack.enter_context(DevCluster(size, **options))
-            request.node.stash.setdefault(_CLUSTERS, []).append(made)
+            used_clusters.append(made)
             return made
 
         yield make
@@ -50,7 +57,7 @@ def _module_clusters() -> Iterator[Callable[..., DevCluster]]:
 
 @pytest.fixture
 def shared_cluster(
-    request: pytest.FixtureRequest, _module_clusters: Callable[..., DevCluster]
+    used_clusters: list[DevCluster], _module_clusters: Callable[..., DevCluster]
 ) -> ClusterFactory:
     """Like `cluster`, but tests of a module with the same arguments share a cluster. It is healed first.
 
@@ -60,7 +67,7 @@ def shared_cluster(
     def get(size: int, **options: Any) -> DevCluster:
         shared = _module_clusters(size, **options)
         shared.heal()
-        request.node.stash.setdefault(_CLUSTERS, []).append(shared)
+        used_clusters.append(shared)
         return shared
 
     return get
