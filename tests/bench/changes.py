@@ -15,7 +15,6 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from polity_cli import Polity
-from polity_cli.client.operations import OperationRunner
 from polity_cli.config.serf_handler import hook_path
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
@@ -27,7 +26,7 @@ from polity_cli.devcluster import DevCluster, wait_for
 from polity_cli.voter import handler
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire.frames import REPLY_BYTES
-from tests.support.fake_network import FakeNetwork, SeededDraws, node_names, record_of
+from tests.simulator.cluster import Cluster, node_names
 
 HELD = Tenure(1, "n1", b"claim--1")
 HOOK_S = 0.3
@@ -58,20 +57,20 @@ def cost_of_change(roles, voters):
     """Seconds of processor time, of the coordinator and all voters, for each role and voter."""
     with TemporaryDirectory() as folder:
         nodes = node_names(voters + 1)
-        network = FakeNetwork(nodes)
-        network.voters = {node: Ledger.open(f"{folder}/{node}", node) for node in nodes}
-        network.message_bytes = REPLY_BYTES
-        record = record_of(network, nodes[:-1])
-        network.enter(record, *nodes[:-1])
-        fill([network.voters[node] for node in nodes[:-1]], roles)
-        wish = Wish(enrol=(Enrolled(network.voters[nodes[-1]].me().voter, nodes[-1]),))
-        change = OperationRunner(network, clock=network.clock, draws=SeededDraws()).change
+        cluster = Cluster(nodes)
+        for node in nodes:
+            cluster.add(node, Ledger.open(f"{folder}/{node}", node))
+        cluster.message_bytes = REPLY_BYTES
+        record = cluster.enter(cluster.record_of(nodes[:-1]), *nodes[:-1])
+        fill(cluster.ledgers()[:-1], roles)
+        wish = Wish(enrol=(Enrolled(cluster.ledger(nodes[-1]).me().voter, nodes[-1]),))
+        change = cluster.operations().change
         began_s = time.process_time()
         outcome = change(record, wish.applied_to(record.current), node="n1", timeout_s=600, patient=True)
         took_s = time.process_time() - began_s
         assert outcome.verdict is ReconfigurationVerdict.CHANGED
         assert len(outcome.carried) == roles
-        for ledger in network.voters.values():
+        for ledger in cluster.ledgers():
             ledger.close()
         return took_s / roles / (voters + 1)
 

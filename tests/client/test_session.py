@@ -13,7 +13,8 @@ from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import GuardFailed, LostElection, NoQuorum, OutcomeUnknown, PolityError, RoleUnfilled
 from polity_cli.transport.port import Node
-from tests.support.fake_network import node_names, voter_id
+from tests.simulator.cluster import node_names
+from tests.simulator.electorates import voter_id
 
 HELD = Tenure(7, "n2", b"claim...")
 EMPTY = Tenure(8, None, b"claim...")

@@ -1,14 +1,14 @@
-"""Foundings: the state machine, complete foundings on a network in memory, and concurrent ones."""
+"""Foundings: the state machine, complete foundings on the simulated network, and concurrent ones."""
 
 from __future__ import annotations
 
 import random
 from collections.abc import Iterable
+from math import inf
 
 import pytest
 
 from polity_cli.client.broadcast import Sent, Waiting
-from polity_cli.client.operations import OperationRunner
 from polity_cli.consensus import bootstrap
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
@@ -23,48 +23,36 @@ from polity_cli.consensus.tenure import ELECTORATE, Tenure
 from polity_cli.errors import BadInput, FoundingRefused
 from polity_cli.voter import handler
 from polity_cli.wire import codec, electorate_codec
+from tests.simulator.calls import TIMEOUT_S, operations
+from tests.simulator.cluster import Cluster, node_names, unreliable
+from tests.simulator.electorates import POLITY, voter_id
 from tests.simulator.memory_ledger import MemoryLedger
-from tests.support.fake_network import FakeNetwork, SeededDraws, node_names, record_of, voter_id
+from tests.simulator.network import Seeded
 
-MINE = b"polity-1"
+MINE = POLITY
 OTHER = b"polity-2"
-TIMEOUT_S = 15.0
 SLACK_S = 0.25
 ONE_IS_ENOUGH = QuorumPercentage(0.5, 1)
 
 
-def found(
-    network: FakeNetwork,
-    nodes: Iterable[str] = (),
-    *,
-    polity: bytes = MINE,
-    timeout_s: float = TIMEOUT_S,
-    told: list[object] | None = None,
-    seed: int = 1,
-    stop_at_s: float | None = None,
-) -> BootstrapOutcome:
-    """Found a polity with these nodes of a network, or with all."""
-    return OperationRunner(
-        network,
-        watch=(lambda event: None) if told is None else told.append,
-        should_stop=lambda: stop_at_s is not None and network.clock() >= stop_at_s,
-        clock=network.clock,
-        draws=SeededDraws(seed),
-    ).found(list(nodes) or list(network.voters), polity, SimpleMajority, timeout_s=timeout_s)
+def found(cluster, nodes=(), *, polity=MINE, timeout_s=TIMEOUT_S, **options):
+    """Found a polity with these nodes of a cluster, or with all."""
+    runner = operations(cluster, **options)
+    return runner.found(nodes or cluster.voters(), polity, SimpleMajority, timeout_s=timeout_s)
 
 
-def entered(network: FakeNetwork) -> set[bytes]:
+def entered(cluster: Cluster) -> set[bytes]:
     """The polities that the voters have entered, with NO_POLITY for none."""
-    return {ledger.me().polity for ledger in network.voters.values()}
+    return {ledger.me().polity for ledger in cluster.ledgers()}
 
 
-def accept(network: FakeNetwork, record: Electorate, nodes: Iterable[str], *, round_: int = 1) -> bytes:
+def accept(cluster: Cluster, record: Electorate, nodes: Iterable[str], *, round_: int = 1) -> bytes:
     """Make voters accept a record without entering it, as an unfinished founding does. Returns its digest."""
     data = electorate_codec.encode_record(record)
     digest = electorate_codec.digest(data)
     attempt = b"earlier!"
     for node in nodes:
-        ledger = network.voters[node]
+        ledger = cluster.ledger(node)
         for at, page in enumerate(pages := electorate_codec.pages(data)):
             handler.handle(ledger, m.Offer(attempt, digest, at, len(pages), page, False))
         value = Tenure(1, digest.hex(), record.polity)
@@ -80,206 +68,206 @@ def accept(network: FakeNetwork, record: Electorate, nodes: Iterable[str], *, ro
 
 @pytest.mark.parametrize("size", [3, 5, 100])
 def test_a_polity_is_founded_and_entered_by_all_voters(size: int) -> None:
-    network = FakeNetwork(node_names(size))
-    outcome = found(network)
+    cluster = Cluster(size)
+    outcome = found(cluster)
     assert (outcome.verdict, outcome.polity) == (Verdict.FOUNDED, MINE)
-    assert outcome.record == record_of(network)
+    assert outcome.record == cluster.record_of()
     digest = electorate_codec.digest(electorate_codec.encode_record(outcome.record))
-    assert {ledger.me()[1:4] for ledger in network.voters.values()} == {(MINE, 1, digest)}
-    offers = {message.page for message in network.sent if isinstance(message, m.Offer)}
+    assert {ledger.me()[1:4] for ledger in cluster.ledgers()} == {(MINE, 1, digest)}
+    offers = {message.page for message in cluster.sent if isinstance(message, m.Offer)}
     assert (len(offers) > 1) == (size == 100), "a large record has several pages"
 
 
 def test_a_founding_takes_four_messages() -> None:
-    network = FakeNetwork(node_names(3))
-    found(network)
-    kinds = [type(message) for message in network.sent]
+    cluster = Cluster(3)
+    found(cluster)
+    kinds = [type(message) for message in cluster.sent]
     assert kinds == [m.Prepare, m.Offer, m.Accept, m.Offer]
-    assert [message.chosen for message in network.sent if isinstance(message, m.Offer)] == [False, True]
+    assert [message.chosen for message in cluster.sent if isinstance(message, m.Offer)] == [False, True]
 
 
 @pytest.mark.parametrize("seed", range(10))
 def test_a_founding_succeeds_on_an_unreliable_network(seed: int) -> None:
-    network = FakeNetwork(node_names(7), seed=seed)
-    network.loss, network.doubling, network.lateness = 0.2, 0.2, 0.2
-    outcome = found(network, timeout_s=120.0, seed=seed)
+    cluster = Cluster(7, seed=seed)
+    cluster.faults = unreliable(0.2, 0.2, 0.2)
+    outcome = found(cluster, timeout_s=120.0)
     assert outcome.verdict is Verdict.FOUNDED
-    assert outcome.record == record_of(network)
+    assert outcome.record == cluster.record_of()
 
 
 def test_a_polity_is_founded_although_a_voter_misses_the_end() -> None:
-    network = FakeNetwork(node_names(3))
+    cluster = Cluster(3)
 
     def cut(message: m.Query) -> None:
         if isinstance(message, m.Offer) and message.chosen:
-            network.down.add("n3")
+            cluster.down.add("n3")
 
-    network.on_ask = cut
-    assert found(network).verdict is Verdict.FOUNDED
-    assert entered(network) == {MINE, m.NO_POLITY}
-    network.down.clear()
-    network.on_ask = lambda message: None
-    again = found(network, polity=OTHER)
+    cluster.on_ask = cut
+    assert found(cluster).verdict is Verdict.FOUNDED
+    assert entered(cluster) == {MINE, m.NO_POLITY}
+    cluster.down.clear()
+    cluster.on_ask = lambda message: None
+    again = found(cluster, polity=OTHER)
     assert (again.verdict, again.polity) == (Verdict.ALREADY, MINE)
 
 
 def test_an_existing_polity_is_reported() -> None:
-    network = FakeNetwork(node_names(3))
-    record = found(network).record
+    cluster = Cluster(3)
+    record = found(cluster).record
     assert record is not None
-    network.sent.clear()
-    again = found(network, polity=OTHER)
+    cluster.sent.clear()
+    again = found(cluster, polity=OTHER)
     assert (again.verdict, again.polity) == (Verdict.ALREADY, MINE)
     assert again.digest == electorate_codec.digest(electorate_codec.encode_record(record))
     assert again.record is None
-    assert len(network.sent) == 1
-    assert entered(network) == {MINE}
+    assert len(cluster.sent) == 1
+    assert entered(cluster) == {MINE}
 
 
 # All voters must answer.
 
 
 def test_silent_nodes_prevent_a_founding_and_are_named() -> None:
-    network = FakeNetwork(node_names(5))
-    network.down.update({"n2", "n4"})
+    cluster = Cluster(5)
+    cluster.down.update({"n2", "n4"})
     told: list[object] = []
-    outcome = found(network, timeout_s=3.0, told=told)
+    outcome = found(cluster, timeout_s=3.0, told=told)
     assert (outcome.verdict, outcome.missing) == (Verdict.MISSING, ("n2", "n4"))
     assert outcome.mine == tuple(node_names(5))
-    assert network.clock() <= 3.0 + SLACK_S
-    assert all(ledger.register(ELECTORATE).accepted.round == 0 for ledger in network.voters.values())
+    assert cluster.now_s <= 3.0 + SLACK_S
+    assert all(ledger.register(ELECTORATE).accepted.round == 0 for ledger in cluster.ledgers())
     waiting = next(event for event in told if isinstance(event, Waiting))
     assert (waiting.have, waiting.need, waiting.nodes) == (3, 5, ("n2", "n4"))
     assert [event.again for event in told if isinstance(event, Sent)][:3] == [False, True, True]
-    network.down.clear()
-    assert found(network).verdict is Verdict.FOUNDED
+    cluster.down.clear()
+    assert found(cluster).verdict is Verdict.FOUNDED
 
 
 @pytest.mark.parametrize("stopped", [False, True])
 def test_missing_acceptances_leave_a_founding_unknown_until_it_is_repeated(stopped: bool) -> None:
-    network = FakeNetwork(node_names(3))
+    cluster = Cluster(3)
 
     def swallow(message: m.Query) -> None:
         if isinstance(message, m.Accept):
-            network.tamper = lambda node, data: [] if node == "n3" else [(node, data)]
+            cluster.tamper = lambda node, data: [] if node == "n3" else [(node, data)]
 
-    network.on_ask = swallow
-    outcome = found(network, timeout_s=3.0, stop_at_s=1.0 if stopped else None)
+    cluster.on_ask = swallow
+    outcome = found(cluster, timeout_s=3.0, stop_at_s=1.0 if stopped else inf)
     assert (outcome.verdict, outcome.missing) == (Verdict.UNKNOWN, ("n3",))
-    assert entered(network) == {m.NO_POLITY}
-    network.on_ask, network.tamper = lambda message: None, lambda node, data: [(node, data)]
-    again = found(network, polity=OTHER, seed=2)
+    assert entered(cluster) == {m.NO_POLITY}
+    cluster.heal()
+    again = found(cluster, polity=OTHER)
     assert (again.verdict, again.polity) == (Verdict.FOUNDED, MINE), (
         "it was founded, so it is carried through"
     )
 
 
 def test_two_nodes_with_the_same_voter_id_prevent_a_founding() -> None:
-    network = FakeNetwork(node_names(4))
-    network.voters["n4"] = MemoryLedger(voter_id(2))
-    outcome = found(network)
+    cluster = Cluster(4)
+    cluster.add("n4", MemoryLedger(voter_id(2)))
+    outcome = found(cluster)
     assert (outcome.verdict, outcome.missing) == (Verdict.CLONED, ("n2", "n4"))
-    assert not any(isinstance(message, m.Offer | m.Accept) for message in network.sent)
+    assert not any(isinstance(message, m.Offer | m.Accept) for message in cluster.sent)
 
 
 def test_answers_of_other_nodes_do_not_count() -> None:
-    network = FakeNetwork([*node_names(3), "stranger"])
-    outcome = found(network, node_names(3))
+    cluster = Cluster([*node_names(3), "stranger"])
+    outcome = found(cluster, node_names(3))
     assert outcome.record is not None
     assert [e.node for e in outcome.record.voters] == node_names(3)
-    assert network.voters["stranger"].me().polity == m.NO_POLITY
+    assert cluster.ledger("stranger").me().polity == m.NO_POLITY
 
 
 def test_an_unsafe_rule_is_refused_before_any_message() -> None:
-    network = FakeNetwork(node_names(2))
+    cluster = Cluster(2)
     with pytest.raises(BadInput):
-        found(network)
-    assert network.sent == []
+        found(cluster)
+    assert cluster.sent == []
 
 
 # Records of earlier foundings.
 
 
 def test_a_record_that_all_its_voters_accepted_is_completed() -> None:
-    network = FakeNetwork(node_names(3))
-    earlier = record_of(network, polity=OTHER)
-    accept(network, earlier, node_names(3))
-    outcome = found(network)
+    cluster = Cluster(3)
+    earlier = cluster.record_of(polity=OTHER)
+    accept(cluster, earlier, node_names(3))
+    outcome = found(cluster)
     assert (outcome.verdict, outcome.polity, outcome.record) == (Verdict.FOUNDED, OTHER, earlier)
-    assert entered(network) == {OTHER}
+    assert entered(cluster) == {OTHER}
 
 
 def test_a_large_record_of_an_earlier_founding_is_fetched_in_pages() -> None:
-    network = FakeNetwork(node_names(100))
-    earlier = record_of(network, polity=OTHER)
-    accept(network, earlier, node_names(100))
-    outcome = found(network, timeout_s=60.0)
+    cluster = Cluster(100)
+    earlier = cluster.record_of(polity=OTHER)
+    accept(cluster, earlier, node_names(100))
+    outcome = found(cluster, timeout_s=60.0)
     assert (outcome.verdict, outcome.record) == (Verdict.FOUNDED, earlier)
-    fetched = {message.page for message in network.sent if isinstance(message, m.Fetch)}
+    fetched = {message.page for message in cluster.sent if isinstance(message, m.Fetch)}
     assert fetched == set(range(len(electorate_codec.pages(electorate_codec.encode_record(earlier)))))
 
 
 def test_a_record_that_one_of_its_voters_lacks_can_be_replaced() -> None:
-    network = FakeNetwork(node_names(3))
-    accept(network, record_of(network, polity=OTHER), ["n1", "n2"])
-    outcome = found(network)
+    cluster = Cluster(3)
+    accept(cluster, cluster.record_of(polity=OTHER), ["n1", "n2"])
+    outcome = found(cluster)
     assert (outcome.verdict, outcome.polity) == (Verdict.FOUNDED, MINE)
-    assert entered(network) == {MINE}
+    assert entered(cluster) == {MINE}
 
 
 def test_of_two_earlier_records_the_one_that_may_be_chosen_is_completed() -> None:
-    network = FakeNetwork(node_names(3))
-    accept(network, record_of(network, polity=OTHER), ["n1", "n2"])
-    later = record_of(network, polity=b"polity-3")
-    accept(network, later, ["n1", "n2", "n3"], round_=2)
-    assert found(network).record == later
+    cluster = Cluster(3)
+    accept(cluster, cluster.record_of(polity=OTHER), ["n1", "n2"])
+    later = cluster.record_of(polity=b"polity-3")
+    accept(cluster, later, ["n1", "n2", "n3"], round_=2)
+    assert found(cluster).record == later
 
 
 def test_an_earlier_record_with_other_voters_stops_a_founding() -> None:
-    network = FakeNetwork([*node_names(3), "m1", "m2"])
-    earlier = record_of(network, ["n3", "m1", "m2"], polity=OTHER)
-    accept(network, earlier, ["n3", "m1", "m2"])
-    outcome = found(network, node_names(3))
+    cluster = Cluster([*node_names(3), "m1", "m2"])
+    earlier = cluster.record_of(["n3", "m1", "m2"], polity=OTHER)
+    accept(cluster, earlier, ["n3", "m1", "m2"])
+    outcome = found(cluster, node_names(3))
     assert outcome.verdict is Verdict.CLASH
     assert outcome.mine == ("n1", "n2", "n3")
     assert outcome.other is not None
     assert {e.node for e in outcome.other.voters} == {"n3", "m1", "m2"}
-    assert not any(isinstance(message, m.Accept) for message in network.sent)
+    assert not any(isinstance(message, m.Accept) for message in cluster.sent)
 
 
 def test_an_earlier_record_with_more_voters_stops_a_founding() -> None:
-    network = FakeNetwork(node_names(5))
-    accept(network, record_of(network, polity=OTHER), node_names(5))
-    assert found(network, node_names(3)).verdict is Verdict.CLASH
-    assert (again := found(network)).verdict is Verdict.FOUNDED
+    cluster = Cluster(5)
+    accept(cluster, cluster.record_of(polity=OTHER), node_names(5))
+    assert found(cluster, node_names(3)).verdict is Verdict.CLASH
+    assert (again := found(cluster)).verdict is Verdict.FOUNDED
     assert again.polity == OTHER, "the earlier founding is completed"
 
 
 def test_an_earlier_record_that_cannot_be_chosen_any_more_is_replaced() -> None:
-    network = FakeNetwork([*node_names(3), "m1"])
-    accept(network, record_of(network, ["n2", "n3", "m1"], polity=OTHER), ["n2", "m1"])
-    outcome = found(network, node_names(3))
+    cluster = Cluster([*node_names(3), "m1"])
+    accept(cluster, cluster.record_of(["n2", "n3", "m1"], polity=OTHER), ["n2", "m1"])
+    outcome = found(cluster, node_names(3))
     assert (outcome.verdict, outcome.polity) == (Verdict.FOUNDED, MINE)
 
 
 def test_two_disjoint_sets_of_nodes_found_two_polities() -> None:
-    networks = [FakeNetwork(node_names(3)), FakeNetwork(["m1", "m2", "m3"])]
-    assert found(networks[0]).polity == MINE
-    assert found(networks[1], polity=OTHER).polity == OTHER
-    assert [entered(network) for network in networks] == [{MINE}, {OTHER}]
+    clusters = [Cluster(3), Cluster(["m1", "m2", "m3"])]
+    assert found(clusters[0]).polity == MINE
+    assert found(clusters[1], polity=OTHER).polity == OTHER
+    assert [entered(cluster) for cluster in clusters] == [{MINE}, {OTHER}]
 
 
 def test_a_voter_that_accepted_another_founding_record_does_not_enter_ours() -> None:
-    network = FakeNetwork([*node_names(3), "m1", "m2"])
-    accept(network, record_of(network, ["m1", "m2"], polity=OTHER, rule=ONE_IS_ENOUGH), ["m1"])
-    assert found(network, node_names(3)).verdict is Verdict.FOUNDED
-    assert network.voters["m1"].me().polity == m.NO_POLITY
+    cluster = Cluster([*node_names(3), "m1", "m2"])
+    accept(cluster, cluster.record_of(["m1", "m2"], polity=OTHER, rule=ONE_IS_ENOUGH), ["m1"])
+    assert found(cluster, node_names(3)).verdict is Verdict.FOUNDED
+    assert cluster.ledger("m1").me().polity == m.NO_POLITY
 
 
 def test_an_unreadable_earlier_record_stops_a_founding_with_a_hint() -> None:
-    network = FakeNetwork(node_names(3))
-    earlier = record_of(network, polity=OTHER)
-    old_digest = accept(network, earlier, node_names(3))
+    cluster = Cluster(3)
+    earlier = cluster.record_of(polity=OTHER)
+    old_digest = accept(cluster, earlier, node_names(3))
     future = b"\x94\x02" + electorate_codec.encode_record(earlier)[2:]
 
     def upgrade(node: str, data: bytes) -> list[tuple[str, bytes]]:
@@ -290,15 +278,15 @@ def test_an_unreadable_earlier_record_stops_a_founding_with_a_hint() -> None:
             reply = reply._replace(digest=electorate_codec.digest(future), page=0, pages=1, data=future)
         return [(node, codec.encode(reply))]
 
-    network.tamper = upgrade
+    cluster.tamper = upgrade
     with pytest.raises(FoundingRefused, match="version 2") as caught:
-        found(network)
+        found(cluster)
     assert caught.value.hint
 
 
 # The state machine.
 
-DRAWS = SeededDraws(7)
+DRAWS = Seeded(7)
 
 
 def begun(size: int = 3) -> Bootstrap:
@@ -414,7 +402,7 @@ class Race:
 
     def __init__(self, seed: int, plans: list[list[str]]) -> None:
         self.random = random.Random(seed)
-        self.draws = SeededDraws(seed)
+        self.draws = Seeded(seed)
         names = sorted({name for plan in plans for name in plan})
         self.voters = {name: MemoryLedger(voter_id(at)) for at, name in enumerate(names, 1)}
         self.node_of = {ledger.me().voter: name for name, ledger in self.voters.items()}

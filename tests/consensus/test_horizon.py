@@ -1,4 +1,4 @@
-"""Forgotten roles, through changes of the electorate, on a network in memory."""
+"""Forgotten roles, through changes of the electorate, on the simulated network."""
 
 from __future__ import annotations
 
@@ -13,8 +13,9 @@ from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
 from polity_cli.consensus.tenure import forgetting_claim
 from polity_cli.wire import codec
-from tests.consensus.test_reconfiguration import _claims, alter, ask, holds, operations, polity, roll
-from tests.support.fake_network import SeededDraws
+from tests.simulator.calls import alter, ask, holds
+from tests.simulator.cluster import founded, roll
+from tests.simulator.network import Seeded
 
 ROLE = "customer 7"
 
@@ -23,90 +24,88 @@ ROLE = "customer 7"
 def clock(monkeypatch):
     """Rounds grow with time, as in real clusters."""
     ticks = count(1)
-    monkeypatch.setattr(SeededDraws, "round_floor", lambda self: next(ticks))
+    monkeypatch.setattr(Seeded, "round_floor", lambda self: next(ticks))
 
 
-def forget(network, record, role=ROLE, node="n1"):
-    order = Order(Purpose.FORGET, role, node, forgetting_claim(_claims.id()))
-    return operations(network, 7).run(order, record, local=None, timeout_s=20.0)
+def forget(cluster, record, role=ROLE, node="n1"):
+    order = Order(Purpose.FORGET, role, node, forgetting_claim(cluster.draws.id()))
+    return cluster.operations().run(order, record, local=None, timeout_s=20.0)
 
 
-def used(network, record, role=ROLE):
+def used(cluster, record, role=ROLE):
     """The role was held by n1 and is vacant, in term 2."""
-    assert ask(network, record, Purpose.ELECT, "n1", role).verdict is Verdict.WON
-    assert ask(network, record, Purpose.RECALL, "n1", role).verdict is Verdict.RECALLED
+    assert ask(cluster, record, Purpose.ELECT, "n1", role).verdict is Verdict.WON
+    assert ask(cluster, record, Purpose.RECALL, "n1", role).verdict is Verdict.RECALLED
 
 
 def test_only_a_vacant_role_can_be_forgotten():
-    network, record = polity(3, 3)
-    assert forget(network, record).verdict is Verdict.VACANT
-    assert all(ledger.roles() == [] for ledger in network.voters.values()), "an unknown role stays unknown"
-    ask(network, record, Purpose.ELECT, "n2", ROLE)
-    held = forget(network, record)
+    cluster, record = founded(3)
+    assert forget(cluster, record).verdict is Verdict.VACANT
+    assert all(ledger.roles() == [] for ledger in cluster.ledgers()), "an unknown role stays unknown"
+    ask(cluster, record, Purpose.ELECT, "n2", ROLE)
+    held = forget(cluster, record)
     assert (held.verdict, holds(held)) == (Verdict.GUARD, ("n2", 1))
-    ask(network, record, Purpose.RECALL, "n1", ROLE)
-    assert (forget(network, record).verdict, forget(network, record).verdict) == (
+    ask(cluster, record, Purpose.RECALL, "n1", ROLE)
+    assert (forget(cluster, record).verdict, forget(cluster, record).verdict) == (
         Verdict.FORGOTTEN,
         Verdict.VACANT,
     )
-    assert holds(ask(network, record, Purpose.ELECT, "n3", ROLE)) == ("n3", 5)
+    assert holds(ask(cluster, record, Purpose.ELECT, "n3", ROLE)) == ("n3", 5)
 
 
 @pytest.mark.parametrize("after", [(1, 2, 3, 4), (4, 5, 6), (2, 3, 4)])
 def test_a_change_leaves_forgotten_roles_behind_and_no_term_comes_again(after):
-    network, record = polity(3, 6)
-    used(network, record)
-    ask(network, record, Purpose.ELECT, "n2", "kept")
-    forget(network, record)
-    changed = alter(network, record, roll(*after))
+    cluster, record = founded(3, 6)
+    used(cluster, record)
+    ask(cluster, record, Purpose.ELECT, "n2", "kept")
+    forget(cluster, record)
+    changed = alter(cluster, record, roll(*after))
     assert (changed.verdict, changed.carried) == (ReconfigurationVerdict.CHANGED, ("kept",))
     rest = [f"n{number}" for number in after]
-    assert all("kept" in network.voters[node].roles() for node in rest[:2])
-    assert all(ROLE not in network.voters[node].roles() for node in rest)
-    network.kill(*({*network.voters} - {*rest}))
+    assert all("kept" in cluster.ledger(node).roles() for node in rest[:2])
+    assert all(ROLE not in cluster.ledger(node).roles() for node in rest)
+    cluster.kill(*({*cluster.voters()} - {*rest}))
 
-    network.sent.clear()
-    unknown = ask(network, changed.electorate, Purpose.QUERY, rest[0], "typo")
+    cluster.sent.clear()
+    unknown = ask(cluster, changed.electorate, Purpose.QUERY, rest[0], "typo")
     assert unknown.tenure.is_forgotten
-    assert {type(message) for message in network.sent} == {m.Read}, "a look writes nothing"
-    back = ask(network, changed.electorate, Purpose.ELECT, rest[0], ROLE)
+    assert {type(message) for message in cluster.sent} == {m.Read}, "a look writes nothing"
+    back = ask(cluster, changed.electorate, Purpose.ELECT, rest[0], ROLE)
     assert holds(back) == (rest[0], 7)
-    assert holds(ask(network, changed.electorate, Purpose.QUERY, rest[1], "kept")) == ("n2", 1)
+    assert holds(ask(cluster, changed.electorate, Purpose.QUERY, rest[1], "kept")) == ("n2", 1)
 
 
 def test_the_first_election_of_a_new_name_after_a_change_takes_two_round_trips():
     """A fast vote could be below the horizon of a coordinator that died, which one voter may know."""
-    network, record = polity(3, 4)
-    used(network, record)
-    forget(network, record)
-    record = alter(network, record, roll(1, 2, 3, 4)).electorate
-    order = Order(Purpose.ELECT, "new", "n1", _claims.id())
-    won = operations(network, 8).run(
-        order, record, local=network.voters["n1"].register("new"), timeout_s=20.0
-    )
+    cluster, record = founded(3, 4)
+    used(cluster, record)
+    forget(cluster, record)
+    record = alter(cluster, record, roll(1, 2, 3, 4)).electorate
+    order = Order(Purpose.ELECT, "new", "n1", cluster.draws.id())
+    won = cluster.operations().run(order, record, local=cluster.ledger("n1").register("new"), timeout_s=20.0)
     assert (won.verdict, won.round_trips, holds(won)) == (Verdict.WON, 2, ("n1", 7))
 
 
 def test_a_voter_that_returns_does_not_bring_an_old_holder_back():
-    network, record = polity(4, 4)
-    ask(network, record, Purpose.ELECT, "n4", ROLE)
-    network.down.add("n4")
-    record = alter(network, record, roll(1, 2, 3)).electorate
-    ask(network, record, Purpose.RECALL, "n1", ROLE)
-    forget(network, record)
-    record = alter(network, record, roll(1, 2, 3, rule=QuorumPercentage(0.5, 2))).electorate
-    network.down.clear()
-    assert network.voters["n4"].register(ROLE).tenure.holder == "n4"
-    record = alter(network, record, roll(1, 2, 4, rule=QuorumPercentage(0.5, 2))).electorate
-    assert holds(ask(network, record, Purpose.QUERY, "n4", ROLE))[0] is None
-    assert holds(ask(network, record, Purpose.ELECT, "n1", ROLE)) == ("n1", 7)
+    cluster, record = founded(4)
+    ask(cluster, record, Purpose.ELECT, "n4", ROLE)
+    cluster.down.add("n4")
+    record = alter(cluster, record, roll(1, 2, 3)).electorate
+    ask(cluster, record, Purpose.RECALL, "n1", ROLE)
+    forget(cluster, record)
+    record = alter(cluster, record, roll(1, 2, 3, rule=QuorumPercentage(0.5, 2))).electorate
+    cluster.down.clear()
+    assert cluster.ledger("n4").register(ROLE).tenure.holder == "n4"
+    record = alter(cluster, record, roll(1, 2, 4, rule=QuorumPercentage(0.5, 2))).electorate
+    assert holds(ask(cluster, record, Purpose.QUERY, "n4", ROLE))[0] is None
+    assert holds(ask(cluster, record, Purpose.ELECT, "n1", ROLE)) == ("n1", 7)
 
 
 def test_a_change_ends_only_if_enough_voters_know_the_horizon():
     """Voters of earlier versions accept the record, and show no horizon."""
-    network, record = polity(3, 6)
-    used(network, record)
-    forget(network, record)
+    cluster, record = founded(3, 6)
+    used(cluster, record)
+    forget(cluster, record)
 
     def tamper(node, data):
         reply = codec.decode_reply(data)
@@ -114,8 +113,8 @@ def test_a_change_ends_only_if_enough_voters_know_the_horizon():
             data = codec.encode(reply._replace(confirmed_ballot=ZERO))
         return [(node, data)]
 
-    network.tamper = tamper
-    stuck = alter(network, record, roll(4, 5, 6), timeout_s=30.0)
+    cluster.tamper = tamper
+    stuck = alter(cluster, record, roll(4, 5, 6), timeout_s=30.0)
     assert (stuck.verdict, stuck.electorate.epoch) == (ReconfigurationVerdict.UNFINISHED, 2)
-    network.tamper = lambda node, data: [(node, data)]
-    assert alter(network, stuck.electorate, None).verdict is ReconfigurationVerdict.CHANGED
+    cluster.tamper = lambda node, data: [(node, data)]
+    assert alter(cluster, stuck.electorate, None).verdict is ReconfigurationVerdict.CHANGED

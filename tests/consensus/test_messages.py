@@ -8,7 +8,7 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.describe import describe
 from polity_cli.consensus.tenure import ELECTORATE, VACANT, Tenure
-from tests.support.fake_network import voter_id
+from tests.simulator.electorates import voter_id
 
 A, V, P = b"attempt!", voter_id(1), b"polity-1"
 BALLOT = Ballot(3, bytes.fromhex("abcdef0011223344"))

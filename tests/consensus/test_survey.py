@@ -7,7 +7,8 @@ from polity_cli.consensus import survey
 from polity_cli.consensus.electorate import Enrolled, Roll, first_record
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.wire import electorate_codec
-from tests.support.fake_network import SeededDraws, voter_id
+from tests.simulator.electorates import voter_id
+from tests.simulator.network import Seeded
 
 POLITY = b"polity-1"
 MAJORITY = QuorumPercentage(0.5, 1)
@@ -26,7 +27,7 @@ class Asker:
     """A survey of roles, and the messages of its latest step."""
 
     def __init__(self, alive=EVERYBODY):
-        self.draws = SeededDraws()
+        self.draws = Seeded(1)
         self.take(
             survey.begin(
                 lambda head: m.ListRoles(*head, ""),

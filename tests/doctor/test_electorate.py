@@ -1,4 +1,4 @@
-"""What `polity doctor` says of the electorate, on a network in memory."""
+"""What `polity doctor` says of the electorate, on the simulated network."""
 
 from __future__ import annotations
 
@@ -8,77 +8,77 @@ from polity_cli.consensus.electorate import Enrolled, first_record
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.doctor.electorate import check_electorate
 from polity_cli.doctor.finding import FAIL, WARN
-from tests.consensus.test_reconfiguration import operations, polity
-from tests.support.fake_network import FakeNetwork, voter_id
+from tests.simulator.cluster import Cluster, founded
+from tests.simulator.electorates import voter_id
+from tests.simulator.memory_ledger import MemoryLedger
 
 
-def findings(network, node, others=None, forgotten=()):
+def findings(cluster, node, others=None, forgotten=()):
     """The findings on a node, by check. Its Serf has forgotten some nodes."""
-    everybody = network.members()
-    network.members = lambda: tuple(member for member in everybody if member.name not in forgotten)
-    return {found.check: found for found in check_electorate(operations(network), node, True, others or {})}
+    cluster.status |= dict.fromkeys(forgotten)
+    return {found.check: found for found in check_electorate(cluster.operations(), node, True, others or {})}
 
 
 def test_a_node_that_sees_nobody_is_told_to_join_and_not_to_remove_the_others():
-    network, _ = polity(3, 3)
-    network.kill("n2", "n3")
-    found = findings(network, "n1", forgotten=("n2", "n3"))
+    cluster, _ = founded(3)
+    cluster.kill("n2", "n3")
+    found = findings(cluster, "n1", forgotten=("n2", "n3"))
     assert found["alone"].level == FAIL
     assert "serf join" in found["alone"].advice
     assert "forgotten voters" not in found
 
 
 def test_a_new_disk_on_a_node_that_sees_nobody_is_no_reason_to_found_again():
-    network, _ = polity(3, 4)
-    network.kill("n1", "n2", "n3")
-    found = findings(network, "n4", forgotten=("n1", "n2", "n3"))
+    cluster, _ = founded(3, 4)
+    cluster.kill("n1", "n2", "n3")
+    found = findings(cluster, "n4", forgotten=("n1", "n2", "n3"))
     assert "must join that first" in found["electorate"].advice
 
 
 def test_a_voter_that_serf_has_forgotten_is_named():
-    network, _ = polity(4, 4)
-    network.kill("n4")
-    found = findings(network, "n1", forgotten=("n4",))
+    cluster, _ = founded(4)
+    cluster.kill("n4")
+    found = findings(cluster, "n1", forgotten=("n4",))
     assert found["forgotten voters"].level == WARN
     assert "polity voters remove n4" in found["forgotten voters"].advice
     assert "silent: n4 (unknown to Serf)" in found["quorum"].text
 
 
 def test_a_single_voter_is_told_to_run_more():
-    network = FakeNetwork(("n1",))
-    network.enter(first_record(b"polity-1", [Enrolled(voter_id(1), "n1")], QuorumPercentage(0.5, 1)), "n1")
-    assert findings(network, "n1")["quorum"].advice == "run 3 voters or more"
+    cluster = Cluster(("n1",))
+    cluster.enter(first_record(b"polity-1", [Enrolled(voter_id(1), "n1")], QuorumPercentage(0.5, 1)), "n1")
+    assert findings(cluster, "n1")["quorum"].advice == "run 3 voters or more"
 
 
 @pytest.mark.parametrize(("dead", "can_replace"), [(("n5",), True), (("n3", "n4", "n5"), False)])
 def test_a_renamed_node_may_take_the_place_of_its_old_name_if_there_is_a_quorum(dead, can_replace):
-    network, _ = polity(5, 6)
-    network.kill(*dead)
-    advice = findings(network, "n6", {"n5": voter_id(5)})["enrolment"].advice
+    cluster, _ = founded(5, 6)
+    cluster.kill(*dead)
+    advice = findings(cluster, "n6", {"n5": voter_id(5)})["enrolment"].advice
     assert "name it so again" in advice
     assert ("polity voters replace n5 n6" in advice) == can_replace
 
 
 def test_a_renamed_node_that_was_enrolled_already_is_told_to_remove_its_old_name():
-    network, _ = polity(4, 4)
-    network.kill("n3")
-    found = findings(network, "n4", {"n3": voter_id(3), "n2": voter_id(2)})
+    cluster, _ = founded(4)
+    cluster.kill("n3")
+    found = findings(cluster, "n4", {"n3": voter_id(3), "n2": voter_id(2)})
     assert found["former name"].advice == "if it is, `polity voters remove n3`"
 
 
 @pytest.mark.parametrize("status", ["left", "failed"])
 def test_a_voter_that_has_left_is_named_even_if_more_may_fail(status):
-    network, _ = polity(5, 5)
-    network.kill("n5")
-    network.status["n5"] = status
-    advised = [found.text for found in findings(network, "n1").values() if "voters sync" in found.advice]
+    cluster, _ = founded(5)
+    cluster.kill("n5")
+    cluster.status["n5"] = status
+    advised = [found.text for found in findings(cluster, "n1").values() if "voters sync" in found.advice]
     assert advised == (["n5: left Serf, but still enrolled"] if status == "left" else [])
 
 
 def test_other_nodes_tell_that_a_voter_has_another_disk():
-    network, _ = polity(5, 6)
-    network.voters["n5"] = network.voters.pop("n6")
-    found = findings(network, "n1")["new ledgers"]
+    cluster, _ = founded(5)
+    cluster.add("n5", MemoryLedger(voter_id(6)))
+    found = findings(cluster, "n1")["new ledgers"]
     assert (found.level, found.text[:3]) == (WARN, "n5:")
     assert "polity voters sync" in found.advice
-    assert "new ledgers" not in findings(network, "n5"), "the check of its enrolment tells"
+    assert "new ledgers" not in findings(cluster, "n5"), "the check of its enrolment tells"

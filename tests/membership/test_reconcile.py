@@ -5,19 +5,15 @@ from __future__ import annotations
 import pytest
 
 from polity_cli.config.settings import ReconcileSettings
-from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
+from polity_cli.consensus.electorate import Electorate, Enrolled
 from polity_cli.consensus.enrolment import MOST_VOTERS, Wish, wish_of
-from polity_cli.consensus.quorum import QuorumPercentage, SimpleMajority
+from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.errors import BadInput
 from polity_cli.membership.due import is_due
 from polity_cli.membership.reconcile import Absences
 from polity_cli.transport.port import Node
-from tests.support.fake_network import POLITY, voter_id
-
-
-def roll(*numbers: int) -> Roll:
-    return Roll(tuple(sorted(Enrolled(voter_id(n), f"n{n}") for n in numbers)), SimpleMajority)
-
+from tests.simulator.cluster import roll
+from tests.simulator.electorates import POLITY, voter_id
 
 STABLE = Electorate(POLITY, 1, (roll(1, 2, 3),))
 ALIVE = tuple(Node(f"n{n}", "alive", True) for n in (1, 2, 3))

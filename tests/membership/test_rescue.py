@@ -15,21 +15,21 @@ from typing import Any
 
 import pytest
 
-from polity_cli.client.operations import OperationRunner
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled, Roll, first_record
+from polity_cli.consensus.electorate import Enrolled, Roll
 from polity_cli.consensus.messages import OTHER_POLITY, Register
-from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict
-from polity_cli.consensus.quorum import SimpleMajority
+from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import BadInput, LedgerError, TwoPolities, Unfit
 from polity_cli.membership import rescue
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import electorate_codec
+from tests.simulator.calls import run
+from tests.simulator.cluster import Cluster
+from tests.simulator.electorates import POLITY
 from tests.simulator.memory_ledger import MemoryLedger
-from tests.support.fake_network import POLITY, FakeNetwork, SeededDraws, voter_id
 from tests.support.ledgers import Child
 from tests.support.shapes import mismatches
 
@@ -39,54 +39,39 @@ ROLES = ("confirmed by all", "recalled", "voted for", "only asked for")
 # With other voters
 
 
-class Cluster:
-    """Voters in memory, except n1, whose ledger is in the state directory `state`."""
+class Five(Cluster):
+    """Five voters, of which n1 has its ledger in the state directory `state`. `old` is their record."""
 
-    def __init__(self, state: Path, size: int = 5) -> None:
+    def __init__(self, state):
+        super().__init__(5)
         self.state = state
         self.path = ledger_path(str(state), "polity", "n1")
-        ledger = Ledger.open(self.path, "n1")
-        assert ledger is not None
-        self.ledger = ledger
-        self.network = FakeNetwork([f"n{number}" for number in range(1, size + 1)])
-        self.network.voters["n1"] = ledger  # type: ignore[assignment]
-        voters = [Enrolled(ledger.me().voter, "n1")]
-        voters += [Enrolled(voter_id(number), f"n{number}") for number in range(2, size + 1)]
-        self.old = first_record(POLITY, voters, SimpleMajority)
-        self.network.enter(self.old)
+        self.add("n1", Ledger.open(self.path, "n1"))
+        self.old = self.enter(self.record_of())
 
-    def operations(self) -> OperationRunner:
-        return OperationRunner(
-            self.network, clock=self.network.clock, draws=SeededDraws(len(self.network.sent))
-        )
-
-    def do(
-        self, purpose: Purpose, role: str, node: str = "n1", electorate: Electorate | None = None
-    ) -> Outcome:
-        order = Order(purpose, role, node, len(self.network.sent).to_bytes(8, "big"))
-        return self.operations().run(order, electorate or self.old, local=None, timeout_s=15)
+    def do(self, purpose, role, node="n1", electorate=None):
+        return run(self, electorate or self.old, purpose, node, role)
 
     def history(self) -> None:
         """Give the roles a history, of which n1 misses the last election of ROLES[1]."""
         assert self.do(Purpose.ELECT, ROLES[0], "n3").verdict is Verdict.WON
         assert self.do(Purpose.ELECT, ROLES[1], "n2").verdict is Verdict.WON
         assert self.do(Purpose.RECALL, ROLES[1]).verdict is Verdict.RECALLED
-        with self.ledger.transaction(ROLES[2]) as turn:
+        with self.ledger("n1").transaction(ROLES[2]) as turn:
             turn.save(Register(Ballot(9, b"proposer"), ZERO.fast, Tenure(1, "n4", b"claim--1")))
-        with self.ledger.transaction(ROLES[3]) as turn:
+        with self.ledger("n1").transaction(ROLES[3]) as turn:
             turn.save(Register(Ballot(9, b"proposer")))
-        self.network.kill("n1")
+        self.kill("n1")
         assert self.do(Purpose.ELECT, ROLES[1], "n5").verdict is Verdict.WON
-        self.network.down.clear()
-        self.network.status.clear()
+        self.heal()
 
 
 @pytest.fixture
-def five(tmp_path: Path) -> Iterator[Cluster]:
-    cluster = Cluster(tmp_path)
+def five(tmp_path: Path) -> Iterator[Five]:
+    cluster = Five(tmp_path)
     cluster.history()
     yield cluster
-    cluster.ledger.close()
+    cluster.ledger("n1").close()
 
 
 def rows(path: str) -> dict[str, list[tuple[Any, ...]]]:
@@ -96,8 +81,8 @@ def rows(path: str) -> dict[str, list[tuple[Any, ...]]]:
         }
 
 
-def test_a_rescued_voter_decides_alone_in_higher_terms_and_enrols_others(five: Cluster) -> None:
-    five.network.kill("n2", "n3", "n4", "n5")
+def test_a_rescued_voter_decides_alone_in_higher_terms_and_enrols_others(five: Five) -> None:
+    five.kill("n2", "n3", "n4", "n5")
     assert five.do(Purpose.QUERY, ROLES[0]).verdict is Verdict.NO_QUORUM
     done = rescue.carry_out(five.path, "n1", also=["missing here"])
     alone = done.after.electorate
@@ -116,9 +101,10 @@ def test_a_rescued_voter_decides_alone_in_higher_terms_and_enrols_others(five: C
     assert five.do(Purpose.ELECT, ROLES[0], electorate=alone).verdict is Verdict.LOST
     assert five.do(Purpose.ELECT, ROLES[1], electorate=alone).verdict is Verdict.WON
 
-    five.network.voters |= {name: MemoryLedger(name.encode() * 4) for name in ("n2", "n3")}
-    five.network.down -= {"n2", "n3"}
-    five.network.status.clear()
+    for name in ("n2", "n3"):
+        five.add(name, MemoryLedger(name.encode() * 4))
+    five.down -= {"n2", "n3"}
+    five.status.clear()
     newcomers = [Enrolled(name.encode() * 4, name) for name in ("n2", "n3")]
     wanted = Roll(tuple(sorted([*alone.voters, *newcomers])), alone.current.rule)
     changed = five.operations().change(alone, wanted, node="n1", timeout_s=30)
@@ -126,13 +112,13 @@ def test_a_rescued_voter_decides_alone_in_higher_terms_and_enrols_others(five: C
     assert set(changed.carried) >= {*ROLES, "missing here"}
     three = changed.electorate
     assert (three.epoch, three.current.n, three.current.q) == (3, 3, 2)
-    five.network.kill("n1")
+    five.kill("n1")
     held = five.do(Purpose.QUERY, ROLES[1], electorate=three)
     assert held.tenure is not None
     assert (held.tenure.term, held.tenure.holder) == (1_000_003, "n1")
 
 
-def test_both_sides_refuse_each_other_if_old_voters_come_back(five: Cluster) -> None:
+def test_both_sides_refuse_each_other_if_old_voters_come_back(five: Five) -> None:
     done = rescue.carry_out(five.path, "n1")
     alone = done.after.electorate
     head = (b"attempt1", POLITY, 1, ROLES[0])
@@ -146,13 +132,13 @@ def test_both_sides_refuse_each_other_if_old_voters_come_back(five: Cluster) -> 
         (OTHER_POLITY, alone.polity),
         (OTHER_POLITY, alone.polity),
     ]
-    five.network.kill("n4", "n5")
-    five.network.down.add("n3")
+    five.kill("n4", "n5")
+    five.down.add("n3")
     with pytest.raises(TwoPolities) as caught:
         five.do(Purpose.ELECT, ROLES[0], "n2")
     assert {POLITY.hex(), alone.polity.hex()} <= set(str(caught.value).replace(",", "").split())
     # The rescued voter ignores the next record of the old polity.
-    five.network.enter(five.old.joint_with(five.old.current), "n2")
+    five.enter(five.old.joint_with(five.old.current), "n2")
     data = electorate_codec.encode_record(five.old.joint_with(five.old.current))
     page = m.Offer(
         b"attempt2",
@@ -163,13 +149,13 @@ def test_both_sides_refuse_each_other_if_old_voters_come_back(five: Cluster) -> 
         True,
     )
     five.network.ask(page, again=False)
-    assert five.ledger.me()._replace(serial=0) == done.after.me._replace(serial=0)
+    assert five.ledger("n1").me()._replace(serial=0) == done.after.me._replace(serial=0)
 
 
-def test_a_node_that_is_no_voter_cannot_be_rescued(five: Cluster) -> None:
+def test_a_node_that_is_no_voter_cannot_be_rescued(five: Five) -> None:
     others = [e for e in five.old.voters if e.node != "n1"]
     without = five.old._replace(epoch=3, rolls=(Roll(tuple(sorted(others)), five.old.current.rule),))
-    five.network.enter(without, "n1")
+    five.enter(without, "n1")
     before = rows(five.path)
     with pytest.raises(Unfit, match="n1 is not one of the voters"):
         rescue.carry_out(five.path, "n1")
@@ -177,15 +163,15 @@ def test_a_node_that_is_no_voter_cannot_be_rescued(five: Cluster) -> None:
 
 
 def test_if_a_lost_majority_comes_back_its_terms_are_lower_than_the_rescued_ones(
-    five: Cluster,
+    five: Five,
 ) -> None:
-    five.network.kill("n2", "n3", "n4", "n5")
+    five.kill("n2", "n3", "n4", "n5")
     alone = rescue.carry_out(five.path, "n1").after.electorate
     assert five.do(Purpose.RECALL, ROLES[1], electorate=alone).verdict is Verdict.VACANT
     ours = five.do(Purpose.ELECT, ROLES[1], electorate=alone).tenure
     # The lost voters are a quorum of the old polity, in another part of the network.
-    five.network.down = {"n1"}
-    five.network.status = {"n1": "failed"}
+    five.down = {"n1"}
+    five.status = {"n1": "failed"}
     assert five.do(Purpose.RECALL, ROLES[1], "n2").verdict is Verdict.RECALLED
     theirs = five.do(Purpose.ELECT, ROLES[1], "n4").tenure
     assert ours is not None
@@ -194,22 +180,21 @@ def test_if_a_lost_majority_comes_back_its_terms_are_lower_than_the_rescued_ones
     assert ours.term > theirs.term, "storage that has seen the higher term refuses the lower one"
 
 
-def test_restoring_the_kept_ledger_undoes_a_rescue(five: Cluster) -> None:
+def test_restoring_the_kept_ledger_undoes_a_rescue(five: Five) -> None:
     done = rescue.carry_out(five.path, "n1")
-    five.ledger.close()
+    five.ledger("n1").close()
     os.replace(done.kept, five.path)
     again = Ledger.open(five.path, "n1", create=False)
     assert again is not None
-    five.ledger = again
-    five.network.voters["n1"] = again  # type: ignore[assignment]
-    five.network.kill("n4", "n5")
+    five.add("n1", again)
+    five.kill("n4", "n5")
     lost = five.do(Purpose.ELECT, ROLES[0], "n2")
     assert (lost.verdict, lost.population) == (Verdict.LOST, 5)
     assert rescue.reports_on(five.path, again.me().polity) == []
 
 
-def test_the_old_ledger_and_a_record_of_the_rescue_are_kept(five: Cluster) -> None:
-    before, me = rows(five.path), five.ledger.me()
+def test_the_old_ledger_and_a_record_of_the_rescue_are_kept(five: Five) -> None:
+    before, me = rows(five.path), five.ledger("n1").me()
     done = rescue.carry_out(five.path, "n1", also=["missing here"])
     assert rows(done.kept) == before
     assert rows(five.path) != before
@@ -223,9 +208,9 @@ def test_the_old_ledger_and_a_record_of_the_rescue_are_kept(five: Cluster) -> No
     with closing(kept):
         assert kept.me() == me
         assert kept.check() == []
-    new = five.ledger.me()
+    new = five.ledger("n1").me()
     assert new.voter != me.voter
-    assert five.ledger.record(me.digest) is None
+    assert five.ledger("n1").record(me.digest) is None
     report = json.loads(Path(done.record).read_text())
     assert (report["old_polity"], report["old_voter"]) == (me.polity.hex(), me.voter.hex())
     assert (report["polity"], report["voter"], report["epoch"]) == (new.polity.hex(), new.voter.hex(), 1)
@@ -247,7 +232,7 @@ def test_the_old_ledger_and_a_record_of_the_rescue_are_kept(five: Cluster) -> No
 
 
 def test_a_rescue_that_cannot_write_its_record_changes_nothing(
-    five: Cluster, monkeypatch: pytest.MonkeyPatch
+    five: Five, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     before = rows(five.path)
 
@@ -262,9 +247,9 @@ def test_a_rescue_that_cannot_write_its_record_changes_nothing(
 
 
 def test_a_rescue_that_is_killed_changes_nothing(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path)
+    cluster = Five(tmp_path)
     cluster.history()
-    cluster.ledger.close()
+    cluster.ledger("n1").close()
     before = rows(cluster.path)
 
     def work(pipe: Connection) -> None:
@@ -297,7 +282,7 @@ def test_missing_empty_and_foreign_ledgers_are_refused(tmp_path: Path) -> None:
         rescue.carry_out(path, "n2")
 
 
-def test_the_only_voter_needs_no_rescue(five: Cluster) -> None:
+def test_the_only_voter_needs_no_rescue(five: Five) -> None:
     rescue.carry_out(five.path, "n1")
     before = rows(five.path)
     with pytest.raises(Unfit, match="only voter already"):
@@ -305,10 +290,10 @@ def test_the_only_voter_needs_no_rescue(five: Cluster) -> None:
     assert rows(five.path) == before
 
 
-def test_additional_roles_must_have_valid_names_and_do_not_replace_known_ones(five: Cluster) -> None:
+def test_additional_roles_must_have_valid_names_and_do_not_replace_known_ones(five: Five) -> None:
     with pytest.raises(BadInput):
         rescue.carry_out(five.path, "n1", also=["a\nb"])
-    with five.ledger.transaction("cafe\u0301") as turn:  # as an earlier version has stored it
+    with five.ledger("n1").transaction("cafe\u0301") as turn:  # as an earlier version has stored it
         turn.save(Register(Ballot(9, b"proposer")))
     done = rescue.carry_out(five.path, "n1", also=[ROLES[0], "caf\u00e9", "nai\u0308ve"])
     holders = {row.role: row.holder for row in done.after.roles}
@@ -341,15 +326,15 @@ def test_with_several_ledgers_the_node_must_be_named(tmp_path: Path) -> None:
 
 
 @pytest.fixture
-def polity(five: Cluster) -> Callable[..., subprocess.CompletedProcess[str]]:
+def polity(five: Five) -> Callable[..., subprocess.CompletedProcess[str]]:
     clean = {k: v for k, v in os.environ.items() if not k.startswith(("SERF_", "POLITY_"))}
     env = clean | {"POLITY_CONFIG": os.devnull, "POLITY_STATE_DIR": str(five.state)}
 
-    def run(*words: str) -> subprocess.CompletedProcess[str]:
+    def command(*words: str) -> subprocess.CompletedProcess[str]:
         argv = [sys.executable, "-m", "polity_cli", "voters", "rescue", *words]
         return subprocess.run(argv, env=env, capture_output=True, text=True, timeout=60, check=False)
 
-    return run
+    return command
 
 
 def answer(done: subprocess.CompletedProcess[str]) -> dict[str, Any]:
@@ -363,7 +348,7 @@ SURE = "--i-know-that-decisions-may-be-lost"
 
 
 def test_without_the_flag_nothing_is_done_and_the_error_says_what_may_be_lost(
-    five: Cluster, polity: Callable[..., subprocess.CompletedProcess[str]]
+    five: Five, polity: Callable[..., subprocess.CompletedProcess[str]]
 ) -> None:
     before = rows(five.path)
     for words in ((), ("--show", SURE), ("--jump", "1", SURE)):
@@ -378,7 +363,7 @@ def test_without_the_flag_nothing_is_done_and_the_error_says_what_may_be_lost(
 
 
 def test_show_lists_all_roles_and_changes_nothing(
-    five: Cluster, polity: Callable[..., subprocess.CompletedProcess[str]]
+    five: Five, polity: Callable[..., subprocess.CompletedProcess[str]]
 ) -> None:
     before = rows(five.path)
     shown = answer(polity("--show", "--json"))
@@ -394,9 +379,7 @@ def test_show_lists_all_roles_and_changes_nothing(
     assert rows(five.path) == before
 
 
-def test_the_command_works_once(
-    five: Cluster, polity: Callable[..., subprocess.CompletedProcess[str]]
-) -> None:
+def test_the_command_works_once(five: Five, polity: Callable[..., subprocess.CompletedProcess[str]]) -> None:
     shown = answer(polity(SURE, "--json", "--jump", "9"))
     assert (shown["outcome"], shown["population"], shown["quorum"]) == ("rescued", 1, 1)
     assert shown["old_polity"] == POLITY.hex()
@@ -406,5 +389,5 @@ def test_the_command_works_once(
         ROLES[2]: (1, 11),
         ROLES[3]: (0, 10),
     }
-    assert five.ledger.me().polity.hex() == shown["polity"]
+    assert five.ledger("n1").me().polity.hex() == shown["polity"]
     assert polity(SURE).returncode == 8

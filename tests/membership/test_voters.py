@@ -8,7 +8,6 @@ from typing import cast
 import pytest
 
 from polity_cli.client import broadcast
-from polity_cli.client.operations import OperationRunner
 from polity_cli.client.session import Session
 from polity_cli.config.settings import ReconcileSettings
 from polity_cli.consensus import messages as m
@@ -19,20 +18,20 @@ from polity_cli.membership import voters
 from polity_cli.membership.reconcile import reconcile
 from polity_cli.transport.port import Node
 from polity_cli.wire import electorate_codec
-from tests.consensus.test_reconfiguration import polity, roll
-from tests.support.fake_network import FakeNetwork, SeededDraws, voter_id
+from tests.simulator.cluster import Cluster, founded, roll
+from tests.simulator.electorates import voter_id
 
 
 class FakeSession:
-    """The part of a session that changes of the electorate use, on a network in memory."""
+    """The part of a session that changes of the electorate use, on the simulated network."""
 
-    def __init__(self, network: FakeNetwork, record: Electorate, node: str, seed: int = 1) -> None:
+    def __init__(self, cluster: Cluster, record: Electorate, node: str, seed: int = 1) -> None:
         self.node = node
         self.namespace = "polity"
         self.ledger = None
-        self.network = network
+        self.cluster = cluster
         self.record = record
-        self.operations = OperationRunner(network, clock=network.clock, draws=SeededDraws(seed))
+        self.operations = cluster.operations()
 
     def electorate(self, *, timeout_s: float) -> Electorate:
         return self.record
@@ -44,37 +43,37 @@ class FakeSession:
         self.record = record
 
     def members(self) -> tuple[Node, ...]:
-        return self.network.members()
+        return self.cluster.members()
 
 
 @pytest.fixture(autouse=True)
-def clocks(monkeypatch: pytest.MonkeyPatch) -> list[FakeNetwork]:
+def clocks(monkeypatch: pytest.MonkeyPatch) -> list[Cluster]:
     """Deadlines use the clock of the latest network."""
-    networks: list[FakeNetwork] = []
-    monkeypatch.setattr(broadcast, "monotonic", lambda: networks[-1].clock())
-    return networks
+    clusters: list[Cluster] = []
+    monkeypatch.setattr(broadcast, "monotonic", lambda: clusters[-1].clock())
+    return clusters
 
 
 def session(
-    networks: list[FakeNetwork], network: FakeNetwork, record: Electorate, node: str, seed: int = 1
+    clusters: list[Cluster], cluster: Cluster, record: Electorate, node: str, seed: int = 1
 ) -> Session:
-    networks.append(network)
-    return cast(Session, FakeSession(network, record, node, seed))
+    clusters.append(cluster)
+    return cast(Session, FakeSession(cluster, record, node, seed))
 
 
 def test_a_change_by_another_node_is_considered_before_the_next_one(
-    clocks: list[FakeNetwork],
+    clocks: list[Cluster],
 ) -> None:
-    network, record = polity(5, 5)
-    network.kill("n5")
-    one, two = (session(clocks, network, record, f"n{n}", n) for n in (3, 4))
+    cluster, record = founded(5)
+    cluster.kill("n5")
+    one, two = (session(clocks, cluster, record, f"n{n}", n) for n in (3, 4))
     first, second = (voters.voter_list(it, timeout_s=5) for it in (one, two))
     wishes = [voters.wish_to_remove([name], first) for name in ("n1", "n2")]
     assert [voters.plan(wish, first).lacks for wish in wishes] == [0, 0]
     assert voters.carry_out(one, wishes[0], first, timeout_s=20).electorate.epoch == 3
     with pytest.raises(Unfit, match="3 voters, of which 2 answer"):
         voters.carry_out(two, wishes[1], second, timeout_s=20)
-    assert {network.voters[f"n{n}"].me().epoch for n in (2, 3, 4)} == {3}
+    assert {cluster.ledger(f"n{n}").me().epoch for n in (2, 3, 4)} == {3}
     # `may_block` overrides the refusal.
     found = voters.voter_list(two, timeout_s=5)
     with pytest.raises(OutcomeUnknown):
@@ -82,11 +81,11 @@ def test_a_change_by_another_node_is_considered_before_the_next_one(
 
 
 def test_slow_voters_are_asked_again_before_a_change_is_refused(
-    clocks: list[FakeNetwork],
+    clocks: list[Cluster],
 ) -> None:
-    network, record = polity(5, 5)
-    it = session(clocks, network, record, "n1")
-    network.down.update({"n2", "n3", "n4"})
+    cluster, record = founded(5)
+    it = session(clocks, cluster, record, "n1")
+    cluster.down.update({"n2", "n3", "n4"})
     found = voters.voter_list(it, timeout_s=5)
     wish = voters.wish_to_remove(["n5"], found)
     assert voters.plan(wish, found).lacks
@@ -96,65 +95,65 @@ def test_slow_voters_are_asked_again_before_a_change_is_refused(
         nonlocal asked
         asked += 1
         if asked == 6:
-            network.down.clear()
+            cluster.down.clear()
 
-    network.on_ask = on_ask
+    cluster.on_ask = on_ask
     assert voters.carry_out(it, wish, found, timeout_s=20).electorate.epoch == 3
 
 
 def test_a_proposed_change_without_a_decision_is_unknown(
-    clocks: list[FakeNetwork],
+    clocks: list[Cluster],
 ) -> None:
-    network, record = polity(3, 4)
+    cluster, record = founded(3, 4)
 
     def on_ask(message: m.Query) -> None:
         if isinstance(message, m.Accept):
             # One voter reports that the record is chosen. After that, no voter answers.
-            network.enter(record.joint_with(roll(1, 2, 3, 4)), "n3")
+            cluster.enter(record.joint_with(roll(1, 2, 3, 4)), "n3")
         elif isinstance(message, m.Fetch):
-            network.down.update(network.voters)
+            cluster.down.update(cluster.voters())
 
-    it = session(clocks, network, record, "n1")
+    it = session(clocks, cluster, record, "n1")
     found = voters.voter_list(it, timeout_s=5)
-    network.on_ask = on_ask
+    cluster.on_ask = on_ask
     wish = Wish(enrol=(Enrolled(voter_id(4), "n4"),))
     with pytest.raises(OutcomeUnknown, match="not known whether the change was decided"):
         voters.carry_out(it, wish, found, timeout_s=8)
 
 
-def test_a_change_without_a_quorum_cannot_take_effect_later(clocks: list[FakeNetwork]) -> None:
-    network, record = polity(3, 4)
-    it = session(clocks, network, record, "n1")
+def test_a_change_without_a_quorum_cannot_take_effect_later(clocks: list[Cluster]) -> None:
+    cluster, record = founded(3, 4)
+    it = session(clocks, cluster, record, "n1")
     found = voters.voter_list(it, timeout_s=5)
-    network.down.update({"n2", "n3"})
+    cluster.down.update({"n2", "n3"})
     with pytest.raises(NoQuorum) as caught:
         voters.carry_out(it, Wish(enrol=(Enrolled(voter_id(4), "n4"),)), found, timeout_s=3)
     assert "this command cannot take effect later" in caught.value.hint
 
 
 def test_a_node_that_missed_a_change_asks_a_quorum_first(
-    clocks: list[FakeNetwork],
+    clocks: list[Cluster],
 ) -> None:
-    network, record = polity(4, 4)
-    network.down.add("n4")
-    first = session(clocks, network, record, "n1")
+    cluster, record = founded(4)
+    cluster.down.add("n4")
+    first = session(clocks, cluster, record, "n1")
     found = voters.voter_list(first, timeout_s=5)
     voters.carry_out(first, voters.wish_to_remove(["n4"], found), found, timeout_s=20)
-    network.down = {"n1", "n2", "n3"}
-    late = session(clocks, network, record, "n4", 2)
+    cluster.down = {"n1", "n2", "n3"}
+    late = session(clocks, cluster, record, "n4", 2)
     found = voters.voter_list(late, timeout_s=5)
     with pytest.raises(NoQuorum):
         voters.carry_out(late, voters.wish_to_add(late, ["n4"], found), found, timeout_s=3)
-    network.down.clear()
+    cluster.down.clear()
     changed = voters.carry_out(late, Wish(enrol=(Enrolled(voter_id(4), "n4"),)), found, timeout_s=20)
     assert (changed.electorate.epoch, changed.electorate.current) == (5, roll(1, 2, 3, 4))
-    entered = network.voters["n4"]
+    entered = cluster.ledger("n4")
     assert electorate_codec.decode_record(entered.record(entered.me().digest) or b"") == changed.electorate
 
 
-def test_a_voter_cannot_replace_another_one(clocks: list[FakeNetwork]) -> None:
-    network, record = polity(3, 4)
-    it = session(clocks, network, record, "n1")
+def test_a_voter_cannot_replace_another_one(clocks: list[Cluster]) -> None:
+    cluster, record = founded(3, 4)
+    it = session(clocks, cluster, record, "n1")
     found = voters.voter_list(it, timeout_s=5)
     with pytest.raises(BadInput, match="n2 is a voter already"):
         voters.wish_to_replace(it, "n3", "n2", found)
@@ -164,9 +163,9 @@ def test_a_voter_cannot_replace_another_one(clocks: list[FakeNetwork]) -> None:
 
 @pytest.mark.parametrize("is_abandoned", [False, True])
 def test_a_node_leaves_a_change_to_the_one_that_began_it(
-    clocks: list[FakeNetwork], tmp_path: Path, is_abandoned: bool
+    clocks: list[Cluster], tmp_path: Path, is_abandoned: bool
 ) -> None:
-    network, record = polity(3, 4)
+    cluster, record = founded(3, 4)
     joint = record.joint_with(roll(1, 2, 3, 4))
     steps = [joint] if is_abandoned else [joint, joint.completed()]
     waits: list[float] = []
@@ -174,18 +173,18 @@ def test_a_node_leaves_a_change_to_the_one_that_began_it(
     def wait(seconds: float) -> bool:
         waits.append(seconds)
         if steps:
-            network.enter(steps.pop(0))
+            cluster.enter(steps.pop(0))
         return False
 
     is_changed = reconcile(
-        session(clocks, network, record, "n2"),
+        session(clocks, cluster, record, "n2"),
         ReconcileSettings(),
         state_dir=str(tmp_path),
         wait=wait,
         log=lambda line: None,
     )
     assert is_changed == is_abandoned
-    assert any(isinstance(message, m.Prepare) for message in network.sent) == is_abandoned
-    assert {ledger.me().epoch for ledger in network.voters.values()} == {joint.epoch + 1}
+    assert any(isinstance(message, m.Prepare) for message in cluster.sent) == is_abandoned
+    assert {ledger.me().epoch for ledger in cluster.ledgers()} == {joint.epoch + 1}
     assert waits[0] < 5 < 15 < waits[1]
     assert len(waits) == 2

@@ -58,7 +58,9 @@ class SimPort:
             self.link.inbox.append((parcel.number, parcel.source, parcel.data))
 
     def ask(self, message: Query, *, again: bool) -> None:
-        self._net.broadcast(self._caller, Way.ASK, self._asked, codec.encode(message))
+        self._net.broadcast(
+            self._caller, Way.ASK, self._asked, codec.encode(message, most=self.message_bytes)
+        )
         self._asked += 1
 
     def listen(self, timeout_s: float) -> Heard | None:
@@ -67,7 +69,7 @@ class SimPort:
             while self.inbox:
                 parcel = self.inbox.pop(0)
                 try:
-                    return Heard(parcel.source, codec.decode_reply(parcel.data))
+                    return Heard(parcel.source, codec.decode_reply(parcel.data, 2 * self.message_bytes))
                 except codec.Garbled:
                     self.undecodable += 1
             if self._net.now_s >= until_s:

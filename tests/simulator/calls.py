@@ -1,0 +1,53 @@
+"""Short ways to run an operation on a `Cluster`, from a node and with the record that this node has."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from polity_cli.consensus.operation import Order, Purpose
+from tests.simulator.electorates import ROLE
+
+TIMEOUT_S = 15.0
+PATIENT_S = 60.0
+
+
+class Died(Exception):
+    """The process of the operation has ended. `Cluster.on_ask` may raise this."""
+
+
+def operations(cluster, *, told=None, stop_at_s=float("inf"), **options):
+    """A runner that adds what it does to the list `told`, and is asked to stop at a time."""
+    watch = (lambda event: None) if told is None else told.append
+    return cluster.operations(watch=watch, should_stop=lambda: cluster.now_s >= stop_at_s, **options)
+
+
+def run(cluster, record, purpose, node="n1", role=ROLE, *, timeout_s=TIMEOUT_S, hint=False, by=None, **order):
+    """Run an operation on a role, `by` this runner. With `hint` it gets the register of the node's voter."""
+    local = cluster.ledger(node).register(role) if hint else None
+    order = Order(purpose, role, node, cluster.draws.id(), **order)
+    return (by or cluster.operations()).run(order, record, local=local, timeout_s=timeout_s)
+
+
+ask = partial(run, patient=True, timeout_s=PATIENT_S)
+
+
+def elect(cluster, record, node="n1", **options):
+    return run(cluster, record, Purpose.ELECT, node, **options)
+
+
+def recall(cluster, record, node="n1", **options):
+    return run(cluster, record, Purpose.RECALL, node, **options)
+
+
+def who(cluster, record, node="n1", **options):
+    return run(cluster, record, Purpose.QUERY, node, **options)
+
+
+def alter(cluster, record, target, *, node="n1", timeout_s=PATIENT_S):
+    """Change the electorate to the roll `target`, or finish the change under way."""
+    return cluster.operations().change(record, target, node=node, timeout_s=timeout_s, patient=True)
+
+
+def holds(outcome):
+    assert outcome.tenure is not None, outcome
+    return outcome.tenure.holder, outcome.tenure.term
