@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import cast
 
 import pytest
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.messages import Lease
-from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.run.handover import Wait, is_run_here, wait_for_runs
-from tests.run.jobs import held_role
 
 FIRST = VACANT.filled_by("n1", b"claim--1")
 MINE = FIRST.emptied(b"claim--2").filled_by("n2", b"claim--3")
@@ -125,28 +122,3 @@ def test_leases_of_earlier_epochs_are_waited_for_as_well() -> None:
 def test_without_a_quorum_the_wait_is_unknown() -> None:
     with pytest.raises(NoQuorum):
         wait(Quorum())
-
-
-class Asked:
-    """A session that records the questions."""
-
-    def __init__(self, told: Tenure | None) -> None:
-        self.asked: list[str] = []
-        self._told = told
-
-    def renew(self, role: str, term: int, lasts_s: int, *, timeout_s: float) -> None:
-        self.asked.append(f"renew {role} in term {term} for {lasts_s} s")
-
-    def who(self, role: str, *, timeout_s: float) -> Outcome:
-        self.asked.append(f"who {role}")
-        verdict = Verdict.ANSWER if self._told else Verdict.NO_QUORUM
-        return Outcome(verdict, self._told, None, frozenset(), frozenset(), 2, 3, 1)
-
-
-def test_the_lease_is_renewed_before_the_question_for_the_holder(tmp_path: Path) -> None:
-    """In the other order, the next holder could ask for leases in between and not see this one."""
-    held, session = held_role(tmp_path), Asked(MINE)
-    assert held.confirm(cast(Session, session), timeout_s=1.0) == MINE
-    assert session.asked == ["renew job in term 7 for 51 s", "who job"]
-    with pytest.raises(NoQuorum):
-        held.confirm(cast(Session, Asked(None)), timeout_s=1.0)

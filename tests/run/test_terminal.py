@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import pty
 import select
+import signal
 import subprocess
 import sys
 import time
@@ -13,6 +14,8 @@ from pathlib import Path
 import pytest
 
 from polity_cli.devcluster import wait_for
+from polity_cli.system.processes import state_of
+from tests.run.watchdogs import TIMEOUT_S, Start
 from tests.support.needs import demand
 
 
@@ -98,3 +101,14 @@ def test_the_terminal_stays_with_polity_and_ctrl_c_reaches_the_command(tmp_path:
     terminal.see("interrupted")
     assert "and back" not in terminal.see("code=4")
     terminal.close()
+
+
+def test_a_command_stopped_from_the_terminal_is_continued(start: Start) -> None:
+    runner = start("/bin/sleep", "60")
+    pid = runner.go()
+    # The watchdog is stopped first. Otherwise it may continue the command before this test sees it stopped.
+    for target, number in ((runner.watchdog.pid, signal.SIGSTOP), (pid, signal.SIGTSTP)):
+        os.kill(target, number)
+        wait_for(lambda target=target: state_of(target) == "T", TIMEOUT_S, "it to be stopped")  # type: ignore[misc]
+    runner.watchdog.send_signal(signal.SIGCONT)
+    wait_for(lambda: state_of(pid) != "T", TIMEOUT_S, "it to be continued")

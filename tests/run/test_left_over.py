@@ -1,0 +1,80 @@
+"""Roles that killed runs have left held."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from types import SimpleNamespace
+
+import pytest
+
+from polity_cli.consensus.operation import Outcome, Verdict
+from polity_cli.errors import NoQuorum
+from polity_cli.run.left_over import clear, give_back
+from polity_cli.voter import run_locks
+from tests.run.jobs import ELECTORATE, SETTINGS, held_role
+from tests.support.needs import demand
+
+
+def session_of(**verdicts):
+    """A session on n1 whose recall of each role has this verdict."""
+    return SimpleNamespace(
+        node="n1",
+        operations=SimpleNamespace(),
+        electorate=lambda: ELECTORATE,
+        recall=lambda role, **_: Outcome(verdicts[role], None, None, frozenset(), frozenset(), 2, 3, 1),
+    )
+
+
+@pytest.fixture
+def lock(tmp_path):
+    """The lock of a new run, after one that was killed in term 7."""
+    lock = held_role(tmp_path).lock
+    lock.write("job", 7)
+    yield lock
+    lock.close()
+
+
+def test_a_role_without_a_quorum_is_kept_for_later_and_delays_no_other(tmp_path):
+    place = str(tmp_path), "polity", "n1"
+    verdicts = {
+        "silent": Verdict.NO_QUORUM,
+        "held": Verdict.RECALLED,
+        "vacant": Verdict.VACANT,
+        "quiet": Verdict.NO_QUORUM,
+    }
+    for role in verdicts:
+        lock = run_locks.lock_run(*place, role, agent=str(tmp_path))
+        lock.write(role, 7)
+        lock.close()
+    said = []
+    give_back(session_of(**verdicts), SETTINGS._replace(state_dir=str(tmp_path)), said.append)
+    assert {role for role, _, _ in run_locks.orphans(*place)} == {"silent", "quiet"}
+    assert said == ["gave held back, which an earlier run on n1 had left held"]
+
+
+def test_no_new_run_begins_while_the_earlier_one_may_hold_the_role(lock):
+    with pytest.raises(NoQuorum):
+        clear(session_of(job=Verdict.NO_QUORUM), lock, timeout_s=1.0)
+    assert lock.read() == ("job", 7)
+
+
+def test_an_earlier_command_has_ended_only_if_root_finds_none_of_its_processes(lock, tmp_path, monkeypatch):
+    demand("only root reads the variables of all processes" if os.geteuid() else None)
+    role = tmp_path.name  # other tests run commands under the role `job` meanwhile
+
+    def ended_up_to():
+        lock.write(role, 7)
+        term = clear(session_of(**{role: Verdict.RECALLED}), lock, timeout_s=1.0)
+        assert lock.read() is None
+        return term
+
+    variables = {"POLITY_ROLE": role, "POLITY_NODE": "n1"}
+    with subprocess.Popen(
+        ["/bin/sh", "-c", "echo; read x"], env=variables, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as process:
+        process.stdout.readline()
+        assert ended_up_to() == 0
+    assert ended_up_to() == 7
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    assert ended_up_to() == 0
