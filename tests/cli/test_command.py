@@ -1,16 +1,17 @@
-"""Commands without an agent, with an agent that hangs, and with one that is not Serf."""
+"""Commands without an agent, with one that is not Serf, and with one that requires a token."""
 
 from __future__ import annotations
 
-import json
-import signal
 import subprocess
 import sys
 import threading
+from pathlib import Path
 
 import pytest
 
-from tests.support.commands import NO_AGENT, answer_of, environment, listener, polity
+from tests.cli.on_nodes import ask
+from tests.support.clusters import ClusterFactory
+from tests.support.commands import NO_AGENT, answer_of, listener, polity
 
 
 @pytest.mark.parametrize(
@@ -53,31 +54,17 @@ def test_a_server_that_is_not_serf_is_no_agent(greeting: bytes) -> None:
     assert answer_of(done)["outcome"] == "error"
 
 
-@pytest.mark.parametrize(
-    ("line", "number", "code"),
-    [
-        ("elect a --json", signal.SIGINT, 130),
-        ("elect a --json", signal.SIGTERM, 143),
-        ("elect a --json", signal.SIGHUP, 129),
-        ("run a -- true", signal.SIGTERM, 143),
-    ],
-)
-def test_a_signal_during_the_connection_ends_the_command_at_once(
-    line: str, number: signal.Signals, code: int
-) -> None:
-    with listener() as (server, address):
-        command = subprocess.Popen(
-            [sys.executable, "-m", "polity_cli", *line.split()],
-            env=environment(SERF_RPC_ADDR=address),
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-        )
-        peer, _ = server.accept()
-        with peer:
-            peer.recv(1)  # the command has connected, so its signal handlers are installed
-            command.send_signal(number)
-            out, err = command.communicate(timeout=3)
-    assert command.returncode == code
-    assert "no request was sent" in err
-    assert "--json" not in line or json.loads(out)["exit_code"] == code
+def test_serf_requires_the_right_token(cluster: ClusterFactory, tmp_path: Path) -> None:
+    node = cluster(1, voters="none", rpc_auth="the right one")["n1"]
+    wrong, right = tmp_path / "wrong", tmp_path / "right"
+    wrong.write_text("another\n")
+    right.write_text("the right one\n")
+    assert "token" in ask(node, "who", "x", "--rpc-auth-file", str(wrong), code=7)["error"].lower()
+    # The Serf agent accepts the token; there is no voter.
+    ask(node, "who", "x", "--rpc-auth-file", str(right), "--timeout", "2", code=5)
+    bare = {name: value for name, value in node.env.items() if name != "SERF_RPC_AUTH"}
+    done = subprocess.run(
+        [sys.executable, "-m", "polity_cli", "voters"], env=bare, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 7, done
+    assert "--rpc-auth-file" in done.stderr

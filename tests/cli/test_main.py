@@ -1,4 +1,4 @@
-"""The command line: help pages, wrong usage, bugs, and what a command imports."""
+"""The command line: wrong usage, bugs, and what a command imports."""
 
 from __future__ import annotations
 
@@ -9,30 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.cli.group import COMMANDS
 from tests.support.commands import answer_of, environment, polity
 
 ROOT = Path(__file__).parents[2]
-
-
-def test_the_list_of_commands_fits_into_80_columns() -> None:
-    page = polity("--help", COLUMNS="80").stdout.partition("\nCommands:\n")[2].splitlines()
-    assert [line.split()[0] for line in page] == list(COMMANDS)
-    assert not [line for line in page if line.endswith("...")]
-
-
-def test_a_misspelt_command_gets_a_suggestion() -> None:
-    assert "Did you mean 'transfer'?" in polity("transfr", "a").stderr
-
-
-@pytest.mark.parametrize("command", COMMANDS)
-def test_help_pages_end_with_exit_codes_and_an_example(command: str) -> None:
-    done = polity(command, "--help")
-    assert done.returncode == 0
-    assert done.stderr == ""
-    codes, example = done.stdout.split("Exit codes:\n")[1].split("\n\nExample:\n")
-    assert codes.startswith("  0    ")
-    assert "polity " in example
 
 
 @pytest.mark.parametrize(
@@ -158,32 +137,6 @@ def test_quick_commands_do_not_import_what_they_do_not_need(words: list[str], mo
     imported = {line.split("|")[-1].strip() for line in done.stderr.splitlines()}
     assert "polity_cli.cli.terminal" in imported
     assert module not in imported
-
-
-def test_elect_imports_no_other_command_and_no_slow_module() -> None:
-    program = (
-        "import sys\n"
-        "from polity_cli.cli.group import cli\n"
-        "cli.main(['elect', '--help'], standalone_mode=False)\n"
-        "import polity_cli.cli.command, polity_cli.cli.progress, polity_cli.cli.operation\n"
-        "import polity_cli.client.session, polity_cli.serf.client\n"
-        "print(*sys.modules, file=sys.stderr)"
-    )
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
-    loaded = set(done.stderr.split())
-    slow = {
-        "asyncio",
-        "logging",
-        "tomllib",
-        "requests",
-        "importlib.metadata",
-        "dataclasses",
-        "json",
-        "subprocess",
-    }
-    others = {f"polity_cli.{name}" for name in ("devcluster", "doctor", "agent", "api")}
-    commands = {module for module, _ in COMMANDS.values()} - {"polity_cli.cli.elect"}
-    assert loaded & (slow | others | commands) == set()
 
 
 @pytest.mark.parametrize("given", [{}, {"LC_CTYPE": "C.UTF-8"}, {"LC_ALL": "C"}])

@@ -4,6 +4,7 @@ import click
 import pytest
 
 from polity_cli.cli.options import Percent, Seconds, from_home, reason_option
+from tests.support.commands import shell
 
 
 @pytest.mark.parametrize(
@@ -33,3 +34,8 @@ def test_a_reason_that_is_changed_is_told(capsys):
     assert capsys.readouterr().err == ""
     assert command.main(["--reason", "new\nkernel"], standalone_mode=False) == "new kernel"
     assert "shortened to one line of 100 bytes: new kernel" in capsys.readouterr().err
+
+
+def test_nan_is_no_number_of_seconds() -> None:
+    done = shell("$polity run job --grace nan -- true")
+    assert (done.returncode, "give a number of seconds, or 30s" in done.stderr) == (2, True)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from polity_cli.cli.progress import Progress
@@ -9,7 +11,9 @@ from polity_cli.client.broadcast import Got, Sent, Waiting
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.tenure import VACANT
+from polity_cli.devcluster import DevCluster
 from polity_cli.transport.port import Node
+from tests.cli.on_nodes import run
 
 EARLIER, NOW = b"earlier!", b"attempt!"
 STOOD = VACANT.filled_by("n1", b"claim000")
@@ -89,3 +93,11 @@ def test_without_verbose_and_a_terminal_only_problems_are_shown(
     assert capsys.readouterr().err == ""
     progress.end(1)
     assert "could not be read" in capsys.readouterr().err
+
+
+def test_verbose_shows_each_vote_on_stderr(nodes: DevCluster) -> None:
+    out, err = run(nodes["n1"], "elect", "shown", "--verbose", code=0)
+    assert out == "n1 holds shown (term 1)\n"
+    assert re.search(r"^ +\d+\.\d ms  --> stand\(shown, ", err, re.MULTILINE)
+    assert len(re.findall(r" ms  <-- n\d: YES; promised ", err)) >= 2
+    assert "could not be read" not in err

@@ -6,11 +6,9 @@ import os
 import pty
 import subprocess
 import sys
-from types import SimpleNamespace
 
 import pytest
 
-from polity_cli.cli.stderr import StderrWriter
 from polity_cli.cli.terminal import printable
 from tests.support.commands import environment, listener, shell
 from tests.support.terminals import read_to_end
@@ -57,18 +55,6 @@ terminal._writer.end = lambda _: os.kill(os.getpid(), signal.SIGTERM)
 terminal.exit_now(3)
 """
     assert subprocess.run([sys.executable, "-c", text], timeout=60).returncode == 3
-
-
-def test_a_signal_handler_may_write_the_text_that_another_call_is_about_to_write() -> None:
-    writer = StderrWriter()
-
-    def interrupted(_: float) -> bool:
-        writer._texts.clear()
-        return True
-
-    writer._poll = SimpleNamespace(poll=interrupted)  # type: ignore[assignment]
-    writer.put(b"a line")
-    assert writer._texts == []
 
 
 def test_an_answer_that_cannot_be_written_is_a_failure() -> None:

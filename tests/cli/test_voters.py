@@ -1,16 +1,16 @@
-"""`polity found` and `polity voters` without an agent."""
+"""`polity voters`: the table of the voters, and wrong usage of the subcommands."""
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
+
 import pytest
 
-from tests.support.commands import answer_of, polity
-
-
-def test_an_unsafe_quorum_is_refused_with_the_reason() -> None:
-    done = polity("found", "--percent", "49.9", "--json")
-    assert done.returncode == 2
-    assert "elect two nodes" in answer_of(done)["error"]
+from polity_cli.devcluster import DevCluster, wait_for
+from tests.cli.on_nodes import ask, run
+from tests.support.clusters import ClusterFactory
+from tests.support.commands import polity
 
 
 @pytest.mark.parametrize(
@@ -30,8 +30,40 @@ def test_wrong_usage_of_the_subcommands_is_refused(words: tuple[str, ...], compl
     assert complaint in done.stderr
 
 
-@pytest.mark.parametrize("words", [("add", "n4"), ("remove", "n4"), ("replace", "n3", "n4"), ("sync",)])
-def test_changes_need_an_agent(words: tuple[str, ...]) -> None:
-    done = polity("voters", *words, "--json")
-    assert done.returncode == 7
-    assert answer_of(done)["command"] == f"voters {words[0]}"
+def test_voters_shows_the_electorate_and_how_many_may_fail(nodes: DevCluster) -> None:
+    answer = ask(nodes["n2"], "voters", code=0)
+    assert (answer["quorum"], answer["population"], answer["may_fail"]) == (2, 3, 1)
+    rows = [(row["node"], row["status"], row["enrolled"], row["answers"]) for row in answer["voters"]]
+    assert rows == [(name, "alive", True, True) for name in ("n1", "n2", "n3")]
+    out, _ = run(nodes["n2"], "voters", code=0)
+    assert "1 of them may still fail" in out
+
+
+def test_a_single_voter_lists_a_new_node_as_not_enrolled(cluster: ClusterFactory) -> None:
+    alone = cluster(1, voters="agent")
+    first = alone["n1"]
+    refused = ask(first, "elect", "leader", code=8)
+    assert "founding needs at least 3 voters" in refused["error"]
+    assert ask(first, "who", "leader", code=8)["outcome"] == "error"
+    founded = ask(first, "found", "--expect", "1", "--min-votes", "1", code=0)
+    assert (founded["outcome"], founded["quorum"]) == ("founded", 1)
+    assert ask(first, "elect", "leader", code=0)["outcome"] == "won"
+
+    new_node = alone.add_node()
+    alone.wait_converged()
+
+    def rows() -> dict[str, bool] | None:
+        answer = ask(first, "voters", code=0)
+        found = {row["node"]: row["enrolled"] for row in answer["voters"]}
+        assert ("n2" in answer["hint"]) == ("n2" in found)
+        return found if "n2" in found else None
+
+    assert wait_for(rows, 15, "the new node's voter to answer") == {"n1": True, "n2": False}
+    assert "not enrolled: its votes do not count" in run(first, "voters", code=0)[0]
+    assert ask(new_node, "elect", "leader", code=3)["holder"] == "n1"
+    unfit = ask(new_node, "doctor", code=8)
+    assert {f["check"]: f["level"] for f in unfit["findings"]}["enrolment"] == "FAIL"
+
+    status = Path(f"/proc/{first.voter_pid}/status").read_text()
+    resident_kb = int(re.findall(r"^VmRSS:\s+(\d+) kB$", status, re.MULTILINE)[0])
+    assert resident_kb < 30_000, "`polity agent` stays small"

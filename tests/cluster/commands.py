@@ -163,3 +163,22 @@ def wait_until_all_know(cluster: DevCluster, role: str, term: int) -> None:
         else:
             return
     wait_for(recorded, 1.0, f"all voters to hear of term {term} of {role}")
+
+
+def ok(answer: Answer) -> Answer:
+    assert answer.code == OK, answer
+    return answer
+
+
+def add_nodes(cluster: DevCluster, more: int) -> list[DevNode]:
+    """Adds nodes to the cluster and waits until their voters answer. They are not enrolled."""
+    new = [cluster.add_node() for _ in range(more)]
+    cluster.wait_converged()
+    names = {node.name for node in new}
+
+    def answering() -> set[str]:
+        rows = ask(cluster.nodes[0], "voters").data["voters"]
+        return {row["node"] for row in rows if row["answers"] and not row["enrolled"]}
+
+    wait_for(lambda: answering() >= names, 20, "the new voters to answer")
+    return new

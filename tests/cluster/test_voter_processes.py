@@ -1,17 +1,11 @@
-"""Agents and hooks on real Serf agents: together on a node, with restarts, signals and invalid messages."""
+"""Agents and hooks on real Serf agents: together on a node, ended under load, and with invalid messages."""
 
 from __future__ import annotations
 
-import os
 import random
-import signal
-import socket
-import subprocess
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 
 import msgpack
 import pytest
@@ -20,31 +14,15 @@ from polity_cli.api import Polity
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.tenure import VACANT
-from polity_cli.devcluster import DevCluster, DevNode, wait_for
+from polity_cli.devcluster import DevCluster
 from polity_cli.serf.types import Done, Response
 from polity_cli.wire import codec
-from tests.cluster.commands import OK, UNFIT, ask, dump_all, founded, register_of, wait_until_all_know
+from tests.cluster.commands import OK, ask, dump_all, founded, wait_until_all_know
+from tests.support.agents import end, polity_agent
 from tests.support.clusters import ClusterFactory
 
 ATTEMPT = b"attempt1"
 POLITY = b"pol-ity1"
-
-
-@contextmanager
-def polity_agent(node: DevNode, *args: str) -> Iterator[subprocess.Popen[str]]:
-    """Runs an additional `polity agent` for the node. The block begins when it votes."""
-    with node.popen("agent", *args) as agent:
-        assert agent.stderr is not None
-        line = agent.stderr.readline()
-        assert "voting as" in line, line
-        yield agent
-
-
-def end(agent: subprocess.Popen[str], number: signal.Signals = signal.SIGTERM) -> tuple[int, str]:
-    """Sends a signal to the agent; returns its exit code and the rest of its stderr."""
-    agent.send_signal(number)
-    _, stderr = agent.communicate(timeout=30)
-    return agent.returncode, stderr
 
 
 # Several voter processes on one node
@@ -72,94 +50,7 @@ def test_hook_and_agent_of_a_node_are_one_voter(cluster: ClusterFactory) -> None
     ]
 
 
-# Restarts
-
-
-def test_an_agent_survives_restarts_of_serf(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(3, voters="agent"))
-    voter, read_log = nodes["n3"].voter_pid, nodes["n3"].voter_log.read_text
-    for number in range(3):
-        nodes["n3"].kill_serf()
-        assert nodes["n3"].voter_pid == voter
-        nodes.heal()
-        # All three voters are needed.
-        won = ask(nodes["n1"], "elect", f"after restart {number}", "--timeout", "30")
-        assert won.code == OK, won
-        assert register_of(nodes["n3"], f"after restart {number}").accepted.round >= 0
-        # The vote may have come directly, before the agent has found Serf again.
-        voting = f"{number + 2} times 'voting as n3'"
-        wait_for(lambda n=number: read_log().count("voting as n3") == n + 2, 30, voting)
-    assert nodes["n3"].voter_pid == voter
-    log = read_log()
-    assert "trying again in" in log
-    assert "Traceback" not in log
-
-
-def test_an_agent_started_before_serf_waits_for_it(cluster: ClusterFactory) -> None:
-    nodes = cluster(1, voters="none")
-    node = nodes["n1"]
-    node.kill()
-    with node.popen("agent") as agent:
-        assert agent.stderr is not None
-        assert "trying again in" in agent.stderr.readline()
-        node.start()
-        wait_for(lambda: "voting as n1" in agent.stderr.readline(), 20, "the agent to vote")  # type: ignore[union-attr]
-        assert end(agent)[0] == 0
-
-
-# Signals and systemd notifications
-
-
-@pytest.mark.parametrize("kind", ["a path", "an abstract name"])
-def test_the_agent_notifies_systemd(cluster: ClusterFactory, tmp_path: Path, kind: str) -> None:
-    name = str(tmp_path / "notify") if kind == "a path" else f"@polity-test-{os.getpid()}"
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
-        systemd.bind("\0" + name[1:] if name.startswith("@") else name)
-        systemd.settimeout(20)
-        nodes = cluster(1, voters="none", env={"NOTIFY_SOCKET": name})
-        node = nodes["n1"]
-        with node.popen("agent") as agent:
-            assert systemd.recv(1000) == b"READY=1\nSTATUS=voting as n1"
-            node.kill_serf()
-            assert systemd.recv(1000).startswith(b"STATUS=serf is away: ")
-            node.start()
-            received = b""
-            while b"READY=1" not in received:
-                received = systemd.recv(1000)
-            code, _ = end(agent)
-            assert code == 0
-            while received != b"STOPPING=1":
-                received = systemd.recv(1000)
-
-
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT], ids=lambda number: number.name)
-def test_a_signal_ends_the_agent_with_exit_code_0(cluster: ClusterFactory, number: signal.Signals) -> None:
-    node = cluster(1, voters="none")["n1"]
-    with polity_agent(node) as agent:
-        started = time.monotonic()
-        code, stderr = end(agent, number)
-        assert code == 0, stderr
-        assert "stopped" in stderr
-        assert time.monotonic() - started < 10
-    with polity_agent(node) as agent:
-        node.pause_serf()
-        assert end(agent, number)[0] == 0
-    node.kill_serf()
-    with node.popen("agent") as agent:  # a signal also ends it while it waits for Serf
-        assert agent.stderr is not None
-        agent.stderr.readline()
-        assert end(agent, number)[0] == 0
-
-
-def test_the_agent_requires_a_usable_state_directory(cluster: ClusterFactory, tmp_path: Path) -> None:
-    node = cluster(1, voters="none")["n1"]
-    (tmp_path / "file").write_text("")
-    for folder in (str(tmp_path / "file" / "state"), "/proc/polity"):
-        done = node.polity("agent", "--state-dir", folder, timeout_s=20)
-        assert done.returncode == UNFIT, done
-        assert folder in done.stderr
-        assert "--state-dir" in done.stderr, "the error must say what to do"
-        assert "Traceback" not in done.stderr
+# Disconnecting from Serf
 
 
 @pytest.mark.slow

@@ -20,8 +20,8 @@ from polity_cli.errors import GuardBusy, GuardError
 from polity_cli.fencing import guard, state_file
 from polity_cli.fencing.state_file import GuardState
 from polity_cli.system import locks
-from tests.fencing.place import TIMEOUT_S, Place, environment, ignore, json_of
 from tests.support.disks import fill, make_room, mounted
+from tests.support.guards import TIMEOUT_S, Place, environment, ignore, json_of
 
 
 def test_a_crash_between_record_and_start_leaves_the_term_recorded(place: Place) -> None:

@@ -5,7 +5,7 @@ while voters need the processor too. A server process imports the modules once a
 child has its own session, environment, arguments, output and exit code, and is killed with all processes that
 it started. It begins at the point where a new process has finished its imports.
 
-`tests/cluster/test_cli.py` and all tests with `DevNode.polity` or `DevNode.popen` start new processes. So
+`tests/cli/on_nodes.py` and all tests with `DevNode.polity` or `DevNode.popen` start new processes. So
 must commands whose environment changes the start of Python itself; see `can_fork`.
 
 The server and its children end with the process that started it.

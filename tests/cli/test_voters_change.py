@@ -1,42 +1,24 @@
-"""`polity voters` on real agents: it adds, removes and replaces voters."""
+"""`polity voters add`, `remove`, `replace`, `rule` and `sync` change the electorate."""
 
 from __future__ import annotations
 
-import json
-import signal
-import subprocess
-import sys
-
 import pytest
 
-from polity_cli.devcluster import DevCluster, DevNode, wait_for
+from polity_cli.devcluster import DevNode, wait_for
 from tests.cluster.commands import (
     NO,
     OK,
     UNFIT,
-    VACANT,
-    Answer,
+    add_nodes,
     ask,
     ask_all,
     describe,
     founded,
     ledger_files,
+    ok,
 )
 from tests.support.clusters import ClusterFactory
-
-
-def add_nodes(cluster: DevCluster, more: int) -> list[DevNode]:
-    """Adds nodes to the cluster and waits until their voters answer. They are not enrolled."""
-    new = [cluster.add_node() for _ in range(more)]
-    cluster.wait_converged()
-    names = {node.name for node in new}
-
-    def answering() -> set[str]:
-        rows = ask(cluster.nodes[0], "voters").data["voters"]
-        return {row["node"] for row in rows if row["answers"] and not row["enrolled"]}
-
-    wait_for(lambda: answering() >= names, 20, "the new voters to answer")
-    return new
+from tests.support.commands import answer_of, polity
 
 
 def enrolled(node: DevNode) -> dict[str, str]:
@@ -44,11 +26,6 @@ def enrolled(node: DevNode) -> dict[str, str]:
     assert answer.code == OK, answer
     assert answer.data["is_changing"] is False, answer
     return {row["node"]: row["voter"] for row in answer.data["voters"] if row["enrolled"]}
-
-
-def ok(answer: Answer) -> Answer:
-    assert answer.code == OK, answer
-    return answer
 
 
 def test_after_growing_from_three_to_five_voters_two_may_fail(cluster: ClusterFactory) -> None:
@@ -71,27 +48,6 @@ def test_after_growing_from_three_to_five_voters_two_may_fail(cluster: ClusterFa
     assert ok(ask(n4, "elect", "other")).data["votes"]["population"] == 5
     again = ok(ask(n3, "voters", "add", "n4", "n5")).data
     assert (again["outcome"], again["epoch"]) == ("unchanged", 3)
-
-
-def test_a_forgotten_role_is_in_no_list_or_change_and_its_terms_go_on(cluster: ClusterFactory) -> None:
-    nodes = cluster(3, voters="agent")
-    n1, n2, _ = nodes.nodes
-    ok(ask(n1, "found", "--min-votes", "2"))
-    assert ask(n1, "forget", "bakcup").code == VACANT
-    ok(ask(n1, "elect", "bakcup"))
-    held = ask(n2, "forget", "bakcup")
-    assert (held.code, held.data["holder"], held.data["term"]) == (NO, "n1", 1)
-    assert "polity recall --holder n1 --term 1 bakcup" in held.data["hint"]
-    ok(ask(n2, "recall", "bakcup"))
-    assert ok(ask(n2, "forget", "bakcup")).data["outcome"] == "forgotten"
-    assert ok(ask(n1, "roles")).data["roles"] == []
-    assert ask(n1, "who", "bakcup").code == VACANT
-
-    assert ok(ask(n2, "voters", "rule", "--min-votes", "3")).data["carried"] == []
-    assert ok(ask(n1, "roles")).data["roles"] == []
-    again = ok(ask(n1, "elect", "bakcup")).data
-    assert (again["term"], again["round_trips"]) == (7, 2)
-    assert [row["role"] for row in ok(ask(n1, "roles")).data["roles"]] == ["bakcup"]
 
 
 @pytest.mark.slow
@@ -168,36 +124,8 @@ def test_a_change_that_would_lose_the_quorum_is_refused(cluster: ClusterFactory)
     assert ok(ask(n2, "elect", "leader")).data["votes"]["population"] == 2
 
 
-@pytest.mark.slow
-def test_voters_watch_prints_each_electorate_once(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(3, voters="agent"))
-    n1 = nodes.nodes[0]
-    command = [sys.executable, "-m", "polity_cli", "voters", "--watch", "--json"]
-    with subprocess.Popen(command, env=n1.env, stdout=subprocess.PIPE, text=True) as watcher:
-        assert watcher.stdout is not None
-        first = json.loads(watcher.stdout.readline())
-        assert (first["epoch"], first["population"]) == (1, 3)
-        add_nodes(nodes, 1)
-        ok(ask(n1, "voters", "sync"))
-        for line in watcher.stdout:
-            shown = json.loads(line)
-            if shown["epoch"] == 3:
-                break
-        assert shown["population"] == 4
-        watcher.send_signal(signal.SIGTERM)
-        assert watcher.wait(10) == 143
-
-
-def test_roles_watch_prints_each_change_once(cluster: ClusterFactory) -> None:
-    n1, n2, _ = founded(cluster(3, voters="agent")).nodes
-    command = [sys.executable, "-m", "polity_cli", "roles", "--watch", "--json"]
-    with subprocess.Popen(command, env=n1.env, stdout=subprocess.PIPE, text=True) as watcher:
-        assert watcher.stdout is not None
-        assert json.loads(watcher.stdout.readline())["roles"] == []
-        for what in ("elect", "recall", "elect"):
-            ok(ask(n2, what, "leader"))
-            (row,) = json.loads(watcher.stdout.readline())["roles"]
-            assert (row["role"], row["holder"]) == ("leader", "n2" if what == "elect" else None)
-        assert row["term"] == 3
-        watcher.send_signal(signal.SIGTERM)
-        assert watcher.wait(10) == 143
+@pytest.mark.parametrize("words", [("add", "n4"), ("remove", "n4"), ("replace", "n3", "n4"), ("sync",)])
+def test_changes_need_an_agent(words: tuple[str, ...]) -> None:
+    done = polity("voters", *words, "--json")
+    assert done.returncode == 7
+    assert answer_of(done)["command"] == f"voters {words[0]}"

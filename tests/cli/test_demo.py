@@ -13,6 +13,7 @@ from urllib.error import HTTPError
 import pytest
 
 
+@pytest.mark.serf
 @pytest.mark.slow
 def test_the_tour_ends_with_a_page_and_a_cluster_to_play_with():
     command = [sys.executable, "-m", "polity_cli", "demo", "-n", "4", "--keep"]

@@ -8,6 +8,7 @@ from polity_cli.config.serf_handler import hook_path
 from tests.bench.changes import voters_with_roles
 
 
+@pytest.mark.serf
 @pytest.mark.slow
 def test_a_long_list_of_roles_is_no_lack_of_a_quorum():
     slow = f"sleep 0.2; {shlex.quote(hook_path())}"

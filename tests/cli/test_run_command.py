@@ -45,11 +45,6 @@ def test_an_empty_entry_in_the_path_is_the_current_directory(tmp_path: Path, pat
     assert done.returncode == code, done.stderr
 
 
-def test_nan_is_no_number_of_seconds() -> None:
-    done = shell("$polity run job --grace nan -- true")
-    assert (done.returncode, "give a number of seconds, or 30s" in done.stderr) == (2, True)
-
-
 def test_nothing_starts_if_the_agent_hangs(tmp_path: Path) -> None:
     with listener() as (_, address):
         where = ("--rpc-addr", address, "--state-dir", str(tmp_path))

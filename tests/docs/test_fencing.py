@@ -11,12 +11,13 @@ import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from typing import Any
 
 import pytest
 import requests
 
-from tests.fencing.place import Place, environment
+from tests.support.guards import environment
 from tests.support.needs import demand
 from tests.support.pages import blocks
 
@@ -137,15 +138,15 @@ def test_versions_made_from_the_content_alone_are_no_fence() -> None:
         assert storage.body == b"late"
 
 
-def test_the_ssh_script_can_only_run_the_guarded_command(place: Place) -> None:
+def test_the_ssh_script_can_only_run_the_guarded_command(tmp_path: Path) -> None:
     """This uses the script and the authorized_keys line of docs/fencing.md, with a fake ssh between them."""
-    data, backup, tools = (place.folder / name for name in ("data", "backup", "tools"))
+    data, backup, tools = (tmp_path / name for name in ("data", "backup", "tools"))
     for folder in (data, backup, tools):
         folder.mkdir()
     (data / "file").write_text("precious")
     (line,) = [block for block in blocks("fencing", "text") if "command=" in block]
     forced = line.removeprefix('command="').rpartition('",restrict')[0].replace('\\"', '"')
-    for old, new in (("/srv/backup/term", place.state), ("/srv/backup/data", backup)):
+    for old, new in (("/srv/backup/term", tmp_path / "term"), ("/srv/backup/data", backup)):
         assert old in forced
         forced = forced.replace(old, str(new))
     (script,) = [block for block in blocks("fencing", "sh") if "| ssh " in block]

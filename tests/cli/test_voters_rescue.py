@@ -9,13 +9,12 @@ from polity_cli.devcluster import DevNode, wait_for
 from tests.cluster.commands import (
     NO,
     NO_QUORUM,
-    OK,
     UNFIT,
     UNKNOWN,
-    Answer,
     ask,
     founded,
     ledger_files,
+    ok,
     start,
     wait_until_all_know,
 )
@@ -23,11 +22,6 @@ from tests.support.clusters import ClusterFactory
 from tests.support.shapes import mismatches
 
 SURE = "--i-know-that-decisions-may-be-lost"
-
-
-def ok(answer: Answer) -> Answer:
-    assert answer.code == OK, answer
-    return answer
 
 
 def lose_ledger(node: DevNode) -> None:

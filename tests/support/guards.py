@@ -8,8 +8,11 @@ import os
 import signal
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+
+import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.fencing import guard, state_file
@@ -115,3 +118,12 @@ def json_of(done: subprocess.CompletedProcess[str]) -> dict[str, Any]:
     assert answer.get("exit_code", 0) == done.returncode
     assert isinstance(answer, dict)
     return answer
+
+
+@pytest.fixture
+def place(tmp_path: Path) -> Iterator[Place]:
+    made = Place(tmp_path)
+    try:
+        yield made
+    finally:
+        made.close()

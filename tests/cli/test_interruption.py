@@ -1,0 +1,79 @@
+"""A command that gets a signal says whether it may still take effect."""
+
+from __future__ import annotations
+
+import json
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from tests.cli.on_nodes import ask, found_with_one_to_spare
+from tests.support.clusters import ClusterFactory
+from tests.support.commands import environment, listener
+from tests.support.shapes import mismatches
+
+
+@pytest.mark.parametrize(
+    ("line", "number", "code"),
+    [
+        ("elect a --json", signal.SIGINT, 130),
+        ("elect a --json", signal.SIGTERM, 143),
+        ("elect a --json", signal.SIGHUP, 129),
+        ("run a -- true", signal.SIGTERM, 143),
+    ],
+)
+def test_a_signal_during_the_connection_ends_the_command_at_once(
+    line: str, number: signal.Signals, code: int
+) -> None:
+    with listener() as (server, address):
+        command = subprocess.Popen(
+            [sys.executable, "-m", "polity_cli", *line.split()],
+            env=environment(SERF_RPC_ADDR=address),
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
+        peer, _ = server.accept()
+        with peer:
+            peer.recv(1)  # the command has connected, so its signal handlers are installed
+            command.send_signal(number)
+            out, err = command.communicate(timeout=3)
+    assert command.returncode == code
+    assert "no request was sent" in err
+    assert "--json" not in line or json.loads(out)["exit_code"] == code
+
+
+def test_an_interrupted_election_reports_that_it_may_take_effect(shared_cluster: ClusterFactory) -> None:
+    nodes = found_with_one_to_spare(shared_cluster(3))
+    ask(nodes["n1"], "voters", code=0)
+    # Serf believes paused nodes alive for some seconds, so this node starts an election.
+    nodes["n2"].pause()
+    nodes["n3"].pause()
+    with nodes["n1"].popen("elect", "in doubt", "--json", "-v", "--timeout", "60") as command:
+        assert command.stderr is not None
+        while "<-- n1: YES" not in (line := command.stderr.readline()):
+            assert line
+        command.send_signal(signal.SIGINT)
+        out, err = command.communicate(timeout=10)
+    assert command.returncode == 130
+    answer = json.loads(out)
+    assert mismatches(answer) == []
+    assert (answer["outcome"], answer["may_take_effect"]) == ("unknown", True)
+    assert "interrupted; the command may still take effect" in err
+    assert "polity who" in err
+
+
+def test_a_second_signal_ends_a_command_that_hangs_in_the_agent(shared_cluster: ClusterFactory) -> None:
+    nodes = found_with_one_to_spare(shared_cluster(3))
+    nodes["n2"].kill()
+    nodes["n3"].kill()
+    with nodes["n1"].popen("elect", "hung", "--wait", "-v", "--timeout", "60") as command:
+        assert command.stderr is not None
+        assert "hung" in command.stderr.readline()
+        nodes["n1"].pause_serf()
+        command.send_signal(signal.SIGTERM)
+        command.send_signal(signal.SIGINT)
+        command.communicate(timeout=5)
+    assert command.returncode in (130, 143)

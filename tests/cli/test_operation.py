@@ -1,0 +1,68 @@
+"""What the commands on a role have in common: their votes, and what they say without a quorum."""
+
+from __future__ import annotations
+
+import json
+import os
+import pty
+import signal
+import subprocess
+import sys
+import time
+
+import pytest
+
+from polity_cli.devcluster import wait_for
+from tests.cli.on_nodes import ask, found_with_one_to_spare
+from tests.support.clusters import ClusterFactory
+from tests.support.shapes import mismatches
+from tests.support.terminals import read_to_end
+
+
+@pytest.mark.slow
+def test_without_a_quorum_commands_name_the_silent_voters_soon(cluster: ClusterFactory) -> None:
+    nodes = found_with_one_to_spare(cluster(3))
+    ask(nodes["n1"], "elect", "before", code=0)
+    nodes["n2"].kill()
+    nodes["n3"].kill()
+    wait_for(
+        lambda: list(nodes["n1"].members().values()).count("failed") == 2, 30, "Serf to call two nodes failed"
+    )
+    started = time.monotonic()
+    for word in ("elect", "recall", "who"):
+        role = "fresh" if word == "elect" else "before"
+        answer = ask(nodes["n1"], word, role, code=5)
+        assert (answer["outcome"], answer["silent"]) == ("no_quorum", ["n2", "n3"])
+    assert ask(nodes["n1"], "roles", code=5)["outcome"] == "error"
+    assert time.monotonic() - started < 30, "each gives up when Serf shows that it is hopeless"
+    assert ask(nodes["n1"], "who", "before", "--cached", code=0)["holder"] == "n1"
+    present = ask(nodes["n1"], "voters", code=0)
+    assert (present["has_quorum"], present["may_fail"]) == (False, 0)
+    assert "n2, n3" in present["hint"]
+    assert ask(nodes["n1"], "doctor", code=8)["outcome"] == "unfit"
+
+    # Interrupt a command that waits for a quorum.
+    with nodes["n1"].popen("elect", "interrupted", "--wait", "--json", "-v", "--timeout", "60") as command:
+        assert command.stderr is not None
+        assert "read(interrupted)" in command.stderr.readline()
+        command.send_signal(signal.SIGTERM)
+        out, err = command.communicate(timeout=10)
+    assert command.returncode == 143
+    answer = json.loads(out)
+    assert mismatches(answer) == []
+    assert (answer["outcome"], answer["exit_code"]) == ("no_quorum", 143)
+    assert "polity: interrupted; the command cannot take effect" in err
+
+    # The same on a terminal.
+    ours, theirs = pty.openpty()
+    command_line = [sys.executable, "-m", "polity_cli", "who", "before", "--wait", "--timeout", "2.5"]
+    env = nodes["n1"].env | {"TERM": "xterm", "PYTHONUTF8": "1"}
+    waiting = subprocess.Popen(command_line, env=env, stdout=subprocess.PIPE, stderr=theirs)
+    os.close(theirs)
+    assert waiting.communicate(timeout=30)[0] == b""
+    assert waiting.returncode == 5
+    shown = read_to_end(ours).decode()
+    os.close(ours)
+    drawn, _, reported = shown.rpartition("\r\x1b[K")
+    assert "waiting: 1 of 2 answers; no answer yet from n2 (failed), n3 (failed)" in drawn
+    assert reported.startswith("polity: no quorum")

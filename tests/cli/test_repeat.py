@@ -1,0 +1,53 @@
+"""`--watch` of `polity voters` and `polity roles`."""
+
+from __future__ import annotations
+
+import json
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from tests.cluster.commands import (
+    add_nodes,
+    ask,
+    founded,
+    ok,
+)
+from tests.support.clusters import ClusterFactory
+
+
+@pytest.mark.slow
+def test_voters_watch_prints_each_electorate_once(cluster: ClusterFactory) -> None:
+    nodes = founded(cluster(3, voters="agent"))
+    n1 = nodes.nodes[0]
+    command = [sys.executable, "-m", "polity_cli", "voters", "--watch", "--json"]
+    with subprocess.Popen(command, env=n1.env, stdout=subprocess.PIPE, text=True) as watcher:
+        assert watcher.stdout is not None
+        first = json.loads(watcher.stdout.readline())
+        assert (first["epoch"], first["population"]) == (1, 3)
+        add_nodes(nodes, 1)
+        ok(ask(n1, "voters", "sync"))
+        for line in watcher.stdout:
+            shown = json.loads(line)
+            if shown["epoch"] == 3:
+                break
+        assert shown["population"] == 4
+        watcher.send_signal(signal.SIGTERM)
+        assert watcher.wait(10) == 143
+
+
+def test_roles_watch_prints_each_change_once(cluster: ClusterFactory) -> None:
+    n1, n2, _ = founded(cluster(3, voters="agent")).nodes
+    command = [sys.executable, "-m", "polity_cli", "roles", "--watch", "--json"]
+    with subprocess.Popen(command, env=n1.env, stdout=subprocess.PIPE, text=True) as watcher:
+        assert watcher.stdout is not None
+        assert json.loads(watcher.stdout.readline())["roles"] == []
+        for what in ("elect", "recall", "elect"):
+            ok(ask(n2, what, "leader"))
+            (row,) = json.loads(watcher.stdout.readline())["roles"]
+            assert (row["role"], row["holder"]) == ("leader", "n2" if what == "elect" else None)
+        assert row["term"] == 3
+        watcher.send_signal(signal.SIGTERM)
+        assert watcher.wait(10) == 143

@@ -1,0 +1,78 @@
+"""`polity agent` waits for Serf, survives its restarts, notifies systemd, and logs other polities."""
+
+from __future__ import annotations
+
+import os
+import socket
+from pathlib import Path
+
+import pytest
+
+from polity_cli.devcluster import wait_for
+from tests.cluster.commands import OK, ask, founded, register_of
+from tests.support.agents import end
+from tests.support.clusters import ClusterFactory
+
+
+def test_agents_log_that_voters_of_another_polity_are_in_the_cluster(cluster: ClusterFactory) -> None:
+    env = {"POLITY_TEND": "0.5"}
+    left, right = (cluster(1, voters="agent", name_prefix=name, env=env).nodes[0] for name in ("l", "r"))
+    for node in (left, right):
+        assert ask(node, "found", "--expect", "1", "--min-votes", "1").code == OK
+    left.join([right.bind_addr])
+    logs = (left.voter_log, right.voter_log)
+    wait_for(lambda: all("two polities meet" in log.read_text() for log in logs), 30, "both agents to log it")
+
+
+def test_an_agent_survives_restarts_of_serf(cluster: ClusterFactory) -> None:
+    nodes = founded(cluster(3, voters="agent"))
+    voter, read_log = nodes["n3"].voter_pid, nodes["n3"].voter_log.read_text
+    for number in range(3):
+        nodes["n3"].kill_serf()
+        assert nodes["n3"].voter_pid == voter
+        nodes.heal()
+        # All three voters are needed.
+        won = ask(nodes["n1"], "elect", f"after restart {number}", "--timeout", "30")
+        assert won.code == OK, won
+        assert register_of(nodes["n3"], f"after restart {number}").accepted.round >= 0
+        # The vote may have come directly, before the agent has found Serf again.
+        voting = f"{number + 2} times 'voting as n3'"
+        wait_for(lambda n=number: read_log().count("voting as n3") == n + 2, 30, voting)
+    assert nodes["n3"].voter_pid == voter
+    log = read_log()
+    assert "trying again in" in log
+    assert "Traceback" not in log
+
+
+def test_an_agent_started_before_serf_waits_for_it(cluster: ClusterFactory) -> None:
+    nodes = cluster(1, voters="none")
+    node = nodes["n1"]
+    node.kill()
+    with node.popen("agent") as agent:
+        assert agent.stderr is not None
+        assert "trying again in" in agent.stderr.readline()
+        node.start()
+        wait_for(lambda: "voting as n1" in agent.stderr.readline(), 20, "the agent to vote")  # type: ignore[union-attr]
+        assert end(agent)[0] == 0
+
+
+@pytest.mark.parametrize("kind", ["a path", "an abstract name"])
+def test_the_agent_notifies_systemd(cluster: ClusterFactory, tmp_path: Path, kind: str) -> None:
+    name = str(tmp_path / "notify") if kind == "a path" else f"@polity-test-{os.getpid()}"
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind("\0" + name[1:] if name.startswith("@") else name)
+        systemd.settimeout(20)
+        nodes = cluster(1, voters="none", env={"NOTIFY_SOCKET": name})
+        node = nodes["n1"]
+        with node.popen("agent") as agent:
+            assert systemd.recv(1000) == b"READY=1\nSTATUS=voting as n1"
+            node.kill_serf()
+            assert systemd.recv(1000).startswith(b"STATUS=serf is away: ")
+            node.start()
+            received = b""
+            while b"READY=1" not in received:
+                received = systemd.recv(1000)
+            code, _ = end(agent)
+            assert code == 0
+            while received != b"STOPPING=1":
+                received = systemd.recv(1000)
