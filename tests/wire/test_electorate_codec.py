@@ -1,0 +1,137 @@
+"""Encoded records of the electorate: each has one encoding and one digest, and travels in pages."""
+
+from __future__ import annotations
+
+import random
+
+import msgpack
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from polity_cli.consensus import messages as m
+from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
+from polity_cli.consensus.quorum import QuorumRule
+from polity_cli.wire import codec, electorate_codec
+from tests.support import strategies as some
+from tests.wire.samples import (
+    EPOCH,
+    ID,
+    SIMPLE,
+    flip,
+    packed,
+    roll,
+)
+
+
+def named_in_full(size: int) -> Roll:
+    """Voters whose nodes have names of 128 bytes."""
+    return Roll(tuple(Enrolled(i.to_bytes(8, "big"), f"{i:0128d}") for i in range(size)), SIMPLE)
+
+
+@given(some.records())
+def test_a_decoded_record_is_the_encoded_one(record: Electorate) -> None:
+    back = electorate_codec.decode_record(electorate_codec.encode_record(record))
+    assert back == record
+    assert all(type(roll) is Roll and type(roll.rule) is QuorumRule for roll in back.rolls)
+    assert all(type(e) is Enrolled for e in back.voters)
+
+
+@given(some.records(), some.records())
+def test_two_records_have_one_digest_only_if_they_are_equal(one: Electorate, two: Electorate) -> None:
+    digests = [electorate_codec.digest(electorate_codec.encode_record(record)) for record in (one, two)]
+    assert (digests[0] == digests[1]) == (one == two)
+    assert {len(digest) for digest in digests} == {codec.DIGEST_BYTES}
+
+
+@pytest.mark.parametrize(
+    "record",
+    [
+        Electorate(ID, EPOCH - 1, (named_in_full(100),)),
+        Electorate(ID, EPOCH, (named_in_full(100), named_in_full(100))),
+        Electorate(
+            ID,
+            EPOCH,
+            (named_in_full(electorate_codec.MAX_VOTERS), named_in_full(electorate_codec.MAX_VOTERS)),
+        ),
+    ],
+    ids=["100 voters", "100 voters, joint", "255 voters, joint"],
+)
+def test_the_record_of_many_voters_with_the_longest_names_travels_in_pages(record: Electorate) -> None:
+    data = electorate_codec.encode_record(record)
+    pages = electorate_codec.pages(data)
+    assert 1 < len(pages) <= codec.MAX_PAGES
+    carried = []
+    for at, page in enumerate(pages):
+        offer = m.Offer(ID, electorate_codec.digest(data), at, len(pages), page, True)
+        shown = m.Page(ID, ID, ID, EPOCH, electorate_codec.digest(data), at, len(pages), page)
+        assert codec.decode_message(codec.encode(offer)) == offer
+        carried.append(codec.decode_reply(codec.encode(shown)))
+    assert (
+        electorate_codec.decode_record(b"".join(page.data for page in carried if type(page) is m.Page))
+        == record
+    )
+
+
+def test_a_small_record_is_one_page_and_no_record_none() -> None:
+    data = electorate_codec.encode_record(Electorate(ID, 1, (roll(5),)))
+    assert electorate_codec.pages(data) == [data]
+    assert electorate_codec.pages(b"") == []
+
+
+@pytest.mark.parametrize(
+    ("record", "why"),
+    [
+        (Electorate(ID, 1, (roll(electorate_codec.MAX_VOTERS + 1),)), "1 to 255 voters"),
+        (Electorate(ID, 1, (roll(0),)), "1 to 255 voters"),
+        (Electorate(ID, 1, (Roll(roll(3).voters[::-1], SIMPLE),)), "in order"),
+        (Electorate(ID, 1, (Roll(roll(3).voters + roll(3).voters, SIMPLE),)), "each once"),
+        (Electorate(ID, 1, (roll(5, rule=QuorumRule(300_000, 1)),)), "unsafe"),
+        (Electorate(ID, 1, (roll(2),)), "never give"),
+        (Electorate(ID, 1, (roll(5, rule=QuorumRule(500_000, 300)),)), "0 to 255"),
+        (Electorate(ID, 1, (roll(5, rule=QuorumRule(1_000_001, 3)),)), "0 to 1000000"),
+        (Electorate(ID, 1, (roll(3, names=43),)), "1 to 128 bytes"),
+        (Electorate(ID, 1, (Roll((Enrolled(ID, ""),), QuorumRule(500_000, 1)),)), "1 to 128 bytes"),
+        (Electorate(ID, 0, (roll(3),)), "begin with 1"),
+        (Electorate(ID, 2, (roll(3),)), "only even ones are joint"),
+        (Electorate(ID, 3, (roll(3), roll(4))), "only even ones are joint"),
+        (Electorate(ID, EPOCH + 1, (roll(3),)), "number"),
+        (Electorate(b"", 1, (roll(3),)), "8 bytes"),
+        (Electorate(ID, 1, ()), "array"),
+        (Electorate(ID, 1, (roll(3), roll(3), roll(3))), "array"),
+    ],
+)
+def test_an_invalid_record_is_neither_encoded_nor_decoded(record: Electorate, why: str) -> None:
+    rolls = [
+        [[[e.voter, e.node] for e in roll.voters], roll.rule.millionths, roll.rule.min_votes]
+        for roll in record.rolls
+    ]
+    with pytest.raises(codec.Garbled, match=why):
+        electorate_codec.decode_record(
+            packed(electorate_codec.RECORD_VERSION, record.polity, record.epoch, rolls)
+        )
+    with pytest.raises(codec.Garbled, match=why):
+        electorate_codec.encode_record(record)
+
+
+def test_a_record_has_one_encoding_only() -> None:
+    """With a second encoding, one record would have two digests."""
+    record = Electorate(ID, 1, (roll(3),))
+    data = electorate_codec.encode_record(record)
+    longer = data[:1] + b"\xcc\x01" + data[2:]  # the version as an uint8 instead of a fixint
+    assert msgpack.unpackb(longer) == msgpack.unpackb(data)
+    for other in (longer, data + b"\n"):
+        with pytest.raises(codec.Garbled, match="one encoding"):
+            electorate_codec.decode_record(other)
+
+
+@given(some.records(), st.randoms(use_true_random=False))
+def test_a_mutated_record_is_garbled_or_a_record_in_its_own_right(
+    record: Electorate, rng: random.Random
+) -> None:
+    data = flip(electorate_codec.encode_record(record), rng)
+    try:
+        other = electorate_codec.decode_record(data)
+    except codec.Garbled:
+        return
+    assert electorate_codec.encode_record(other) == data
