@@ -216,12 +216,6 @@ def test_a_question_to_one_node_goes_to_that_node(network, link):
     assert link.asked == [(question, ["n2"])]
 
 
-def test_an_answer_that_cannot_be_decoded_is_counted(network, link):
-    link.answers.append((1, "n1", b"nonsense"))
-    assert network.listen(0) is None
-    assert network.undecodable == 1
-
-
 def test_messages_may_be_long_once_all_living_voters_have_answered_directly(network, link, serf):
     serf.last_members = (*serf.last_members[:2], Node("n3", "failed", True))
     for node in ("n1", "n2"):

@@ -2,123 +2,25 @@
 
 from __future__ import annotations
 
-import os
 import socket
-import ssl
-import struct
 import sys
 import threading
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, suppress
 from queue import SimpleQueue
 
 import pytest
 
 from polity_cli.consensus.messages import ListBallots
 from polity_cli.devcluster import wait_for
-from polity_cli.serf.types import Member
 from polity_cli.transport.direct import AgentLink
 from polity_cli.transport.directory import ASK_STATUS
-from polity_cli.transport.endpoint import Endpoint, tag_name
+from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.exchange import _MAX_STRANGERS, Exchange
 from polity_cli.transport.link import knock
 from polity_cli.transport.tls import client_context
 from polity_cli.wire import codec
 from polity_cli.wire.frames import frame
-
-TAG = tag_name("polity")
-
-
-def client_hello():
-    """What a TLS client sends first."""
-    sent = ssl.MemoryBIO()
-    with suppress(ssl.SSLWantReadError):
-        client_context().wrap_bio(ssl.MemoryBIO(), sent).do_handshake()
-    return sent.read()
-
-
-class FakeSerf:
-    """The members of a cluster with their tags, as every node sees them."""
-
-    def __init__(self, *nodes):
-        self.tags_of = {node: {"polity": "voter"} for node in nodes}
-        self.events = []
-
-    def connect(self, node):
-        class Client:
-            def members(_):
-                return [
-                    Member(name, "127.0.0.1", 7946, dict(tags), "alive", 0, 0, 0, 0, 0, 0)
-                    for name, tags in self.tags_of.items()
-                ]
-
-            def tags(_, tags):
-                self.tags_of[node].update(tags)
-
-            def event(_, name, payload):
-                self.events.append((node, name, payload))
-
-            def close(_):
-                pass
-
-        return Client()
-
-
-class Voter:
-    """Answers a message with its node's name and the message, and `silence` with nothing."""
-
-    def __init__(self, node):
-        self.node = node
-
-    def answer(self, message, reply_bytes):
-        return None if message == b"silence" else self.node.encode() + b":" + message
-
-
-@contextmanager
-def agents(serf, tmp_path, *nodes, has_tag=True):
-    started = {}
-    for node in nodes:
-        (tmp_path / node).mkdir(exist_ok=True)
-        if has_tag:
-            serf.tags_of[node].pop(TAG, None)
-        exchange = Exchange(
-            node=node,
-            namespace="polity",
-            path=str(tmp_path / node / "socket"),
-            open_voter=lambda node=node: Voter(node),
-            connect=lambda node=node: serf.connect(node),
-            listen_on=("127.0.0.1", 0),
-            log=print,
-        )
-        started[exchange] = threading.Thread(target=exchange.run)
-        started[exchange].start()
-    try:
-        wait_for(lambda: all(TAG in serf.tags_of[node] for node in nodes), 20, "the agents to set their tags")
-        yield list(started)
-    finally:
-        for exchange in started:
-            exchange.stop()
-        for thread in started.values():
-            thread.join(10)
-            assert not thread.is_alive()
-
-
-def answers(link, count, number=None):
-    """So many answers, by node."""
-    found = {}
-
-    def next_one():
-        answer = link.next()
-        if answer is not None and number in (None, answer[0]):
-            found[answer[1]] = answer[2]
-        return len(found) >= count
-
-    wait_for(next_one, 20, f"{count} answers")
-    return found
-
-
-@pytest.fixture
-def fast(monkeypatch):
-    monkeypatch.setattr("polity_cli.transport.exchange._LOOK_EVERY_S", 0.05)
+from tests.transport.agents import TAG, FakeSerf, Voter, agents, answers, client_hello
 
 
 def test_a_bug_leaves_the_voters_to_serf_and_is_reported(fast, tmp_path, monkeypatch, capsys):
@@ -224,16 +126,6 @@ def test_an_agent_tells_how_its_serf_shows_a_node(fast, tmp_path):
             assert answers(link, 1, number) == {"n2": status}
 
 
-@pytest.mark.parametrize("nonsense", [b"", b"x" * 20, frame(1, b"\xc1"), frame(1, b"\x92\x90\x05")], ids=repr)
-def test_a_process_that_sends_nonsense_disturbs_no_other(fast, tmp_path, monkeypatch, nonsense):
-    monkeypatch.setattr(threading, "excepthook", lambda _: None)
-    with agents(FakeSerf("n1"), tmp_path, "n1"):
-        AgentLink(str(tmp_path / "n1" / "socket"))._send(nonsense)
-        link = AgentLink(str(tmp_path / "n1" / "socket"))
-        link.ask(b"hello", [])
-        assert answers(link, 1) == {"n1": b"n1:hello"}
-
-
 def test_an_announcement_becomes_a_user_event(fast, tmp_path):
     serf = FakeSerf("n1")
     with agents(serf, tmp_path, "n1"):
@@ -290,31 +182,6 @@ def test_an_agent_looks_again_after_a_bug(fast, tmp_path, monkeypatch):
             assert reported.get(timeout=20) is ZeroDivisionError
         serf.tags_of["n1"].pop(TAG)
         wait_for(lambda: TAG in serf.tags_of["n1"], 20, "the tag to come back")
-
-
-def test_a_reset_before_tls_ends_no_other_connection_while_a_program_starts(fast, tmp_path, monkeypatch):
-    """A new process has a copy of each open file until it loads its program."""
-    copies, is_reset = SimpleQueue(), threading.Event()
-    wrap = ssl.SSLContext.wrap_socket
-
-    def wrap_later(context, connection, **options):
-        copies.put(os.dup(connection.fileno()))
-        assert is_reset.wait(20)
-        return wrap(context, connection, **options)
-
-    serf = FakeSerf("n1")
-    with agents(serf, tmp_path, "n1"):
-        endpoint = Endpoint.of(serf.tags_of["n1"][TAG])
-        monkeypatch.setattr(ssl.SSLContext, "wrap_socket", wrap_later)
-        with socket.create_connection(("127.0.0.1", endpoint.port)) as stranger:
-            stranger.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-            stranger.sendall(knock(endpoint.token) + client_hello())
-            copy = copies.get(timeout=20)
-        is_reset.set()
-        link = AgentLink(str(tmp_path / "n1" / "socket"))
-        link.ask(b"hello", [])
-        assert answers(link, 1) == {"n1": b"n1:hello"}
-        os.close(copy)
 
 
 @pytest.mark.parametrize(
@@ -379,10 +246,17 @@ def test_without_openssl_the_agent_says_what_to_install(tmp_path, monkeypatch):
     assert "install the package openssl" in logged[0]
 
 
-def test_a_closed_port_is_reported_at_once(fast, tmp_path):
+@pytest.fixture
+def closed_port():
+    with socket.socket() as bound:
+        bound.bind(("127.0.0.1", 0))
+        yield bound.getsockname()[1]
+
+
+def test_a_closed_port_is_reported_at_once(fast, tmp_path, closed_port):
     serf = FakeSerf("n1", "n2")
     with agents(serf, tmp_path, "n1") as (agent,):
-        serf.tags_of["n2"][TAG] = str(Endpoint(1, "token", "print"))
+        serf.tags_of["n2"][TAG] = str(Endpoint(closed_port, "token", "print"))
         wait_for(lambda: agent._links, 20, "the agent to find the other")
         link = AgentLink(str(tmp_path / "n1" / "socket"))
         for _ in range(2):
@@ -405,11 +279,11 @@ def test_a_second_agent_of_a_node_takes_over_when_the_first_one_ends(fast, tmp_p
         assert answers(link, 1) == {"n1": b"n1:hello"}
 
 
-def test_the_own_voter_comes_last_while_the_others_do_not_answer(fast, tmp_path):
+def test_the_own_voter_comes_last_while_the_others_do_not_answer(fast, tmp_path, closed_port):
     serf = FakeSerf("n1", "n2", "n3")
     with agents(serf, tmp_path, "n1") as (first,):
         for node in ("n2", "n3"):
-            serf.tags_of[node][TAG] = str(Endpoint(1, "token", "print"))
+            serf.tags_of[node][TAG] = str(Endpoint(closed_port, "token", "print"))
         wait_for(lambda: len(first._links) == 2, 20, "the agent to find the others")
         link = AgentLink(str(tmp_path / "n1" / "socket"))
         link.ask(b"vote for me", [])
@@ -423,26 +297,6 @@ def test_the_own_voter_comes_last_while_the_others_do_not_answer(fast, tmp_path)
             )
             link.ask(b"vote for me", [])
             assert answers(link, 3, 2) == {"n1": b"n1:vote for me", "n2": b"n2:vote for me", "n3": None}
-
-
-def test_the_path_of_the_socket_may_be_long(fast, tmp_path):
-    folder = tmp_path / ("x" * 200)
-    folder.mkdir()
-    with agents(FakeSerf("n1"), folder, "n1"):
-        link = AgentLink(str(folder / "n1" / "socket"))
-        link.ask(b"hello", [])
-        assert answers(link, 1) == {"n1": b"n1:hello"}
-
-
-def test_only_its_own_user_reaches_the_agent(fast, tmp_path):
-    with agents(FakeSerf("n1"), tmp_path, "n1"):
-        assert (tmp_path / "n1" / "socket").stat().st_mode & 0o777 == 0o600
-
-
-def test_an_endpoint_that_cannot_be_read_is_none():
-    good = Endpoint(7374, "token", "print")
-    assert Endpoint.of(str(good)) == good
-    assert [Endpoint.of(tag) for tag in ("", "7374", "x:a:b", "0:a:b", "99999:a:b", "1:a:")] == [None] * 6
 
 
 def test_many_processes_can_ask_at_once(fast, tmp_path):

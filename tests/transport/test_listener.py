@@ -1,4 +1,4 @@
-"""Where an agent listens if its port is taken or its address is not of this machine."""
+"""Where an agent listens if its port is taken or its address is foreign, and who may reach its socket."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import pytest
 
 from polity_cli.errors import Unfit
 from polity_cli.transport.listener import listen
+from tests.transport.agents import FakeSerf, agents
 
 FOREIGN = "192.0.2.1"  # reserved for documentation, so never of this machine
 
@@ -38,3 +39,8 @@ def test_a_configured_address_that_is_not_of_this_machine_is_refused():
     with pytest.raises(Unfit, match=f"cannot listen at {FOREIGN}: ") as refusal:
         listen(FOREIGN, 7374, "127.0.0.1")
     assert "`listen`" in refusal.value.hint
+
+
+def test_only_its_own_user_reaches_the_agent(fast, tmp_path):
+    with agents(FakeSerf("n1"), tmp_path, "n1"):
+        assert (tmp_path / "n1" / "socket").stat().st_mode & 0o777 == 0o600

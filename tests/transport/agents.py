@@ -1,0 +1,110 @@
+"""Exchanges in threads, with a Serf and voters that the tests control."""
+
+from __future__ import annotations
+
+import ssl
+import threading
+from contextlib import contextmanager, suppress
+
+import pytest
+
+from polity_cli.devcluster import wait_for
+from polity_cli.serf.types import Member
+from polity_cli.transport.endpoint import tag_name
+from polity_cli.transport.exchange import Exchange
+from polity_cli.transport.tls import client_context
+
+TAG = tag_name("polity")
+
+
+def client_hello():
+    """What a TLS client sends first."""
+    sent = ssl.MemoryBIO()
+    with suppress(ssl.SSLWantReadError):
+        client_context().wrap_bio(ssl.MemoryBIO(), sent).do_handshake()
+    return sent.read()
+
+
+class FakeSerf:
+    """The members of a cluster with their tags, as every node sees them."""
+
+    def __init__(self, *nodes):
+        self.tags_of = {node: {"polity": "voter"} for node in nodes}
+        self.events = []
+
+    def connect(self, node):
+        class Client:
+            def members(_):
+                return [
+                    Member(name, "127.0.0.1", 7946, dict(tags), "alive", 0, 0, 0, 0, 0, 0)
+                    for name, tags in self.tags_of.items()
+                ]
+
+            def tags(_, tags):
+                self.tags_of[node].update(tags)
+
+            def event(_, name, payload):
+                self.events.append((node, name, payload))
+
+            def close(_):
+                pass
+
+        return Client()
+
+
+class Voter:
+    """Answers a message with its node's name and the message, and `silence` with nothing."""
+
+    def __init__(self, node):
+        self.node = node
+
+    def answer(self, message, reply_bytes):
+        return None if message == b"silence" else self.node.encode() + b":" + message
+
+
+@contextmanager
+def agents(serf, tmp_path, *nodes, has_tag=True):
+    started = {}
+    for node in nodes:
+        (tmp_path / node).mkdir(exist_ok=True)
+        if has_tag:
+            serf.tags_of[node].pop(TAG, None)
+        exchange = Exchange(
+            node=node,
+            namespace="polity",
+            path=str(tmp_path / node / "socket"),
+            open_voter=lambda node=node: Voter(node),
+            connect=lambda node=node: serf.connect(node),
+            listen_on=("127.0.0.1", 0),
+            log=print,
+        )
+        started[exchange] = threading.Thread(target=exchange.run)
+        started[exchange].start()
+    try:
+        wait_for(lambda: all(TAG in serf.tags_of[node] for node in nodes), 20, "the agents to set their tags")
+        yield list(started)
+    finally:
+        for exchange in started:
+            exchange.stop()
+        for thread in started.values():
+            thread.join(10)
+            assert not thread.is_alive()
+
+
+def answers(link, count, number=None):
+    """So many answers, by node."""
+    found = {}
+
+    def next_one():
+        answer = link.next()
+        if answer is not None and number in (None, answer[0]):
+            found[answer[1]] = answer[2]
+        return len(found) >= count
+
+    wait_for(next_one, 20, f"{count} answers")
+    return found
+
+
+@pytest.fixture
+def fast(monkeypatch):
+    monkeypatch.setattr("polity_cli.transport.exchange._LOOK_EVERY_S", 0.05)

@@ -1,0 +1,47 @@
+"""The tag that tells where an agent listens, and the address of its unix socket."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.endpoint import Endpoint, withdraw
+from tests.transport.agents import FakeSerf, agents, answers
+
+
+def test_the_path_of_the_socket_may_be_long(fast, tmp_path):
+    folder = tmp_path / ("x" * 200)
+    folder.mkdir()
+    with agents(FakeSerf("n1"), folder, "n1"):
+        link = AgentLink(str(folder / "n1" / "socket"))
+        link.ask(b"hello", [])
+        assert answers(link, 1) == {"n1": b"n1:hello"}
+
+
+def test_an_endpoint_that_cannot_be_read_is_none():
+    good = Endpoint(7374, "token", "print")
+    assert Endpoint.of(str(good)) == good
+    assert [Endpoint.of(tag) for tag in ("", "7374", "x:a:b", "0:a:b", "99999:a:b", "1:a:")] == [None] * 6
+
+
+@pytest.mark.parametrize("host", ["10.0.0.1", "fd00::1"])
+def test_a_host_comes_last_in_the_tag_and_may_have_colons(host):
+    assert Endpoint.of(f"7374:token:print:{host}") == Endpoint(7374, "token", "print", host)
+    assert str(Endpoint(7374, "token", "print", host)) == f"7374:token:print:{host}"
+
+
+def test_only_a_node_that_has_the_tag_of_this_namespace_changes_its_tags():
+    """Serf gossips each change of tags to all nodes."""
+    deleted = []
+    members = [
+        SimpleNamespace(name="n1", tags={"polity-direct": "1:a:b"}),
+        SimpleNamespace(name="n2", tags={}),
+    ]
+    serf = SimpleNamespace(members=lambda: members, tags=lambda delete: deleted.extend(delete))
+    withdraw(serf, "polity", "n2")
+    withdraw(serf, "other", "n1")
+    assert deleted == []
+    withdraw(serf, "polity", "n1")
+    assert deleted == ["polity-direct"]
