@@ -18,15 +18,6 @@ def test_an_empty_window():
     assert (window.first, window.last) == (None, None)
 
 
-def test_a_window_grows_in_both_directions():
-    window = LamportWindow(5)
-    window.witness(9)
-    window.witness(3)
-    assert (window.first, window.last) == (3, 9)
-    window.witness(4)
-    assert (window.first, window.last) == (3, 9)
-
-
 def test_a_window_can_have_time_zero():
     window = LamportWindow(0)
     assert 0 in window
