@@ -23,11 +23,6 @@ RECORD = electorate_codec.encode_record(
 )
 
 
-@pytest.fixture
-def path(tmp_path):
-    return str(tmp_path / "polity@node-1.ledger")
-
-
 def founded(path):
     ledger = open_ledger(path)
     handler.handle(ledger, m.Offer(b"founding", electorate_codec.digest(RECORD), 0, 1, RECORD, True))

@@ -1,81 +1,45 @@
-"""The request handler: replies only after the commit, records in pages, and malformed messages."""
+"""The request handler: replies only after the commit, refusals, lists, and malformed messages."""
 
 from __future__ import annotations
 
 import random
-import sqlite3
-from contextlib import suppress
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.describe import describe
-from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
-from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import NO_POLITY, Register
-from polity_cli.consensus.quorum import SimpleMajority
-from polity_cli.consensus.tenure import ELECTORATE, MAX_TERM, VACANT, Tenure
+from polity_cli.consensus.tenure import ELECTORATE, VACANT, Tenure
 from polity_cli.errors import LedgerError
-from polity_cli.system import clock
-from polity_cli.voter import handler, leases
+from polity_cli.voter import handler
 from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import codec, electorate_codec
 from tests.simulator.memory_ledger import MemoryLedger, MemoryTransaction
 from tests.support import strategies as some
-from tests.support.ledgers import ballot, open_ledger, promise
-
-POLITY = b"polity-1"
-ATTEMPT = b"attempt1"
-
-
-def record(*, polity=POLITY, epoch=1, size=12, me=None):
-    """Encode a record of `size` voters with long names, with the voter `me` among them."""
-    ids = [i.to_bytes(8, "big") for i in range(size)]
-    if me is not None:
-        ids[0] = me
-    voters = tuple(Enrolled(voter, f"node-{voter.hex()}".ljust(128, "x")) for voter in sorted(ids))
-    return electorate_codec.encode_record(Electorate(polity, epoch, (Roll(voters, SimpleMajority),)))
-
-
-def offers(data, *, chosen=False):
-    pages = electorate_codec.pages(data)
-    digest = electorate_codec.digest(data)
-    return [m.Offer(ATTEMPT, digest, at, len(pages), page, chosen) for at, page in enumerate(pages)]
-
-
-def ask(ledger, message):
-    """Send an encoded message and decode the reply."""
-    data = handler.answer(ledger, codec.encode(message))
-    assert data is not None
-    return codec.decode_reply(data)
-
-
-def offer_all(ledger, messages):
-    reply = None
-    for message in messages:
-        reply = ask(ledger, message)
-    assert isinstance(reply, m.Holding)
-    return reply
-
-
-def found(ledger):
-    """Make the ledger enter the first electorate, and return its encoded record."""
-    data = record(me=ledger.me().voter)
-    assert offer_all(ledger, offers(data, chosen=True)).epoch == 1
-    return data
-
-
-@pytest.fixture(params=["on disk", "in memory"])
-def ledger(request, tmp_path):
-    made: Ledger
-    made = open_ledger(tmp_path / "x.ledger") if request.param == "on disk" else MemoryLedger(b"voter--1")
-    yield made
-    made.close()
-
+from tests.support.ledgers import (
+    NODE,
+    ballot,
+    open_ledger,
+    promise,
+)
+from tests.voter.voters import (
+    ATTEMPT,
+    DIGEST,
+    POLITY,
+    Untouchable,
+    accept,
+    ask,
+    found,
+    history_of,
+    offer_all,
+    offers,
+    record,
+    reminders,
+    renew,
+)
 
 # Save, then speak
 
@@ -310,20 +274,6 @@ def test_a_message_about_several_roles_has_at_least_one_and_never_the_electorate
 # Malformed messages
 
 
-class Untouchable:
-    """A ledger that must not be used."""
-
-    def __getattr__(self, name):
-        raise AssertionError(f"the ledger was used: {name}")
-
-
-class OnlyReminded(Untouchable):
-    """A ledger that may only be asked whether it was rolled back."""
-
-    def is_rolled_back(self, reminders):
-        return False
-
-
 @given(st.binary(max_size=200))
 def test_random_bytes_do_not_reach_the_ledger(data):
     with pytest.raises(codec.Garbled):
@@ -334,22 +284,6 @@ def test_random_bytes_do_not_reach_the_ledger(data):
 def test_replies_do_not_reach_the_ledger(reply):
     with pytest.raises(codec.Garbled):
         handler.answer(Untouchable(), codec.encode(reply))
-
-
-@pytest.mark.parametrize(
-    "offer",
-    [
-        m.Offer(ATTEMPT, b"d" * 16, 1, 1, b"x", False),
-        m.Offer(ATTEMPT, b"d" * 16, 0, 0, b"x", False),
-        m.Offer(ATTEMPT, b"d" * 16, 9, 3, b"x", True),
-        m.Offer(ATTEMPT, b"d" * 16, 0, codec.MAX_PAGES + 1, b"x", False),
-        m.Offer(ATTEMPT, b"", 0, 1, b"x", False),
-        m.Delta(ATTEMPT, b"b" * 16, b"", b"x", False),
-    ],
-)
-def test_impossible_pages_and_deltas_are_garbled(offer):
-    with pytest.raises(codec.Garbled, match=r"page|delta"):
-        handler.answer(OnlyReminded(), codec.encode(offer))
 
 
 @given(some.messages)
@@ -366,254 +300,7 @@ def test_any_message_gets_a_reply_of_its_attempt_or_is_garbled(message):
         assert codec.decode_reply(data).attempt == message.attempt
 
 
-# Records in pages
-
-
-def test_pages_may_arrive_in_any_order_and_more_than_once(
-    ledger,
-):
-    data = record()
-    messages = offers(data)
-    assert len(messages) > 3
-    order = [*range(len(messages)), 0, 2]
-    random.Random(2).shuffle(order)
-    missing = set(range(len(messages)))
-    for at in order:
-        missing.discard(at)
-        voter = ledger.me().voter
-        reply = ask(ledger, messages[at])
-        assert reply == m.Holding(ATTEMPT, voter, NO_POLITY, 0, b"", not missing, ledger.me().serial)
-    assert ledger.record(electorate_codec.digest(data)) == data
-
-
-def next_record(data):
-    """Return the joint record that adds a voter to this one."""
-    before = electorate_codec.decode_record(data)
-    voters = (*before.current.voters, Enrolled(b"\xff" * 8, "newcomer"))
-    return electorate_codec.encode_record(before.joint_with(before.current._replace(voters=voters)))
-
-
-def delta(base, data, *, chosen=False):
-    change = electorate_codec.delta(base, data)
-    assert change is not None
-    return m.Delta(ATTEMPT, electorate_codec.digest(base), electorate_codec.digest(data), change, chosen)
-
-
-def enter_next(ledger, data, epoch):
-    """Make the ledger enter a record of this epoch that follows `data`, and return it."""
-    before = electorate_codec.decode_record(data)
-    joint = before.joint_with(before.current) if epoch % 2 == 0 else before
-    after = electorate_codec.encode_record(joint._replace(epoch=epoch))
-    assert offer_all(ledger, offers(after, chosen=True)).epoch == epoch
-    return after
-
-
-@pytest.mark.parametrize(
-    ("epochs", "is_kept"), [((2,), True), ((2, 3), False), ((3,), False), ((4,), False), ((2, 4), False)]
-)
-def test_a_fast_vote_survives_only_into_the_joint_epoch_that_follows(ledger, epochs, is_kept):
-    data = found(ledger)
-    first, classic, second = (Ballot(round_, b"proposer") for round_ in (3, 4, 5))
-    vacancy = Tenure(2, None, b"vacancy-")
-    held = vacancy.filled_by("n1", b"claim---")
-    head = (ATTEMPT, POLITY, 1)
-    ask(ledger, m.Accept(*head, "voted", first, vacancy))
-    ask(ledger, m.Stand(*head, "voted", first, vacancy, held, second))
-    ask(ledger, m.Accept(*head, "decided", classic, held))
-    voted, decided = ledger.register("voted"), ledger.register("decided")
-    assert (voted.accepted, voted.tenure) == (first.fast, held)
-    serial = ledger.me().serial
-    for epoch in epochs:
-        enter_next(ledger, data, epoch)
-    assert ledger.register("decided") == decided
-    without_vote = voted._replace(accepted=first, tenure=vacancy)
-    assert ledger.register("voted") == (voted if is_kept else without_vote)
-    assert ledger.me().serial > serial
-
-
-def test_if_entering_an_epoch_fails_the_votes_stay(ledger):
-    found(ledger)
-    first, second = Ballot(3, b"proposer"), Ballot(5, b"proposer")
-    vacancy = Tenure(2, None, b"vacancy-")
-    head = (ATTEMPT, POLITY, 1)
-    ask(ledger, m.Accept(*head, "voted", first, vacancy))
-    ask(ledger, m.Stand(*head, "voted", first, vacancy, vacancy.filled_by("n1", b"claim---"), second))
-    before = ledger.me(), ledger.register("voted")
-    with suppress(ZeroDivisionError), ledger.transaction(ELECTORATE) as transaction:
-        transaction.enter(transaction.me._replace(epoch=3, digest=b"d" * 16))
-        raise ZeroDivisionError
-    assert (ledger.me(), ledger.register("voted")) == before
-
-
-def test_a_delta_completes_a_record_if_the_voter_holds_its_base(ledger):
-    base = found(ledger)
-    data = next_record(base)
-    assert len(electorate_codec.pages(data)) > 3
-    held = ask(ledger, delta(base, data))
-    assert isinstance(held, m.Holding)
-    assert (held.complete, held.epoch, ledger.record(electorate_codec.digest(data))) == (True, 1, data)
-    entered = ask(ledger, delta(base, data, chosen=True))
-    assert isinstance(entered, m.Holding)
-    assert (entered.complete, entered.epoch, entered.digest) == (True, 2, electorate_codec.digest(data))
-    assert ask(ledger, delta(base, data, chosen=True)) == entered
-
-
-def test_without_the_base_of_a_delta_the_voter_needs_the_pages(
-    ledger,
-):
-    base = record(me=ledger.me().voter)
-    data = next_record(base)
-    for message in (delta(base, data), delta(base, data, chosen=True)):
-        reply = ask(ledger, message)
-        assert isinstance(reply, m.Holding)
-        assert (reply.complete, reply.epoch) == (False, 0)
-    assert offer_all(ledger, offers(data)).complete
-    reply = ask(ledger, delta(base, data))
-    assert isinstance(reply, m.Holding)
-    assert reply.complete
-
-
-def test_a_delta_with_a_wrong_digest_is_dropped(ledger):
-    base = found(ledger)
-    wrong = delta(base, next_record(base))._replace(digest=b"d" * 16, chosen=True)
-    reply = ask(ledger, wrong)
-    assert isinstance(reply, m.Holding)
-    assert (reply.complete, reply.epoch, ledger.record(b"d" * 16)) == (False, 1, None)
-
-
-def test_after_a_wrong_page_the_right_pages_can_follow(ledger):
-    messages = offers(record(), chosen=True)
-    for wrong in (
-        messages[1]._replace(data=b"wrong"),
-        messages[1]._replace(data=b""),
-        messages[1]._replace(data=messages[2].data),
-    ):
-        holding = offer_all(ledger, [messages[0], wrong, *messages[2:]])
-        assert (holding.complete, holding.epoch) == (False, 0)
-        assert ledger.record(messages[0].digest) is None
-    holding = offer_all(ledger, messages)
-    assert (holding.complete, holding.epoch) == (True, 1)
-
-
-def test_after_a_wrong_number_of_pages_the_right_pages_can_follow(ledger):
-    messages = offers(record())
-    for count in (len(messages) - 1, len(messages) + 1):
-        holding = offer_all(ledger, [offer._replace(pages=count) for offer in messages if offer.page < count])
-        assert not holding.complete
-    assert offer_all(ledger, messages).complete
-
-
-def test_pages_of_two_records_may_alternate(ledger):
-    one, two = offers(record(epoch=1)), offers(record(epoch=3))
-    for pair in zip(one[:-1], two[:-1], strict=True):
-        assert not offer_all(ledger, list(pair)).complete
-    assert offer_all(ledger, one[-1:]).complete
-    assert ledger.record(two[0].digest) is None
-    assert offer_all(ledger, two[-1:]).complete
-
-
-def check_refused(ledger, data):
-    """Check that the last page is refused each time, so that the record is never complete."""
-    messages = offers(data)
-    for _ in range(2):
-        for message in messages[:-1]:
-            assert not offer_all(ledger, [message]).complete
-        for chosen in (False, True):
-            with pytest.raises(codec.Garbled):
-                handler.answer(ledger, codec.encode(messages[-1]._replace(chosen=chosen)))
-    assert ledger.record(messages[0].digest) is None
-    with ledger.transaction(ELECTORATE) as transaction:
-        assert transaction.held == frozenset()
-    assert ledger.me().epoch == 0
-
-
-def test_a_record_that_cannot_be_decoded_is_not_accepted(ledger):
-    """Otherwise the record could be chosen with this voter's vote, and the voter could never enter it."""
-    whole = record()
-    assert whole[1] == electorate_codec.RECORD_VERSION
-    future = whole[:1] + bytes([electorate_codec.RECORD_VERSION + 1]) + whole[2:]
-    for data in (future, b"x" * 1200, record(size=3).replace(b"polity-1", b"polity-2")[:-1]):
-        check_refused(ledger, data)
-        accept = m.Accept(
-            ATTEMPT,
-            NO_POLITY,
-            0,
-            ELECTORATE,
-            ballot(1),
-            Tenure(1, electorate_codec.digest(data).hex(), POLITY),
-        )
-        refusal = ask(ledger, accept)
-        assert isinstance(refusal, m.Refusal)
-        assert refusal.reason == m.NO_RECORD
-
-
-def test_a_bootstrap_is_accepted_once_its_record_is_complete(ledger):
-    data = record(me=ledger.me().voter)
-    accept = m.Accept(
-        ATTEMPT, NO_POLITY, 0, ELECTORATE, ballot(1), Tenure(1, electorate_codec.digest(data).hex(), POLITY)
-    )
-    messages = offers(data)
-    offer_all(ledger, messages[:-1])
-    assert isinstance(ask(ledger, accept), m.Refusal)
-    offer_all(ledger, messages[-1:])
-    state = ask(ledger, accept)
-    assert isinstance(state, m.State)
-    assert (state.accepted, state.epoch) == (ballot(1), 0)
-
-
-# Entering
-
-
-def test_a_record_is_not_entered_before_it_is_chosen(ledger):
-    holding = offer_all(ledger, offers(record(me=ledger.me().voter)))
-    assert (holding.complete, holding.epoch, holding.digest) == (True, 0, b"")
-    assert ledger.me().polity == NO_POLITY
-
-
-def test_a_chosen_record_is_entered_when_it_is_complete(ledger):
-    data = record(me=ledger.me().voter)
-    for message in offers(data, chosen=True)[:-1]:
-        assert ask(ledger, message)[3:-1] == (0, b"", False)
-    assert ask(ledger, offers(data, chosen=True)[-1])[3:-1] == (1, electorate_codec.digest(data), True)
-    assert ledger.me()[:4] == (ledger.me().voter, POLITY, 1, electorate_codec.digest(data))
-
-
-def test_any_page_can_say_that_a_complete_record_was_chosen(ledger):
-    data = record()
-    offer_all(ledger, offers(data))
-    holding = ask(ledger, offers(data, chosen=True)[1])
-    assert holding[2:-1] == (POLITY, 1, electorate_codec.digest(data), True)
-
-
-def test_after_accepting_another_bootstrap_a_voter_enters_only_a_record_with_itself(
-    ledger,
-):
-    """The other bootstrap may already be decided, if only this voter's reply is missing."""
-    with ledger.transaction(ELECTORATE) as transaction:
-        transaction.save(Register(ballot(1), ballot(1), Tenure(1, "f" * 32, b"polity-0")))
-    foreign = offer_all(ledger, offers(record(), chosen=True))
-    assert (foreign.complete, foreign.epoch) == (True, 0)
-    own = offer_all(ledger, offers(record(me=ledger.me().voter), chosen=True))
-    assert (own.complete, own.epoch) == (True, 1)
-
-
-@pytest.mark.parametrize(
-    ("polity", "epoch", "enters"),
-    [(POLITY, 7, True), (POLITY, 9, True), (POLITY, 5, False), (POLITY, 3, False), (b"polity-2", 7, False)],
-)
-def test_a_voter_enters_only_newer_records_of_its_polity(ledger, polity, epoch, enters):
-    first = record(epoch=5)
-    offer_all(ledger, offers(first, chosen=True))
-    other = record(polity=polity, epoch=epoch, size=13)
-    holding = offer_all(ledger, offers(other, chosen=True))
-    assert holding.complete
-    now = (
-        (polity, epoch, electorate_codec.digest(other))
-        if enters
-        else (POLITY, 5, electorate_codec.digest(first))
-    )
-    assert (holding.polity, holding.epoch, holding.digest) == now
-    assert tuple(ledger.me()[1:4]) == now
+# Epochs
 
 
 def test_messages_of_an_older_epoch_are_refused(ledger):
@@ -625,46 +312,6 @@ def test_messages_of_an_older_epoch_are_refused(ledger):
         assert isinstance(refusal, m.Refusal)
         assert refusal.reason == m.OLD_EPOCH
     assert ledger.roles() == []
-
-
-# Fetching
-
-
-def test_a_record_can_be_fetched_by_digest_or_as_the_entered_one(ledger):
-    data = found(ledger)
-    other = record(epoch=3, size=20)
-    offer_all(ledger, offers(other))
-    for name, digest, expected in (
-        (b"", electorate_codec.digest(data), data),
-        (electorate_codec.digest(other),) * 2 + (other,),
-    ):
-        pages = electorate_codec.pages(expected)
-        got = b""
-        for at in range(len(pages)):
-            page = ask(ledger, m.Fetch(ATTEMPT, name, at))
-            assert isinstance(page, m.Page)
-            assert page[:4] == (ATTEMPT, ledger.me().voter, POLITY, 1)
-            assert (page.digest, page.page, page.pages) == (digest, at, len(pages))
-            got += page.data
-        assert got == expected
-
-
-def test_no_page_is_sent_of_an_incomplete_record(ledger):
-    voter = ledger.me().voter
-    nothing = m.Page(ATTEMPT, voter, NO_POLITY, 0, b"", 0, 0, b"", ledger.me().serial)
-    assert ask(ledger, m.Fetch(ATTEMPT, b"", 0)) == nothing
-    assert ask(ledger, m.Fetch(ATTEMPT, b"d" * 16, 0)) == nothing._replace(digest=b"d" * 16)
-    half = offers(record())
-    offer_all(ledger, half[:-1])
-    page = ask(ledger, m.Fetch(ATTEMPT, half[0].digest, 0))
-    assert page == nothing._replace(digest=half[0].digest, serial=ledger.me().serial)
-
-
-def test_no_page_is_sent_after_the_last(ledger):
-    last = len(electorate_codec.pages(found(ledger)))
-    page = ask(ledger, m.Fetch(ATTEMPT, b"", last))
-    assert isinstance(page, m.Page)
-    assert (page.pages, page.data) == (0, b"")
 
 
 # The list of roles
@@ -759,52 +406,7 @@ def test_before_the_bootstrap_a_voter_refuses_to_vote(ledger):
     assert ledger.roles() == []
 
 
-# The history of a role
-
-
-def accept(ledger, number, tenure, reason="", role="leader"):
-    ask(ledger, m.Accept(ATTEMPT, POLITY, 1, role, ballot(number), tenure, reason))
-
-
-def announce(ledger, number, tenure):
-    handler.answer(ledger, codec.encode(m.Announce(POLITY, 1, "leader", ballot(number), tenure)))
-
-
-def history_of(ledger, role="leader"):
-    """Return the history of a role in each reply, until there is no more."""
-    pages = []
-    before, more = MAX_TERM, True
-    while more:
-        data = handler.answer(ledger, codec.encode(m.ListTenures(ATTEMPT, POLITY, 1, role, before)))
-        assert data is not None
-        assert len(data) <= codec.RESPONSE_BYTES
-        reply = codec.decode_reply(data)
-        assert isinstance(reply, m.TenureList)
-        pages.append([seen._replace(at=0) for seen in reply.seen])
-        more = reply.more
-        before = reply.seen[-1].term if reply.seen else 0
-    return pages
-
-
-def test_the_history_has_accepted_and_chosen_tenures_with_their_reasons(
-    ledger,
-):
-    found(ledger)
-    first = VACANT.filled_by("n1", b"claim--1", "7")
-    vacant = first.emptied(b"claim--2")
-    accept(ledger, 1, first, "it is time")
-    announce(ledger, 1, first)
-    accept(ledger, 2, vacant, "enough")
-    accept(ledger, 9, vacant)
-    announce(ledger, 5, first)
-    accept(ledger, 1, first.transferred("n9", b"claim--9"), "too late")
-    assert history_of(ledger) == [
-        [
-            HistoryEntry(2, None, b"claim--2", b"claim--1", "", 0, False, "enough"),
-            HistoryEntry(1, "n1", b"claim--1", b"", "7", 0, True, "it is time"),
-        ]
-    ]
-    assert history_of(ledger, "another") == [[]]
+# Histories and leases
 
 
 def test_the_reason_of_a_stand_belongs_to_the_vote_and_not_to_the_vacancy(ledger):
@@ -833,99 +435,11 @@ def test_the_history_is_sent_over_several_replies(ledger):
     assert 4 < len(pages) < 40
 
 
-def test_the_history_of_a_role_has_four_hundred_terms(tmp_path):
-    ledger = open_ledger(tmp_path / "x.ledger")
-    found(ledger)
-    accept(ledger, 1, VACANT.filled_by("n1", b"claim--1"), role="another")
-    for term in (1, 400, 401, 402):
-        accept(ledger, term, Tenure(term, "n1", b"%08d" % term))
-    assert [seen.term for seen in history_of(ledger)[0]] == [402, 401, 400]
-    assert [seen.term for seen in history_of(ledger, "another")[0]] == [1]
-    ledger.close()
-
-
-@pytest.mark.parametrize("says_s", [-62_135_596_800.0, 1e18])
-def test_an_absurd_wall_clock_does_not_prevent_history(tmp_path, monkeypatch, says_s):
-    monkeypatch.setattr("polity_cli.voter.registers.time", lambda: says_s)
-    ledger = open_ledger(tmp_path / "x.ledger")
-    found(ledger)
-    accept(ledger, 1, VACANT.filled_by("n1", b"claim--1"))
-    assert [seen.term for seen in history_of(ledger)[0]] == [1]
-    ledger.close()
-
-
 def test_the_history_is_sent_only_for_the_voter_s_own_polity(ledger):
     found(ledger)
     refusal = ask(ledger, m.ListTenures(ATTEMPT, b"polity-2", 1, "leader", 9))
     assert isinstance(refusal, m.Refusal)
     assert refusal.reason == m.OTHER_POLITY
-
-
-@pytest.fixture
-def uptime(ledger, monkeypatch):
-    """The seconds since the boot of the machine, which tests can change."""
-    uptime_s = [1000.0]
-    monkeypatch.setattr("polity_cli.voter.leases.boottime_s", lambda: uptime_s[0])
-    if isinstance(ledger, MemoryLedger):
-        ledger._clock = lambda: uptime_s[0]
-    return uptime_s
-
-
-def lease_of(ledger, message):
-    """Send a query about a lease, and return node, term, remaining seconds, and those of earlier epochs."""
-    answer = ask(ledger, message)
-    assert isinstance(answer, m.Lease)
-    return answer.node, answer.term, answer.left_s, answer.older_s
-
-
-def renew(node, term, lasts_s, role="job"):
-    return m.Renew(ATTEMPT, POLITY, 1, role, node, term, lasts_s)
-
-
-def test_the_lease_of_the_highest_term_counts_down(ledger, uptime):
-    found(ledger)
-    asked = m.AskLease(ATTEMPT, POLITY, 1, "job")
-    assert lease_of(ledger, asked) == (None, 0, 0, 0)
-    assert lease_of(ledger, renew("n1", 3, 41)) == ("n1", 3, 41, 0)
-    uptime[0] += 10.5
-    assert lease_of(ledger, asked) == ("n1", 3, 31, 0)
-    assert lease_of(ledger, renew("n1", 3, 20)) == ("n1", 3, 31, 0), "the query may be older than the lease"
-    assert lease_of(ledger, renew("n1", 3, 41)) == ("n1", 3, 41, 0)
-    assert lease_of(ledger, renew("n2", 5, 9)) == ("n2", 5, 9, 0)
-    assert lease_of(ledger, renew("n1", 3, 41)) == ("n2", 5, 9, 0), "a late query changes nothing"
-    uptime[0] += 60.0
-    assert lease_of(ledger, asked) == ("n2", 5, 0, 0)
-    assert lease_of(ledger, m.AskLease(ATTEMPT, POLITY, 1, "another")) == (None, 0, 0, 0)
-
-
-def test_a_role_list_has_the_time_until_all_leases_are_over(ledger, uptime):
-    found(ledger)
-    listing = m.ListRoles(ATTEMPT, POLITY, 1, "")
-    for message, leased_s in ((None, 0), (renew("n1", 3, 41), 41), (renew("n2", 1, 20, "another"), 41)):
-        if message is not None:
-            ask(ledger, message)
-        answer = ask(ledger, listing)
-        assert isinstance(answer, m.RoleList)
-        assert answer.leased_s == leased_s
-    assert lease_of(ledger, renew("n5", 0, 50, ELECTORATE))[3] == 50
-    assert lease_of(ledger, m.AskLease(ATTEMPT, POLITY, 1, "job")) == ("n1", 3, 41, 50)
-    uptime[0] += 45.0
-    assert ledger.leased_s() == 5
-
-
-def test_the_lease_of_a_released_role_does_not_count(ledger, uptime):
-    """Otherwise a long lease would delay all roles after a reconfiguration, long after its command."""
-    found(ledger)
-    ask(ledger, renew("n1", 1, 3600))
-    first = VACANT.filled_by("n1", b"claim--1")
-    for released, leased_s in ((False, 3600), (True, 0)):
-        vacant = first.emptied(b"claim--2", released=released)
-        news = m.Announce(POLITY, 1, "job", Ballot(9 + released, b"attempt9"), vacant)
-        assert handler.answer(ledger, codec.encode(news)) is None
-        assert ledger.register("job").confirmed == vacant
-        assert ledger.leased_s() == leased_s
-    ask(ledger, renew("n2", 3, 50))
-    assert ledger.leased_s() == 50, "a later run has a lease again"
 
 
 def test_a_lease_of_another_epoch_is_refused(ledger):
@@ -967,103 +481,6 @@ def test_a_lease_is_refused_if_the_voter_enters_its_epoch_meanwhile(ledger, monk
     assert isinstance(refusal, m.Refusal)
 
 
-def test_a_late_lease_of_another_polity_is_ignored(ledger):
-    found(ledger)
-    ledger.give_lease(renew("n1", 99, 41)._replace(polity=b"polity-2"))
-    assert ledger.lease("job") == m.Leased()
-
-
-def test_a_replaced_voter_knows_how_long_commands_may_still_run(tmp_path, monkeypatch):
-    monkeypatch.setattr("polity_cli.voter.leases.boottime_s", lambda: 1000.0)
-    ledger = open_ledger(tmp_path / "x.ledger")
-    found(ledger)
-    ask(ledger, renew("n1", 3, 41))
-    with ledger.transaction(ELECTORATE) as transaction:
-        transaction.become(VoterIdentity(b"voter--9", NO_POLITY, 0, b""), b"", {})
-    assert ledger.lease("job") == m.Leased(None, 0, 0, 41)
-    ledger.close()
-
-
-def test_a_replaced_voter_may_keep_more_roles_than_sqlite_takes_variables(tmp_path):
-    ledger = open_ledger(tmp_path / "x.ledger")
-    ledger._db._connection.setlimit(sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER, 40)
-    vacant = VACANT.filled_by("n1", b"claim--1").emptied(b"claim--2")
-    register = m.Register(Ballot(9, b"attempt9"), Ballot(9, b"attempt9"), vacant)
-    with ledger.transaction("left out") as transaction:
-        transaction.save(register)
-    kept = {f"role {number}": register for number in range(50)}
-    with ledger.transaction(ELECTORATE) as transaction:
-        transaction.become(VoterIdentity(b"voter--9", NO_POLITY, 0, b""), b"", kept)
-    assert set(ledger.roles(limit=-1)) == set(kept)
-    assert ledger.history("left out", 9, -1) == []
-    ledger.close()
-
-
-def test_a_replaced_voter_ignores_leases_of_released_roles(tmp_path):
-    ledger = open_ledger(tmp_path / "x.ledger")
-    found(ledger)
-    ask(ledger, renew("n1", 1, 3600))
-    vacant = VACANT.filled_by("n1", b"claim--1").emptied(b"claim--2", released=True)
-    handler.answer(ledger, codec.encode(m.Announce(POLITY, 1, "job", Ballot(9, b"attempt9"), vacant)))
-    with ledger.transaction(ELECTORATE) as transaction:
-        transaction.become(VoterIdentity(b"voter--9", NO_POLITY, 0, b""), b"", {})
-    assert ledger.leased_s() == 0
-    ledger.close()
-
-
-@pytest.mark.parametrize(
-    "reads",
-    [
-        # The other machine may have booted earlier, so that the lease would seem to be over.
-        [(1010.0, "here", 31), (9000.0, "there", 41), (9010.0, "there", 31), (5.0, "there, later", 41)],
-        # An agent that cannot read the boot ID and commands that can must not restart the lease in turns.
-        [(1010.0, "", 31), (1020.0, "here", 21), (5.0, "", 41), (10.0, "there", 36), (15.0, "", 31)],
-    ],
-    ids=["another machine", "processes without the boot ID"],
-)
-def test_a_lease_of_unknown_age_begins_anew(tmp_path, monkeypatch, reads):
-    """Each read has the seconds since the boot, the boot ID, and the expected remaining seconds."""
-    uptime_s, boot = [1000.0], ["here"]
-    monkeypatch.setattr(leases, "boottime_s", lambda: uptime_s[0])
-    monkeypatch.setattr(leases, "boot_id", lambda: boot[0])
-    ledger = open_ledger(tmp_path / "x.ledger")
-    found(ledger)
-    ask(ledger, renew("n1", 3, 41))
-    for uptime_s[0], boot[0], left_s in reads:
-        assert ledger.lease("job").left_s == left_s
-    ledger.close()
-
-
-def test_leases_work_without_the_boot_id(tmp_path, monkeypatch):
-    """systemd can hide it from a service."""
-
-    def refuse(*_, **__):
-        raise FileNotFoundError
-
-    monkeypatch.setattr(clock, "open", refuse, raising=False)
-    ledger = open_ledger(tmp_path / "x.ledger")
-    found(ledger)
-    ask(ledger, renew("n1", 3, 41))
-    assert ledger.lease("job").left_s == 41
-    ledger.close()
-
-
-def test_a_voter_knows_the_last_term_in_which_a_run_has_ended(tmp_path):
-    ledger = open_ledger(tmp_path / "x.ledger")
-    found(ledger)
-    for ended, latest in ((0, 0), (3, 3), (7, 7), (5, 7)):
-        if ended:
-            ledger.save_end("leader", ended, ledger.me().polity)
-        answer = ask(ledger, m.AskEnd(ATTEMPT, "n1", "leader"))
-        assert isinstance(answer, m.RunEnd)
-        assert answer.term == latest
-    ledger.save_end("another", 5, b"polity-2")
-    other = ask(ledger, m.AskEnd(ATTEMPT, "n1", "another"))
-    assert isinstance(other, m.RunEnd)
-    assert other.term == 0
-    ledger.close()
-
-
 def test_a_list_of_registers_is_read_again_only_if_a_process_has_changed_one(tmp_path, monkeypatch):
     ledger, other = open_ledger(tmp_path / "x"), open_ledger(tmp_path / "x")
     found(ledger)
@@ -1079,3 +496,23 @@ def test_a_list_of_registers_is_read_again_only_if_a_process_has_changed_one(tmp
     assert ask(ledger, query._replace(after="a")).registers == ()
     ledger.close()
     other.close()
+
+
+def test_a_voter_whose_ledger_was_rolled_back_refuses_everything(path):
+    ledger = open_ledger(path)
+    with ledger.transaction(ELECTORATE) as transaction:
+        transaction.enter(transaction.me._replace(polity=POLITY, epoch=1, digest=DIGEST))
+    question = m.Prepare(ATTEMPT, POLITY, 1, "leader", ballot(1))
+    above = reminders(ledger, ledger.me().serial + 1)
+    before = ledger.register("leader")
+    me = ledger.me()
+    for data in (
+        codec.encode(question, [above]),
+        codec.encode(question),
+        codec.encode(m.Fetch(ATTEMPT, b"", 0)),
+    ):
+        reply = codec.decode_reply(handler.answer(ledger, data) or b"")
+        assert reply == m.Refusal(ATTEMPT, *me[:4], m.ROLLED_BACK, me.serial)
+    news = m.Announce(POLITY, 1, "leader", ballot(1), Tenure(1, NODE, b"claim--1"))
+    assert handler.answer(ledger, codec.encode(news)) is None
+    assert ledger.register("leader") == before

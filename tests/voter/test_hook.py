@@ -9,9 +9,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
-from dataclasses import dataclass
+from contextlib import closing
 from pathlib import Path
 
 import msgpack
@@ -28,101 +26,12 @@ from polity_cli.devcluster import wait_for
 from polity_cli.system import locks
 from polity_cli.voter import hook
 from polity_cli.voter.handler import handle
-from polity_cli.voter.ledger import Ledger, ledger_path
+from polity_cli.voter.ledger import ledger_path
 from polity_cli.wire import codec, electorate_codec
+from tests.voter.hooks import NODE, HookNode, Result
 
 POLITY = b"pol-ity1"
 ATTEMPT = b"attempt1"
-NODE = "n1"
-
-
-@dataclass(frozen=True, slots=True)
-class Result:
-    """What Serf gets from the hook."""
-
-    code: int
-    out: bytes
-    err: bytes
-
-
-@dataclass(frozen=True, slots=True)
-class HookNode:
-    """A node's state directory, and the hook as Serf starts it there."""
-
-    state_dir: Path
-    log: Path
-
-    @property
-    def ledger_file(self) -> Path:
-        return Path(ledger_path(str(self.state_dir), "polity", NODE))
-
-    def env(self, **changes: str | None) -> dict[str, str]:
-        inherited = {key: os.environ[key] for key in ("PATH", "HOME", "LANG") if key in os.environ}
-        env: dict[str, str | None] = {
-            **inherited,
-            "SERF_EVENT": "query",
-            "SERF_QUERY_NAME": "polity",
-            "SERF_QUERY_LTIME": "7",
-            "SERF_SELF_NAME": NODE,
-            "POLITY_STATE_DIR": str(self.state_dir),
-            "POLITY_NAMESPACE": "polity",
-            "POLITY_CONFIG": os.devnull,
-            "POLITY_HOOK_LOG": str(self.log),
-            "POLITY_TEND": "0",
-            **changes,
-        }
-        return {key: value for key, value in env.items() if value is not None}
-
-    @contextmanager
-    def start(self, payload: bytes, **changes: str | None) -> Iterator[subprocess.Popen[bytes]]:
-        """Start the hook with this payload on stdin, and the newline that Serf adds; kill it at the end."""
-        reading, writing = os.pipe()
-        os.write(writing, payload if payload.endswith(b"\n") else payload + b"\n")
-        os.close(writing)
-        try:
-            hook = subprocess.Popen(
-                [sys.executable, "-m", "polity_cli.voter.hook"],
-                stdin=reading,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.PIPE,
-                env=self.env(**changes),
-            )
-        finally:
-            os.close(reading)
-        with hook:
-            try:
-                yield hook
-            finally:
-                hook.kill()
-
-    def run(self, payload: bytes, **changes: str | None) -> Result:
-        with self.start(payload, **changes) as hook:
-            out, err = hook.communicate(timeout=60)
-        return Result(hook.returncode, out, err)
-
-    def ask(self, query: m.Query) -> m.Reply:
-        result = self.run(codec.encode(query))
-        assert (result.code, result.err) == (0, b""), self.log_text()
-        return codec.decode_reply(result.out)
-
-    def log_text(self) -> str:
-        return self.log.read_text() if self.log.exists() else ""
-
-    def ledger(self) -> Ledger:
-        ledger = Ledger.open(str(self.ledger_file), NODE)
-        assert ledger is not None
-        return ledger
-
-    def register(self, role: str = "leader") -> Register:
-        with closing(self.ledger()) as ledger:
-            assert ledger.check() == []
-            return ledger.register(role)
-
-
-@pytest.fixture
-def node(tmp_path: Path) -> HookNode:
-    """A state directory without a ledger yet."""
-    return HookNode(tmp_path / "state", tmp_path / "hook.log")
 
 
 @pytest.fixture
@@ -289,10 +198,6 @@ def test_with_a_bad_namespace_or_configuration_the_hook_does_not_vote(node: Hook
     assert "is not valid TOML" in node.log_text()
 
 
-def test_a_log_that_cannot_be_written_causes_no_output(node: HookNode, tmp_path: Path) -> None:
-    assert node.run(b"garbage", POLITY_HOOK_LOG=str(tmp_path)) == Result(1, b"", b"")
-
-
 def test_settings_that_the_environment_lacks_come_from_the_configuration_file(
     node: HookNode, tmp_path: Path
 ) -> None:
@@ -368,22 +273,6 @@ def test_a_hook_paused_at_any_time_overwrites_nothing_when_it_continues(founded:
             assert isinstance(last, m.State)
             overtaken += last.promised == expected
     assert overtaken, "no hook was stopped before it reached the ledger"
-
-
-def test_the_hook_tells_which_voters_left_and_were_not_seen_since(node: HookNode) -> None:
-    def tell(event: str, *names: str, tags: str = "a=b,polity=voter") -> None:
-        lines = "".join(f"{name}\t10.0.0.2\t\t{tags}\n" for name in names)
-        assert node.run(lines.encode(), SERF_EVENT=f"member-{event}") == Result(0, b"", b""), node.log_text()
-
-    tell("join", "n1")
-    tell("leave", "n2", "n3", "../größe 4")
-    tell("leave", "n5", tags="")
-    tell("join", "n2", tags="")
-    tell("failed", "n3")
-    tell("reap", "../größe 4")
-    names = ("n1", "n2", "n3", "../größe 4", "n5")
-    answers = [node.run(name.encode(), SERF_QUERY_NAME="polity/left").out for name in names]
-    assert answers == [b"no", b"no", b"no", b"yes", b"no"]
 
 
 # Failover.

@@ -1,19 +1,12 @@
-"""The ledger: what holds on disk and in memory, then durability, rollbacks and several processes."""
+"""The ledger: transactions on disk and in memory, its serial, and rollbacks."""
 
 from __future__ import annotations
 
 import contextlib
-import functools
 import itertools
-import multiprocessing
-import os
-import random
 import sqlite3
 import tempfile
-import threading
-import time
-from collections.abc import Callable
-from multiprocessing.connection import Connection
+from contextlib import suppress
 
 import pytest
 from hypothesis import given, settings
@@ -24,16 +17,13 @@ from polity_cli.consensus import horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
 from polity_cli.consensus.messages import NO_POLITY, Register
-from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.rollback import ROLLED_BACK, reminder
 from polity_cli.consensus.tenure import ELECTORATE, VACANT, Tenure
 from polity_cli.errors import LedgerError
-from polity_cli.voter import database, handler
+from polity_cli.voter import handler
 from polity_cli.voter.backup import copy_ledger
 from polity_cli.voter.database import LedgerDb
-from polity_cli.voter.ledger import Ledger, Transaction
 from polity_cli.wire import codec, electorate_codec
 from tests.simulator.memory_ledger import MemoryLedger
 from tests.support import strategies as some
@@ -41,37 +31,23 @@ from tests.support.ledgers import (
     NODE,
     Child,
     ballot,
-    end_without_closing,
     footprint,
     open_ledger,
     promise,
-    refused,
 )
-
-POLITY = b"polity-1"
-ATTEMPT = b"attempt1"
-BIG_RECORD = electorate_codec.encode_record(
-    Electorate(
-        POLITY,
-        1,
-        (Roll(tuple(Enrolled(i.to_bytes(8, "big"), f"{i:0128d}") for i in range(12)), SimpleMajority),),
-    )
+from tests.voter.voters import (
+    ATTEMPT,
+    DIGEST,
+    FILLED,
+    PAGES,
+    POLITY,
+    VACANCY,
+    ask,
+    found,
+    offer_all,
+    offers,
+    reminders,
 )
-PAGES = electorate_codec.pages(BIG_RECORD)
-DIGEST = electorate_codec.digest(BIG_RECORD)
-
-
-@pytest.fixture
-def path(tmp_path):
-    return str(tmp_path / "state" / "polity@node-1.ledger")
-
-
-@pytest.fixture(params=["on disk", "in memory"])
-def ledger(request, path):
-    made = open_ledger(path) if request.param == "on disk" else MemoryLedger(b"voter--1")
-    yield made
-    made.close()
-
 
 # On disk and in memory
 
@@ -85,25 +61,6 @@ def test_a_new_ledger_has_only_a_voter_id(ledger):
     assert ledger.roles() == []
     assert ledger.record(DIGEST) is None
     assert ledger.check() == []
-
-
-@given(
-    st.lists(st.tuples(some.roles, some.registers()), min_size=1, max_size=4)
-    | st.tuples(st.tuples(st.just(ELECTORATE), some.electorate_registers()))
-)
-@settings(max_examples=40)
-def test_any_register_is_read_as_it_was_saved(saved):
-    with tempfile.TemporaryDirectory() as folder:
-        for ledger in (open_ledger(f"{folder}/a.ledger"), MemoryLedger(b"voter--1")):
-            for role, register in saved:
-                with ledger.transaction(role) as transaction:
-                    transaction.save(register)
-                    assert transaction.register == register
-            for role, register in dict(saved).items():
-                found = ledger.register(role)
-                assert found == register
-                assert list(map(type, found)) == [Ballot, Ballot, Tenure, Ballot, Tenure]
-            ledger.close()
 
 
 def test_a_transaction_begins_with_the_saved_register(ledger):
@@ -193,42 +150,6 @@ def test_roles_are_listed_in_byte_order(roles, limit):
                 found += page
             assert found == expected
             ledger.close()
-
-
-def test_pages_of_a_record_may_be_saved_in_any_order_and_twice(ledger):
-    order = [*range(len(PAGES)), 0, 1]
-    random.Random(7).shuffle(order)
-    missing = set(range(len(PAGES)))
-    for page in order:
-        with ledger.transaction(ELECTORATE) as transaction:
-            missing.discard(page)
-            assert transaction.save_page(DIGEST, page, len(PAGES), PAGES[page]) == (not missing)
-            assert (DIGEST in transaction.held) == (not missing)
-    assert ledger.record(DIGEST) == BIG_RECORD
-    with ledger.transaction(ELECTORATE) as transaction:
-        assert transaction.held == {DIGEST}
-    with ledger.transaction("leader") as transaction:
-        assert transaction.held == frozenset()
-
-
-@pytest.mark.parametrize("size", [400, 700])
-def test_pages_of_another_size_replace_the_earlier_ones(ledger, size):
-    """Another version of the program may split the same record into other pages."""
-    other = [BIG_RECORD[at : at + size] for at in range(0, len(BIG_RECORD), size)]
-    assert len(other) != len(PAGES)
-    with ledger.transaction(ELECTORATE) as transaction:
-        for page, data in enumerate(PAGES[:-1]):
-            assert not transaction.save_page(DIGEST, page, len(PAGES), data)
-        for page, data in enumerate(other):
-            assert transaction.save_page(DIGEST, page, len(other), data) == (page == len(other) - 1)
-    assert ledger.record(DIGEST) == BIG_RECORD
-
-
-def test_a_record_can_be_read_in_the_transaction_that_completes_it(ledger):
-    with ledger.transaction(ELECTORATE) as transaction:
-        for page, data in enumerate(PAGES):
-            transaction.save_page(DIGEST, page, len(PAGES), data)
-        assert ledger.record(DIGEST) == BIG_RECORD
 
 
 def test_the_entered_electorate_is_saved(ledger):
@@ -343,274 +264,6 @@ def test_a_vote_for_a_forgotten_role_goes_with_it() -> None:
         both.teardown()
 
 
-# Durable before the reply
-
-
-class Halting(Transaction):
-    """A transaction that reports its steps to a pipe, and waits for ever at one of them."""
-
-    def __init__(self, ledger, role, pipe, stop_at):
-        super().__init__(ledger._db, role)
-        self._pipe = pipe
-        self._stop_at = stop_at
-
-    def reach(self, point):
-        self._pipe.send(point)
-        if point == self._stop_at:
-            self._pipe.recv()
-
-    def __enter__(self):
-        transaction = super().__enter__()
-        self.reach("received")
-        return transaction
-
-    def save(self, register, reason=""):
-        super().save(register, reason)
-        self.reach("saved")
-
-    def __exit__(self, *error):
-        super().__exit__(*error)
-        self.reach("committed")
-
-
-class HaltingLedger(Ledger):
-    pipe: Connection
-    stop_at: str
-
-    def transaction(self, role):
-        return Halting(self, role, self.pipe, self.stop_at)
-
-
-def voter_that_halts(path, data, stop_at, pipe):
-    ledger = HaltingLedger.open(path, NODE)
-    assert isinstance(ledger, HaltingLedger)
-    ledger.pipe, ledger.stop_at = pipe, stop_at
-    pipe.send(handler.answer(ledger, data))
-    os._exit(0)
-
-
-def found_polity(path):
-    """Create a ledger that has entered an electorate, and where `leader` is vacant at a classic ballot."""
-    ledger = open_ledger(path)
-    with ledger.transaction(ELECTORATE) as transaction:
-        transaction.enter(transaction.me._replace(polity=POLITY, epoch=1, digest=DIGEST))
-    with ledger.transaction("leader") as transaction:
-        transaction.save(Register(ballot(1), ballot(1), Tenure(2, None, b"claim--1")))
-    ledger.close()
-
-
-VACANCY = Tenure(2, None, b"claim--1")
-FILLED = VACANCY.filled_by("node-2", b"claim--2")
-CHANGES: dict[str, m.Query] = {
-    "prepare": m.Prepare(ATTEMPT, POLITY, 1, "leader", ballot(5)),
-    "accept": m.Accept(ATTEMPT, POLITY, 1, "leader", ballot(5), FILLED),
-    "stand": m.Stand(ATTEMPT, POLITY, 1, "leader", ballot(1), VACANCY, FILLED, ballot(5)),
-}
-AFTER = {
-    "prepare": Register(ballot(5), ballot(1), VACANCY),
-    "accept": Register(ballot(5), ballot(5), FILLED),
-    "stand": Register(ballot(5), ballot(1).fast, FILLED),
-}
-
-
-@pytest.mark.parametrize("change", CHANGES)
-@pytest.mark.parametrize("stop_at", ["received", "saved", "committed"])
-def test_a_voter_killed_at_any_point_has_exactly_its_committed_state(path, change, stop_at):
-    found_polity(path)
-    before = Register(ballot(1), ballot(1), VACANCY)
-    data = codec.encode(CHANGES[change])
-    with Child(lambda pipe: voter_that_halts(path, data, stop_at, pipe)) as child:
-        points = []
-        while not points or points[-1] != stop_at:
-            points.append(child.receive())
-        child.kill()
-        assert child.receive_rest() == []  # there was no reply
-    assert points == ["received", "saved", "committed"][: len(points)]
-    ledger = open_ledger(path)
-    assert ledger.register("leader") == (AFTER[change] if stop_at == "committed" else before)
-    assert ledger.check() == []
-    # If the message is repeated, the reply is the same in all cases.
-    reply = codec.decode_reply(handler.answer(ledger, data) or b"")
-    assert isinstance(reply, m.State)
-    assert (reply.promised, reply.accepted, reply.tenure) == AFTER[change][:3]
-    ledger.close()
-
-
-def test_a_voter_may_end_without_closing_its_ledger(path):
-    found_polity(path)
-    data = codec.encode(CHANGES["stand"])
-    with Child(lambda pipe: voter_that_halts(path, data, "never", pipe)) as child:
-        results = child.receive_rest()
-        assert child.join() == 0
-    assert results[:-1] == ["received", "saved", "committed"]
-    reply = codec.decode_reply(results[-1])
-    ledger = open_ledger(path)
-    assert ledger.register("leader") == AFTER["stand"] == Register(*reply[4:9])
-    ledger.close()
-
-
-def test_a_voter_killed_at_random_has_all_its_promises(path):
-    open_ledger(path).close()
-    rng = random.Random(11)
-    given_last = 0
-
-    def promise_on_and_on(pipe):
-        ledger = open_ledger(path)
-        number = ledger.register("leader").promised.round
-        while True:
-            number += 1
-            promise(ledger, "leader", number)
-            pipe.send(number)
-
-    for _ in range(12):
-        with Child(promise_on_and_on) as child:
-            for _ in range(rng.randint(1, 60)):
-                given_last = child.receive()
-            child.kill()
-            given_last = max([given_last, *child.receive_rest()])
-        ledger = open_ledger(path)
-        # It may have committed one more before it could report it.
-        assert ledger.register("leader").promised.round in (given_last, given_last + 1)
-        assert ledger.check() == []
-        ledger.close()
-
-
-@pytest.fixture
-def synced(monkeypatch):
-    """The files that this process syncs itself, without SQLite."""
-    names = []
-
-    def note(sync, fd):
-        names.append(os.path.basename(os.readlink(f"/proc/self/fd/{fd}")))
-        sync(fd)
-
-    fsync, fdatasync = os.fsync, os.fdatasync
-    monkeypatch.setattr(os, "fsync", functools.partial(note, fsync))
-    monkeypatch.setattr(os, "fdatasync", functools.partial(note, fdatasync))
-    return names
-
-
-READS: dict[str, Callable[[Ledger], object]] = {
-    "view": lambda ledger: ledger.view("leader"),
-    "me": lambda ledger: ledger.me(),
-    "roles": lambda ledger: ledger.roles(),
-    "record": lambda ledger: ledger.record(DIGEST),
-    "a transaction without changes": lambda ledger: promise(ledger, "leader", 1),
-}
-
-
-@pytest.mark.parametrize("read", READS)
-def test_the_log_is_synced_before_anything_read_from_it_is_returned(path, read, synced):
-    """The process that wrote the log may have been killed before it synced its last commit."""
-    end_without_closing(path)
-    ledger = open_ledger(path)
-    assert synced == []
-    READS[read](ledger)
-    assert synced == [os.path.basename(path) + "-wal", "state"]
-    READS[read](ledger)
-    assert len(synced) == 2  # once is enough
-    ledger.close()
-
-
-def test_after_a_commit_the_log_is_not_synced_again(path, synced):
-    end_without_closing(path)
-    ledger = open_ledger(path)
-    promise(ledger, "leader", 2)
-    ledger.view("leader")
-    assert synced == []
-    ledger.close()
-
-
-def test_sqlite_syncs_each_commit_and_makes_no_automatic_checkpoint(path):
-    for _ in range(2):  # created, then opened
-        ledger = open_ledger(path)
-        asked = [
-            ledger._db._connection.execute(f"PRAGMA {name}").fetchone()[0]
-            for name in ("journal_mode", "synchronous", "wal_autocheckpoint")
-        ]
-        assert asked == ["wal", 2, 0]
-        ledger.close()
-
-
-class FailingConnection:
-    """A connection whose COMMIT fails."""
-
-    def __init__(self, real):
-        self._real = real
-
-    def execute(self, sql, *values):
-        if sql == "COMMIT":
-            error = sqlite3.OperationalError("disk I/O error")
-            error.sqlite_errorname = "SQLITE_IOERR_FSYNC"
-            raise error
-        return self._real.execute(sql, *values)
-
-    def __getattr__(self, name):
-        return getattr(self._real, name)
-
-
-def test_a_commit_that_fails_raises_and_leaves_the_ledger_usable(path):
-    ledger = open_ledger(path)
-    promise(ledger, "leader", 1)
-    real = ledger._db._connection
-    ledger._db._connection = FailingConnection(real)
-    with refused("disk I/O error"):
-        promise(ledger, "leader", 2)
-    ledger._db._connection = real
-    assert ledger.register("leader").promised == ballot(1)
-    assert promise(ledger, "leader", 3) == ledger.register("leader")
-    ledger.close()
-
-
-# A short log
-
-
-def log_size(path):
-    return os.stat(f"{path}-wal").st_size
-
-
-def test_the_log_stays_short(path):
-    ledger = open_ledger(path)
-    longest = 0
-    for number in range(1, 301):
-        promise(ledger, f"role-{number % 40}", number)
-        longest = max(longest, log_size(path))
-    assert 100_000 < longest < database._MAX_LOG_BYTES + 10 * 4096
-    assert ledger.register("role-20").promised == ballot(300)
-    ledger.close()
-
-
-def test_another_connection_can_shorten_the_log(path):
-    ledger, other = open_ledger(path), open_ledger(path)
-    ledger.let_log_grow()
-    for number in range(1, 101):
-        promise(ledger, "leader", number)
-    assert log_size(path) > 2 * database._MAX_LOG_BYTES
-    promise(other, "leader", 101)
-    assert log_size(path) == 0
-    for each in (ledger, other):
-        assert each.register("leader").promised == ballot(101)
-        each.close()
-
-
-def test_a_reader_that_prevents_a_checkpoint_does_not_prevent_commits(path, monkeypatch):
-    monkeypatch.setattr(database, "_CHECKPOINT_TIMEOUT_S", 0.001)
-    ledger = open_ledger(path)
-    promise(ledger, "leader", 1)
-    reader = sqlite3.connect(path)
-    reader.execute("BEGIN")
-    assert reader.execute("SELECT count(*) FROM register").fetchone() == (1,)
-    for number in range(2, 150):
-        promise(ledger, "leader", number)
-    assert log_size(path) > database._MAX_LOG_BYTES
-    assert ledger._db._connection.execute("PRAGMA busy_timeout").fetchone() == (5000,)
-    reader.close()
-    promise(ledger, "leader", 150)
-    assert log_size(path) == 0
-    assert ledger.register("leader").promised == ballot(150)
-    ledger.close()
-
-
 # The serial
 
 
@@ -650,10 +303,6 @@ def test_the_highest_serial_of_each_voter_is_remembered(ledger):
 
 
 # Rollbacks
-
-
-def reminders(ledger, *serials, node=NODE):
-    return b"".join(reminder((node, ledger.me().voter), serial) for serial in serials)
 
 
 def copy_of(ledger, path):
@@ -735,26 +384,6 @@ def test_deleting_old_serials_during_the_check_proves_nothing(path, monkeypatch)
     assert not ledger.is_rolled_back(reminded)
 
 
-def test_a_voter_whose_ledger_was_rolled_back_refuses_everything(path):
-    ledger = open_ledger(path)
-    with ledger.transaction(ELECTORATE) as transaction:
-        transaction.enter(transaction.me._replace(polity=POLITY, epoch=1, digest=DIGEST))
-    question = m.Prepare(ATTEMPT, POLITY, 1, "leader", ballot(1))
-    above = reminders(ledger, ledger.me().serial + 1)
-    before = ledger.register("leader")
-    me = ledger.me()
-    for data in (
-        codec.encode(question, [above]),
-        codec.encode(question),
-        codec.encode(m.Fetch(ATTEMPT, b"", 0)),
-    ):
-        reply = codec.decode_reply(handler.answer(ledger, data) or b"")
-        assert reply == m.Refusal(ATTEMPT, *me[:4], m.ROLLED_BACK, me.serial)
-    news = m.Announce(POLITY, 1, "leader", ballot(1), Tenure(1, NODE, b"claim--1"))
-    assert handler.answer(ledger, codec.encode(news)) is None
-    assert ledger.register("leader") == before
-
-
 # Nothing is written if nothing changes
 
 
@@ -808,70 +437,6 @@ def test_a_message_that_changes_nothing_writes_nothing(path, what):
 # Several processes at once
 
 
-def test_no_transaction_of_four_processes_is_lost(path):
-    open_ledger(path).close()
-
-    def count_up(pipe):
-        for number in range(100):
-            # Now and then another connection, which is never closed, as hooks do it.
-            if number % 25 == 0:
-                ledger = open_ledger(path, busy_timeout_s=60)
-            with ledger.transaction("leader") as transaction:
-                transaction.save(
-                    transaction.register._replace(promised=ballot(transaction.register.promised.round + 1))
-                )
-        pipe.send("done")
-        os._exit(0)
-
-    with contextlib.ExitStack() as stack:
-        children = [stack.enter_context(Child(count_up)) for _ in range(4)]
-        assert [child.receive_rest() for child in children] == [["done"]] * 4
-    ledger = open_ledger(path)
-    assert ledger.register("leader").promised.round == 400
-    assert ledger.check() == []
-    ledger.close()
-
-
-def test_promises_of_four_processes_only_increase(path):
-    """Compares replies that did not overlap in time, by a clock that all processes share."""
-    found_polity(path)
-    highest = multiprocessing.get_context("fork").Value("L", 1)
-
-    def prepare_on(seed, pipe):
-        rng = random.Random(seed)
-        ledger = open_ledger(path, busy_timeout_s=60)
-        for _ in range(200):
-            with highest.get_lock():
-                highest.value += rng.randint(0, 2)
-                asked = Ballot(highest.value, seed.to_bytes(8, "big"))
-            began = time.monotonic_ns()
-            data = handler.answer(ledger, codec.encode(m.Prepare(ATTEMPT, POLITY, 1, "leader", asked)))
-            pipe.send((began, time.monotonic_ns(), asked, data))
-            if rng.random() < 0.05:
-                ledger = open_ledger(path, busy_timeout_s=60)
-        os._exit(0)
-
-    with contextlib.ExitStack() as stack:
-        children = [
-            stack.enter_context(Child(lambda pipe, seed=seed: prepare_on(seed, pipe))) for seed in range(1, 5)
-        ]
-        heard = [child.receive_rest() for child in children]
-    assert [len(answers) for answers in heard] == [200] * 4
-    answers = []
-    for began, ended, asked, data in itertools.chain(*heard):
-        reply = codec.decode_reply(data)
-        assert isinstance(reply, m.State)
-        assert reply.promised >= asked
-        answers.append((began, ended, asked, reply.promised))
-    granted = [(began, ended, asked) for began, ended, asked, promised in answers if promised == asked]
-    assert len({asked for _, _, asked in granted}) > 100
-    for began, _, _, promised in answers:
-        assert all(grant <= promised for _, ended, grant in granted if ended < began)
-    ledger = open_ledger(path)
-    assert ledger.register("leader").promised == max(asked for _, _, asked in granted)
-    ledger.close()
-
-
 def test_a_read_shows_the_ledger_at_one_instant(path):
     """A reply with an old epoch and a newer state would count in the wrong epoch."""
     ledger = open_ledger(path)
@@ -897,85 +462,78 @@ def test_a_read_shows_the_ledger_at_one_instant(path):
     ledger.close()
 
 
-def test_processes_that_create_a_ledger_at_once_agree_on_the_voter_id(tmp_path):
-    for attempt in range(15):
-        path = str(tmp_path / f"state-{attempt}" / "new.ledger")
-        barrier = multiprocessing.get_context("fork").Barrier(6)
-
-        def make(pipe, path=path, barrier=barrier):
-            barrier.wait()
-            try:
-                ledger = open_ledger(path, busy_timeout_s=60)
-                pipe.send(ledger.me().voter)
-                promise(ledger, f"role-{os.getpid()}", 1)
-            except LedgerError as error:
-                pipe.send(str(error))
-            os._exit(0)
-
-        with contextlib.ExitStack() as stack:
-            children = [stack.enter_context(Child(make)) for _ in range(6)]
-            voters = {child.receive() for child in children}
-            for child in children:
-                child.join()
-        ledger = open_ledger(path)
-        assert voters == {ledger.me().voter}
-        assert len(ledger.roles()) == 6
-        ledger.close()
+def enter_next(ledger, data, epoch):
+    """Make the ledger enter a record of this epoch that follows `data`, and return it."""
+    before = electorate_codec.decode_record(data)
+    joint = before.joint_with(before.current) if epoch % 2 == 0 else before
+    after = electorate_codec.encode_record(joint._replace(epoch=epoch))
+    assert offer_all(ledger, offers(after, chosen=True)).epoch == epoch
+    return after
 
 
-def test_a_transaction_fails_while_another_process_has_the_lock(path):
-    open_ledger(path).close()
+@pytest.mark.parametrize(
+    ("epochs", "is_kept"), [((2,), True), ((2, 3), False), ((3,), False), ((4,), False), ((2, 4), False)]
+)
+def test_a_fast_vote_survives_only_into_the_joint_epoch_that_follows(ledger, epochs, is_kept):
+    data = found(ledger)
+    first, classic, second = (Ballot(round_, b"proposer") for round_ in (3, 4, 5))
+    vacancy = Tenure(2, None, b"vacancy-")
+    held = vacancy.filled_by("n1", b"claim---")
+    head = (ATTEMPT, POLITY, 1)
+    ask(ledger, m.Accept(*head, "voted", first, vacancy))
+    ask(ledger, m.Stand(*head, "voted", first, vacancy, held, second))
+    ask(ledger, m.Accept(*head, "decided", classic, held))
+    voted, decided = ledger.register("voted"), ledger.register("decided")
+    assert (voted.accepted, voted.tenure) == (first.fast, held)
+    serial = ledger.me().serial
+    for epoch in epochs:
+        enter_next(ledger, data, epoch)
+    assert ledger.register("decided") == decided
+    without_vote = voted._replace(accepted=first, tenure=vacancy)
+    assert ledger.register("voted") == (voted if is_kept else without_vote)
+    assert ledger.me().serial > serial
 
-    def hold(pipe):
-        with open_ledger(path).transaction("leader"):
-            pipe.send("locked")
-            pipe.recv()
-        pipe.send("free")
 
-    ledger = open_ledger(path, busy_timeout_s=0.05)
-    with Child(hold) as child:
-        child.receive()
-        assert ledger.view("leader")[1] == Register()  # readers need no lock
-        with refused("locked by another process"):
-            promise(ledger, "leader", 1)
-        child.resume()
-        assert child.receive() == "free"
-        assert promise(ledger, "leader", 1).promised == ballot(1)
+def test_if_entering_an_epoch_fails_the_votes_stay(ledger):
+    found(ledger)
+    first, second = Ballot(3, b"proposer"), Ballot(5, b"proposer")
+    vacancy = Tenure(2, None, b"vacancy-")
+    head = (ATTEMPT, POLITY, 1)
+    ask(ledger, m.Accept(*head, "voted", first, vacancy))
+    ask(ledger, m.Stand(*head, "voted", first, vacancy, vacancy.filled_by("n1", b"claim---"), second))
+    before = ledger.me(), ledger.register("voted")
+    with suppress(ZeroDivisionError), ledger.transaction(ELECTORATE) as transaction:
+        transaction.enter(transaction.me._replace(epoch=3, digest=b"d" * 16))
+        raise ZeroDivisionError
+    assert (ledger.me(), ledger.register("voted")) == before
+
+
+def test_a_replaced_voter_may_keep_more_roles_than_sqlite_takes_variables(tmp_path):
+    ledger = open_ledger(tmp_path / "x.ledger")
+    ledger._db._connection.setlimit(sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER, 40)
+    vacant = VACANT.filled_by("n1", b"claim--1").emptied(b"claim--2")
+    register = m.Register(Ballot(9, b"attempt9"), Ballot(9, b"attempt9"), vacant)
+    with ledger.transaction("left out") as transaction:
+        transaction.save(register)
+    kept = {f"role {number}": register for number in range(50)}
+    with ledger.transaction(ELECTORATE) as transaction:
+        transaction.become(VoterIdentity(b"voter--9", NO_POLITY, 0, b""), b"", kept)
+    assert set(ledger.roles(limit=-1)) == set(kept)
+    assert ledger.history("left out", 9, -1) == []
     ledger.close()
 
 
-def test_a_transaction_waits_for_the_lock(path):
-    def hold(pipe):
-        with open_ledger(path).transaction("leader") as transaction:
-            transaction.save(transaction.register._replace(promised=ballot(4)))
-            pipe.send("locked")
-            pipe.recv()
-
-    ledger = open_ledger(path, busy_timeout_s=60)
-    with Child(hold) as child:
-        child.receive()
-        timer = threading.Timer(0.2, child.resume)
-        timer.start()
-        with ledger.transaction("leader") as transaction:
-            assert transaction.register.promised == ballot(4)
-        timer.join()
-    ledger.close()
-
-
-def test_use_by_another_thread_is_not_reported_as_damage(path):
-    ledger = open_ledger(path)
-    errors = []
-
-    def use():
-        try:
-            ledger.me()
-        except LedgerError as error:
-            errors.append(error)
-
-    thread = threading.Thread(target=use)
-    thread.start()
-    thread.join()
-    assert len(errors) == 1
-    assert "thread" in str(errors[0])
-    assert "damaged" not in str(errors[0])
+def test_a_voter_knows_the_last_term_in_which_a_run_has_ended(tmp_path):
+    ledger = open_ledger(tmp_path / "x.ledger")
+    found(ledger)
+    for ended, latest in ((0, 0), (3, 3), (7, 7), (5, 7)):
+        if ended:
+            ledger.save_end("leader", ended, ledger.me().polity)
+        answer = ask(ledger, m.AskEnd(ATTEMPT, "n1", "leader"))
+        assert isinstance(answer, m.RunEnd)
+        assert answer.term == latest
+    ledger.save_end("another", 5, b"polity-2")
+    other = ask(ledger, m.AskEnd(ATTEMPT, "n1", "another"))
+    assert isinstance(other, m.RunEnd)
+    assert other.term == 0
     ledger.close()

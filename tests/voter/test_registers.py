@@ -1,21 +1,36 @@
-"""A ledger on disk that leaves forgotten roles behind when the electorate has changed."""
+"""Registers and histories in a ledger, and the forgotten roles that it leaves behind."""
 
 from __future__ import annotations
 
 import sqlite3
+import tempfile
 
 import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
 
 from polity_cli.consensus import horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
+from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.tenure import ELECTORATE, FORGOTTEN, VACANT, Tenure
 from polity_cli.voter import handler
 from polity_cli.voter.ledger import Ledger
-from polity_cli.wire import electorate_codec
-from tests.simulator.electorates import POLITY, THREE, enter, founding_record
+from polity_cli.wire import codec, electorate_codec
+from tests.simulator.electorates import THREE, enter, founding_record
 from tests.simulator.memory_ledger import MemoryLedger
+from tests.support import strategies as some
+from tests.support.ledgers import (
+    ballot,
+    open_ledger,
+)
+from tests.voter.voters import (
+    POLITY,
+    accept,
+    found,
+    history_of,
+)
 
 FIRST = founding_record(THREE)
 JOINT = FIRST.joint_with(FIRST.current._replace(rule=QuorumPercentage(0.6, 1)))
@@ -24,12 +39,8 @@ GONE = HELD.emptied(b"recalled").forgotten(FORGOTTEN + b"gone")
 ABOVE = horizon.at(20, 6)
 
 
-def ballot(number):
-    return Ballot(number, b"attempt!")
-
-
-def accept(ledger, epoch, role, number, tenure):
-    return handler.handle(ledger, m.Accept(b"attempt!", POLITY, epoch, role, ballot(number), tenure))
+def accept_in(ledger, epoch, role, number, tenure):
+    return handler.handle(ledger, m.Accept(b"attempt!", FIRST.polity, epoch, role, ballot(number), tenure))
 
 
 def offer(ledger, record, *, chosen):
@@ -42,26 +53,16 @@ def offer(ledger, record, *, chosen):
 def prepare_to_end(ledger):
     """The voter knows a forgotten role and one that is held, and has the last record of the change."""
     enter(ledger, FIRST)
-    accept(ledger, 1, "gone", 19, GONE)
-    accept(ledger, 1, "stale", 3, HELD)
+    accept_in(ledger, 1, "gone", 19, GONE)
+    accept_in(ledger, 1, "stale", 3, HELD)
     enter(ledger, JOINT)
-    accept(ledger, 2, "kept", 25, HELD)
+    accept_in(ledger, 2, "kept", 25, HELD)
     return Tenure(3, offer(ledger, JOINT.completed(), chosen=False), b"a change", horizon.packed(ABOVE))
-
-
-@pytest.fixture(params=["disk", "memory"])
-def ledger(request, tmp_path):
-    if request.param == "memory":
-        yield MemoryLedger(b"voter000")
-        return
-    opened = Ledger.open(str(tmp_path / "ledger"), "n0")
-    yield opened
-    opened.close()
 
 
 def test_registers_below_the_horizon_read_as_a_vacancy_and_go_when_the_record_is_entered(ledger):
     last = prepare_to_end(ledger)
-    state = accept(ledger, 2, ELECTORATE, 30, last)
+    state = accept_in(ledger, 2, ELECTORATE, 30, last)
     assert (state.accepted, state.confirmed_ballot) == (ballot(30), ABOVE)
     for role in ("gone", "stale"):
         register = ledger.register(role)
@@ -75,22 +76,22 @@ def test_registers_below_the_horizon_read_as_a_vacancy_and_go_when_the_record_is
 
 def test_a_horizon_is_refused_if_more_was_promised_for_a_role_below_it(ledger):
     last = prepare_to_end(ledger)
-    handler.handle(ledger, m.Prepare(b"attempt!", POLITY, 2, "gone", ballot(22)))
-    assert isinstance(accept(ledger, 2, ELECTORATE, 30, last), m.Refusal)
+    handler.handle(ledger, m.Prepare(b"attempt!", FIRST.polity, 2, "gone", ballot(22)))
+    assert isinstance(accept_in(ledger, 2, ELECTORATE, 30, last), m.Refusal)
 
 
 def test_a_lower_horizon_is_refused(ledger):
     """A coordinator of an earlier version proposes none."""
     last = prepare_to_end(ledger)
-    accept(ledger, 2, ELECTORATE, 30, last)
+    accept_in(ledger, 2, ELECTORATE, 30, last)
     for after in (b"", horizon.packed(horizon.at(19, 6))):
-        assert isinstance(accept(ledger, 2, ELECTORATE, 31, last._replace(after=after)), m.Refusal)
+        assert isinstance(accept_in(ledger, 2, ELECTORATE, 31, last._replace(after=after)), m.Refusal)
 
 
 def test_earlier_versions_cannot_vote_with_a_ledger_that_has_a_horizon(tmp_path):
     path = str(tmp_path / "ledger")
     ledger = Ledger.open(path, "n0")
-    accept(ledger, 2, ELECTORATE, 30, prepare_to_end(ledger))
+    accept_in(ledger, 2, ELECTORATE, 30, prepare_to_end(ledger))
     offer(ledger, JOINT.completed(), chosen=True)
     assert [len(ledger.history(role, 99, 9)) for role in ("gone", "stale")] == [0, 1]
     ledger.close()
@@ -99,3 +100,68 @@ def test_earlier_versions_cannot_vote_with_a_ledger_that_has_a_horizon(tmp_path)
     with pytest.raises(sqlite3.OperationalError, match="no such function"):
         earlier.execute(f"INSERT OR REPLACE INTO register VALUES ({', '.join('?' * len(row))})", row)
     earlier.close()
+
+
+def announce(ledger, number, tenure):
+    handler.answer(ledger, codec.encode(m.Announce(POLITY, 1, "leader", ballot(number), tenure)))
+
+
+def test_the_history_has_accepted_and_chosen_tenures_with_their_reasons(
+    ledger,
+):
+    found(ledger)
+    first = VACANT.filled_by("n1", b"claim--1", "7")
+    vacant = first.emptied(b"claim--2")
+    accept(ledger, 1, first, "it is time")
+    announce(ledger, 1, first)
+    accept(ledger, 2, vacant, "enough")
+    accept(ledger, 9, vacant)
+    announce(ledger, 5, first)
+    accept(ledger, 1, first.transferred("n9", b"claim--9"), "too late")
+    assert history_of(ledger) == [
+        [
+            HistoryEntry(2, None, b"claim--2", b"claim--1", "", 0, False, "enough"),
+            HistoryEntry(1, "n1", b"claim--1", b"", "7", 0, True, "it is time"),
+        ]
+    ]
+    assert history_of(ledger, "another") == [[]]
+
+
+def test_the_history_of_a_role_has_four_hundred_terms(tmp_path):
+    ledger = open_ledger(tmp_path / "x.ledger")
+    found(ledger)
+    accept(ledger, 1, VACANT.filled_by("n1", b"claim--1"), role="another")
+    for term in (1, 400, 401, 402):
+        accept(ledger, term, Tenure(term, "n1", b"%08d" % term))
+    assert [seen.term for seen in history_of(ledger)[0]] == [402, 401, 400]
+    assert [seen.term for seen in history_of(ledger, "another")[0]] == [1]
+    ledger.close()
+
+
+@pytest.mark.parametrize("says_s", [-62_135_596_800.0, 1e18])
+def test_an_absurd_wall_clock_does_not_prevent_history(tmp_path, monkeypatch, says_s):
+    monkeypatch.setattr("polity_cli.voter.registers.time", lambda: says_s)
+    ledger = open_ledger(tmp_path / "x.ledger")
+    found(ledger)
+    accept(ledger, 1, VACANT.filled_by("n1", b"claim--1"))
+    assert [seen.term for seen in history_of(ledger)[0]] == [1]
+    ledger.close()
+
+
+@given(
+    st.lists(st.tuples(some.roles, some.registers()), min_size=1, max_size=4)
+    | st.tuples(st.tuples(st.just(ELECTORATE), some.electorate_registers()))
+)
+@settings(max_examples=40)
+def test_any_register_is_read_as_it_was_saved(saved):
+    with tempfile.TemporaryDirectory() as folder:
+        for ledger in (open_ledger(f"{folder}/a.ledger"), MemoryLedger(b"voter--1")):
+            for role, register in saved:
+                with ledger.transaction(role) as transaction:
+                    transaction.save(register)
+                    assert transaction.register == register
+            for role, register in dict(saved).items():
+                found = ledger.register(role)
+                assert found == register
+                assert list(map(type, found)) == [Ballot, Ballot, Tenure, Ballot, Tenure]
+            ledger.close()

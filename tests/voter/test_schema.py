@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import multiprocessing
 import os
 import random
 import shutil
@@ -38,11 +39,6 @@ from tests.support.ledgers import (
 from tests.support.needs import demand
 
 NOBODY = 65_534
-
-
-@pytest.fixture
-def path(tmp_path):
-    return str(tmp_path / "state" / "polity@node-1.ledger")
 
 
 @pytest.fixture
@@ -610,3 +606,29 @@ def test_an_agent_ends_if_it_cannot_write_its_ledger(tmp_path):
         ledger._db._connection.execute("PRAGMA query_only = ON")
         with refused("readonly database"):
             agent._check(ledger)
+
+
+def test_processes_that_create_a_ledger_at_once_agree_on_the_voter_id(tmp_path):
+    for attempt in range(15):
+        path = str(tmp_path / f"state-{attempt}" / "new.ledger")
+        barrier = multiprocessing.get_context("fork").Barrier(6)
+
+        def make(pipe, path=path, barrier=barrier):
+            barrier.wait()
+            try:
+                ledger = open_ledger(path, busy_timeout_s=60)
+                pipe.send(ledger.me().voter)
+                promise(ledger, f"role-{os.getpid()}", 1)
+            except LedgerError as error:
+                pipe.send(str(error))
+            os._exit(0)
+
+        with contextlib.ExitStack() as stack:
+            children = [stack.enter_context(Child(make)) for _ in range(6)]
+            voters = {child.receive() for child in children}
+            for child in children:
+                child.join()
+        ledger = open_ledger(path)
+        assert voters == {ledger.me().voter}
+        assert len(ledger.roles()) == 6
+        ledger.close()

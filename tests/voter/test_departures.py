@@ -1,0 +1,34 @@
+"""Which voters a hook has seen leave."""
+
+from __future__ import annotations
+
+from polity_cli.voter.departures import Departures
+from tests.voter.hooks import HookNode, Result
+
+
+def test_the_hook_tells_which_voters_left_and_were_not_seen_since(node: HookNode) -> None:
+    def tell(event: str, *names: str, tags: str = "a=b,polity=voter") -> None:
+        lines = "".join(f"{name}\t10.0.0.2\t\t{tags}\n" for name in names)
+        assert node.run(lines.encode(), SERF_EVENT=f"member-{event}") == Result(0, b"", b""), node.log_text()
+
+    tell("join", "n1")
+    tell("leave", "n2", "n3", "../größe 4")
+    tell("leave", "n5", tags="")
+    tell("join", "n2", tags="")
+    tell("failed", "n3")
+    tell("reap", "../größe 4")
+    names = ("n1", "n2", "n3", "../größe 4", "n5")
+    answers = [node.run(name.encode(), SERF_QUERY_NAME="polity/left").out for name in names]
+    assert answers == [b"no", b"no", b"no", b"yes", b"no"]
+
+
+def test_nodes_and_namespaces_that_share_a_folder_keep_their_own_departures(tmp_path):
+    places = [("polity", "n1"), ("polity", "n3"), ("lab", "n1")]
+    own, *others = (Departures(str(tmp_path), *place) for place in places)
+    for _ in range(2):  # Serf may repeat an event
+        own.note(
+            "member-leave",
+            [b"n2\t10.0.0.2\t\tpolity=voter,lab=voter\n", b"n4\t10.0.0.4\t\tmy-polity=voter\n"],
+        )
+    assert ["n2" in departures for departures in (own, *others)] == [True, False, False]
+    assert "n4" not in own

@@ -1,0 +1,152 @@
+"""The leases in a ledger: they count down, and outlast a reboot and a new voter."""
+
+from __future__ import annotations
+
+import pytest
+
+from polity_cli.consensus import messages as m
+from polity_cli.consensus.acceptor import VoterIdentity
+from polity_cli.consensus.ballot import Ballot
+from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.consensus.tenure import ELECTORATE, VACANT
+from polity_cli.system import clock
+from polity_cli.voter import handler, leases
+from polity_cli.wire import codec
+from tests.simulator.memory_ledger import MemoryLedger
+from tests.support.ledgers import open_ledger
+from tests.voter.voters import (
+    ATTEMPT,
+    POLITY,
+    ask,
+    found,
+    renew,
+)
+
+
+@pytest.fixture
+def uptime(ledger, monkeypatch):
+    """The seconds since the boot of the machine, which tests can change."""
+    uptime_s = [1000.0]
+    monkeypatch.setattr("polity_cli.voter.leases.boottime_s", lambda: uptime_s[0])
+    if isinstance(ledger, MemoryLedger):
+        ledger._clock = lambda: uptime_s[0]
+    return uptime_s
+
+
+def lease_of(ledger, message):
+    """Send a query about a lease, and return node, term, remaining seconds, and those of earlier epochs."""
+    answer = ask(ledger, message)
+    assert isinstance(answer, m.Lease)
+    return answer.node, answer.term, answer.left_s, answer.older_s
+
+
+def test_the_lease_of_the_highest_term_counts_down(ledger, uptime):
+    found(ledger)
+    asked = m.AskLease(ATTEMPT, POLITY, 1, "job")
+    assert lease_of(ledger, asked) == (None, 0, 0, 0)
+    assert lease_of(ledger, renew("n1", 3, 41)) == ("n1", 3, 41, 0)
+    uptime[0] += 10.5
+    assert lease_of(ledger, asked) == ("n1", 3, 31, 0)
+    assert lease_of(ledger, renew("n1", 3, 20)) == ("n1", 3, 31, 0), "the query may be older than the lease"
+    assert lease_of(ledger, renew("n1", 3, 41)) == ("n1", 3, 41, 0)
+    assert lease_of(ledger, renew("n2", 5, 9)) == ("n2", 5, 9, 0)
+    assert lease_of(ledger, renew("n1", 3, 41)) == ("n2", 5, 9, 0), "a late query changes nothing"
+    uptime[0] += 60.0
+    assert lease_of(ledger, asked) == ("n2", 5, 0, 0)
+    assert lease_of(ledger, m.AskLease(ATTEMPT, POLITY, 1, "another")) == (None, 0, 0, 0)
+
+
+def test_a_role_list_has_the_time_until_all_leases_are_over(ledger, uptime):
+    found(ledger)
+    listing = m.ListRoles(ATTEMPT, POLITY, 1, "")
+    for message, leased_s in ((None, 0), (renew("n1", 3, 41), 41), (renew("n2", 1, 20, "another"), 41)):
+        if message is not None:
+            ask(ledger, message)
+        answer = ask(ledger, listing)
+        assert isinstance(answer, m.RoleList)
+        assert answer.leased_s == leased_s
+    assert lease_of(ledger, renew("n5", 0, 50, ELECTORATE))[3] == 50
+    assert lease_of(ledger, m.AskLease(ATTEMPT, POLITY, 1, "job")) == ("n1", 3, 41, 50)
+    uptime[0] += 45.0
+    assert ledger.leased_s() == 5
+
+
+def test_the_lease_of_a_released_role_does_not_count(ledger, uptime):
+    """Otherwise a long lease would delay all roles after a reconfiguration, long after its command."""
+    found(ledger)
+    ask(ledger, renew("n1", 1, 3600))
+    first = VACANT.filled_by("n1", b"claim--1")
+    for released, leased_s in ((False, 3600), (True, 0)):
+        vacant = first.emptied(b"claim--2", released=released)
+        news = m.Announce(POLITY, 1, "job", Ballot(9 + released, b"attempt9"), vacant)
+        assert handler.answer(ledger, codec.encode(news)) is None
+        assert ledger.register("job").confirmed == vacant
+        assert ledger.leased_s() == leased_s
+    ask(ledger, renew("n2", 3, 50))
+    assert ledger.leased_s() == 50, "a later run has a lease again"
+
+
+def test_a_late_lease_of_another_polity_is_ignored(ledger):
+    found(ledger)
+    ledger.give_lease(renew("n1", 99, 41)._replace(polity=b"polity-2"))
+    assert ledger.lease("job") == m.Leased()
+
+
+def test_a_replaced_voter_knows_how_long_commands_may_still_run(tmp_path, monkeypatch):
+    monkeypatch.setattr("polity_cli.voter.leases.boottime_s", lambda: 1000.0)
+    ledger = open_ledger(tmp_path / "x.ledger")
+    found(ledger)
+    ask(ledger, renew("n1", 3, 41))
+    with ledger.transaction(ELECTORATE) as transaction:
+        transaction.become(VoterIdentity(b"voter--9", NO_POLITY, 0, b""), b"", {})
+    assert ledger.lease("job") == m.Leased(None, 0, 0, 41)
+    ledger.close()
+
+
+def test_a_replaced_voter_ignores_leases_of_released_roles(tmp_path):
+    ledger = open_ledger(tmp_path / "x.ledger")
+    found(ledger)
+    ask(ledger, renew("n1", 1, 3600))
+    vacant = VACANT.filled_by("n1", b"claim--1").emptied(b"claim--2", released=True)
+    handler.answer(ledger, codec.encode(m.Announce(POLITY, 1, "job", Ballot(9, b"attempt9"), vacant)))
+    with ledger.transaction(ELECTORATE) as transaction:
+        transaction.become(VoterIdentity(b"voter--9", NO_POLITY, 0, b""), b"", {})
+    assert ledger.leased_s() == 0
+    ledger.close()
+
+
+@pytest.mark.parametrize(
+    "reads",
+    [
+        # The other machine may have booted earlier, so that the lease would seem to be over.
+        [(1010.0, "here", 31), (9000.0, "there", 41), (9010.0, "there", 31), (5.0, "there, later", 41)],
+        # An agent that cannot read the boot ID and commands that can must not restart the lease in turns.
+        [(1010.0, "", 31), (1020.0, "here", 21), (5.0, "", 41), (10.0, "there", 36), (15.0, "", 31)],
+    ],
+    ids=["another machine", "processes without the boot ID"],
+)
+def test_a_lease_of_unknown_age_begins_anew(tmp_path, monkeypatch, reads):
+    """Each read has the seconds since the boot, the boot ID, and the expected remaining seconds."""
+    uptime_s, boot = [1000.0], ["here"]
+    monkeypatch.setattr(leases, "boottime_s", lambda: uptime_s[0])
+    monkeypatch.setattr(leases, "boot_id", lambda: boot[0])
+    ledger = open_ledger(tmp_path / "x.ledger")
+    found(ledger)
+    ask(ledger, renew("n1", 3, 41))
+    for uptime_s[0], boot[0], left_s in reads:
+        assert ledger.lease("job").left_s == left_s
+    ledger.close()
+
+
+def test_leases_work_without_the_boot_id(tmp_path, monkeypatch):
+    """systemd can hide it from a service."""
+
+    def refuse(*_, **__):
+        raise FileNotFoundError
+
+    monkeypatch.setattr(clock, "open", refuse, raising=False)
+    ledger = open_ledger(tmp_path / "x.ledger")
+    found(ledger)
+    ask(ledger, renew("n1", 3, 41))
+    assert ledger.lease("job").left_s == 41
+    ledger.close()

@@ -1,0 +1,105 @@
+"""Records, messages and ledgers that have entered an electorate."""
+
+from __future__ import annotations
+
+from polity_cli.consensus import messages as m
+from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
+from polity_cli.consensus.quorum import SimpleMajority
+from polity_cli.consensus.rollback import reminder
+from polity_cli.consensus.tenure import MAX_TERM, Tenure
+from polity_cli.voter import handler
+from polity_cli.wire import codec, electorate_codec
+from tests.support.ledgers import (
+    NODE,
+    ballot,
+)
+
+POLITY = b"polity-1"
+ATTEMPT = b"attempt1"
+
+
+def record(*, polity=POLITY, epoch=1, size=12, me=None):
+    """Encode a record of `size` voters with long names, with the voter `me` among them."""
+    ids = [i.to_bytes(8, "big") for i in range(size)]
+    if me is not None:
+        ids[0] = me
+    voters = tuple(Enrolled(voter, f"node-{voter.hex()}".ljust(128, "x")) for voter in sorted(ids))
+    return electorate_codec.encode_record(Electorate(polity, epoch, (Roll(voters, SimpleMajority),)))
+
+
+def offers(data, *, chosen=False):
+    pages = electorate_codec.pages(data)
+    digest = electorate_codec.digest(data)
+    return [m.Offer(ATTEMPT, digest, at, len(pages), page, chosen) for at, page in enumerate(pages)]
+
+
+def ask(ledger, message):
+    """Send an encoded message and decode the reply."""
+    data = handler.answer(ledger, codec.encode(message))
+    assert data is not None
+    return codec.decode_reply(data)
+
+
+def offer_all(ledger, messages):
+    reply = None
+    for message in messages:
+        reply = ask(ledger, message)
+    assert isinstance(reply, m.Holding)
+    return reply
+
+
+def found(ledger):
+    """Make the ledger enter the first electorate, and return its encoded record."""
+    data = record(me=ledger.me().voter)
+    assert offer_all(ledger, offers(data, chosen=True)).epoch == 1
+    return data
+
+
+class Untouchable:
+    """A ledger that must not be used."""
+
+    def __getattr__(self, name):
+        raise AssertionError(f"the ledger was used: {name}")
+
+
+def accept(ledger, number, tenure, reason="", role="leader"):
+    ask(ledger, m.Accept(ATTEMPT, POLITY, 1, role, ballot(number), tenure, reason))
+
+
+def history_of(ledger, role="leader"):
+    """Return the history of a role in each reply, until there is no more."""
+    pages = []
+    before, more = MAX_TERM, True
+    while more:
+        data = handler.answer(ledger, codec.encode(m.ListTenures(ATTEMPT, POLITY, 1, role, before)))
+        assert data is not None
+        assert len(data) <= codec.RESPONSE_BYTES
+        reply = codec.decode_reply(data)
+        assert isinstance(reply, m.TenureList)
+        pages.append([seen._replace(at=0) for seen in reply.seen])
+        more = reply.more
+        before = reply.seen[-1].term if reply.seen else 0
+    return pages
+
+
+def renew(node, term, lasts_s, role="job"):
+    return m.Renew(ATTEMPT, POLITY, 1, role, node, term, lasts_s)
+
+
+BIG_RECORD = electorate_codec.encode_record(
+    Electorate(
+        POLITY,
+        1,
+        (Roll(tuple(Enrolled(i.to_bytes(8, "big"), f"{i:0128d}") for i in range(12)), SimpleMajority),),
+    )
+)
+PAGES = electorate_codec.pages(BIG_RECORD)
+DIGEST = electorate_codec.digest(BIG_RECORD)
+
+
+VACANCY = Tenure(2, None, b"claim--1")
+FILLED = VACANCY.filled_by("node-2", b"claim--2")
+
+
+def reminders(ledger, *serials, node=NODE):
+    return b"".join(reminder((node, ledger.me().voter), serial) for serial in serials)
