@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from time import monotonic
 
-from polity_cli.errors import BadInput, SerfUnreachable
+from polity_cli.errors import BadInput, SerfTimeout, SerfUnreachable
 from polity_cli.serf import types
 from polity_cli.serf.codec import (
     UINT64_MAX,
@@ -116,6 +116,10 @@ class SerfClient:
                     self._conn.call(
                         command, request, parse_nothing, timeout_s=max(0.0, deadline - monotonic())
                     )
+            except SerfTimeout:
+                self.close()
+                # Name the caller's limit, not the part of it that was left for this step.
+                raise self._conn.timed_out(command, self._connect_timeout_s) from None
             except BaseException:
                 self.close()
                 raise
