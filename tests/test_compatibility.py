@@ -6,13 +6,9 @@ ledgers, messages and scripts exist out there.
 
 import contextlib
 import hashlib
-import inspect
 import json
 import os
 import sqlite3
-import subprocess
-import sys
-from importlib import import_module
 from pathlib import Path
 
 import click
@@ -34,6 +30,7 @@ from polity_cli.voter.ledger import SCHEMA_VERSION
 from polity_cli.watch.outbox import Outbox
 from polity_cli.wire import codec, electorate_codec
 from tests.docs import json_reference
+from tests.support.former_names import LIBRARY, check_name
 from tests.support.ledgers import open_ledger
 
 DATA = Path(__file__).parent / "data"
@@ -43,50 +40,15 @@ def load(name):
     return json.loads((DATA / name).read_text(encoding="utf-8"))
 
 
-# What programs import, scripts call and people configure
-
-
-LIBRARY = load("library.json")
-
-
-def check_parameters(function, former):
-    """Check that a function can still be called in every way that its former parameters allowed.
-
-    `former` is written like a signature without annotations; parameters that end in "=" are optional.
-    """
-    now = {name: p for name, p in inspect.signature(function).parameters.items() if name != "self"}
-    positional = former.partition("*")[0].replace("=", "").split()
-    assert [name for name, p in now.items() if p.kind is not p.VAR_POSITIONAL][
-        : len(positional)
-    ] == positional
-    names = [name for name in former.split() if name != "*"]
-    assert {name.strip("*=") for name in names} <= set(now)
-    required = {name for name, p in now.items() if p.default is p.empty}
-    assert required <= {name.strip("*") for name in names}
+# What programs import, scripts call and people configure; `tests/edges/` has the modules that were renamed
 
 
 @pytest.mark.parametrize(
-    ("module", "name"), [(module, name) for module in LIBRARY for name in LIBRARY[module]]
+    ("module", "name"),
+    [(module, name) for module in LIBRARY if ".edges." not in module for name in LIBRARY[module]],
 )
 def test_a_documented_name_can_be_imported_and_called_as_before(module, name):
-    value = import_module(module)
-    for part in name.split("."):
-        value = getattr(value, part)
-    known = LIBRARY[module][name]
-    if isinstance(known, int):
-        assert value == known
-    elif inspect.isclass(value) and hasattr(value, "_fields"):
-        fields = known.replace("=", "").split()
-        assert list(value._fields[: len(fields)]) == fields
-    elif known is not None:
-        check_parameters(value, known)
-
-
-def test_the_package_can_be_run_as_a_module():
-    done = subprocess.run(
-        [sys.executable, "-m", "polity_cli", "--version"], capture_output=True, check=True, text=True
-    )
-    assert done.stdout.startswith("polity ")
+    check_name(module, name)
 
 
 @pytest.mark.parametrize(
@@ -499,23 +461,3 @@ def test_the_record_of_an_electorate_is_read_and_written_as_before():
     assert electorate_codec.decode_record(data) == record
     assert electorate_codec.encode_record(record) == data
     assert electorate_codec.digest(data).hex() == "d0cb50edfe88a338c035925666be0330"
-
-
-def test_a_waiting_run_of_an_earlier_version_starts_again_after_an_upgrade(tmp_path):
-    """It imports `polity_cli.runner` when it has won its role."""
-    program = tmp_path / "polity"
-    program.write_text(
-        "import os, signal, sys, types\n"
-        "print(os.getpid(), *sys.argv[1:], flush=True)\n"
-        "if 'UPGRADED' not in os.environ:\n"
-        "    os.environ['UPGRADED'] = 'yes'\n"
-        "    signal.setitimer(signal.ITIMER_REAL, 1)\n"
-        "    sys.modules['polity_cli.run'] = types.ModuleType('polity_cli.run')\n"
-        "    from polity_cli import runner\n"
-        "signal.sigtimedwait([signal.SIGALRM], 1.5)\n"
-    )
-    done = subprocess.run(
-        [sys.executable, program, "run", "web", "--", "serve"], capture_output=True, text=True, check=True
-    )
-    first, second = done.stdout.splitlines()
-    assert first == second, "the same process with the same arguments"

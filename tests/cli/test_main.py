@@ -30,12 +30,6 @@ def test_usage_errors_name_the_help_page_of_the_command(words: str, page: str) -
     assert f"\n  see `{page} --help`\n" in done.stderr
 
 
-def test_the_version_is_printed() -> None:
-    from polity_cli import __version__
-
-    assert polity("--version").stdout == f"polity {__version__}\n"
-
-
 @pytest.mark.parametrize(
     "words",
     [

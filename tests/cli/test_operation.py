@@ -1,4 +1,4 @@
-"""What the commands on a role have in common: their votes, and what they say without a quorum."""
+"""What the commands on a role say without a quorum."""
 
 from __future__ import annotations
 

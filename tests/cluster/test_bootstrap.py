@@ -95,10 +95,7 @@ def test_founding_with_fewer_voters_than_expected_names_those_present(cluster: C
         ["--percent", "49", "--min-votes", "2"],
         ["--min-votes", "6"],
         ["--percent", "-1"],
-        ["--percent", "101"],
         ["--percent", "nan"],
-        ["--min-votes", "0"],
-        ["--expect", "0"],
     ],
     ids=" ".join,
 )

@@ -354,3 +354,35 @@ def test_the_state_directory_of_a_user_without_a_home_is_not_relative(
     monkeypatch.setattr(os, "geteuid", lambda: 54321)
     assert settings.load(config=os.devnull, environ={}).state_dir == "/nonexistent/polity"
     assert settings.load(config=os.devnull, environ={"POLITY_STATE_DIR": "/kept"}).state_dir == "/kept"
+
+
+def test_whitespace_and_quotes_around_a_variable_do_not_count(tmp_path):
+    """As in a file of variables that Windows has saved, or that Docker reads, which keeps the quotes."""
+    (tmp_path / "token").write_text("secret")
+    environ = {
+        "SERF_RPC_ADDR": "127.0.0.1\r",
+        "POLITY_STATE_DIR": f'"{tmp_path}/state"\r',
+        "POLITY_RPC_AUTH_FILE": f" {tmp_path}/token\r",
+        "POLITY_NAMESPACE": "team",
+        "POLITY_CONFIG": "/dev/null\r",
+    }
+    loaded = settings.load(environ=environ)
+    assert (loaded.rpc_addr, loaded.state_dir, loaded.rpc_auth) == (
+        "127.0.0.1",
+        f"{tmp_path}/state",
+        "secret",
+    )
+    assert settings.load_for_voter(environ) == (loaded.state_dir, "team")
+
+
+def test_empty_variables_count_as_unset(monkeypatch):
+    names = ("POLITY_STATE_DIR", "POLITY_NAMESPACE", "POLITY_CONFIG", "POLITY_TEND", "POLITY_RPC_AUTH_FILE")
+    names += ("SERF_RPC_ADDR", "SERF_RPC_AUTH", "XDG_STATE_HOME", "XDG_CONFIG_HOME", "HOME")
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    for name in names:
+        monkeypatch.delenv(name, raising=False)
+    unset = settings.load(environ=os.environ), settings.load_for_voter(os.environ)
+    for name in names:
+        monkeypatch.setenv(name, "")
+    assert (settings.load(environ=os.environ), settings.load_for_voter(os.environ)) == unset
+    assert unset[0].state_dir.endswith("/.local/state/polity")

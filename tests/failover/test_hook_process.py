@@ -1,4 +1,4 @@
-"""The process that the hook starts to manage roles, and the one that an older version's process becomes."""
+"""The process that the hook starts to manage roles."""
 
 from __future__ import annotations
 
@@ -54,16 +54,7 @@ def run_module(module: str, config: Path) -> int:
     return subprocess.run(command, env=dict(os.environ), timeout=60, check=False).returncode
 
 
-@pytest.mark.parametrize("module", ["polity_cli.failover.hook_process", "polity_cli.successor"])
-def test_errors_are_in_the_hook_s_log(config: Path, module: str) -> None:
+def test_errors_are_in_the_hook_s_log(config: Path) -> None:
     config.write_text("[roles.primary]\ntakeover_delay = -1\n")
-    assert run_module(module, config) == 1
+    assert run_module("polity_cli.failover.hook_process", config) == 1
     assert "takeover_delay" in (config.parent / "log").read_text()
-
-
-def test_a_process_of_the_version_before_finds_what_it_checks_and_runs_after_an_upgrade(config: Path) -> None:
-    """Copied from `polity_cli/successor.py` of that version."""
-    check = "import polity_cli.caretaker, polity_cli.settings as s; s.load()"
-    subprocess.run([sys.executable, "-P", "-c", check], timeout=60, check=True)
-    config.write_text("[voters]\n")
-    assert run_module("polity_cli.successor", config) == 0, "nothing to do without roles"

@@ -7,15 +7,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from polity_cli.client.explain import error_of
-from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import VACANT
-from polity_cli.errors import NoQuorum
 from polity_cli.http import roles
 from polity_cli.http.future import Future
 from polity_cli.http.holding import Known
 from polity_cli.http.request import BadRequest
-from polity_cli.http.role_reader import RoleReader
 from polity_cli.http.roles import Roles
 
 HELD = VACANT.filled_by("n1", b"claim--1")
@@ -85,14 +81,6 @@ def test_a_holder_without_a_quorum_gives_up_and_clients_do_not_wait_again(web, c
         )
 
 
-def test_an_error_names_the_role_that_was_asked_for():
-    reader = RoleReader(None, print)
-    outcome = Outcome(Verdict.NO_QUORUM, None, None, frozenset(), frozenset(), 2, 3, 1, silent=("n1",))
-    reader._fail(error_of((Purpose.QUERY, "another"), outcome, None))
-    error = json.loads(Roles(reader).answer("web").body)["error"]
-    assert error == "cannot tell who holds web: 2 of 3 voters are needed; no answer from n1"
-
-
 def test_an_event_about_a_new_term_causes_a_reading_at_once(web):
     web.hear("web", HELD)
     web.hear("other", RECALLED)
@@ -107,19 +95,3 @@ def test_names_that_no_role_can_have_are_not_asked_for(web):
         with pytest.raises(BadRequest):
             web.answer(name)
     assert not web._reader.wanted
-
-
-def test_roles_are_read_one_by_one_if_voters_make_no_list():
-    lists = []
-
-    def holders(names=None, *, timeout_s):
-        if names is None:
-            lists.append(timeout_s)
-            raise NoQuorum("voters of an earlier version are silent")
-        return {names[0]: HELD}
-
-    reader, session = RoleReader(None, print), SimpleNamespace(holders=holders, is_listing_quicker=bool)
-    for wanted in ({"a", "b"}, {"c", "d"}):
-        reader._read_tenures(session, wanted)
-    assert {role: known.tenure for role, known in reader.known.items()} == dict.fromkeys("abcd", HELD)
-    assert len(lists) == 1

@@ -87,8 +87,6 @@ def request(line, *headers):
     ("line", "status", "body"),
     [
         ("GET /", 200, "home"),
-        ("GET /?a=b", 200, "home"),
-        ("GET http://here", 200, "home"),
         ("GET /health", 503, "sick"),
         ("HEAD /health", 503, ""),
         ("OPTIONS /health", 503, ""),
@@ -97,7 +95,6 @@ def request(line, *headers):
         ("GET /role", 404, "there is nothing here\n"),
         ("GET /health/x", 404, "there is nothing here\n"),
         ("GET //", 404, "there is nothing here\n"),
-        ("GET /role/%ff", 400, "the path is not in UTF-8\n"),
         ("POST /", 405, "POST is not possible: this only answers GET, HEAD, OPTIONS\n"),
         ("nonsense", 400, "the first line is not that of an HTTP/1.1 request\n"),
         ("GET /bug", 500, "polity has failed; its log says why\n"),

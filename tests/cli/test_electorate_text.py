@@ -1,0 +1,56 @@
+"""Electorates in words."""
+
+from __future__ import annotations
+
+import pytest
+
+from polity_cli.cli.electorate_text import founded, voter_table
+from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
+from polity_cli.consensus.quorum import QuorumPercentage
+from polity_cli.membership.voters import VoterList, VoterStatus
+
+
+def roll_of(*names):
+    return Roll(tuple(Enrolled(name.encode(), name) for name in names), QuorumPercentage(0.5, 1))
+
+
+def status(name, state="alive", answers=True, **flags):
+    return VoterStatus(name, name.encode().hex(), state, True, answers, **flags)
+
+
+def table(rolls, *rows):
+    return voter_table(VoterList(Electorate(b"\x01", 2, rolls), rolls[0].q, rolls[0].n, 0, rows)).splitlines()
+
+
+def test_a_founding_names_its_voters_and_how_many_may_fail():
+    alone, three = (Electorate(b"\x01", 1, (roll,)) for roll in (roll_of("a"), roll_of("a", "b", "c")))
+    rule = alone.current.rule
+    assert founded(alone) == f"polity 01 is founded: 1 voter (a), quorum 1 ({rule}); none may fail"
+    assert founded(three, is_new=False) == (
+        f"polity 01 was founded before: 3 voters (a, b, c), quorum 2 ({rule}); 1 may fail"
+    )
+
+
+@pytest.mark.parametrize(
+    ("answering", "line"),
+    [("ab", "2 answer; none of them may fail"), ("a", "NO QUORUM: 1 answer, 2 are needed")],
+)
+def test_the_last_line_warns_if_no_voter_can_be_spared(answering, line):
+    rows = [status(name, answers=name in answering) for name in "abc"]
+    assert table((roll_of(*"abc"),), *rows)[-1] == line
+
+
+def test_during_a_change_the_table_shows_who_joins_and_leaves_and_needs_both_quorums():
+    _, changing, *rows, last = table(
+        (roll_of("a", "b"), roll_of("a", "c\n")),
+        status("a"),
+        status("b", leaves=True),
+        status("c\n", "failed", answers=False, joins=True, set_back=True),
+    )
+    assert changing.startswith("CHANGING to 2 voters, quorum 2 ")
+    assert rows == [
+        "  a    alive     answers      61",
+        "  b    alive     answers      62  leaves",
+        "  c\\n  failed    ROLLED BACK  630a  joins",
+    ]
+    assert last == "NO QUORUM: 2 answer; both the old and the new electorate need a quorum"

@@ -1,0 +1,27 @@
+"""`polity slots`: its table, and its exit code for monitoring."""
+
+from __future__ import annotations
+
+import re
+
+from polity_cli.devcluster import DevCluster
+from tests.cli.on_nodes import ask, run
+
+
+def test_the_exit_code_follows_the_latest_slot_which_is_listed_last(nodes: DevCluster) -> None:
+    n1, n2, n3 = nodes.nodes
+    assert ask(n3, "slots", "nightly", code=4)["outcome"] == "none"
+    run(n1, "run", "nightly", "--slot-id", "9", "--", "false", code=1)
+    failed = ask(n3, "slots", "nightly", code=3)
+    assert failed["outcome"] == "bad"
+    assert failed["error"].startswith("the slot 9 of nightly ended with 1")
+    run(n2, "run", "nightly", "--slot-id", "10", "--", "true", code=0)
+    first, last = run(n3, "slots", "nightly", code=0)[0].splitlines()
+    assert re.fullmatch(r"9   \S+ \S+  n1  ended with 1 after \d+ s", first)
+    assert re.fullmatch(r"10  \S+ \S+  n2  ended with 0 after \d+ s", last)
+    assert [row["slot"] for row in ask(n3, "slots", "nightly", "-n", "1", code=0)["slots"]] == ["10"]
+
+
+def test_with_a_cron_line_a_job_that_never_ran_has_missed_its_slots(nodes: DevCluster) -> None:
+    answer = ask(nodes["n1"], "slots", "never run", "--slot", "0 3 * * *", "-n", "2", code=3)
+    assert [row["fate"] for row in answer["slots"]] == ["missed", "missed"]

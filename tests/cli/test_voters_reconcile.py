@@ -1,0 +1,25 @@
+"""`polity voters tend`, which other commands start on nodes without an agent."""
+
+from __future__ import annotations
+
+import json
+
+from tests.cluster.commands import add_nodes, ask, ok
+from tests.support.clusters import ClusterFactory
+from tests.support.commands import polity
+
+
+def test_it_enrols_a_new_voter_and_says_whether_it_changed_anything(cluster: ClusterFactory) -> None:
+    nodes = cluster(1, voters="agent")
+    first = nodes["n1"]
+    ok(ask(first, "found", "--expect", "1", "--min-votes", "1"))
+    add_nodes(nodes, 1)
+
+    def tend(every_s: str) -> str:
+        # Only this process may change the electorate, so the agents keep POLITY_TEND=0.
+        done = polity("voters", "tend", "--json", **first.env | {"POLITY_TEND": every_s})
+        assert done.returncode == 0, done
+        return json.loads(done.stdout)["outcome"]
+
+    assert [tend(every_s) for every_s in ("0", "1", "1")] == ["unchanged", "changed", "unchanged"]
+    assert ask(first, "voters").data["population"] == 2

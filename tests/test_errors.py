@@ -1,0 +1,36 @@
+"""The hierarchy of errors, and their exit codes."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from polity_cli import errors
+
+CLASSES = {name: kind for name, kind in vars(errors).items() if isinstance(kind, type)}
+
+
+def test_the_tree_in_the_docstring_has_each_error_with_its_base_and_its_exit_code():
+    drawn, branch = {}, []
+    for indent, name, code in re.findall(
+        r"^    ([│├└─ ]*)([A-Z]\w+) {2,}(\d*)", errors.__doc__, re.MULTILINE
+    ):
+        branch[len(indent) // 4 :] = [name]
+        base = branch[-2] if indent else "Exception"
+        drawn[name] = base, int(code) if code else drawn[base][1]
+    assert drawn == {name: (kind.__bases__[0].__name__, kind.exit_code) for name, kind in CLASSES.items()}
+
+
+@pytest.mark.parametrize(
+    ("kind", "built_in"),
+    [
+        (errors.BadInput, ValueError),
+        (errors.SerfUnreachable, ConnectionError),
+        (errors.SerfTimeout, TimeoutError),
+    ],
+)
+def test_programs_may_catch_the_built_in_error(kind, built_in):
+    with pytest.raises(built_in, match=r"^what happened$") as caught:
+        raise kind("what happened", hint="what to do")
+    assert caught.value.hint == "what to do"

@@ -1,0 +1,35 @@
+"""The module with which a failover process of an earlier version replaces itself after an upgrade."""
+
+from __future__ import annotations
+
+import runpy
+import subprocess
+import sys
+from pathlib import Path
+
+import polity_cli
+from polity_cli.failover import hook_process
+from tests.support.commands import environment
+
+
+def test_it_manages_roles_as_the_new_module_does(tmp_path):
+    config, log = tmp_path / "polity.toml", tmp_path / "log"
+
+    def run(text):
+        config.write_text(text)
+        command = [sys.executable, "-P", "-m", "polity_cli.successor", tmp_path, "polity", "member-failed"]
+        env = environment(POLITY_CONFIG=str(config), POLITY_HOOK_LOG=str(log))
+        return subprocess.run(command, env=env, timeout=60, check=False).returncode
+
+    assert run("[voters]\n") == 0, "nothing to do without roles"
+    assert run("[roles.primary]\ntakeover_delay = -1\n") == 1
+    assert "takeover_delay" in log.read_text()
+
+
+def test_the_event_that_started_the_old_process_is_not_trusted(monkeypatch):
+    """It may be weeks old."""
+    called = []
+    monkeypatch.setattr(hook_process, "main", lambda: called.append(sys.argv[1:]))
+    monkeypatch.setattr(sys, "argv", ["successor", "/state", "polity", "member-failed"])
+    runpy.run_path(str(Path(polity_cli.__file__).with_name("successor.py")), run_name="__main__")
+    assert called == [["/state", "polity", "upgrade"]]
