@@ -1,6 +1,6 @@
 """The first half of `polity run`, up to the moment when the command may start:
 
-1. Take the lock by which a node runs one command per role at a time.
+1. Take the lock by which a node runs one command per role at a time, and fork the watchdog.
 2. Win the role in a new term, which belongs to this run alone.
 3. Wait until the earlier command, on this or another node, has ended (`run/handover.py`).
 4. Have a quorum confirm the role.
@@ -14,6 +14,7 @@ run can give the role back if this process is killed.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from math import ceil
 from time import monotonic, sleep
 
@@ -53,6 +54,7 @@ if TYPE_CHECKING:
     from polity_cli.config.settings import Settings
     from polity_cli.consensus.tenure import Tenure
     from polity_cli.run.job import Job
+    from polity_cli.run.watchdog_link import WatchdogLink
     from polity_cli.voter.run_locks import RunLock
 
 _RETRY_S = 1.0
@@ -100,9 +102,10 @@ class Acquisition:
     If that fails, `held` is the role to give back, if any, and `is_free` says that no command runs for it.
     """
 
-    def __init__(self, job: Job, options: Options) -> None:
+    def __init__(self, job: Job, options: Options, watchdog: WatchdogLink) -> None:
         self._job = job
         self._options = options
+        self._watchdog = watchdog
         # Allow slow voters much time, because giving up would give the role back. But leave the command half
         # of its grace, which it needs until the next confirmation.
         self._longest_ask_s = max(LONGEST_ASK_S, min(options.timeout, job.bounds.grace_s / 2))
@@ -128,6 +131,9 @@ class Acquisition:
         """Acquire the role, and wait until the command may start. Raises PolityError, Interrupted."""
         try:
             return self._acquire()
+        except BaseException:
+            self._watchdog.dismiss()
+            raise
         finally:
             self._stand_by.close()
 
@@ -154,6 +160,7 @@ class Acquisition:
                 has_time = self.held is not None and boottime_s() < self._earlier_until_s
                 if is_final or not (self._options.wait or has_time) or self.interruption.signal:
                     raise
+                self._watchdog.dismiss()  # it would take memory for as long as this run stands by
                 self._stand_by.wait(error, may_give_way=self.held is None)
             else:
                 if held is not None:
@@ -169,7 +176,10 @@ class Acquisition:
         session = invocation.session
         self.node = session.node
         self._job = self._job._replace(role=session.name_of(self._job.role))
-        lock = self._lock = self._lock or self._take_lock(session, invocation.settings)
+        if (lock := self._lock) is None:
+            lock = self._lock = self._take_lock(session, invocation.settings)
+            with suppress(OSError):  # the runner tries again, and reports it
+                self._watchdog.prepare(self._job, self.node, lock)
         if self.held is None:
             ended_up_to = left_over.clear(session, lock, timeout_s=self._options.timeout)
             self._ended_up_to = max(self._ended_up_to, ended_up_to)

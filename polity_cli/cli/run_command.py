@@ -15,6 +15,7 @@ from polity_cli.errors import BadConfiguration, LostElection, OutcomeUnknown, Po
 from polity_cli.run import runner
 from polity_cli.run.job import Job
 from polity_cli.run.slots import NOT_STARTED, ended_with
+from polity_cli.run.watchdog_link import WatchdogLink
 from polity_cli.system import processes
 
 TYPE_CHECKING = False
@@ -69,7 +70,8 @@ class RunCommand:
         self._conflict_exit_code = conflict_exit_code
         self._report = report
         self._started = monotonic()
-        self._acquisition = Acquisition(job, options)
+        self._watchdog = WatchdogLink()
+        self._acquisition = Acquisition(job, options, self._watchdog)
 
     def run(self) -> NoReturn:
         terminal.never_wait_for_stderr()
@@ -78,7 +80,7 @@ class RunCommand:
         except (PolityError, Interrupted) as error:
             self._exit_without_a_start(error)
         self._acquisition.progress.clear()
-        running = runner.Runner(held, lambda text: terminal.say(f"polity: {text}"))
+        running = runner.Runner(held, lambda text: terminal.say(f"polity: {text}"), self._watchdog)
         running.start(lambda: self._acquisition.interruption.signal)
         ended = running.wait()
         if ended.may_run_on:

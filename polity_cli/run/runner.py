@@ -16,17 +16,15 @@ from __future__ import annotations
 import errno
 import os
 import select
-import sys
 from contextlib import suppress
 
 from polity_cli.c_modules import signal
 from polity_cli.errors import PolityError
 from polity_cli.record import Record
-from polity_cli.run import watchdog
 from polity_cli.run.command import KILL_TAKES_S
 from polity_cli.run.confirmer import ANSWERED, Confirmer
 from polity_cli.run.orphans import Orphans
-from polity_cli.run.slots import KILLED
+from polity_cli.run.watchdog import cannot_end
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.preload import load_all_soon
@@ -37,6 +35,7 @@ if TYPE_CHECKING:
 
     from polity_cli.consensus.tenure import Tenure
     from polity_cli.run.held_role import HeldRole
+    from polity_cli.run.watchdog_link import WatchdogLink
 
 _START_FAILURES = {errno.ENOENT: 127, errno.EAGAIN: 125, errno.ENOMEM: 125}
 _LOOK_S = 0.5
@@ -70,12 +69,12 @@ class Runner:
     watchdog gives the role back.
     """
 
-    def __init__(self, held: HeldRole, say: Callable[[str], None]) -> None:
+    def __init__(self, held: HeldRole, say: Callable[[str], None], watchdog: WatchdogLink) -> None:
         self._held = held
         self._bounds = held.job.bounds
         self._say = say
         self._deadline_s = held.confirmed_s + self._bounds.grace_s
-        self._watchdog: watchdog.Link | None = None
+        self._watchdog = watchdog
         self._confirmer = Confirmer(held)
         self._wake = -1
         """A pipe with the numbers of signals, and with what the confirmer writes."""
@@ -96,7 +95,7 @@ class Runner:
             for fd in (self._wake, self._confirmer.wake):
                 os.set_blocking(fd, False)
             _pass_signals_to(self._confirmer.wake)
-            self._watchdog = watchdog.start(_duty(self._held))
+            self._watchdog.prepare(self._held.job, self._held.node, self._held.lock)
         except OSError as error:  # too little memory, or too many processes or open files
             self._ended = self._unstarted(error.errno or 0)
             return
@@ -104,15 +103,15 @@ class Runner:
         # while the command has it and `stty tostop` is set.
         for number in (signal.SIGTSTP, signal.SIGTTOU):
             signal.signal(number, signal.SIG_IGN)
-        self._order(f"until {self._deadline_s}")
+        self._watchdog.order(f"until {self._deadline_s}")
         if cancelling := cancelled_by():
-            self._order(f"signal {cancelling}")
+            self._watchdog.order(f"signal {cancelling}")
         self._forward_signals()  # before `go`, so that a signal that asks for the end cancels the start
-        self._order("go")
+        self._watchdog.order(f"go {self._held.tenure.term}")
 
     def wait(self) -> Ended:
         """Wait until the command has ended, and end it if the role is lost."""
-        if self._watchdog is not None:
+        if self._ended is None:
             orphans = Orphans(self._watchdog.pid)
             ready = select.poll()
             ready.register(self._watchdog.events, select.POLLIN)
@@ -145,23 +144,14 @@ class Runner:
                     load_all_soon()
 
     def close(self) -> None:
-        """Dismiss the watchdog."""
-        if self._watchdog is not None:
-            self._order("done")
-            os.close(self._watchdog.orders)
-            os.close(self._watchdog.events)
-            self._wait_for_watchdog()
-
-    def _order(self, line: str) -> None:
-        assert self._watchdog is not None
-        with suppress(BrokenPipeError, BlockingIOError):
-            os.write(self._watchdog.orders, line.encode() + b"\n")
+        """Let the watchdog exit."""
+        self._watchdog.close()
 
     def _forward_signals(self) -> None:
         with suppress(BlockingIOError):
             for number in os.read(self._wake, 4096):
                 if number != ANSWERED[0]:
-                    self._order(f"signal {number}")
+                    self._watchdog.order(f"signal {number}")
 
     def _take_event(self, word: str, *rest: str) -> None:
         """Take an event of the watchdog."""
@@ -194,7 +184,7 @@ class Runner:
                 )
             case "survivors":
                 self._has_survivors = True
-                self._say(watchdog.cannot_end(map(int, rest)))
+                self._say(cannot_end(map(int, rest)))
             case "ended":
                 code = os.waitstatus_to_exitcode(int(rest[0]))
                 self._ended = Ended(
@@ -222,12 +212,12 @@ class Runner:
             self._is_doubtful = True
         elif held.is_held_in(answer):
             self._deadline_s = asked_s + self._bounds.grace_s
-            self._order(f"until {self._deadline_s}")
+            self._watchdog.order(f"until {self._deadline_s}")
             if self._is_doubtful:
                 self._say(f"a quorum confirms again that {held.node} holds {role}")
             self._is_doubtful = False
         else:
-            self._order("stop")  # before the message, because writing that may block
+            self._watchdog.order("stop")  # before the message, because writing that may block
             self._deadline_s = min(self._deadline_s, boottime_s() + _WATCHDOG_READS_S)
             holder = f"{answer.holder} holds it" if answer.holder else "it is vacant"
             self._lose(f"{holder} (term {answer.term})")
@@ -244,7 +234,6 @@ class Runner:
 
     def _check_watchdog(self, orphans: Orphans) -> None:
         """Kill the watchdog and the command if the watchdog was stopped, and so did not end the command."""
-        assert self._watchdog is not None
         pid = self._watchdog.pid
         state = processes.state_of(pid)
         if state not in ("", "Z"):
@@ -259,19 +248,14 @@ class Runner:
 
     def _end_without_watchdog(self, orphans: Orphans) -> None:
         """The kernel killed the command with its watchdog, but nothing confirms that all of it has ended."""
-        self._wait_for_watchdog()  # only then this process adopts the watchdog's children
+        self._watchdog.wait()  # only then this process adopts the watchdog's children
         self._lose("the watchdog of its command was killed")
         left = orphans.kill()
         if left:
-            self._say(watchdog.cannot_end(left))
+            self._say(cannot_end(left))
         # The watchdog may have been killed before it could report the start.
         has_run = self._pid != 0 or left is not None
         self._ended = Ended(128 + signal.SIGKILL, self._lost, may_run_on=has_run)
-
-    def _wait_for_watchdog(self) -> None:
-        assert self._watchdog is not None
-        with suppress(ChildProcessError):  # it was waited for already
-            os.waitpid(self._watchdog.pid, 0)
 
 
 def _pass_signals_to(pipe: int) -> None:
@@ -282,22 +266,3 @@ def _pass_signals_to(pipe: int) -> None:
         # A signal that is ignored stays so, as nohup(1) needs it.
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, lambda *_: None)
-
-
-def _duty(held: HeldRole) -> watchdog.Duty:
-    job, term = held.job, str(held.tenure.term)
-    # The watchdog has no connection to the voters, so it starts a `polity` command to give the role back.
-    resign = [sys.executable, "-P", "-m", "polity_cli", "resign", *job.connection_options, "--term", term]
-    killed = ["--released", "--reason", KILLED, "--timeout", "60", "--wait", "--", job.role]
-    return watchdog.Duty(
-        argv=job.argv,
-        environment={
-            "POLITY_ROLE": job.role,
-            "POLITY_TERM": term,
-            "POLITY_NODE": held.node,
-            "POLITY_SLOT": job.slot,
-        },
-        kill_grace_s=job.bounds.kill_grace_s,
-        locks=held.lock.fds,
-        give_back=resign + killed,
-    )

@@ -1,10 +1,10 @@
 """The watchdog of `polity run`: a process that starts the command, and ends it at a deadline.
 
-`polity run` (the runner) forks the watchdog. They exchange lines through two pipes:
+`polity run` (the runner) forks the watchdog (`watchdog_link.py`). They exchange lines through two pipes:
 
     runner                      watchdog
     until SECONDS    ────►                         sets the deadline, by CLOCK_BOOTTIME
-    go               ────►                         starts the command in a process group of its own
+    go TERM          ────►                         starts the command in a process group of its own
                      ◄────      started PID        or `failed ERRNO`
                      ◄────      cancelled NUMBER   not started: a signal that asks for the end came first
                      ◄────      late               not started: the deadline has passed
@@ -20,16 +20,14 @@
 
 The watchdog keeps the deadline, so that a runner that hangs, is stopped or was killed cannot keep the command
 running past it. If the pipe closes without `done`, the runner is dead: the watchdog ends the command at once,
-and then gives the role back. If the watchdog itself is killed, the kernel kills the command's process group
-(`parent_death.py`).
+and then gives the role back. Before `go` it only exits, since it knows of no term. If the watchdog itself is
+killed, the kernel kills the command's process group (`parent_death.py`).
 """
 
 from __future__ import annotations
 
-import gc
 import os
 import select
-import sys
 from contextlib import suppress
 from math import ceil
 
@@ -58,76 +56,38 @@ _LINGER_S = 0.3
 class Duty(Record):
     """What a watchdog has to do."""
 
+    role: str
     argv: Sequence[str]
     environment: Mapping[str, str]
     """Variables for the command and for `give_back`, added to those of the runner."""
     kill_grace_s: float
     locks: Sequence[int]
     """The descriptors of the run's lock, which the watchdog keeps while it lives."""
-    give_back: list[str]
-    """The program that gives the role back if the runner is dead."""
+    resign: Sequence[str]
+    """The beginning of the command line of `give_back`."""
+
+    def give_back(self, term: str) -> list[str]:
+        """The program that gives the role back if the runner is dead."""
+        return [*self.resign, "--term", term, "--", self.role]
 
 
-class Link(Record):
-    """The runner's connection to its watchdog: a process ID and two descriptors."""
+def serve(duty: Duty, orders: int, events: int, mask: Collection[int] = ()) -> NoReturn:
+    """Watch over the command of the runner, which is the parent of this process, and exit.
 
-    pid: int
-    orders: int
-    events: int
-
-
-def start(duty: Duty) -> Link:
-    """Fork a watchdog. Raises OSError.
-
-    A new interpreter would take ten times as long. Only a process without threads may do this: otherwise the
-    child could inherit a lock that nobody releases.
+    `mask` are the signals that were blocked when polity was started.
     """
-    orders_r, orders_w = os.pipe()
-    events_r, events_w = os.pipe()
-    try:
-        pid = os.fork()
-    except OSError:
-        for fd in (orders_r, orders_w, events_r, events_w):
-            os.close(fd)
-        raise
-    if pid:
-        os.close(orders_r)
-        os.close(events_w)
-        os.set_blocking(orders_w, False)  # a watchdog that was stopped does not read
-        return Link(pid, orders_w, events_r)
-    try:
-        signal.set_wakeup_fd(-1)
-        gc.freeze()  # the garbage of the runner may own descriptors whose numbers are used anew here
-        _close_others({orders_r, events_w, *duty.locks})
-        os.setpgid(0, 0)
-        serve(duty, orders_r, events_w)
-    except BaseException:  # noqa: BLE001 - the frames below belong to the runner
-        sys.excepthook(*sys.exc_info())
-    finally:
-        os._exit(1)
-
-
-def _close_others(mine: Collection[int]) -> None:
-    """Close what a new program would not inherit, except these descriptors."""
-    for fd in map(int, os.listdir("/proc/self/fd")):
-        with suppress(OSError):  # the descriptor that listed the folder is closed by now
-            if fd not in mine and not os.get_inheritable(fd):
-                os.close(fd)
-
-
-def serve(duty: Duty, orders: int, events: int) -> NoReturn:
-    """Watch over the command of the runner, which is the parent of this process, and exit."""
     ignored = {number for number in (*ENDING, signal.SIGCHLD) if signal.getsignal(number) is signal.SIG_IGN}
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if ignored, waitpid(2) would not return the exit status
     for number in ENDING:
         signal.signal(number, signal.SIG_IGN)
+    signal.pthread_sigmask(signal.SIG_SETMASK, mask)
     os.environ.update(duty.environment)
     processes.adopt_orphans()
     watchdog = _Watchdog(duty, orders, events, ignored)
     watchdog.serve()
     if watchdog.is_orphan and watchdog.survivors:
         _warn(cannot_end(watchdog.survivors))
-    elif watchdog.is_orphan:
+    elif watchdog.is_orphan and watchdog.term:
         # Pass the locks on, so that no other run starts here until it is decided whether the role is given
         # back.
         for lock in duty.locks:
@@ -136,7 +96,7 @@ def serve(duty: Duty, orders: int, events: int) -> NoReturn:
             os.close(1)  # stdout belongs to the command
             os.dup2(2, 1)
         restore_signals(ignored)
-        os.execv(duty.give_back[0], duty.give_back)
+        os.execv(duty.resign[0], duty.give_back(watchdog.term))
     os._exit(0)
 
 
@@ -153,6 +113,8 @@ class _Watchdog:
         self._deadline_s = 0.0
         self._must_end = False
         self._is_done = False
+        self.term = ""
+        """The term in which the runner holds the role; empty until `go`."""
         self.is_orphan = False
         """The runner is dead."""
         self.survivors: list[int] = []
@@ -169,12 +131,13 @@ class _Watchdog:
 
     def _may_start(self) -> bool:
         """Wait for `go`. False if a signal has cancelled it, or if it comes too late or not at all."""
-        has_go, cancelled_by = False, ""
-        while not has_go:
+        cancelled_by = ""
+        while not self.term:
             # Also look at the orders after `go` that wait in the pipe.
             for word, *rest in self._next_orders():
-                has_go |= word == "go"
-                if word == "signal" and int(rest[0]) in ENDING:
+                if word == "go":
+                    self.term = os.environ["POLITY_TERM"] = rest[0]
+                elif word == "signal" and int(rest[0]) in ENDING:
                     cancelled_by = rest[0]
             if self._is_done or self.is_orphan:
                 return False

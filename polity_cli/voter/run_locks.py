@@ -8,6 +8,7 @@ unlocked file with content shows a role that was left behind: this node holds it
 from __future__ import annotations
 
 import os
+import sys
 from contextlib import closing, suppress
 
 from polity_cli.errors import BadConfiguration
@@ -137,7 +138,7 @@ def _runner_socket(namespace: str, node: str, role: str, agent: str) -> str:
 def _sha256(text: str) -> str:
     try:
         # Python's `random` does this too: hashlib loads OpenSSL, which takes as long as an election.
-        from _sha256 import sha256  # type: ignore[import-not-found]
+        sha256 = __import__("_sha2" if sys.version_info >= (3, 12) else "_sha256").sha256
     except ImportError:
         from hashlib import sha256
     return str(sha256(text.encode()).hexdigest())

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -112,12 +113,12 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
 
 
 def acquire() -> tuple[Tenure, float]:
-    held = Acquisition(JOB, Options()).acquire()
+    held = Acquisition(JOB, Options(), Mock()).acquire()
     return held.tenure, held.confirmed_s
 
 
 def fail(error: type[PolityError], match: str | None = None) -> Acquisition:
-    acquisition = Acquisition(JOB, Options())
+    acquisition = Acquisition(JOB, Options(), Mock())
     with pytest.raises(error, match=match):
         acquisition.acquire()
     return acquisition
@@ -140,7 +141,7 @@ def test_slow_voters_may_confirm_until_half_of_the_grace_is_over(
     soon."""
     cluster.answers = [(MINE, 0.1)]
     job = JOB._replace(bounds=JOB.bounds._replace(grace_s=grace_s))
-    Acquisition(job, Options(timeout_s)).acquire()
+    Acquisition(job, Options(timeout_s), Mock()).acquire()
     assert cluster.limits_s == [limit_s]
 
 

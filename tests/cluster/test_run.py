@@ -91,6 +91,22 @@ def watchdog_of(run: subprocess.Popen[str]) -> int:
     return watchdog
 
 
+def test_the_watchdog_waits_while_a_run_stands_but_not_while_it_stands_by(nodes: DevCluster) -> None:
+    n1, n2, n3 = nodes.nodes
+    for node in (n2, n3):
+        os.kill(node.voter_pid, signal.SIGSTOP)
+    with running(n1, "job", "--keep", "--", "/bin/sh", "-c", "echo $PPID") as run:
+        wait_for(lambda: any(children(run.pid)), 10, "the watchdog, before a quorum can answer")
+        watchdog = watchdog_of(run)
+        for node in (n2, n3):
+            os.kill(node.voter_pid, signal.SIGCONT)
+        assert end(run)[:2] == (OK, f"{watchdog}\n")
+    with running(n2, "job", "--wait", "--", "true") as run:
+        assert run.stderr is not None
+        read_until(run.stderr.fileno(), b"standing by")
+        assert not any(children(run.pid))
+
+
 def test_a_command_receives_its_term_and_returns_its_exit_code(nodes: DevCluster, tmp_path: Path) -> None:
     n1, n2, _ = nodes.nodes
     report = tmp_path / "report"

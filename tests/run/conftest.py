@@ -2,4 +2,20 @@
 
 from __future__ import annotations
 
+import signal
+from collections.abc import Iterator
+
+import pytest
+
+from polity_cli.run.runner import _SIGNALS
 from tests.run.watchdogs import start as start
+
+
+@pytest.fixture(autouse=True)
+def _signals() -> Iterator[None]:
+    """Restores what the runner changes for good, as its process has nothing else to do."""
+    numbers = (*_SIGNALS, signal.SIGTSTP, signal.SIGTTOU)
+    before = [signal.getsignal(number) for number in numbers]
+    yield
+    for number, handler in zip(numbers, before, strict=True):
+        signal.signal(number, handler)

@@ -16,7 +16,7 @@ from tests.run.watchdogs import Runner, Start, shell, written
 def test_a_failed_start_is_reported(start: Start, program: str, number: int) -> None:
     runner = start(program)
     runner.order(f"until {boottime_s() + 60}")
-    runner.order("go")
+    runner.order("go 7")
     assert int(runner.next("failed")) == number
     runner.order("done")
 

@@ -8,7 +8,6 @@ import signal
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -20,7 +19,7 @@ from polity_cli.run import confirmer as confirmer_module
 from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Bounds
-from polity_cli.run.runner import _SIGNALS, Ended
+from polity_cli.run.runner import Ended
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.processes import is_running
 from polity_cli.voter import run_locks
@@ -28,16 +27,6 @@ from tests.run.jobs import held_role, make_runner, run
 
 BRIEF = Bounds(check_s=0.2, grace_s=3.0, kill_grace_s=0.5)
 """Limits for commands that soon lose their role. On a busy machine a command takes over a second to start."""
-
-
-@pytest.fixture(autouse=True)
-def _signals() -> Iterator[None]:
-    """Restores what the runner changes for good, as its process has nothing else to do."""
-    numbers = (*_SIGNALS, signal.SIGTSTP, signal.SIGTTOU)
-    before = [signal.getsignal(number) for number in numbers]
-    yield
-    for number, handler in zip(numbers, before, strict=True):
-        signal.signal(number, handler)
 
 
 @pytest.mark.parametrize("when", ["before", "meanwhile"])
@@ -146,7 +135,6 @@ def test_a_stopped_watchdog_cannot_keep_the_command_running(tmp_path: Path) -> N
     def stop_the_watchdog() -> None:
         pid = tmp_path / "pid"
         wait_for(lambda: pid.exists() and pid.read_text().endswith("\n"), 20, "the command to run")
-        assert runner._watchdog is not None
         os.kill(runner._watchdog.pid, signal.SIGSTOP)
         # A runner that does not notice would wait for the watchdog for ever.
         if not is_over.wait(20):
@@ -177,7 +165,6 @@ def test_when_the_watchdog_is_killed_the_runner_kills_the_rest_of_the_command(
 
         def kill_the_watchdog() -> None:
             wait_for(lambda: child.exists() and child.read_text(), 20, "the command to run")
-            assert runner._watchdog is not None
             os.kill(runner._watchdog.pid, signal.SIGKILL)
 
         helper = threading.Thread(target=kill_the_watchdog)
@@ -201,7 +188,6 @@ def test_a_watchdog_that_is_killed_before_it_reports_the_start_may_leave_process
 
     def kill_the_watchdog_first(*_: str) -> None:
         wait_for(lambda: child.exists() and child.read_text(), 20, "the command to run")
-        assert runner._watchdog is not None
         os.kill(runner._watchdog.pid, signal.SIGKILL)
 
     monkeypatch.setattr(runner, "_take_event", kill_the_watchdog_first)
@@ -325,7 +311,6 @@ def test_a_watchdog_that_reads_no_orders_does_not_block_the_runner(tmp_path: Pat
     may_block: list[bool] = []
 
     def look() -> int:
-        assert runner._watchdog is not None
         may_block.append(os.get_blocking(runner._watchdog.orders))
         return signal.SIGTERM
 
@@ -338,7 +323,7 @@ def test_the_command_is_ended_before_the_message(tmp_path: Path, monkeypatch: py
     """Writing the message may block until somebody reads it."""
     done: list[str] = []
     runner = make_runner(tmp_path, "/bin/true", said=done)
-    monkeypatch.setattr(runner, "_order", done.append)
+    monkeypatch.setattr(runner._watchdog, "order", done.append)
     runner._apply(boottime_s(), Tenure(9, "n2", b"claim---"))
     assert (done[0], len(done)) == ("stop", 2)
 
@@ -347,7 +332,7 @@ def test_the_grace_counts_from_the_question(tmp_path: Path, monkeypatch: pytest.
     """The answer may have taken long, and does not confirm the role as of its arrival."""
     orders: list[str] = []
     runner = make_runner(tmp_path, "/bin/true")
-    monkeypatch.setattr(runner, "_order", orders.append)
+    monkeypatch.setattr(runner._watchdog, "order", orders.append)
     asked_s = boottime_s() - 4.0
     runner._apply(asked_s, runner._held.tenure)
     assert orders == [f"until {asked_s + Bounds().grace_s}"]

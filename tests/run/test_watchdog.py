@@ -52,7 +52,7 @@ def test_a_signal_before_the_start_cancels_it(
 ) -> None:
     """The orders may wait in the pipe until the watchdog reads them."""
     runner = start("touch", str(tmp_path / "started"))
-    orders = [f"signal {number.value}", "go"]
+    orders = [f"signal {number.value}", "go 7"]
     for line in (f"until {boottime_s() + 60}", *(orders if is_first else reversed(orders))):
         runner.order(line)
     assert runner.next("cancelled") == str(number.value)
@@ -183,7 +183,7 @@ def test_a_command_that_ends_just_before_the_wait_is_noticed_at_once(monkeypatch
     command: Any = SimpleNamespace(
         pid=0, end_fd=77, has_ended=lambda: next(has_ended, True), reap_orphans=lambda: None
     )
-    one = watchdog._Watchdog(watchdog.Duty((), {}, 1.0, (), []), 5, 6, set())
+    one = watchdog._Watchdog(watchdog.Duty("job", (), {}, 1.0, (), []), 5, 6, set())
     one._deadline_s = boottime_s() + 60
     one._let_run(command)
     assert waited == [[5, 77]]

@@ -15,4 +15,4 @@ fds, kill_grace_s, give_back, *argv = sys.argv[1:]
 orders, events, lock = map(int, fds.split(","))
 for fd in (orders, events, lock):
     os.set_inheritable(fd, False)
-serve(Duty(argv, {}, float(kill_grace_s), [lock], [sys.executable, "-c", give_back]), orders, events)
+serve(Duty("job", argv, {}, float(kill_grace_s), [lock], [sys.executable, "-c", give_back]), orders, events)

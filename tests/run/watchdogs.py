@@ -58,7 +58,7 @@ class Runner:
     def go(self, for_s: float = 60.0) -> int:
         """Start the command, and return its process ID."""
         self.order(f"until {boottime_s() + for_s}")
-        self.order("go")
+        self.order("go 7")
         return int(self.next("started"))
 
     def next(self, word: str) -> str:

@@ -13,7 +13,8 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from polity_cli.cli.resign import resign
-from polity_cli.run.runner import Ended, Runner, _duty
+from polity_cli.run.runner import Ended, Runner
+from polity_cli.run.watchdog_link import duty_of
 from tests.simulation.runs.process import Process, current
 
 if TYPE_CHECKING:
@@ -65,7 +66,9 @@ class FakeWatchdog:
             self._run()
         self._await({"done", "orphan"})
         if "done" not in self._orders:
-            resign.main(_duty(self._held).give_back[5:], standalone_mode=False)
+            held = self._held
+            words = duty_of(held.job, held.node, held.lock).give_back(str(held.tenure.term))
+            resign.main(words[5:], standalone_mode=False)
 
     def _run(self) -> None:
         if self._net.now_s >= self._deadline_s:
@@ -100,6 +103,24 @@ class FakeWatchdog:
         return bool(self._orders & orders)
 
 
+class FakeLink:
+    """Replaces `WatchdogLink`. The simulated watchdog begins with its first order: before, it only waits."""
+
+    watchdog: FakeWatchdog | None = None
+
+    def prepare(self, *_: object) -> None:
+        pass
+
+    dismiss = prepare
+
+    def order(self, line: str) -> None:
+        assert self.watchdog is not None
+        self.watchdog.obey(*line.split())
+
+    def close(self) -> None:
+        self.order("done")
+
+
 class _Stop(threading.Event):
     """Replaces the event on which the confirmer waits, and also wakes the runner if there are answers."""
 
@@ -126,7 +147,8 @@ class FakeRunner(Runner):
         environment: Environment,
         make_watchdog: Callable[[HeldRole], FakeWatchdog],
     ) -> None:
-        super().__init__(held, say)
+        self._link = FakeLink()
+        super().__init__(held, say, self._link)  # type: ignore[arg-type]
         self._environment = environment
         self._node = node
         self._make_watchdog = make_watchdog
@@ -134,12 +156,12 @@ class FakeRunner(Runner):
         self.confirmer: Process | None = None
 
     def start(self, cancelled_by: Callable[[], int]) -> None:
-        self.watchdog = self._make_watchdog(self._held)
+        self.watchdog = self._link.watchdog = self._make_watchdog(self._held)
         if cancelled_by():
             self._ended = Ended(128 + signal.SIGTERM, unstarted="interrupted")
             return
-        self._order(f"until {self._deadline_s}")
-        self._order("go")
+        self._link.order(f"until {self._deadline_s}")
+        self._link.order("go")
         self._pid = 1
         confirmer = self._confirmer
         confirmer._stopped = _Stop(confirmer, current())
@@ -156,13 +178,6 @@ class FakeRunner(Runner):
                 current().sleep_until(inf)
         self._confirmer.stop()
         return self._ended
-
-    def close(self) -> None:
-        self._order("done")
-
-    def _order(self, line: str) -> None:
-        assert self.watchdog is not None
-        self.watchdog.obey(*line.split())
 
     def _read_reports(self) -> None:
         """Take the events of the simulated watchdog."""

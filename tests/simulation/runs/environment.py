@@ -11,7 +11,7 @@ import os
 import re
 from typing import TYPE_CHECKING, NoReturn
 
-from polity_cli.cli import command, run_acquire, run_waiting, terminal
+from polity_cli.cli import command, run_acquire, run_command, run_waiting, terminal
 from polity_cli.cli.interruption import Interruption
 from polity_cli.client import broadcast
 from polity_cli.client import node as node_module
@@ -27,6 +27,7 @@ from polity_cli.transport.port import Node
 from polity_cli.voter import handler, run_locks
 from polity_cli.voter.ledger import Ledger
 from polity_cli.voter.schema import ledger_path
+from tests.simulation.runs.command import FakeLink
 from tests.simulation.runs.process import Gone, Process, current
 from tests.simulator.electorates import enter, founding_record, voter_id
 from tests.simulator.memory_ledger import MemoryLedger
@@ -94,6 +95,7 @@ class Environment:
             "_node_socket",
             lambda namespace, node, role, agent: place(namespace, node, role, f"{self._place()} {agent}"),
         )
+        patch.setattr(run_command, "WatchdogLink", FakeLink)
         patch.setattr(node_module, "OperationRunner", self._operation_runner)
         patch.setattr(node_module, "connect", lambda agent, *_: _Port(self, agent.node).network())
         patch.setattr(Ledger, "open", lambda path, *_, **__: self._ledgers[path])

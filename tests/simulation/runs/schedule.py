@@ -62,7 +62,9 @@ class Simulation:
         with pytest.MonkeyPatch.context() as patch:
             self.environment.set_up(patch)
             patch.setattr(
-                runner, "Runner", lambda held, say: self._call_named(held.job.argv[0]).make_runner(held, say)
+                runner,
+                "Runner",
+                lambda held, say, _: self._call_named(held.job.argv[0]).make_runner(held, say),
             )
             self._set_faults()
             for node in self.environment.nodes:
