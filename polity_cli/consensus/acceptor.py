@@ -18,8 +18,9 @@ vote, and to B (4), so that no decision below B can contain the vote. NO require
 tenure decided above B may have followed the tenure of this candidate.
 
 Changes of the electorate need two more rules. After the first epoch, a voter that is asked to promise or
-accept anything for a role that nobody uses first promises what it has promised for the electorate
-(`horizon.py`). A voter that enters another epoch takes back its fast votes of older epochs (`on_entering`).
+accept anything for a role that nobody uses, or is told that it is in use, first promises what it has promised
+for the electorate (`horizon.py`). A voter that enters another epoch takes back its fast votes of older epochs
+(`on_entering`).
 
 The register of the electorate decides, in each epoch, which record is the next one. Its tenures have the
 epoch of that record as their term, and its digest as their holder. The founding (`bootstrap.py`) is its first
@@ -97,7 +98,12 @@ def receive(
     """
     reason = _refusal(me, register, message, held)
     if isinstance(message, Announce):
-        return Reaction(register if reason else _announce(register, message), None)
+        if reason:
+            return Reaction(register, None)
+        if me.epoch > 1 and register.tenure.is_unused and not message.tenure.is_unused:
+            # Otherwise late news of an old holder would free the voter from this promise.
+            register = _promise(register, promised)
+        return Reaction(_announce(register, message), None)
     if reason:
         return Reaction(register, Refusal(message.attempt, *me[:4], reason, me.serial))
     if me.epoch > 1 and register.tenure.is_unused and not isinstance(message, Read):

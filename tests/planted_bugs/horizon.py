@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from polity_cli.consensus import acceptor, horizon, inventory
 from polity_cli.consensus.ballot import MAX_ROUND, ZERO, Ballot
+from polity_cli.consensus.messages import Announce
 from polity_cli.consensus.tenure import VACANT, Tenure, is_joint_epoch
 from tests.model.reconfiguration.cases import FORGOTTEN, OVERLOOKED
 from tests.planted_bugs.checks import Directed, ModelCheck
@@ -29,6 +30,16 @@ def promises_for_unused_roles_end_with_the_joint_epoch(patch):
 
     def receive(me, register, message, held=(), promised=ZERO):
         return shipped(me, register, message, held, promised if is_joint_epoch(me.epoch) else ZERO)
+
+    patch.setattr(acceptor, "receive", receive)
+
+
+@bug(Directed(reconfiguration_scenarios.a_late_announcement_reaches_a_voter_that_has_listed))
+def an_announcement_ends_the_promise_for_an_unused_role(patch):
+    shipped = acceptor.receive
+
+    def receive(me, register, message, held=(), promised=ZERO):
+        return shipped(me, register, message, held, ZERO if isinstance(message, Announce) else promised)
 
     patch.setattr(acceptor, "receive", receive)
 

@@ -116,11 +116,15 @@ def a_coordinator_meets_two_accepted_records(script: Script) -> None:
     script.judge()
 
 
+def _forget_another_role(script: Script, floor: int = 0) -> None:
+    for purpose in (Purpose.ELECT, Purpose.RECALL, Purpose.FORGET):
+        script.talk(script.begin(purpose, 0, role="typo", floor=floor), (0, 1, 2))
+
+
 @scenario("3-4")
 def a_dead_coordinator_leaves_a_horizon_with_one_voter(script: Script) -> None:
     """n3 has accepted a horizon, but the record is chosen without it. Then two nodes stand for a new name."""
-    for purpose in (Purpose.ELECT, Purpose.RECALL, Purpose.FORGET):
-        script.talk(script.begin(purpose, 0, role="typo"), (0, 1, 2))
+    _forget_another_role(script)
     first = script.change(0, floor=50)
     script.talk(
         first, (0, 1, 3), until=lambda: first.state.electorate.is_joint and first.state.phase is Phase.ACCEPT
@@ -132,6 +136,29 @@ def a_dead_coordinator_leaves_a_horizon_with_one_voter(script: Script) -> None:
     script.talk(second, range(4))
     script.talk(script.begin(Purpose.ELECT, 0), (0, 1, 2))
     script.talk(script.begin(Purpose.ELECT, 3), (1, 2, 3))
+    script.judge()
+
+
+@scenario("3-others")
+def a_late_announcement_reaches_a_voter_that_has_listed(script: Script) -> None:
+    """n0 has listed without a trace of the forgotten role, and then hears of its last holder.
+
+    n2 has missed the ballot of the change, and its clock is behind: it asks with ballots below the horizon.
+    """
+    _forget_another_role(script, floor=30)
+    script.talk(script.elect(1), (1, 2))
+    change = script.change(0, floor=50)
+    script.talk(change, (0, 1, 3, 4), until=lambda: change.state.phase is Phase.LIST)
+    query = script.query(1)
+    script.talk(query, (1, 2, 3, 4))
+    for purpose in (Purpose.RECALL, Purpose.FORGET):
+        script.talk(script.begin(purpose, 1), (1, 2, 3, 4))
+    script.talk(change, (0, 1, 3, 4), until=lambda: change.state.phase is Phase.PREPARE)
+    script.announce(query, 0)
+    for purpose in (Purpose.ELECT, Purpose.RECALL, Purpose.ELECT):
+        script.talk(script.begin(purpose, 2), (0, 2, 3, 4))
+    script.talk(change, range(6))
+    script.talk(script.elect(4), (3, 4, 5))
     script.judge()
 
 
