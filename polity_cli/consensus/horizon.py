@@ -24,6 +24,10 @@ Quorums of the old and the new voters accept the horizon together with the recor
 that was away still remembers of forgotten roles. Once the record is entered, the register of the electorate
 shows the horizon as its confirmed ballot. Voters of earlier versions show none, and do not count as having
 accepted it.
+
+That confirms nothing for a single role. A voter may have accepted a higher ballot for the role before the
+horizon, and the record may have been chosen without this horizon. So a reader takes the vacancy at a horizon
+for settled only if a quorum shows it as accepted (`tally.confirmed`).
 """
 
 from __future__ import annotations

@@ -79,7 +79,9 @@ def _still_confirmed(registers: Mapping[bytes, Register], electorate: Electorate
     tenure comes back. Unlike `tally.settled`, this holds after a change of the electorate too, when old
     voters have accepted every tenure once more, and a new voter knows none.
     """
-    newest = max(registers.values(), key=lambda it: it.confirmed_ballot)
-    ballot, tenure = newest.confirmed_ballot, newest.confirmed
+    newest = tally.confirmed(registers.values())
+    if newest is None:
+        return None
+    ballot, tenure = newest
     agreeing = {voter for voter, it in registers.items() if it.accepted <= ballot or it.tenure == tenure}
     return tenure if len(agreeing) == len(registers) or electorate.is_quorum(agreeing) else None

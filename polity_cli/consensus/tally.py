@@ -10,6 +10,7 @@ from __future__ import annotations
 from polity_cli.consensus.acceptor import is_no
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.horizon import NO_CLAIM
 from polity_cli.consensus.messages import Accept, Prepare, Register, RoleList, RoleQuery, Stand, State
 from polity_cli.consensus.recovery import recover
 from polity_cli.consensus.tenure import Tenure
@@ -43,6 +44,12 @@ def newer(first: State, second: State) -> State:
     return max(first, second, key=age)
 
 
+def confirmed(states: Iterable[State | Register]) -> Chosen | None:
+    """The newest tenure that one of these voters knows to be chosen; None if that is a horizon's vacancy."""
+    newest = max(states, key=lambda s: s.confirmed_ballot)
+    return None if newest.confirmed.claim == NO_CLAIM else Chosen(newest.confirmed_ballot, newest.confirmed)
+
+
 def settled(states: Mapping[bytes, State | Register], electorate: Electorate) -> Chosen | None:
     """The tenure of the role at some instant after the reads were sent; None if that is not known.
 
@@ -51,9 +58,9 @@ def settled(states: Mapping[bytes, State | Register], electorate: Electorate) ->
     were sent: its quorum would share a voter with this one, and that voter would have shown it.
     """
     chosen = []
-    newest = max(states.values(), key=lambda s: s.confirmed_ballot)
-    if electorate.is_quorum({v for v, s in states.items() if s.accepted <= newest.confirmed_ballot}):
-        chosen.append(Chosen(newest.confirmed_ballot, newest.confirmed))
+    newest = confirmed(states.values())
+    if newest and electorate.is_quorum({v for v, s in states.items() if s.accepted <= newest.ballot}):
+        chosen.append(newest)
     for accepted in {Chosen(s.accepted, s.tenure) for s in states.values()}:
         same = frozenset(v for v, s in states.items() if (s.accepted, s.tenure) == accepted)
         is_enough = electorate.is_fast_quorum if accepted.ballot.is_fast else electorate.is_quorum

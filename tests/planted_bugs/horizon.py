@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from polity_cli.consensus import acceptor, horizon, inventory
+from polity_cli.consensus import acceptor, horizon, inventory, tally
 from polity_cli.consensus.ballot import MAX_ROUND, ZERO, Ballot
 from polity_cli.consensus.messages import Announce
 from polity_cli.consensus.tenure import VACANT, Tenure, is_joint_epoch
@@ -68,3 +68,8 @@ def a_settled_role_below_the_horizon_is_not_carried_over(patch):
         return shipped(pages._replace(roles=tuple(roles)), above, least)
 
     patch.setattr(inventory, "to_carry", to_carry)
+
+
+@bug(Directed(reconfiguration_scenarios.an_election_in_doubt_is_above_the_horizon))
+def a_horizon_is_confirmed_for_every_role(patch):
+    patch.setattr(tally, "NO_CLAIM", None)

@@ -11,6 +11,7 @@ from polity_cli.consensus import operation
 from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from tests.simulation.scripted import Script, scenario
+from tests.simulator.operations import SimChange
 
 
 @scenario("3-5")
@@ -160,6 +161,26 @@ def a_late_announcement_reaches_a_voter_that_has_listed(script: Script) -> None:
     script.talk(change, range(6))
     script.talk(script.elect(4), (3, 4, 5))
     script.judge()
+
+
+@scenario("3-others")
+def an_election_in_doubt_is_above_the_horizon(script: Script) -> None:
+    """n3 has accepted term 1 and n4 has promised its ballot, but n5 takes the horizon for the role."""
+    _forget_another_role(script)
+    change = script.change(0, floor=50)
+    script.talk(change, range(6), until=lambda: _is_about_to_end(change))
+    election = script.begin(Purpose.ELECT, 0, floor=60)
+    script.talk(election, (0, 1, 3, 4), until=lambda: election.state.phase is operation.Phase.ACCEPT)
+    script.reach(election, 0, 3, back=False)
+    election.stop()
+    script.talk(change, range(6))
+    script.talk(script.query(5), (4, 5))
+    script.talk(script.query(3), (3, 4))
+    script.judge()
+
+
+def _is_about_to_end(change: SimChange) -> bool:
+    return change.state.electorate.is_joint and change.state.phase is Phase.PREPARE
 
 
 def an_election_goes_on_while_the_electorate_changes(script: Script, steps: int) -> bool:
