@@ -7,7 +7,7 @@ other code of a voter changes its ledger and replies.
 
 from __future__ import annotations
 
-from polity_cli.consensus import acceptor, history
+from polity_cli.consensus import acceptor, history, horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.wire import codec
@@ -176,13 +176,23 @@ def _list(ledger: Ledger, query: m.ListRegisters | m.ListBallots, reply_bytes: i
         return answer
     head = query.attempt, *me[:3]
     if isinstance(query, m.ListRegisters):
-        registers = tuple(ledger.registers(query.after, limit))
+        registers = _with_horizon(ledger.registers(query.after, limit), electorate)
         answer = m.RegisterList(*head, registers, len(registers) == limit, me.serial)
     else:
         roles = tuple(ledger.ballots(query.after, limit))
         more, leased_s = len(roles) == limit, ledger.leased_s()
         answer = m.BallotList(*head, roles, more, electorate.promised, leased_s, me.serial)
     return _refuse(ledger.me(), query) or answer
+
+
+def _with_horizon(
+    registers: list[tuple[str, m.Register]], electorate: m.Register
+) -> tuple[tuple[str, m.Register], ...]:
+    """Return stored registers as a read shows them: they do not have a horizon that is not entered yet."""
+    confirmed, accepted = electorate.confirmed_ballot, horizon.accepted(electorate)
+    if accepted == confirmed:
+        return tuple(registers)
+    return tuple((role, horizon.applied(register, confirmed, accepted)) for role, register in registers)
 
 
 def _encode_what_fits(reply: m.RegisterList | m.BallotList, reply_bytes: int) -> bytes:

@@ -6,6 +6,7 @@ from polity_cli.consensus import acceptor, horizon, inventory, tally
 from polity_cli.consensus.ballot import MAX_ROUND, ZERO, Ballot
 from polity_cli.consensus.messages import Announce
 from polity_cli.consensus.tenure import VACANT, Tenure, is_joint_epoch
+from polity_cli.voter import handler
 from tests.model.reconfiguration.cases import FORGOTTEN, OVERLOOKED
 from tests.planted_bugs.checks import Directed, ModelCheck
 from tests.planted_bugs.registry import bug
@@ -73,3 +74,8 @@ def a_settled_role_below_the_horizon_is_not_carried_over(patch):
 @bug(Directed(reconfiguration_scenarios.an_election_in_doubt_is_above_the_horizon))
 def a_horizon_is_confirmed_for_every_role(patch):
     patch.setattr(tally, "NO_CLAIM", None)
+
+
+@bug(Directed(reconfiguration_scenarios.a_list_meets_a_horizon_that_is_not_entered_yet))
+def lists_show_registers_as_they_are_stored(patch):
+    patch.setattr(handler, "_with_horizon", lambda registers, _: tuple(registers))

@@ -179,6 +179,29 @@ def an_election_in_doubt_is_above_the_horizon(script: Script) -> None:
     script.judge()
 
 
+@scenario("5-3")
+def a_list_meets_a_horizon_that_is_not_entered_yet(script: Script) -> None:
+    """Only n1 has accepted that some roles are forgotten, and the horizon completes that.
+
+    n2 and n4 still store the vacancies before that, and n0 knows neither the roles nor the horizon.
+    """
+    for role in ("a", "b", "c"):  # with fewer open roles, a list does not ask who has a horizon
+        script.talk(script.begin(Purpose.ELECT, 1, role=role), (1, 2, 4))
+        recall = script.begin(Purpose.RECALL, 1, role=role)
+        script.talk(recall, (1, 2, 4))
+        script.announce(recall, 2)
+        op = script.begin(Purpose.FORGET, 1, role=role)
+        script.talk(op, (1, 2, 4), until=lambda op=op: op.state.phase is operation.Phase.ACCEPT)
+        script.reach(op, 1, back=False)
+        op.stop()
+    change = script.change(0, floor=50)
+    script.talk(change, (0, 1, 3), until=lambda: _is_about_to_end(change))
+    script.talk(change, (1, 2, 4), until=lambda: change.state.phase is Phase.ENTER)
+    script.talk(script.begin(Purpose.QUERY, 1, role="a"), (1, 2, 4))
+    script.list_roles(0, 2, 4)
+    script.judge()
+
+
 def _is_about_to_end(change: SimChange) -> bool:
     return change.state.electorate.is_joint and change.state.phase is Phase.PREPARE
 

@@ -26,6 +26,7 @@ from polity_cli.consensus.tenure import FORGOTTEN
 from polity_cli.voter import handler
 from polity_cli.wire import codec
 from tests.judges.operation import Violation
+from tests.simulation import lists
 from tests.simulation.checker import Checker, describe
 from tests.simulator.electorates import (
     ROLE,
@@ -178,6 +179,15 @@ class Script:
         self.checker.change_began(op)
         op.begin(patient=True)
         return op
+
+    def list_roles(self, home: int, *voters: int) -> None:
+        """List all roles, by the answers of these voters, and judge the list."""
+        names = {f"n{i}" for i in (home, *voters)}
+        self.net.clear()  # alarms: here operations wake only when the test says so
+        self.net.faults = [lambda parcel, _: (parcel,) if parcel.target in names else ()]
+        known = entered_record(self.net.ledger(f"n{home}")) or self.first
+        lists.list_roles(self.checker, f"n{home}", known, self._draws)
+        self.net.faults = [self._hold]
 
     def wake(self, op: SimProcess) -> None:
         """Tell an operation that its wait is over."""
