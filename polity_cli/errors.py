@@ -44,6 +44,10 @@ class PolityError(Exception):
         super().__init__(message)
         self.hint = hint
 
+    def __reduce__(self) -> tuple[object, ...]:
+        """Let errors cross process pools. The default calls `__init__` without its keyword arguments."""
+        return type(self).__new__, (type(self),), {**vars(self), "args": self.args}
+
 
 class BadInput(PolityError, ValueError):
     exit_code = 2

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pickle
 import re
 
 import pytest
@@ -34,3 +35,17 @@ def test_programs_may_catch_the_built_in_error(kind, built_in):
     with pytest.raises(built_in, match=r"^what happened$") as caught:
         raise kind("what happened", hint="what to do")
     assert caught.value.hint == "what to do"
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        errors.LostElection("n2 holds it", holder="n2", term=3, hint="wait"),
+        errors.NotStarted("not found", 127),
+        errors.SerfTimeout("no answer", hint="look at its log"),
+    ],
+    ids=repr,
+)
+def test_an_error_can_be_sent_to_another_process(error):
+    received = pickle.loads(pickle.dumps(error))
+    assert (type(received), str(received), vars(received)) == (type(error), str(error), vars(error))
