@@ -65,7 +65,9 @@ class Survey(Record):
         return Progress("answers", len(answered), self.electorate.current.q, silent)
 
     def counts(self, node: str, reply: m.Reply) -> bool:
-        return reply.attempt in (self.attempt, self.learning and self.learning.attempt)
+        if self.learning is not None and reply.attempt == self.learning.attempt:
+            return True
+        return reply.attempt == self.attempt and self.electorate.node_of(reply.voter) == node
 
 
 def begin(
