@@ -391,3 +391,8 @@ def test_a_repeated_stand_does_not_undo_an_announced_vote() -> None:
     again = receive(ME, voted, stand(B1)).reply
     assert isinstance(again, m.State)
     assert (again.accepted, again.tenure) == (ZERO.fast, T1)
+
+
+def test_nobody_votes_in_the_fast_round_of_a_joint_epoch() -> None:
+    step = receive(ME._replace(epoch=4), Register(), stand(B2)._replace(epoch=4))
+    assert (refusal(step), step.register) == (m.UNUSABLE, Register())

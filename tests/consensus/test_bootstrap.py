@@ -15,7 +15,7 @@ from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.bootstrap import Bootstrap, BootstrapOutcome
 from polity_cli.consensus.bootstrap import BootstrapPhase as Phase
 from polity_cli.consensus.bootstrap import BootstrapVerdict as Verdict
-from polity_cli.consensus.electorate import Electorate, Enrolled, first_record
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Step
 from polity_cli.consensus.operation import Pace
 from polity_cli.consensus.quorum import QuorumPercentage, SimpleMajority
@@ -248,13 +248,6 @@ def test_an_earlier_record_that_cannot_be_chosen_any_more_is_replaced() -> None:
     accept(cluster, cluster.record_of(["n2", "n3", "m1"], polity=OTHER), ["n2", "m1"])
     outcome = found(cluster, node_names(3))
     assert (outcome.verdict, outcome.polity) == (Verdict.FOUNDED, MINE)
-
-
-def test_two_disjoint_sets_of_nodes_found_two_polities() -> None:
-    clusters = [Cluster(3), Cluster(["m1", "m2", "m3"])]
-    assert found(clusters[0]).polity == MINE
-    assert found(clusters[1], polity=OTHER).polity == OTHER
-    assert [entered(cluster) for cluster in clusters] == [{MINE}, {OTHER}]
 
 
 def test_a_voter_that_accepted_another_founding_record_does_not_enter_ours() -> None:
@@ -516,8 +509,3 @@ def test_foundings_with_the_same_voters_agree_in_the_end() -> None:
         assert all(o is not None and o.verdict in (Verdict.FOUNDED, Verdict.ALREADY) for o in outcomes), seed
         [polity] = {o.polity for o in outcomes if o is not None}
         assert {ledger.me().polity for ledger in race.voters.values()} <= {polity, m.NO_POLITY}
-
-
-def test_a_record_of_a_founding_lists_its_voters_in_order_of_their_ids() -> None:
-    record = first_record(MINE, [Enrolled(voter_id(n), f"n{n}") for n in (3, 1, 2)], SimpleMajority)
-    assert [e.node for e in record.current.voters] == ["n1", "n2", "n3"]

@@ -3,46 +3,22 @@ know these messages."""
 
 from __future__ import annotations
 
-from collections import Counter
-
 import pytest
 
 from polity_cli.consensus import carry_over
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.ballot import ZERO, Ballot
+from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.operation import Purpose
+from polity_cli.consensus.operation import Verdict as Ended
 from polity_cli.consensus.reconfiguration_state import Reconfiguration
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
 from polity_cli.consensus.tenure import MAX_TERM, Tenure
 from polity_cli.voter import handler
 from polity_cli.wire import codec
-from tests.simulator.calls import Died, alter, ask, holds
-from tests.simulator.cluster import ROUND_TRIP_S, founded, node_names, roll
+from tests.consensus.changes import OTHERS, carries, is_carried, with_roles
+from tests.simulator.calls import alter, ask, holds
+from tests.simulator.cluster import ROUND_TRIP_S, founded, roll, unreliable
 from tests.simulator.faults import Only, Way
-
-OTHERS = roll(4, 5, 6)
-
-
-def with_roles(count, *, voters=3):
-    """Six nodes, of which the first ones vote, and n1 holds so many roles."""
-    cluster, record = founded(voters, 6)
-    held = Tenure(1, "n1", b"claim--1", b"")
-    ballot = ZERO.fast
-    roles = [f"customer {number:04}" for number in range(count)]
-    for node in node_names(voters):
-        for role in roles:
-            message = m.Announce(record.polity, 1, role, ballot, held)
-            handler.handle(cluster.ledger(node), message)
-    return cluster, record, roles
-
-
-def carries(cluster):
-    """How many messages of each kind were sent about roles."""
-    return Counter(
-        type(message).__name__
-        for message in cluster.sent
-        if isinstance(message, m.PrepareMany | m.AcceptMany) or getattr(message, "role", "")
-    )
 
 
 def of_an_earlier_version(*nodes):
@@ -53,13 +29,6 @@ def of_an_earlier_version(*nodes):
         return () if is_new and parcel.target in nodes else (parcel,)
 
     return Only(Way.ASK, fault)
-
-
-def is_carried(cluster, outcome, roles):
-    assert (outcome.verdict, sorted(outcome.carried)) == (Verdict.CHANGED, roles)
-    cluster.kill("n1", "n2", "n3")
-    for role in roles[:: max(1, len(roles) // 7)]:
-        assert holds(ask(cluster, outcome.electorate, Purpose.QUERY, "n4", role)) == ("n1", 1)
 
 
 def test_fourteen_roles_take_six_messages_by_serf():
@@ -102,25 +71,6 @@ def test_voters_that_do_not_know_the_messages_get_one_for_each_role(old):
     assert carries(cluster)["Prepare"] == carries(cluster)["Accept"] == 14
     assert carries(cluster)["PrepareMany"] == 0
     is_carried(cluster, outcome, roles)
-
-
-def test_a_second_attempt_goes_on_where_the_first_one_stopped():
-    cluster, record, roles = with_roles(30)
-
-    def die(message):
-        if carries(cluster)["AcceptMany"] > 3:
-            cluster.on_ask = lambda message: None
-            raise Died
-
-    cluster.on_ask = die
-    with pytest.raises(Died):
-        alter(cluster, record, OTHERS)
-    cluster.sent.clear()
-    joint = record.joint_with(OTHERS)
-    outcome = alter(cluster, joint, None, node="n4")
-    assert carries(cluster) == {"PrepareMany": 3, "AcceptMany": 3}
-    assert len(outcome.carried) == 15
-    is_carried(cluster, outcome._replace(carried=roles), roles)
 
 
 def test_a_minority_that_does_not_know_the_messages_changes_nothing():
@@ -181,3 +131,32 @@ def test_messages_fit_however_long_the_names_are(length):
         assert [part.role for message in messages for part in message.parts] == list(roles)
         assert all(len(codec.encode(message)) <= codec.QUERY_BYTES for message in messages)
     assert len(prepares) < len(roles)
+
+
+def test_more_roles_than_one_answer_can_list_are_all_carried_over() -> None:
+    cluster, record = founded(3, 6)
+    roles = [f"{'long name ' * 8}{number:03}" for number in range(40)]
+    for role in roles:
+        assert ask(cluster, record, Purpose.ELECT, "n1", role).verdict is Ended.WON
+    began_s = cluster.now_s
+    outcome = alter(cluster, record, roll(4, 5, 6), timeout_s=600.0)
+    assert (outcome.verdict, sorted(outcome.carried)) == (Verdict.CHANGED, roles)
+    assert cluster.now_s - began_s < 3.0, "several roles are carried over at once"
+    cluster.kill("n1", "n2", "n3")
+    for role in roles[::7]:
+        assert holds(ask(cluster, outcome.electorate, Purpose.QUERY, "n4", role)) == ("n1", 1)
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_many_roles_are_carried_over_although_messages_are_lost(seed: int) -> None:
+    cluster, record = founded(3, 6, seed=seed)
+    roles = [f"role {number:02}" for number in range(30)]
+    for role in roles:
+        assert ask(cluster, record, Purpose.ELECT, "n1", role).verdict is Ended.WON
+    cluster.faults = unreliable(0.2, 0.1, 0.2)
+    outcome = alter(cluster, record, roll(4, 5, 6), timeout_s=600.0)
+    assert (outcome.verdict, sorted(outcome.carried)) == (Verdict.CHANGED, roles)
+    cluster.faults = ()
+    cluster.kill("n1", "n2", "n3")
+    for role in roles:
+        assert holds(ask(cluster, outcome.electorate, Purpose.QUERY, "n4", role)) == ("n1", 1)

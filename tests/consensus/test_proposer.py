@@ -1,192 +1,49 @@
-"""The proposer: each step between its phases, and when it may report which outcome.
-
-`Candidate` plays one operation against registers written down by hand; nothing else runs.
-"""
+"""The proposer: each step between its phases, and when it may report which outcome."""
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from itertools import count
-from typing import Any
-
 import pytest
 
-from polity_cli.consensus import proposer
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled, Roll, first_record
+from polity_cli.consensus.electorate import Electorate, Roll
 from polity_cli.consensus.machine import Step
-from polity_cli.consensus.messages import Accept, Prepare, Read, Register, Stand, State
-from polity_cli.consensus.operation import Order, Outcome, Pace, Phase, Proposer, Purpose, Verdict
+from polity_cli.consensus.messages import Accept, Prepare, Read, Register, Stand
+from polity_cli.consensus.operation import Phase, Proposer, Purpose, Verdict
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import VACANT, Tenure
+from tests.consensus.candidates import (
+    B1,
+    B2,
+    B3,
+    B4,
+    EMPTIED,
+    FRESH,
+    GIVEN,
+    HAD_7,
+    IDLE,
+    MINE,
+    MINE_EMPTIED,
+    MY_OLD,
+    OTHERS,
+    PACE,
+    POLITY,
+    THIRD,
+    UNSETTLED,
+    Candidate,
+    accepted,
+    giving,
+    ids,
+    known,
+    recall_again,
+    recalling,
+    standing,
+    using,
+    voters,
+    yielded_after_a_stand,
+)
 
-POLITY = b"a polity"
-ROLE = "leader"
-MINE = b"claim-me"
 MAJORITY = QuorumPercentage(0.5, 1)
-PACE = Pace()
-FRESH = Register()
-
-B1, B2, B3, B4 = (Ballot(number, b"proposer") for number in range(1, 5))
-OTHERS = VACANT.filled_by("n1", b"claim-e1")
-MY_OLD = VACANT.filled_by("n0", b"claim-e9")
-EMPTIED = OTHERS.emptied(b"claim-r1")
-MINE_EMPTIED = VACANT.filled_by("n0", MINE).emptied(b"claim-r1")
-THIRD = EMPTIED.filled_by("n2", b"claim-e2")
-UNSETTLED = (Register(B1, B1, OTHERS), FRESH, Register(B1, ZERO.fast, OTHERS))
-
-
-def voters(*numbers: int) -> tuple[Enrolled, ...]:
-    return tuple(Enrolled(b"voter%03d" % i, f"n{i}") for i in numbers)
-
-
-def ids(*numbers: int) -> frozenset[bytes]:
-    return frozenset(b"voter%03d" % i for i in numbers)
-
-
-def accepted(b: Ballot, tenure: Tenure, promised: Ballot | None = None) -> Register:
-    return Register(promised or b, b, tenure)
-
-
-def known(b: Ballot, tenure: Tenure) -> Register:
-    return Register(b, b, tenure, b, tenure)
-
-
-class Draws:
-    """Ids in ascending order, and a fixed jitter."""
-
-    def __init__(self, floor: int) -> None:
-        self._numbers = count(1)
-        self.drawn = 0.5
-        self.floor = floor
-
-    def id(self) -> bytes:
-        return next(self._numbers).to_bytes(8, "big")
-
-    def jitter(self) -> float:
-        return self.drawn
-
-    def round_floor(self) -> int:
-        return self.floor
-
-
-class Candidate:
-    """An operation of n0, and the messages that it has sent."""
-
-    def __init__(
-        self,
-        purpose: Purpose = Purpose.ELECT,
-        *,
-        n: int = 3,
-        share: float = 0.5,
-        local: Register | None = None,
-        alive: Collection[int] | None = None,
-        electorate: Electorate | None = None,
-        pace: Pace = PACE,
-        holder: str | None = None,
-        term: int | None = None,
-        at_least: int = 0,
-        patient: bool = False,
-        floor: int = 0,
-        slot: str = "",
-        to: str = "",
-        anew: bool = False,
-        reason: str = "",
-        spares_slot: bool = False,
-    ) -> None:
-        self.draws = Draws(floor)
-        self.now_s = 100.0
-        self.sent: list[Any] = []
-        self.electorate = electorate or first_record(POLITY, voters(*range(n)), QuorumPercentage(share, 1))
-        order = Order(purpose, ROLE, "n0", MINE, holder, term, at_least, patient, slot, to)
-        order = order._replace(anew=anew, reason=reason, spares_slot=spares_slot)
-        self._take(
-            proposer.begin(
-                order,
-                self.electorate,
-                local=local,
-                alive=None if alive is None else ids(*alive),
-                now_s=self.now_s,
-                draws=self.draws,
-                pace=pace,
-            )
-        )
-
-    def _take(self, move: Step[Proposer]) -> None:
-        self.c: Proposer = move.state
-        self.sent += move.send
-
-    def answer(self, voter: int, register: Register) -> State:
-        return State(self.c.attempt, b"voter%03d" % voter, POLITY, self.electorate.epoch, *register)
-
-    def hear_state(self, state: State) -> None:
-        self._take(proposer.hear_state(self.c, state, self.now_s, self.draws))
-
-    def hear(self, voter: int, register: Register) -> None:
-        self.hear_state(self.answer(voter, register))
-
-    def hear_all(self, *registers: Register) -> None:
-        for voter, register in enumerate(registers):
-            self.hear(voter, register)
-
-    def wake(self, alive: Collection[int] | None = None) -> None:
-        self.now_s = max(self.now_s, self.c.wake_at_s)
-        living = None if alive is None else ids(*alive)
-        self._take(proposer.wake(self.c, self.now_s, self.draws, living))
-
-    def give_up(self) -> None:
-        self._take(proposer.give_up(self.c))
-
-    def is_in(self, phase: Phase) -> bool:
-        return self.c.phase is phase
-
-    @property
-    def last(self) -> Any:
-        return self.sent[-1]
-
-    @property
-    def ballot(self) -> Ballot:
-        return self.c.ballot
-
-    @property
-    def outcome(self) -> Outcome:
-        assert self.c.outcome is not None, self.c.phase
-        return self.c.outcome
-
-    @property
-    def verdict(self) -> Verdict:
-        return self.outcome.verdict
-
-    def voted(self, *, promised: Ballot | None = None) -> Register:
-        """A register that holds a vote for this candidate's stand."""
-        assert self.c.stood is not None
-        return Register(promised or self.ballot, self.c.base.ballot.fast, self.c.stood)
-
-    def promised(self) -> Register:
-        return Register(self.ballot, self.c.base.ballot, self.c.base.tenure)
-
-    def settle(self, b: Ballot, tenure: Tenure) -> None:
-        """Three voters' answers to a look, all alike."""
-        for voter in range(self.electorate.current.q):
-            self.hear(voter, accepted(b, tenure))
-
-
-def standing(**options: object) -> Candidate:
-    """A candidate that has just stood on the vacancy of a fresh role."""
-    c = Candidate(local=FRESH, **options)  # type: ignore[arg-type]
-    assert c.is_in(Phase.STAND)
-    return c
-
-
-def yielded_after_a_stand(n: int = 3) -> Candidate:
-    """A candidate whose stand in term 1 got one vote and may still take effect."""
-    c = standing(n=n)
-    c.hear(0, c.voted())
-    while not c.is_in(Phase.YIELD):
-        c.wake()
-    assert c.c.pending == (1, 1)
-    return c
 
 
 # begin
@@ -199,21 +56,6 @@ def test_an_election_stands_on_the_vacancy_in_its_own_ledger() -> None:
     assert c.last.tenure == EMPTIED.filled_by("n0", MINE)
     assert c.last.ballot == Ballot(3, c.c.attempt)
     assert c.is_in(Phase.STAND)
-
-
-@pytest.mark.parametrize(
-    ("local", "why"),
-    [
-        (None, "there is no ledger"),
-        (accepted(ZERO.fast, OTHERS, B1), "a vote is no vacancy"),
-        (accepted(B1, OTHERS), "the role is filled"),
-        (Register(B3, B1, EMPTIED, B2, THIRD), "something newer is confirmed"),
-    ],
-)
-def test_an_election_looks_first_if_its_ledger_has_no_vacancy(local: Register | None, why: str) -> None:
-    c = Candidate(local=local)
-    assert c.is_in(Phase.LOOK), why
-    assert isinstance(c.last, Read)
 
 
 @pytest.mark.parametrize("purpose", Purpose)
@@ -408,10 +250,6 @@ def test_a_stand_may_win_although_one_voter_has_promised_more() -> None:
 # PREPARE and ACCEPT
 
 
-def recalling(**options: object) -> Candidate:
-    return Candidate(Purpose.RECALL, local=accepted(B1, OTHERS), **options)  # type: ignore[arg-type]
-
-
 def test_a_recall_applies_to_the_recovered_tenure() -> None:
     c = recalling()
     now = accepted(B1, OTHERS, c.ballot)
@@ -426,13 +264,6 @@ def test_a_recall_applies_to_the_recovered_tenure() -> None:
     assert c.verdict is Verdict.RECALLED
     assert (c.outcome.tenure, c.outcome.previous_holder) == (OTHERS.emptied(MINE), "n1")
     assert c.outcome.chosen == Chosen(c.ballot, OTHERS.emptied(MINE))
-
-
-def giving(to: str = "n2", **options: object) -> Candidate:
-    return Candidate(Purpose.TRANSFER, local=accepted(B1, OTHERS), to=to, **options)  # type: ignore[arg-type]
-
-
-GIVEN = OTHERS.transferred("n2", MINE)
 
 
 def test_a_transfer_changes_the_holder_with_one_accept() -> None:
@@ -451,42 +282,6 @@ def test_a_transfer_to_the_holder_can_begin_a_new_term() -> None:
     own = OTHERS.transferred("n1", MINE)
     c.hear_all(*[accepted(c.ballot, own)] * 2)
     assert (c.verdict, c.outcome.tenure) == (Verdict.TRANSFERRED, own)
-
-
-@pytest.mark.parametrize(
-    ("settled", "verdict"),
-    [
-        (GIVEN, Verdict.TRANSFERRED),
-        (OTHERS.transferred("n2", b"claim-t9"), Verdict.HELD),
-        (OTHERS.transferred("n3", b"claim-t9"), Verdict.GUARD),
-        (GIVEN.emptied(b"claim-r9"), Verdict.TRANSFERRED),
-        (GIVEN.emptied(b"claim-r9").filled_by("n3", b"claim-e9"), Verdict.TRANSFERRED),
-        (GIVEN.transferred("n3", b"claim-t9"), Verdict.TRANSFERRED),
-        (GIVEN.emptied(b"claim-r9").filled_by("n3", b"claim-e9").emptied(b"claim-r8"), Verdict.UNKNOWN),
-    ],
-)
-def test_an_outbid_transfer_recognises_its_own_tenure(settled: Tenure, verdict: Verdict) -> None:
-    c = giving(term=1)
-    c.hear_all(*[accepted(B1, OTHERS, c.ballot)] * 2)
-    c.hear_all(*[Register(B4, B1, OTHERS)] * 2)
-    assert (c.is_in(Phase.YIELD), c.c.pending) == (True, (3, 3))
-    c.wake()
-    c.settle(B4, settled)
-    assert c.verdict is verdict
-    if verdict is Verdict.TRANSFERRED:
-        assert (c.outcome.tenure[:3], c.outcome.previous_holder) == (GIVEN[:3], "n1")
-
-
-def test_a_reason_is_sent_only_with_the_operation_s_own_tenure() -> None:
-    c = giving(holder="n9", reason="why not", alive=[0, 1, 2], pace=PACE._replace(looks=1))
-    c.hear_all(accepted(B1, OTHERS), Register(B2))
-    c.wake()
-    c.hear_all(*[accepted(B1, OTHERS, c.ballot)] * 2)
-    assert isinstance(c.last, Accept)
-    assert (c.last.tenure, c.last.reason) == (OTHERS, "")
-    stands = Candidate(Purpose.ELECT, local=FRESH, reason="it is time")
-    assert isinstance(stands.last, Stand)
-    assert stands.last.reason == "it is time"
 
 
 def test_no_outcome_is_reported_before_a_quorum_has_accepted_it() -> None:
@@ -802,26 +597,6 @@ def test_a_finished_operation_ignores_all_events() -> None:
 # asking again, yielding, giving up
 
 
-def test_waits_grow_with_the_answer_time_up_to_a_limit() -> None:
-    quick, slow, slower, dead = (PACE.for_answers_after(s) for s in (0.2, 0.6, 0.9, 60.0))
-    assert quick == PACE
-    assert 0.6 < slow.ask_again_s < slower.ask_again_s < dead.ask_again_s <= 2.0
-    for pace in (slow, slower, dead):
-        times = pace.ask_again_s / PACE.ask_again_s
-        assert pace.grace_s == pytest.approx(times * PACE.grace_s)
-        assert (pace.yield_min_s, pace.yield_max_s) == pytest.approx(
-            (times * PACE.yield_min_s, times * PACE.yield_max_s)
-        )
-
-
-def test_pauses_are_short_while_voters_answer_directly() -> None:
-    assert PACE.for_answers_after(0.0) == PACE, "not known"
-    quick = PACE.for_answers_after(0.003)
-    assert quick.ask_again_s == PACE.ask_again_s
-    assert quick.grace_s < PACE.grace_s / 5
-    assert quick.yield_max_s < PACE.yield_min_s / 5
-
-
 def test_no_message_is_repeated_while_voters_answer_one_by_one() -> None:
     c = standing(n=5)
     began_s = c.now_s
@@ -944,68 +719,7 @@ def test_an_operation_that_ends_after_a_stand_or_an_accept_is_unknown() -> None:
         assert c.outcome.may_take_effect
 
 
-def test_an_operation_that_ends_while_it_completes_another_cannot_take_effect() -> None:
-    c = recalling(holder="n9", pace=PACE._replace(looks=1))
-    c.hear_all(*UNSETTLED)
-    c.hear_all(*[accepted(B1, OTHERS, c.ballot)] * 2)
-    assert c.is_in(Phase.ACCEPT)
-    c.give_up()
-    assert c.verdict is Verdict.NO_QUORUM
-
-
-def test_a_void_stand_is_not_pending() -> None:
-    c = standing(share=1)
-    c.hear(0, Register(c.ballot, ZERO.fast, OTHERS))
-    c.give_up()
-    assert c.verdict is Verdict.NO_QUORUM
-    c = standing(share=1)
-    c.hear(0, c.voted())
-    c.give_up()
-    assert c.verdict is Verdict.UNKNOWN
-
-
 # trying again
-
-
-def test_a_look_can_find_that_an_earlier_attempt_has_won() -> None:
-    c = yielded_after_a_stand()
-    mine = VACANT.filled_by("n0", MINE)
-    c.wake()
-    c.settle(B4, mine)
-    assert (c.verdict, c.outcome.tenure) == (Verdict.WON, mine)
-
-
-@pytest.mark.parametrize(("current", "verdict"), [(OTHERS, Verdict.LOST), (MY_OLD, Verdict.HELD)])
-def test_a_look_can_find_that_the_proposed_term_belongs_to_another_claim(
-    current: Tenure, verdict: Verdict
-) -> None:
-    c = yielded_after_a_stand()
-    c.wake()
-    c.settle(B4, current)
-    assert (c.verdict, c.outcome.tenure) == (verdict, current)
-
-
-@pytest.mark.parametrize("current", [MINE_EMPTIED, EMPTIED._replace(after=b""), THIRD])
-def test_a_term_after_the_proposed_one_is_unknown(current: Tenure) -> None:
-    c = yielded_after_a_stand()
-    c.wake()
-    c.settle(B4, current)
-    assert c.verdict is Verdict.UNKNOWN
-    assert c.outcome.may_take_effect
-
-
-def test_a_settled_vacancy_after_another_claim_ends_the_doubt() -> None:
-    c = yielded_after_a_stand()
-    c.wake()
-    c.settle(B4, EMPTIED)
-    assert c.is_in(Phase.PREPARE)
-    assert c.c.pending is None
-    c.hear_all(*[accepted(B4, EMPTIED, c.ballot)] * 2)
-    assert isinstance(c.last, Accept)
-    mine = EMPTIED.filled_by("n0", MINE)
-    assert c.last.tenure == mine
-    c.hear_all(*[accepted(c.ballot, mine)] * 2)
-    assert (c.verdict, c.outcome.tenure) == (Verdict.WON, mine)
 
 
 def test_a_recovered_vacancy_does_not_end_the_doubt() -> None:
@@ -1079,42 +793,6 @@ def test_an_accept_can_end_as_unknown() -> None:
     assert c.verdict is Verdict.UNKNOWN
 
 
-def recall_again() -> Candidate:
-    """A recall of term 1 whose accept was outbid, about to look."""
-    c = recalling()
-    c.hear_all(*[accepted(B1, OTHERS, c.ballot)] * 2)
-    c.hear_all(*[Register(Ballot(9, b"x"), B1, OTHERS)] * 3)
-    assert c.c.pending == (2, 2)
-    c.wake()
-    return c
-
-
-def test_a_recall_recognises_its_own_vacancy_and_the_holder_before() -> None:
-    c = recall_again()
-    c.settle(B4, OTHERS.emptied(MINE))
-    assert c.verdict is Verdict.RECALLED
-    assert c.outcome.previous_holder == "n1"
-
-
-def test_a_recall_recognises_its_own_vacancy_although_another_node_has_filled_it() -> None:
-    c = recall_again()
-    vacancy = OTHERS.emptied(MINE)
-    c.settle(B4, vacancy.filled_by("n2", b"claim-e9"))
-    assert (c.verdict, c.outcome.tenure, c.outcome.previous_holder) == (Verdict.RECALLED, vacancy, "n1")
-
-
-def test_a_recall_reports_the_vacancy_that_another_recall_made() -> None:
-    c = recall_again()
-    c.settle(B4, EMPTIED)
-    assert (c.verdict, c.outcome.tenure) == (Verdict.VACANT, EMPTIED)
-
-
-def test_a_recall_does_not_touch_a_later_holder() -> None:
-    c = recall_again()
-    c.settle(B4, THIRD)
-    assert c.verdict is Verdict.UNKNOWN
-
-
 def test_a_recall_tries_again_if_the_holder_is_still_there() -> None:
     c = recall_again()
     c.settle(B1, OTHERS)
@@ -1179,9 +857,6 @@ def test_silent_voters_are_named_if_there_is_no_quorum(number: int) -> None:
 # Slots
 
 
-HAD_7 = VACANT.filled_by("n1", b"claim-e1", "7").emptied(b"claim-r1")
-
-
 @pytest.mark.parametrize("slot", ["7", "6"])
 def test_a_used_slot_is_reported_after_an_accept_or_a_look(slot: str) -> None:
     c = Candidate(slot=slot, local=accepted(B1, HAD_7))
@@ -1199,86 +874,6 @@ def test_a_used_slot_is_reported_after_an_accept_or_a_look(slot: str) -> None:
     assert recovering.verdict is Verdict.TAKEN
 
 
-def test_a_later_slot_can_be_won_and_is_kept_in_the_tenure() -> None:
-    c = Candidate(slot="8", local=accepted(B1, HAD_7))
-    assert isinstance(c.last, Stand)
-    assert (c.last.vacancy, c.last.tenure) == (HAD_7, HAD_7.filled_by("n0", MINE, "8"))
-    assert c.last.tenure.vacancy_before() == HAD_7
-
-
-def test_a_held_role_is_reported_as_held_for_any_slot() -> None:
-    theirs = VACANT.filled_by("n1", b"claim-e1", "7")
-    c = Candidate(slot="7")
-    c.hear_all(*[known(B1, theirs)] * 2)
-    assert (c.verdict, c.outcome.tenure) == (Verdict.LOST, theirs)
-
-
-@pytest.mark.parametrize(
-    ("vacancy", "verdict"),
-    [
-        (HAD_7, Verdict.TAKEN),
-        (VACANT.filled_by("n0", MINE, "7").emptied(b"claim-r1"), Verdict.UNKNOWN),
-        (HAD_7._replace(after=b""), Verdict.UNKNOWN),
-    ],
-)
-def test_a_slot_is_reported_as_taken_only_if_the_winner_is_known(vacancy: Tenure, verdict: Verdict) -> None:
-    c = Candidate(slot="7", local=FRESH)
-    c.hear(0, accepted(ZERO.fast, VACANT.filled_by("n0", MINE, "7"), c.c.ballot))
-    for _ in range(PACE.asks):
-        c.wake()
-    assert c.is_in(Phase.YIELD)
-    c.wake()
-    c.hear_all(*[known(B3, vacancy)] * 2)
-    assert c.verdict is verdict
-
-
-IDLE = HAD_7.filled_by("n0", MINE)
-"""A tenure of n0 that has used no slot yet."""
-
-
-def using(slot: str = "8") -> Candidate:
-    """An operation that uses a slot in that tenure, and has recovered the current one."""
-    return Candidate(Purpose.USE, slot=slot, term=IDLE.term)
-
-
-def test_an_election_can_leave_its_slot_to_a_later_step() -> None:
-    c = Candidate(slot="8", spares_slot=True, local=accepted(B1, HAD_7))
-    assert c.c.stood == IDLE
-    taken = Candidate(slot="7", spares_slot=True, local=accepted(B1, HAD_7))
-    taken.settle(B1, HAD_7)
-    assert taken.verdict is Verdict.TAKEN
-
-
-def test_a_slot_is_used_in_the_tenure_that_was_won() -> None:
-    c = using()
-    c.hear_all(*[accepted(B1, IDLE, c.ballot)] * 2)
-    used = IDLE._replace(slot="8")
-    assert (c.last.tenure, used.vacancy_before()) == (used, HAD_7)
-    c.hear_all(*[accepted(c.ballot, used)] * 2)
-    assert (c.verdict, c.outcome.tenure) == (Verdict.USED, used)
-    again = using()
-    again.hear_all(*[accepted(B1, used, again.ballot)] * 2)
-    assert again.last.tenure == used, "to try again is harmless"
-
-
-@pytest.mark.parametrize(
-    ("current", "slot", "verdict"),
-    [
-        (IDLE.emptied(b"claim-r1"), "8", Verdict.GUARD),
-        (IDLE.transferred("n0", b"claim-t1"), "8", Verdict.GUARD),
-        (IDLE, "7", Verdict.TAKEN),
-        (IDLE._replace(slot="9"), "8", Verdict.TAKEN),
-    ],
-    ids=["it was recalled", "it is over", "the slot was used before", "a later slot was used"],
-)
-def test_a_slot_is_not_used_otherwise(current: Tenure, slot: str, verdict: Verdict) -> None:
-    c = using(slot)
-    c.hear_all(*[accepted(B1, current, c.ballot)] * 2)
-    assert c.last.tenure == current
-    c.hear_all(*[accepted(c.ballot, current)] * 2)
-    assert c.verdict is verdict
-
-
 def test_an_unfinished_use_of_a_slot_is_unknown() -> None:
     c = using()
     c.hear_all(*[accepted(B1, IDLE, c.ballot)] * 2)
@@ -1287,10 +882,3 @@ def test_an_unfinished_use_of_a_slot_is_unknown() -> None:
     early = using()
     early.give_up()
     assert early.verdict is Verdict.NO_QUORUM
-
-
-def test_a_recall_can_free_the_slot_of_a_command_that_never_began() -> None:
-    c = Candidate(Purpose.RECALL, spares_slot=True)
-    used = IDLE._replace(claim=b"claim-e9", slot="8")
-    c.hear_all(*[accepted(B1, used, c.ballot)] * 2)
-    assert c.last.tenure.slot == "7"

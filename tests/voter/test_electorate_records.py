@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Callable, Iterable
 
 import pytest
 
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.electorate import Enrolled
+from polity_cli.consensus.ballot import Ballot
+from polity_cli.consensus.electorate import Electorate, Enrolled
 from polity_cli.consensus.messages import NO_POLITY, Register
+from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
 from polity_cli.voter import handler
 from polity_cli.wire import codec, electorate_codec
+from tests.simulator.cluster import Cluster, founded, roll
 from tests.support.ledgers import ballot
 from tests.voter.voters import (
     ATTEMPT,
@@ -250,3 +254,54 @@ def test_no_page_is_sent_after_the_last(ledger):
     page = ask(ledger, m.Fetch(ATTEMPT, b"", last))
     assert isinstance(page, m.Page)
     assert (page.pages, page.data) == (0, b"")
+
+
+def accept_of(cluster: Cluster, record: Electorate, proposed: Electorate) -> m.Reply:
+    """The answer of n1, which holds `proposed`, to an accept of it as the next record."""
+    data = electorate_codec.encode_record(proposed)
+    answers: list[m.Reply] = []
+
+    def tamper(node: str, said: bytes) -> Iterable[tuple[str, bytes]]:
+        if node == "n1":
+            answers.append(codec.decode_reply(said))
+        return []
+
+    cluster.tamper = tamper
+    for at, page in enumerate(pages := electorate_codec.pages(data)):
+        cluster.network.ask(
+            m.Offer(b"attempt!", electorate_codec.digest(data), at, len(pages), page, False), again=False
+        )
+    ballot = Ballot(9, b"attempt!")
+    tenure = Tenure(record.epoch + 1, electorate_codec.digest(data).hex(), b"claim-01")
+    cluster.network.ask(m.Accept(b"attempt!", record.polity, record.epoch, "", ballot, tenure), again=False)
+    return answers[-1]
+
+
+@pytest.mark.parametrize(
+    "bend",
+    [
+        lambda r: r.joint_with(roll(4, 5, 6))._replace(rolls=(roll(1, 2), roll(4, 5, 6))),
+        lambda r: r._replace(epoch=3),
+        lambda r: r._replace(epoch=3, rolls=(roll(4, 5, 6),)),
+        lambda r: r.joint_with(roll(4, 5, 6))._replace(epoch=4),
+        lambda r: r.joint_with(roll(4, 5, 6))._replace(polity=b"polity-2"),
+    ],
+)
+def test_a_voter_accepts_only_a_record_that_follows_its_own(
+    bend: Callable[[Electorate], Electorate],
+) -> None:
+    lax = QuorumPercentage(0.5, 1)
+    cluster, record = founded(3, 6)
+    record = record._replace(rolls=(roll(1, 2, 3, rule=lax),))
+    cluster.enter(record._replace(epoch=5))
+    record = record._replace(epoch=5)
+    good = accept_of(cluster, record, record.joint_with(roll(4, 5, 6)))
+    assert isinstance(good, m.State)
+    assert good.accepted.round == 9
+    bent = bend(record._replace(epoch=1))
+    bent = bent._replace(epoch=bent.epoch + 4)
+    if bent.rolls[0] == roll(1, 2):
+        bent = bent._replace(rolls=(roll(1, 2, rule=lax), bent.rolls[1]))
+    refused = accept_of(cluster, record, bent)
+    assert isinstance(refused, m.Refusal)
+    assert refused.reason in (m.NO_RECORD, m.UNUSABLE)

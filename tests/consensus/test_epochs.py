@@ -1,0 +1,77 @@
+"""Records that pass between an operation and voters in another epoch."""
+
+from __future__ import annotations
+
+import pytest
+
+from polity_cli.consensus import epochs
+from polity_cli.consensus import messages as m
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.operation import Purpose
+from polity_cli.consensus.operation import Verdict as Ended
+from polity_cli.wire import electorate_codec
+from tests.consensus.candidates import POLITY, standing
+from tests.consensus.changes import kinds
+from tests.simulator.calls import ask
+from tests.simulator.cluster import founded, node_names, roll
+from tests.simulator.network import Seeded
+
+
+@pytest.mark.parametrize("node", ["n1", "n64"])
+def test_many_voters_that_are_behind_get_the_record_once(node: str) -> None:
+    cluster, record = founded(64)
+    newer = record._replace(epoch=3)
+    cluster.enter(newer, *node_names(20))
+    outcome = ask(cluster, newer, Purpose.ELECT, node)
+    assert outcome.verdict is Ended.WON
+    pages = len(electorate_codec.pages(electorate_codec.encode_record(newer)))
+    assert kinds(cluster)["Offer"] == pages > 1
+
+
+NEWER = Electorate(POLITY, 3, (roll(*range(60)),))
+
+
+def pages_of(record):
+    """The replies with which a voter sends a record."""
+    offers = epochs.offers(b"fetching", record, electorate_codec, chosen=True)
+    return [
+        m.Page(it.attempt, b"voter009", POLITY, 3, it.digest, it.page, it.pages, it.data) for it in offers
+    ]
+
+
+def test_only_the_next_page_of_the_wanted_record_is_taken():
+    first, second = pages_of(NEWER)
+    learning = epochs.Learning(first.attempt, first.digest)
+    for other in (
+        second,
+        first._replace(attempt=b"another!"),
+        first._replace(digest=b"d" * 16),
+        first._replace(pages=0),
+    ):
+        assert learning.take(other, electorate_codec) is None
+    half = learning.take(first, electorate_codec)
+    assert half.message == m.Fetch(first.attempt, first.digest, 1)
+    assert half.take(first, electorate_codec) is None
+    assert half.take(second._replace(data=b"wrong"), electorate_codec) == learning, "it begins anew"
+    assert half.take(second, electorate_codec) == NEWER
+
+
+@pytest.mark.parametrize(
+    ("polity", "epoch", "enters"), [(POLITY, 3, True), (POLITY, 1, False), (b"polity-2", 3, False)]
+)
+def test_an_operation_goes_on_only_with_a_newer_record_of_its_polity(polity, epoch, enters):
+    record, entered = Electorate(polity, epoch, (roll(1, 2, 3),)), []
+    (page,) = pages_of(record)
+    op = standing().c._replace(learning=epochs.Learning(page.attempt, page.digest))
+    epochs.hear(
+        op, "n9", page, op.message, lambda _, newer: entered.append(newer), Seeded(1), electorate_codec
+    )
+    assert entered == [record] * enters
+
+
+def test_a_page_is_requested_only_a_few_times():
+    op = standing().c._replace(learning=epochs.Learning(b"fetching", b"d" * 16))
+    for _ in range(epochs.FETCHES):
+        op, sent, again = epochs.fetch_again(op, 200.0)
+        assert (sent, again, op.wake_at_s) == ((op.learning.message,), True, 200.0)
+    assert epochs.fetch_again(op, 200.0) is None

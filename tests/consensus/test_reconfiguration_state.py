@@ -1,0 +1,41 @@
+"""What the state of a change of the electorate tells its steps, and the user."""
+
+from __future__ import annotations
+
+from polity_cli.consensus import messages as m
+from polity_cli.consensus.ballot import Ballot
+from polity_cli.consensus.machine import Progress
+from polity_cli.consensus.operation import Pace
+from polity_cli.consensus.reconfiguration_state import Carry
+from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
+from polity_cli.consensus.tenure import Tenure
+from tests.consensus.changes import GROWING
+from tests.simulator.cluster import roll
+from tests.simulator.electorates import voter_id
+
+JOINT = GROWING.electorate.joint_with(GROWING.target)
+
+
+def test_roles_that_are_carried_over_ahead_need_the_quorums_of_the_joint_record():
+    assert GROWING.deciding == GROWING.electorate
+    assert GROWING._replace(is_ahead=True).deciding == JOINT
+
+
+def test_the_record_that_began_this_epoch_is_not_its_successor():
+    ballot = Ballot(3, b"attempt!")
+    shown = [m.Register(ballot, ballot, Tenure(epoch, "digest", b"claim--1")) for epoch in (1, 2, 3)]
+    assert [GROWING.has_successor(register) for register in shown] == [False, True, False]
+
+
+def test_while_roles_are_carried_over_the_progress_shows_who_has_answered_for_them():
+    carry = Carry(("a",), 0, agreed=((voter_id(0), {}), (voter_id(4), {})))
+    change = GROWING._replace(
+        electorate=JOINT, phase=Phase.CARRY, carries=(carry,), done_by=frozenset({voter_id(1)})
+    )
+    assert change.progress == Progress("roles carried over", 2, 3, ("n1", "n2", "n3"))
+
+
+def test_many_or_slow_voters_get_more_time_to_answer():
+    many = GROWING._replace(electorate=GROWING.electorate._replace(rolls=(roll(*range(100)),)))
+    slow = GROWING._replace(pace=Pace().for_answers_after(2.0))
+    assert min(many.wait_s, slow.wait_s) > 2 * GROWING.wait_s

@@ -1,0 +1,66 @@
+"""How a change of the electorate sends its records, waits for rivals, and ends."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from polity_cli.consensus import messages as m
+from polity_cli.consensus.operation import Purpose
+from polity_cli.consensus.operation import Verdict as Ended
+from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
+from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
+from polity_cli.consensus.reconfiguration_steps import back_off, end
+from polity_cli.wire import electorate_codec
+from tests.consensus.changes import GROWING, kinds
+from tests.simulator.calls import alter, ask, holds
+from tests.simulator.cluster import founded, roll
+
+
+def test_a_change_of_a_hundred_voters_takes_two_messages_for_each_record() -> None:
+    cluster, record = founded(100)
+    assert ask(cluster, record, Purpose.ELECT, "n1").verdict is Ended.WON
+    cluster.sent.clear()
+    outcome = alter(cluster, record, roll(*range(1, 100)))
+    assert (outcome.verdict, len(outcome.electorate.voters)) == (Verdict.CHANGED, 99)
+    assert (kinds(cluster)["Delta"], kinds(cluster)["Offer"]) == (4, 0)
+    assert holds(ask(cluster, outcome.electorate, Purpose.QUERY, "n2")) == ("n1", 1)
+
+
+def test_voters_that_cannot_use_a_delta_get_the_pages_once() -> None:
+    cluster, record = founded(60, 64)
+    outcome = alter(cluster, record, roll(*range(1, 65)))
+    assert (outcome.verdict, outcome.electorate.current.n) == (Verdict.CHANGED, 64)
+    assert all(cluster.ledger(f"n{n}").me().epoch == 3 for n in range(1, 65))
+    pages = len(
+        electorate_codec.pages(electorate_codec.encode_record(record.joint_with(roll(*range(1, 65)))))
+    )
+    offers = [message for message in cluster.sent if isinstance(message, m.Offer)]
+    assert pages > 1
+    assert len(offers) == pages
+
+
+def test_the_wait_for_a_rival_doubles_up_to_a_limit():
+    draws = SimpleNamespace(jitter=lambda: 1.0)
+    waits = [
+        back_off(GROWING._replace(attempts=count), 100.0, draws).state.wake_at_s for count in range(1, 5)
+    ]
+    assert waits == [102.0, 104.0, 108.0, 108.0]
+
+
+@pytest.mark.parametrize("proposed", [False, True])
+def test_an_overtaken_change_may_take_effect_only_if_it_has_proposed_its_record(proposed):
+    assert (
+        end(GROWING._replace(proposed=proposed), Verdict.OVERTAKEN).state.outcome.may_take_effect is proposed
+    )
+
+
+def test_voters_are_named_as_silent_only_if_they_had_time_and_their_silence_matters():
+    def silent(verdict, **state):
+        return end(GROWING._replace(**state), verdict).state.outcome.silent
+
+    assert silent(Verdict.NO_QUORUM, asks=2) == ("n0", "n1", "n2")
+    assert silent(Verdict.NO_QUORUM, asks=1) == ()
+    assert silent(Verdict.NO_QUORUM, asks=2, phase=Phase.YIELD) == ()
+    assert silent(Verdict.NOTHING, asks=2) == ()
