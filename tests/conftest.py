@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from tests.simulator.sessions import simulated as simulated
+
 # Fixtures for all tests, and the hook that reports their logs.
 from tests.support.clusters import (  # noqa: F401
     _module_clusters,

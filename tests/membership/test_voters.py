@@ -3,70 +3,26 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import cast
 
 import pytest
 
-from polity_cli.client import broadcast
-from polity_cli.client.session import Session
 from polity_cli.config.settings import ReconcileSettings
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.electorate import Electorate, Enrolled
+from polity_cli.consensus.electorate import Enrolled
 from polity_cli.consensus.enrolment import Wish
+from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.errors import BadInput, NoQuorum, OutcomeUnknown, Unfit
 from polity_cli.membership import voters
 from polity_cli.membership.reconcile import reconcile
-from polity_cli.transport.port import Node
 from polity_cli.wire import electorate_codec
-from tests.simulator.cluster import Cluster, founded, roll
+from tests.simulator.cluster import roll
 from tests.simulator.electorates import voter_id
 
 
-class FakeSession:
-    """The part of a session that changes of the electorate use, on the simulated network."""
-
-    def __init__(self, cluster: Cluster, record: Electorate, node: str, seed: int = 1) -> None:
-        self.node = node
-        self.namespace = "polity"
-        self.ledger = None
-        self.cluster = cluster
-        self.record = record
-        self.operations = cluster.operations()
-
-    def electorate(self, *, timeout_s: float) -> Electorate:
-        return self.record
-
-    def reread(self) -> Electorate:
-        return self.record
-
-    def adopt(self, record: Electorate) -> None:
-        self.record = record
-
-    def members(self) -> tuple[Node, ...]:
-        return self.cluster.members()
-
-
-@pytest.fixture(autouse=True)
-def clocks(monkeypatch: pytest.MonkeyPatch) -> list[Cluster]:
-    """Deadlines use the clock of the latest network."""
-    clusters: list[Cluster] = []
-    monkeypatch.setattr(broadcast, "monotonic", lambda: clusters[-1].clock())
-    return clusters
-
-
-def session(
-    clusters: list[Cluster], cluster: Cluster, record: Electorate, node: str, seed: int = 1
-) -> Session:
-    clusters.append(cluster)
-    return cast(Session, FakeSession(cluster, record, node, seed))
-
-
-def test_a_change_by_another_node_is_considered_before_the_next_one(
-    clocks: list[Cluster],
-) -> None:
-    cluster, record = founded(5)
+def test_a_change_by_another_node_is_considered_before_the_next_one(simulated) -> None:
+    cluster = simulated(5, rule=SimpleMajority)
     cluster.kill("n5")
-    one, two = (session(clocks, cluster, record, f"n{n}", n) for n in (3, 4))
+    one, two = (cluster.session(f"n{n}") for n in (3, 4))
     first, second = (voters.voter_list(it, timeout_s=5) for it in (one, two))
     wishes = [voters.wish_to_remove([name], first) for name in ("n1", "n2")]
     assert [voters.plan(wish, first).lacks for wish in wishes] == [0, 0]
@@ -80,11 +36,9 @@ def test_a_change_by_another_node_is_considered_before_the_next_one(
         voters.carry_out(two, wishes[1], found, timeout_s=5, may_block=True)
 
 
-def test_slow_voters_are_asked_again_before_a_change_is_refused(
-    clocks: list[Cluster],
-) -> None:
-    cluster, record = founded(5)
-    it = session(clocks, cluster, record, "n1")
+def test_slow_voters_are_asked_again_before_a_change_is_refused(simulated) -> None:
+    cluster = simulated(5, rule=SimpleMajority)
+    it = cluster.session("n1")
     cluster.down.update({"n2", "n3", "n4"})
     found = voters.voter_list(it, timeout_s=5)
     wish = voters.wish_to_remove(["n5"], found)
@@ -101,19 +55,17 @@ def test_slow_voters_are_asked_again_before_a_change_is_refused(
     assert voters.carry_out(it, wish, found, timeout_s=20).electorate.epoch == 3
 
 
-def test_a_proposed_change_without_a_decision_is_unknown(
-    clocks: list[Cluster],
-) -> None:
-    cluster, record = founded(3, 4)
+def test_a_proposed_change_without_a_decision_is_unknown(simulated) -> None:
+    cluster = simulated(3, 4, rule=SimpleMajority)
 
     def on_ask(message: m.Query) -> None:
         if isinstance(message, m.Accept):
             # One voter reports that the record is chosen. After that, no voter answers.
-            cluster.enter(record.joint_with(roll(1, 2, 3, 4)), "n3")
+            cluster.enter(cluster.record.joint_with(roll(1, 2, 3, 4)), "n3")
         elif isinstance(message, m.Fetch):
             cluster.down.update(cluster.voters())
 
-    it = session(clocks, cluster, record, "n1")
+    it = cluster.session("n1")
     found = voters.voter_list(it, timeout_s=5)
     cluster.on_ask = on_ask
     wish = Wish(enrol=(Enrolled(voter_id(4), "n4"),))
@@ -121,9 +73,9 @@ def test_a_proposed_change_without_a_decision_is_unknown(
         voters.carry_out(it, wish, found, timeout_s=8)
 
 
-def test_a_change_without_a_quorum_cannot_take_effect_later(clocks: list[Cluster]) -> None:
-    cluster, record = founded(3, 4)
-    it = session(clocks, cluster, record, "n1")
+def test_a_change_without_a_quorum_cannot_take_effect_later(simulated) -> None:
+    cluster = simulated(3, 4, rule=SimpleMajority)
+    it = cluster.session("n1")
     found = voters.voter_list(it, timeout_s=5)
     cluster.down.update({"n2", "n3"})
     with pytest.raises(NoQuorum) as caught:
@@ -131,16 +83,14 @@ def test_a_change_without_a_quorum_cannot_take_effect_later(clocks: list[Cluster
     assert "this command cannot take effect later" in caught.value.hint
 
 
-def test_a_node_that_missed_a_change_asks_a_quorum_first(
-    clocks: list[Cluster],
-) -> None:
-    cluster, record = founded(4)
+def test_a_node_that_missed_a_change_asks_a_quorum_first(simulated) -> None:
+    cluster = simulated(4, rule=SimpleMajority)
     cluster.down.add("n4")
-    first = session(clocks, cluster, record, "n1")
+    first = cluster.session("n1")
     found = voters.voter_list(first, timeout_s=5)
     voters.carry_out(first, voters.wish_to_remove(["n4"], found), found, timeout_s=20)
     cluster.down = {"n1", "n2", "n3"}
-    late = session(clocks, cluster, record, "n4", 2)
+    late = cluster.session("n4")
     found = voters.voter_list(late, timeout_s=5)
     with pytest.raises(NoQuorum):
         voters.carry_out(late, voters.wish_to_add(late, ["n4"], found), found, timeout_s=3)
@@ -151,9 +101,9 @@ def test_a_node_that_missed_a_change_asks_a_quorum_first(
     assert electorate_codec.decode_record(entered.record(entered.me().digest) or b"") == changed.electorate
 
 
-def test_a_voter_cannot_replace_another_one(clocks: list[Cluster]) -> None:
-    cluster, record = founded(3, 4)
-    it = session(clocks, cluster, record, "n1")
+def test_a_voter_cannot_replace_another_one(simulated) -> None:
+    cluster = simulated(3, 4, rule=SimpleMajority)
+    it = cluster.session("n1")
     found = voters.voter_list(it, timeout_s=5)
     with pytest.raises(BadInput, match="n2 is a voter already"):
         voters.wish_to_replace(it, "n3", "n2", found)
@@ -163,10 +113,10 @@ def test_a_voter_cannot_replace_another_one(clocks: list[Cluster]) -> None:
 
 @pytest.mark.parametrize("is_abandoned", [False, True])
 def test_a_node_leaves_a_change_to_the_one_that_began_it(
-    clocks: list[Cluster], tmp_path: Path, is_abandoned: bool
+    simulated, tmp_path: Path, is_abandoned: bool
 ) -> None:
-    cluster, record = founded(3, 4)
-    joint = record.joint_with(roll(1, 2, 3, 4))
+    cluster = simulated(3, 4, rule=SimpleMajority)
+    joint = cluster.record.joint_with(roll(1, 2, 3, 4))
     steps = [joint] if is_abandoned else [joint, joint.completed()]
     waits: list[float] = []
 
@@ -177,7 +127,7 @@ def test_a_node_leaves_a_change_to_the_one_that_began_it(
         return False
 
     is_changed = reconcile(
-        session(clocks, cluster, record, "n2"),
+        cluster.session("n2"),
         ReconcileSettings(),
         state_dir=str(tmp_path),
         wait=wait,

@@ -2,61 +2,29 @@
 
 from __future__ import annotations
 
-from contextlib import closing, nullcontext
+from contextlib import closing
 from pathlib import Path
-from types import SimpleNamespace
-from typing import cast
 
 import pytest
 
-from polity_cli.client.session import Session
-from polity_cli.consensus.operation import Outcome, Verdict
+from polity_cli.consensus.messages import Accept, Prepare, Read, Renew
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import NoQuorum, OutcomeUnknown
-from polity_cli.run.held_role import HeldRole
 from polity_cli.voter.ledger import ledger_path
-from tests.run.jobs import ELECTORATE, held_role
+from tests.run.jobs import held_role
 from tests.support.ledgers import open_ledger
 
 
-class Asked:
-    """A session that records the questions."""
-
-    def __init__(self, told: Tenure | None) -> None:
-        self.asked: list[str] = []
-        self._told = told
-
-    def renew(self, role: str, term: int, lasts_s: int, *, timeout_s: float) -> None:
-        self.asked.append(f"renew {role} in term {term} for {lasts_s} s")
-
-    def who(self, role: str, *, timeout_s: float) -> Outcome:
-        self.asked.append(f"who {role}")
-        verdict = Verdict.ANSWER if self._told else Verdict.NO_QUORUM
-        return Outcome(verdict, self._told, None, frozenset(), frozenset(), 2, 3, 1)
-
-
-def test_the_lease_is_renewed_before_the_question_for_the_holder(tmp_path: Path) -> None:
-    """In the other order, the next holder could ask for leases in between and not see this one."""
-    held, session = held_role(tmp_path), Asked(VACANT)
-    assert held.confirm(cast(Session, session), timeout_s=1.0) == VACANT
-    assert session.asked == ["renew job in term 7 for 51 s", "who job"]
-    with pytest.raises(NoQuorum):
-        held.confirm(cast(Session, Asked(None)), timeout_s=1.0)
-
-
-def outcome(verdict, tenure=None):
-    return Outcome(verdict, tenure, None, frozenset(), frozenset(), 2, 3, 1)
-
-
-@pytest.mark.parametrize(
-    ("verdict", "error"), [(Verdict.NO_QUORUM, NoQuorum), (Verdict.UNKNOWN, OutcomeUnknown)]
-)
-def test_a_slot_that_no_quorum_has_confirmed_lets_no_command_begin(tmp_path, verdict, error):
-    held, session = held_role(tmp_path, slot="2026-W10"), Asked(None)
-    session.use_slot = lambda *_, **__: outcome(verdict, held.tenure)
+@pytest.mark.parametrize(("lost_at", "error"), [(Prepare, NoQuorum), (Accept, OutcomeUnknown)])
+def test_a_slot_that_no_quorum_has_confirmed_lets_no_command_begin(simulated, tmp_path, lost_at, error):
+    cluster = simulated(3)
+    won = cluster.session("n1").elect("job", slot="2026-W10", spares_slot=True).tenure
+    held = held_role(tmp_path, slot="2026-W10")._replace(tenure=won)
+    cluster.sent.clear()
+    cluster.on_ask = lambda message: isinstance(message, lost_at) and cluster.kill("n2", "n3")
     with pytest.raises(error):
-        held.use_slot(session, timeout_s=1.0)
-    assert session.asked == ["renew job in term 7 for 51 s"]
+        held.use_slot(cluster.session("n1"), timeout_s=1.0)
+    assert isinstance(cluster.sent[0], Renew)
 
 
 def test_a_later_term_of_the_same_node_belongs_to_another_run(tmp_path):
@@ -66,17 +34,16 @@ def test_a_later_term_of_the_same_node_belongs_to_another_run(tmp_path):
     assert not held.is_held_in(held.tenure._replace(holder="n2"))
 
 
-def test_the_run_file_names_the_role_until_it_is_given_back(tmp_path, monkeypatch):
-    outcomes = [outcome(Verdict.NO_QUORUM), outcome(Verdict.RECALLED)]
-    session = SimpleNamespace(
-        ledger=None, recall=lambda *_, **__: outcomes.pop(0), electorate=lambda: ELECTORATE
+def test_the_run_file_names_the_role_until_it_is_given_back(simulated, tmp_path):
+    cluster = simulated(3)
+    won = cluster.session("n1").elect("job").tenure
+    held = held_role(tmp_path)._replace(
+        settings=cluster.settings("n1"), electorate=cluster.record, tenure=won
     )
-    monkeypatch.setattr(HeldRole, "session", lambda *_: nullcontext(session))
-    held = held_role(tmp_path)
-    held.lock.write("job", 7)
-    with pytest.raises(NoQuorum):
+    held.lock.write("job", 1)
+    with cluster.without("n2", "n3"), pytest.raises(NoQuorum):
         held.give_back(timeout_s=1.0, released=True, reason="")
-    assert held.lock.read() == ("job", 7)
+    assert held.lock.read() == ("job", 1)
     assert held.give_back(timeout_s=1.0, released=True, reason="")
     assert held.lock.read() is None
 
@@ -104,3 +71,22 @@ def test_a_term_that_the_own_voter_has_only_accepted_counts_as_the_newest(tmp_pa
     ):
         transaction.save(transaction.register._replace(tenure=Tenure(8, None, b"claim--8")))
     assert held.newest_term_here() == 8
+
+
+def test_the_lease_is_renewed_before_the_question_for_the_holder(simulated, tmp_path):
+    """In the other order, the next holder could ask for leases in between and not see this one."""
+    cluster, held = simulated(3), held_role(tmp_path)
+    assert held.confirm(cluster.session("n1"), timeout_s=1.0) == VACANT
+    renew, read = cluster.sent
+    assert (renew.role, renew.term, renew.lasts_s, type(read)) == ("job", 7, 51, Read)
+    cluster.before("who", cluster.kill, "n2", "n3")
+    with pytest.raises(NoQuorum):
+        held.confirm(cluster.session("n1"), timeout_s=1.0)
+
+
+def test_a_job_asks_only_its_own_polity(simulated, tmp_path):
+    cluster = simulated(3, 4)
+    cluster.found_another("n4")
+    held = held_role(tmp_path)._replace(settings=cluster.settings("n1"), electorate=cluster.record)
+    with held.session(1.0) as session:
+        assert held.confirm(session, timeout_s=1.0) == VACANT

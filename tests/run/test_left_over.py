@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
@@ -33,6 +34,25 @@ def lock(tmp_path):
     lock.write("job", 7)
     yield lock
     lock.close()
+
+
+def test_a_role_left_held_is_given_back_although_another_polity_has_joined(simulated):
+    cluster = simulated(3, 4)
+    session, said = cluster.session("n1"), []
+    place = cluster.folder, "polity", "n1"
+    for role, term in (("known", 1), ("not known yet", 0)):
+        session.elect(role)
+        with closing(run_locks.lock_run(*place, role, agent=cluster.folder)) as lock:
+            lock.write(role, term)
+    cluster.found_another("n4")
+    give_back(session, cluster.settings("n1"), said.append)
+    recalls = {done.order.role: done.order for done in cluster.done[2:]}
+    assert {role: order.term for role, order in recalls.items()} == {"known": 1, "not known yet": None}
+    for order in recalls.values():  # not released, because processes of the command may still run
+        assert (order.final, order.released, order.reason) == (True, False, "left held by an earlier run")
+    assert not session.operations.passes_over_others
+    assert len(said) == 2
+    assert list(run_locks.orphans(*place)) == []
 
 
 def test_a_role_without_a_quorum_is_kept_for_later_and_delays_no_other(tmp_path):

@@ -5,17 +5,20 @@
     cluster.operations().list_roles(record, timeout_s=15)
 
 Nothing happens by chance unless a test sets `faults`: voters handle a message at once, in the order of their
-nodes, and each answer takes ROUND_TRIP_S. `calls.py` has short ways to run an operation.
+nodes, and each answer takes ROUND_TRIP_S. `calls.py` has short ways to run an operation, and
+`sessions.py` lets whole sessions and commands reach the cluster.
 """
 
 from __future__ import annotations
+
+from contextlib import contextmanager
 
 from polity_cli.client.operations import OperationRunner
 from polity_cli.consensus.electorate import Enrolled, Roll, first_record
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.voter import handler
 from polity_cli.wire import codec
-from tests.simulator.electorates import POLITY, enter, voter_id
+from tests.simulator.electorates import MAJORITY, POLITY, enter, voter_id
 from tests.simulator.faults import Delay, Drop, Duplicate, Parcel, Route, Way
 from tests.simulator.memory_ledger import MemoryLedger
 from tests.simulator.network import Seeded, SimNet
@@ -41,7 +44,7 @@ class Cluster(SimNet):
         for number, node in enumerate(node_names(nodes) if isinstance(nodes, int) else nodes, 1):
             self.add(node, MemoryLedger(voter_id(number), self.clock))
         self.draws = Seeded(seed)
-        self.network = _Port(self, "")
+        self.network = ClusterPort(self, "")
         self.message_bytes, self.answer_s = codec.QUERY_BYTES, 0.0
         self.sent, self.news = [], []
         self.heal()
@@ -56,6 +59,27 @@ class Cluster(SimNet):
         """Stop nodes, and have Serf show them as failed at once."""
         self.down.update(nodes)
         self.status.update(dict.fromkeys(nodes, "failed"))
+
+    def revive(self, *nodes):
+        self.down.difference_update(nodes)
+        self.status.update(dict.fromkeys(nodes, "alive"))
+
+    @contextmanager
+    def without(self, *nodes):
+        """Let these nodes miss all messages of a `with` block."""
+        before, self.down = self.down, self.down | set(nodes)
+        yield
+        self.down = before
+
+    def found(self, voters, rule=SimpleMajority):
+        """Make the first nodes the voters of a polity. Returns its `record`."""
+        names = node_names(voters)
+        self.record = self.enter(self.record_of(names, rule=rule), *names)
+        return self.record
+
+    def found_another(self, *nodes):
+        """Make these nodes the voters of a second polity. Returns its record."""
+        return self.enter(self.record_of(nodes, b"polity-2", MAJORITY), *nodes)
 
     def ledgers(self):
         return [self.ledger(node) for node in self.voters()]
@@ -108,7 +132,7 @@ class Cluster(SimNet):
         return handler.answer(ledger, data, self.message_bytes if is_long else codec.RESPONSE_BYTES)
 
 
-class _Port(SimPort):
+class ClusterPort(SimPort):
     """A port that tells its cluster of each message, and lets happen all that is due at the same time."""
 
     message_bytes = property(lambda self: self._net.message_bytes)
@@ -133,8 +157,7 @@ class _Port(SimPort):
 def founded(voters, nodes=0, *, seed=1):
     """A cluster whose first nodes are the voters of a polity, and its record. It may have more `nodes`."""
     cluster = Cluster(nodes or voters, seed=seed)
-    names = node_names(voters)
-    return cluster, cluster.enter(cluster.record_of(names), *names)
+    return cluster, cluster.found(voters)
 
 
 def node_names(count):

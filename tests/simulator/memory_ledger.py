@@ -20,6 +20,9 @@ from polity_cli.wire import electorate_codec
 class MemoryLedger(Ledger):
     """Behaves like `Ledger`, but nothing outlasts the process."""
 
+    time_of_day = 0
+    """The time that new entries of the history get."""
+
     def __init__(self, voter, clock=boottime_s):
         self._me = VoterIdentity(voter, NO_POLITY, 0, b"")
         self._registers = {}
@@ -70,7 +73,6 @@ class MemoryLedger(Ledger):
         ]
 
     def history(self, role, before, limit):
-        """The same as in a ledger on disk, except that all times are 0."""
         found = [entry for (of, term, _), entry in self._history.items() if of == role and term < before]
         return sorted(found, key=lambda entry: (-entry.term, entry.claim))[:limit]
 
@@ -193,11 +195,14 @@ class MemoryTransaction(Transaction):
         self.register = register
 
     def _add_history(self, role, before, register, reason):
-        for entry in new_entries(before, register, 0, reason) if role != ELECTORATE else ():
+        at = self._ledger.time_of_day
+        for entry in new_entries(before, register, at, reason) if role != ELECTORATE else ():
             key = role, entry.term, entry.claim
             known = self._ledger._history.get(key, entry)
             self._ledger._history[key] = entry._replace(
-                is_chosen=known.is_chosen or entry.is_chosen, reason=known.reason or entry.reason
+                at=at if entry.is_chosen > known.is_chosen or entry.slot > known.slot else known.at,
+                is_chosen=known.is_chosen or entry.is_chosen,
+                reason=known.reason or entry.reason,
             )
 
     def save_page(self, digest, page, pages, data):

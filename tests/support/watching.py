@@ -13,8 +13,9 @@ from pathlib import Path
 from polity_cli.devcluster import wait_for
 from polity_cli.watch.outbox import Outbox, RoleChange
 from polity_cli.watch.sinks import DeliveryFailed
+from tests.simulator import electorates
 
-POLITY = "98a52cced82cde18"
+POLITY = electorates.POLITY.hex()
 SECRET = "0123456789abcdef0123456789abcdef"
 
 

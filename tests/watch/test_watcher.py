@@ -7,7 +7,6 @@ import os
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -20,26 +19,12 @@ from polity_cli.watch.watcher import Watcher
 from tests.support.watching import POLITY, receiver, secret_file, until
 
 
-class Cluster:
-    def __init__(self, **terms: int) -> None:
-        self.terms = terms
-
-    def ask(self, roles: frozenset[str] | None, last_term: Callable[[str, str], int | None]) -> list[Reading]:
-        names = self.terms if roles is None else roles
-        return [
-            Reading(POLITY, role, self.terms.get(role, 0), "n1" if self.terms.get(role, 0) % 2 else None)
-            for role in sorted(names)
-        ]
-
-
 @contextmanager
-def watching(
-    cluster: Cluster, folder: Path, plan: WatchSettings, lines: LineSink | None = None
-) -> Iterator[Watcher]:
+def watching(ask, folder, plan, lines=None):
     watcher = Watcher(
         plan,
         node="n9",
-        ask=cluster.ask,
+        ask=ask,
         log=lambda text: None,
         state=str(folder / "state"),
         lines=lines,
@@ -54,17 +39,13 @@ def watching(
         assert not any(worker.is_alive() for worker in watcher.workers)
 
 
-def change(watcher: Watcher, cluster: Cluster, role: str, term: int) -> None:
-    cluster.terms[role] = term
-    watcher.wake_up.wake(role, term)
-
-
 def test_each_sink_receives_all_changes_although_another_fails(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    roles, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
         monkeypatch.delenv(name)
-    cluster, log, repaired = Cluster(backup=1), tmp_path / "log", threading.Event()
+    roles.move(backup=1)
+    log, repaired = tmp_path / "log", threading.Event()
     out = (tmp_path / "out").open("wb", buffering=0)
     with receiver(lambda request: 204 if repaired.is_set() else 500) as server, out:
         plan = WatchSettings(
@@ -74,10 +55,11 @@ def test_each_sink_receives_all_changes_although_another_fails(
             every_s=600,
         )
         lines = LineSink(out.fileno(), lambda change: f"{change.role} {change.term}")
-        with watching(cluster, tmp_path, plan, lines) as watcher:
+        with watching(roles.ask, tmp_path, plan, lines) as watcher:
             for term in (2, 3):
                 until(lambda t=term: watcher.outbox.delivered("exec") == {"backup": t - 1}, "exec")  # type: ignore[misc]
-                change(watcher, cluster, "backup", term)
+                roles.move(backup=term)
+                watcher.wake_up.wake("backup", term)
             until(lambda: watcher.outbox.delivered("exec") == {"backup": 3}, "exec")
             until(lambda: watcher.outbox.delivered("stdout") == {"backup": 3}, "stdout")
             assert watcher.outbox.delivered("webhook") == {}
@@ -90,13 +72,13 @@ def test_each_sink_receives_all_changes_although_another_fails(
     assert log.read_text() == (tmp_path / "out").read_text() == "backup 1\nbackup 2\nbackup 3\n"
 
 
-PROGRAM = """
+PROGRAM = f"""
 import signal, sys
-from tests.watch.test_watcher import Cluster
-from polity_cli.watch.watcher import Watcher
 from polity_cli.config.watch import WatchSettings
-cluster = Cluster(backup=int(sys.argv[3]))
-watcher = Watcher(WatchSettings(exec=sys.argv[2], every_s=600), node="n9", ask=cluster.ask, log=print,
+from polity_cli.watch.poller import Reading
+from polity_cli.watch.watcher import Watcher
+ask = lambda *_: [Reading("{POLITY}", "backup", int(sys.argv[3]), "n1")]
+watcher = Watcher(WatchSettings(exec=sys.argv[2], every_s=600), node="n9", ask=ask, log=print,
               state=sys.argv[1], first_retry_s=0.02, longest_retry_s=0.05)
 watcher.start()
 signal.pause()
@@ -107,7 +89,7 @@ def start(folder: Path, command: str, term: int) -> subprocess.Popen[bytes]:
     return subprocess.Popen([sys.executable, "-c", PROGRAM, str(folder / "state"), command, str(term)])
 
 
-def test_after_a_kill_during_a_command_that_command_runs_again(tmp_path: Path) -> None:
+def test_after_a_kill_during_a_command_that_command_runs_again(roles, tmp_path: Path) -> None:
     up, log, go = tmp_path / "up", tmp_path / "log", tmp_path / "go"
     text = f"touch {up}; until test -e {go}; do sleep 0.02; done; echo $POLITY_TERM >>{log}"
     killed = start(tmp_path, text, 1)
@@ -118,17 +100,18 @@ def test_after_a_kill_during_a_command_that_command_runs_again(tmp_path: Path) -
         killed.wait()
     go.touch()
     until(log.exists, "the command of the killed watcher to end")
-    with watching(Cluster(backup=2), tmp_path, WatchSettings(exec=text, every_s=600)) as watcher:
+    roles.move(backup=2)
+    with watching(roles.ask, tmp_path, WatchSettings(exec=text, every_s=600)) as watcher:
         until(lambda: watcher.outbox.delivered("exec") == {"backup": 2}, "both")
     # The first command ran twice, because no watcher saw it end.
     assert log.read_text().split() == ["1", "1", "2"]
 
 
-def test_after_a_kill_pending_changes_are_delivered_before_newer_ones(tmp_path: Path) -> None:
+def test_after_a_kill_pending_changes_are_delivered_before_newer_ones(roles, tmp_path: Path) -> None:
     log, broken = tmp_path / "log", tmp_path / "broken"
     broken.touch()
     text = f"echo $POLITY_TERM >>{tmp_path}/tried; test ! -e {broken} && echo $POLITY_TERM >>{log}"
-    killed = start(tmp_path, text, 4)
+    killed = start(tmp_path, text, 3)
     try:
         until(
             lambda: len((tmp_path / "tried").read_text().split()) > 1 if (tmp_path / "tried").exists() else 0,
@@ -138,45 +121,50 @@ def test_after_a_kill_pending_changes_are_delivered_before_newer_ones(tmp_path: 
         killed.kill()
         killed.wait()
     broken.unlink()
-    with watching(Cluster(backup=9), tmp_path, WatchSettings(exec=text, every_s=600)) as watcher:
-        until(lambda: watcher.outbox.delivered("exec") == {"backup": 9}, "both")
-    assert log.read_text().split() == ["4", "9"]
+    roles.move(backup=4)
+    with watching(roles.ask, tmp_path, WatchSettings(exec=text, every_s=600)) as watcher:
+        until(lambda: watcher.outbox.delivered("exec") == {"backup": 4}, "both")
+    assert log.read_text().split() == ["3", "4"]
 
 
-def test_delivered_changes_are_not_repeated_after_a_restart(tmp_path: Path) -> None:
+def test_delivered_changes_are_not_repeated_after_a_restart(roles, tmp_path: Path) -> None:
     log = tmp_path / "log"
     plan = WatchSettings(exec=f"echo $POLITY_ROLE $POLITY_TERM >>{log}", every_s=600)
+    roles.move(backup=4)
     for _ in range(2):
-        with watching(Cluster(backup=4), tmp_path, plan) as watcher:
+        with watching(roles.ask, tmp_path, plan) as watcher:
             until(lambda w=watcher: w.outbox.delivered("exec") == {"backup": 4}, "it")  # type: ignore[misc]
-    with watching(Cluster(backup=4, primary=1), tmp_path, plan) as watcher:
+    roles.move(backup=4, primary=1)
+    with watching(roles.ask, tmp_path, plan) as watcher:
         until(lambda: watcher.outbox.delivered("exec") == {"backup": 4, "primary": 1}, "the other")
     assert log.read_text() == "backup 4\nprimary 1\n"
 
 
-def test_closing_a_watcher_ends_its_command_which_runs_again_later(tmp_path: Path) -> None:
+def test_closing_a_watcher_ends_its_command_which_runs_again_later(roles, tmp_path: Path) -> None:
     up = tmp_path / "up"
     plan = WatchSettings(exec=f"touch {up}; sleep 60", every_s=600)
-    with watching(Cluster(backup=1), tmp_path, plan) as watcher:
+    roles.move(backup=1)
+    with watching(roles.ask, tmp_path, plan) as watcher:
         until(up.exists, "the command to start")
-    with watching(Cluster(backup=1), tmp_path, WatchSettings(exec="exit 0", every_s=600)) as watcher:
+    with watching(roles.ask, tmp_path, WatchSettings(exec="exit 0", every_s=600)) as watcher:
         until(lambda: watcher.outbox.delivered("exec") == {"backup": 1}, "it")
 
 
-def test_a_closed_stdout_ends_the_watcher_if_there_is_no_other_sink(tmp_path: Path) -> None:
+def test_a_closed_stdout_ends_the_watcher_if_there_is_no_other_sink(roles, tmp_path: Path) -> None:
     for command in (None, "exit 0"):
         reading, writing = os.pipe()
         folder = tmp_path / str(command)
         lines = LineSink(writing, lambda change: "line")
-        cluster = Cluster(backup=1)
-        with watching(cluster, folder, WatchSettings(exec=command, every_s=600), lines) as watcher:
+        roles.move(backup=1)
+        with watching(roles.ask, folder, WatchSettings(exec=command, every_s=600), lines) as watcher:
             assert os.read(reading, 100) == b"line\n"
             assert watcher.failure is None
             os.close(reading)
             if command is None:
                 until(lambda w=watcher: isinstance(w.failure, SinkClosed), "the failure")  # type: ignore[misc]
             else:
-                change(watcher, cluster, "backup", 2)
+                roles.move(backup=2)
+                watcher.wake_up.wake("backup", 2)
                 until(lambda w=watcher: w.outbox.delivered("exec") == {"backup": 2}, "the other")  # type: ignore[misc]
                 assert watcher.failure is None
         os.close(writing)
@@ -187,8 +175,6 @@ def test_a_poller_that_ended_is_a_failure(tmp_path: Path, monkeypatch: pytest.Mo
         raise ZeroDivisionError
 
     monkeypatch.setattr(threading, "excepthook", lambda args: None)
-    cluster = Cluster()
-    cluster.ask = broken  # type: ignore[method-assign]
-    with watching(cluster, tmp_path, WatchSettings(exec="exit 0")) as watcher:
+    with watching(broken, tmp_path, WatchSettings(exec="exit 0")) as watcher:
         until(lambda: watcher.failure, "the failure")
         assert "poller" in str(watcher.failure)

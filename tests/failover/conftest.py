@@ -1,0 +1,24 @@
+"""The fixture that the tests of this folder share."""
+
+import pytest
+
+from polity_cli.failover import manager, schedule
+from tests.failover.managing import give
+
+
+@pytest.fixture
+def with_job(simulated, monkeypatch):
+    """Makes a cluster at the time 0 in which n1 holds the role `job`, and fails at `fails_s` if given."""
+
+    def make(fails_s=None, *, holder="n1", voters=3, nodes=3):
+        cluster = simulated(voters, nodes)
+        cluster.keep_time_of(manager)
+        monkeypatch.setattr(schedule, "_jitter", lambda: cluster.chance.uniform(0.5, 1.5))
+        if holder:
+            give(cluster, holder)
+        cluster.now_s = 0.0
+        if fails_s is not None:
+            cluster.at(fails_s, cluster.kill, "n1")
+        return cluster
+
+    return make

@@ -1,0 +1,58 @@
+"""Runs the failover service of node n2 in a simulated cluster, for the role `job`."""
+
+import os
+import select
+from contextlib import ExitStack
+from types import SimpleNamespace
+
+from polity_cli.config.failover import FailoverPolicy
+from polity_cli.consensus.operation import Purpose, Verdict
+from polity_cli.failover.service import FailoverService
+from polity_cli.system.processes import children
+from tests.simulator.calls import elect, recall
+
+_ACTIONS = {Verdict.TRANSFERRED: "take from {} {}", Verdict.RECALLED: "recall {} {}", Verdict.WON: "elect n2"}
+
+
+def give(cluster, *holders, unseen_by=()):
+    """Let an operator elect these nodes one after the other; None recalls the role."""
+    with cluster.without(*unseen_by):
+        for holder in holders:
+            outcome = (elect if holder else recall)(cluster, cluster.record, holder or "n3", role="job")
+            assert outcome.verdict in (Verdict.WON, Verdict.RECALLED)
+
+
+def manage(cluster, method="run", *, until_s=60.0, is_settled=False, **policy):
+    """Call a method of the service, and stop it at `until_s`.
+
+    Returns its `log`, the `actions` that changed the role, when the first of them began (`acted_s`), the
+    number of its `queries`, and when it ended (`ended_s`).
+    """
+
+    def wait(seconds):
+        if 0.0 < seconds < 0.1:
+            _wait_for_command(0.002)
+        cluster.sleep(seconds)
+        return cluster.now_s >= until_s
+
+    log = []
+    settings = cluster.settings("n2")._replace(roles=(FailoverPolicy("job", **policy),))
+    getattr(FailoverService(settings, wait=wait, log=log.append, is_settled=is_settled), method)()
+    acts = [done for done in cluster.done if done.outcome.verdict in _ACTIONS]
+    return SimpleNamespace(
+        log=log,
+        actions=[_ACTIONS[act.outcome.verdict].format(act.order.holder, act.order.term) for act in acts],
+        acted_s=acts[0].begun_s if acts else None,
+        queries=sum(done.order.purpose is Purpose.QUERY for done in cluster.done),
+        ended_s=cluster.now_s,
+    )
+
+
+def _wait_for_command(limit_s):
+    """Wait until one of the commands that this process has started ends; these run in real time."""
+    with ExitStack() as stack:
+        ends = [os.pidfd_open(pid) for pid in children(os.getpid())]
+        for end in ends:
+            stack.callback(os.close, end)
+        if ends:
+            select.select(ends, [], [], limit_s)

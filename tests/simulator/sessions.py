@@ -1,0 +1,147 @@
+"""A simulated cluster that the shipped code reaches as it reaches a real one: by settings and sessions.
+
+    def test_something(simulated):
+        cluster = simulated(3)                  n1 to n3 have founded a polity, and two are a quorum
+        cluster.session("n1").elect("job")
+        cluster.at(20.0, cluster.kill, "n1")
+
+Only Serf's agents, the ledgers' files and the clocks are replaced. `simulated` is a fixture for all tests.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from polity_cli.client import broadcast
+from polity_cli.client import node as node_module
+from polity_cli.client.operations import OperationRunner
+from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
+from polity_cli.consensus.operation import Order, Outcome
+from polity_cli.serf.client import SerfClient
+from polity_cli.voter.ledger import Ledger, ledger_path
+from tests.simulator.cluster import Cluster, ClusterPort
+from tests.simulator.electorates import MAJORITY
+from tests.simulator.network import Seeded
+
+
+@pytest.fixture
+def simulated(monkeypatch, tmp_path):
+    """Makes a cluster whose first nodes are the voters of a polity; with 0 voters it has no polity."""
+
+    def make(voters, nodes=0, *, rule=MAJORITY):
+        cluster = SessionCluster(nodes or voters, monkeypatch, str(tmp_path))
+        if voters:
+            cluster.found(voters, rule)
+        return cluster
+
+    return make
+
+
+class Done(NamedTuple):
+    """An operation on a role that a session has run."""
+
+    begun_s: float
+    order: Order
+    timeout_s: float
+    outcome: Outcome
+
+
+class SessionCluster(Cluster):
+    """All nodes have `folder` as their state directory. `done` are the operations of sessions so far.
+
+    Serf's agents raise the `serf_errors`, one for each call, until the list is empty.
+    """
+
+    def __init__(self, nodes, patch, folder):
+        self.folder, self.done, self.serf_errors, self._patch = folder, [], [], patch
+        super().__init__(nodes)
+        self.draws = Seeded(1, lambda: self.tick)  # rounds grow with time, as in real clusters
+        patch.setattr(SerfClient, "connect", lambda addr, **_: _Agent(self, addr.partition(":")[0]))
+        patch.setattr(node_module, "connect", lambda agent, *_: ClusterPort(self, agent.node))
+        patch.setattr(node_module, "OperationRunner", lambda port, **rest: _Runner(self, port, **rest))
+        patch.setattr(node_module, "_open_ledger", lambda _, node: self.ledger(node))
+        patch.setattr(Ledger, "open", lambda _, node, **__: self.ledger(node))
+        self.keep_time_of(broadcast)
+
+    def add(self, node, ledger=None):
+        super().add(node, ledger)
+        path = Path(ledger_path(self.folder, "polity", node))
+        path.unlink(missing_ok=True)
+        if ledger is not None:
+            ledger.path = str(path)
+            path.touch()
+
+    def members(self):
+        # The locks of runs are named after a node's address, and other tests run on this machine too.
+        return tuple(node._replace(address=self.folder) for node in super().members())
+
+    def settings(self, node):
+        return Settings(f"{node}:7373", None, self.folder, "polity", None)
+
+    def session(self, node, **options):
+        return Session(_Agent(self, node), namespace="polity", state_dir=self.folder, **options)
+
+    def keep_time_of(self, *modules):
+        """Make these modules read the simulated clock, and sleep by it."""
+        for module in modules:
+            for name, own in (("monotonic", self.clock), ("boottime_s", self.clock), ("sleep", self.sleep)):
+                if hasattr(module, name):
+                    self._patch.setattr(module, name, own)
+
+    def sleep(self, seconds):
+        self.run(self.now_s + seconds)
+
+    def at(self, at_s, act, *args, **options):
+        """Call `act` with these arguments at that time."""
+        self.call_at(at_s, lambda _: act(*args, **options))
+
+    def before(self, method, act, *args, **options):
+        """Call `act` with these arguments before the next call of this method of any session."""
+        shipped = getattr(Session, method)
+
+        def once(*call, **call_options):
+            self._patch.setattr(Session, method, shipped)
+            act(*args, **options)
+            return shipped(*call, **call_options)
+
+        self._patch.setattr(Session, method, once)
+
+
+class _Runner(OperationRunner):
+    def __init__(self, cluster, port, **options):
+        super().__init__(port, clock=cluster.clock, draws=cluster.draws, **options)
+        self._cluster = cluster
+
+    def run(self, order, electorate, *, timeout_s, **options):
+        begun_s = self._cluster.now_s
+        outcome = super().run(order, electorate, timeout_s=timeout_s, **options)
+        self._cluster.done.append(Done(begun_s, order, timeout_s, outcome))
+        return outcome
+
+
+class _Agent(AbstractContextManager):
+    """A connection to the Serf agent of a node."""
+
+    def __init__(self, cluster, node):
+        self._cluster, self.node = cluster, node
+        self._call()
+
+    def __exit__(self, *error):
+        pass
+
+    def stats(self):
+        return {"agent": {"name": self.node}}
+
+    def members_filtered(self, *, name):
+        self._call()
+        return tuple(node for node in self._cluster.members() if re.fullmatch(name, node.name))
+
+    def _call(self):
+        if self._cluster.serf_errors:
+            raise self._cluster.serf_errors.pop(0)
