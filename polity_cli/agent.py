@@ -28,6 +28,7 @@ from polity_cli.system.shortage import end_on_shortage
 from polity_cli.system.signals import on_ending
 from polity_cli.transport.endpoint import withdraw
 from polity_cli.transport.subscription import subscribe
+from polity_cli.voter.departures import Departures, query_name
 from polity_cli.voter.events import Voter
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.schema import file_of
@@ -100,6 +101,7 @@ class Agent:
                 self._handle_event,
                 stop=self._stopping,
                 on_change=self._connection_changed,
+                more=(f"query:{query_name(self._settings.namespace)}",),
                 tick_s=_TICK_S,
             )
         finally:
@@ -128,7 +130,8 @@ class Agent:
             self._ledger = Ledger.open(path, node)
             assert self._ledger is not None
             _check(self._ledger)
-            self._voter = Voter(self._ledger, self._settings.namespace, _log)
+            departures = Departures(self._settings.state_dir, self._settings.namespace, node)
+            self._voter = Voter(self._ledger, self._settings.namespace, _log, departures)
             self._exchanging = _start("exchange", lambda: self._exchange_messages(node))
         _log(f"voting as {node} with {self._ledger.path}")
         _notify_systemd(f"READY=1\nSTATUS=voting as {node}")

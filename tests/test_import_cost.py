@@ -133,7 +133,7 @@ def test_the_serf_client_imports_no_slow_modules_except_for_sockets_and_threads(
 
 
 def test_a_plain_election_imports_nothing_that_only_parsers_need():
-    rooms = "cli.plain", "cli.progress", "client.session", "serf.client", "membership.due"
+    rooms = "cli.plain", "cli.progress", "client.session", "serf.client"
     modules = modules_after(f"import {', '.join(f'polity_cli.{room}' for room in rooms)}")
     assert modules & {"click", "inspect", "json", "re", "signal", "tomllib", "typing"} == set()
 

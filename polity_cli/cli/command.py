@@ -107,6 +107,8 @@ def with_session(
         with open_session(
             settings, options.timeout, watch=progress, should_stop=lambda: interruption.signal != 0
         ) as session:
+            if command in ("found", "dissolve") or command.startswith("voters "):
+                session.start_no_checks()  # an automatic change would race the one that this command makes
             progress.members = session.members
             interruption.note_requests()
             try:

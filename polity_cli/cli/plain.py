@@ -47,8 +47,6 @@ def elect(role: str, options: Options, *, reason: str = "") -> NoReturn:
     check_role(role)
 
     def answer(invocation: Invocation, outcome: Outcome, error: PolityError | None) -> Answer:
-        from polity_cli.membership.due import reconcile_later
-
         session, tenure = invocation.session, outcome.tenure
         text = note = ""
         if error is None and tenure is not None:
@@ -61,9 +59,6 @@ def elect(role: str, options: Options, *, reason: str = "") -> NoReturn:
             from polity_cli.membership.advice import advice
 
             note = f"{founded(session.founded)}. {advice(session.founded)}".strip()
-        reconcile = reconcile_later(session, invocation.settings.reconcile, options.location.words())
-        if reconcile is not None:
-            invocation.later.append(reconcile)
         return Answer({**holder_and_term(tenure), "candidate": session.node}, text, error, note)
 
     run_operation(

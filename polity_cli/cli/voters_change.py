@@ -129,10 +129,9 @@ def sync(dry_run: bool, even_if_it_blocks: bool, options: Options) -> None:
     from polity_cli.membership import voters
 
     def wish(invocation: Invocation, found: VoterList) -> Wish:
-        from polity_cli.membership.reconcile import learn_departures, nodes_that_left
+        from polity_cli.membership.reconcile import nodes_that_left
 
         session, names = invocation.session, [e.node for e in found.electorate.voters]
-        learn_departures(session, invocation.settings)
         gone = nodes_that_left(session, names, invocation.settings.state_dir)
         return voters.wish_to_sync(session, found, gone=gone)
 
@@ -183,7 +182,7 @@ def _change(
         ]
         note = ""
         if tagged:
-            note = f"{', '.join(tagged)}: remove the voters' tag there, or agents add the node again."
+            note = f"{', '.join(tagged)}: remove the voters' tag there, or the node is added again."
         data = _data(subcommand, outcome, plan, electorate, carried, invocation.seconds())
         return Answer(data, _describe_change(electorate, outcome, carried), note=note)
 

@@ -19,8 +19,8 @@ _TICK_S = 0.5
 def reconcile(options: Options) -> None:
     """Change the electorate to match the cluster, once, as `polity agent` does regularly.
 
-    An election starts this command if it saw a difference, for nodes without an agent. The hook starts it if
-    a killed `polity run` left a role held.
+    The hook starts this command when other commands ask its voter, and if a killed `polity run` left a role
+    held.
     """
     from time import monotonic, sleep
 
@@ -28,7 +28,7 @@ def reconcile(options: Options) -> None:
     from polity_cli.cli.terminal import say
 
     def work(invocation: Invocation) -> Answer:
-        from polity_cli.membership.reconcile import learn_departures, reconcile_until_settled
+        from polity_cli.membership.reconcile import reconcile_until_settled
         from polity_cli.run.left_over import give_back
 
         session, settings = invocation.session, invocation.settings
@@ -40,8 +40,6 @@ def reconcile(options: Options) -> None:
             return invocation.interruption.signal != 0
 
         give_back(session, settings, say)
-        if settings.reconcile.tend_every_s:
-            learn_departures(session, settings)
         is_changed = reconcile_until_settled(
             session, settings.reconcile, state_dir=settings.state_dir, wait=wait, log=say
         )

@@ -18,6 +18,7 @@ from polity_cli.config.settings import namespace_words
 from polity_cli.consensus import epochs
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.quorum import SimpleMajority
+from polity_cli.consensus.rollback import NO_CHECK
 from polity_cli.errors import (
     BadInput,
     FoundingRefused,
@@ -67,6 +68,7 @@ class LocalNode:
         watch: Watch = lambda event: None,
         should_stop: Callable[[], bool] = lambda: False,
     ) -> None:
+        self.serf = serf
         self.namespace = namespace
         self.node = node_name(serf)
         self._electorate: Electorate | None = None
@@ -146,6 +148,10 @@ class LocalNode:
                         again.close()
 
         return remember
+
+    def start_no_checks(self) -> None:
+        """Keep the hooks that answer from checking the electorate, which the caller looks after itself."""
+        self._network.reminders = lambda: [NO_CHECK, *self.operations.rollbacks.reminders()]
 
     def keep_to_own_polity(self) -> None:
         """Ignore voters of another polity in the same Serf cluster, if this node belongs to a polity."""

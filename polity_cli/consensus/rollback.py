@@ -46,6 +46,8 @@ ROLLED_BACK = MAX_SERIAL + 1
 """Saved in place of the serial of a voter that was rolled back. It is higher than every serial."""
 
 REMINDER_BYTES = 16
+NO_CHECK = b"no check".ljust(REMINDER_BYTES)
+"""Sent among the reminders, it keeps hooks from checking the electorate. Earlier versions ignore it there."""
 _TAG_BYTES = 8
 _PRIME = 2**61 - 1
 

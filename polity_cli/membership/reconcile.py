@@ -8,12 +8,12 @@
     a change was started and not completed     it is completed
 
 Every change is decided by consensus, and none is made that would leave too few voters answering. Agents check
-every `tend_every_s` seconds. On nodes that have only the hook, a command about a role starts a process that
-checks, and goes on while a node that has left may still come back.
+every `tend_every_s` seconds. On nodes that have only the hook, the hook starts a process that checks
+(`voter/hook.py`), and that goes on while a node that has left may still come back.
 
-Absent nodes are recorded in a file beside the ledger, because Serf forgets them after a day and when it
-restarts, and so that the grace period continues across processes. The file's modification time shows when the
-last check was. Between checks, the hook records who leaves (`witnesses.py`).
+A file beside the ledger records since when nodes are absent, so that the grace period continues across
+processes. Its modification time shows when the last check was. Serf forgets absent nodes after a day and when
+it restarts; then only the voters know who left (`voter/departures.py`, `witnesses.py`).
 """
 
 from __future__ import annotations
@@ -22,20 +22,22 @@ import os
 from contextlib import suppress
 from time import time
 
+from polity_cli.consensus.enrolment import MOST_VOTERS
 from polity_cli.errors import BadInput
-from polity_cli.membership.due import is_due
+from polity_cli.membership.witnesses import has_left
 from polity_cli.record import Record
+from polity_cli.transport.port import Node
+from polity_cli.voter.departures import Departures
 from polity_cli.voter.schema import file_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Collection, Iterable
 
     from polity_cli.client.session import Session
-    from polity_cli.config.settings import ReconcileSettings, Settings
+    from polity_cli.config.settings import ReconcileSettings
     from polity_cli.consensus.electorate import Electorate
     from polity_cli.membership.voters import VoterList
-    from polity_cli.transport.port import Node
 
 _TIMEOUT_S = 120.0
 # One node at a time changes the electorate: each waits this long for every node whose turn is earlier.
@@ -45,7 +47,7 @@ _CHANGE_S = 15.0
 """How long another node has to complete a change that it has begun."""
 _LOCK_TIMEOUT_S = 0.1
 _UNWATCHED_S = 300.0
-"""Without a check for this long, a node that had left may have come back, and may only be cut off now."""
+"""After this long without a check, grace periods begin anew: the cluster may be starting node by node."""
 
 
 class Absences(Record):
@@ -53,23 +55,20 @@ class Absences(Record):
 
     seen: tuple[tuple[str, str, float], ...] = ()
 
+    @property
+    def left(self) -> frozenset[str]:
+        return frozenset(node for node, status, _ in self.seen if status == "left")
+
     def after(self, pause_s: float) -> Absences:
         """The absences that still count if the last check was `pause_s` seconds ago."""
         if abs(pause_s) <= _UNWATCHED_S:
             return self
         return Absences(tuple(absence for absence in self.seen if absence[1] != "left"))
 
-    def look(self, members: Iterable[Node], now_s: float, voters: Iterable[str] = ()) -> Absences:
-        """The absences as Serf shows them now, without the nodes that came back.
-
-        The `voters` that Serf has forgotten stay absent. One that was not seen to leave counts as failed,
-        because it may only be cut off.
-        """
+    def look(self, nodes: Iterable[Node], now_s: float) -> Absences:
+        """The absences among these nodes, without the nodes that came back."""
         before = {(node, status): since for node, status, since in self.seen}
-        shown = {node.name: node.status for node in members}
-        known = {node: status for node, status, _ in self.seen}
-        gone = [(node, status) for node, status in shown.items() if status in ("left", "failed")]
-        gone += [(node, known.get(node, "failed")) for node in set(voters) - shown.keys()]
+        gone = [(node.name, node.status) for node in nodes if node.status in ("left", "failed")]
         # After the clock was set back, an absence begins now, or it would last too long.
         return Absences(
             tuple(
@@ -88,7 +87,23 @@ class Absences(Record):
 
     def may_return(self, limits: ReconcileSettings, now_s: float) -> frozenset[str]:
         """The nodes that have left, but not for longer than allowed."""
-        return frozenset(node for node, status, _ in self.seen if status == "left") - self.over(limits, now_s)
+        return self.left - self.over(limits, now_s)
+
+
+def is_due(
+    electorate: Electorate, members: Iterable[Node], node: str, voter: bytes, gone: frozenset[str]
+) -> bool:
+    """Whether the electorate seems not to match the cluster, as far as `node` can tell without queries.
+
+    `voter` is the id of the node's own voter, empty if it has none.
+    """
+    enrolled = {e.node for e in electorate.voters}
+    if electorate.is_joint or enrolled & gone:
+        return True
+    if voter and node in enrolled and electorate.node_of(voter) != node:
+        return True
+    has_room = len(enrolled) < MOST_VOTERS
+    return has_room and any(m.votes and m.status == "alive" and m.name not in enrolled for m in members)
 
 
 def reconcile(
@@ -106,7 +121,8 @@ def reconcile(
     """
     electorate = session.electorate(timeout_s=_TIMEOUT_S)
     enrolled = {e.node for e in electorate.voters}
-    gone = _look(session, enrolled, state_dir, now_s()).over(limits, now_s())
+    absences = _look(session, enrolled, state_dir, now_s())
+    gone = _confirmed(session, absences, absences.over(limits, now_s()))
     found = _wait_for_turn(session, electorate, gone, wait)
     return found is not None and _match(session, found, gone, log)
 
@@ -155,21 +171,16 @@ def _match(session: Session, found: VoterList, gone: frozenset[str], log: Callab
     return False
 
 
-def learn_departures(session: Session, settings: Settings) -> None:
-    """Record what the hooks know of the voters that Serf has forgotten. Raises PolityError.
-
-    A grace period begins now, because the whole cluster may have been off and be starting node by node.
-    """
-    from polity_cli.membership.witnesses import forgotten_voters
-
-    if forgotten := forgotten_voters(session, settings):
-        _look(session, [e.node for e in session.electorate().voters], settings.state_dir, time(), forgotten)
-
-
-def nodes_that_left(session: Session, voters: Iterable[str], state_dir: str) -> frozenset[str]:
+def nodes_that_left(session: Session, voters: Collection[str], state_dir: str) -> frozenset[str]:
     """The nodes that have left Serf, and those of the `voters` that it has forgotten since."""
-    seen = _look(session, voters, state_dir, time()).seen
-    return frozenset(node for node, status, _ in seen if status == "left")
+    absences = _look(session, voters, state_dir, time())
+    return _confirmed(session, absences, absences.left)
+
+
+def _confirmed(session: Session, absences: Absences, nodes: frozenset[str]) -> frozenset[str]:
+    """These absent nodes, without those that may have come back since this node saw them leave."""
+    forgotten = (nodes & absences.left) - {node.name for node in session.members()}
+    return nodes - {name for name in forgotten if not has_left(session, name)}
 
 
 def reconcile_until_settled(
@@ -182,7 +193,7 @@ def reconcile_until_settled(
 ) -> bool:
     """Check, and again when the nodes that have left are absent for too long, unless they come back.
 
-    This is for nodes without an agent. Only one process of a node waits. Returns True if the electorate was
+    This is for nodes without an agent. Only one process of a node checks. Returns True if the electorate was
     changed.
     """
 
@@ -195,26 +206,22 @@ def reconcile_until_settled(
     def own_polity() -> bytes:
         return b"" if session.ledger is None else session.ledger.me().polity
 
-    if not limits.tend_every_s:
+    lock = take_charge(session, state_dir) if limits.tend_every_s else None
+    if lock is None:
         return False
-    polity = own_polity()
-    lock = None
     is_changed = False
     try:
+        polity = own_polity()
         while True:
             is_awaited = bool(leavers())
             is_changed |= reconcile(session, limits, state_dir=state_dir, wait=wait, log=log)
             if not is_awaited:
                 return is_changed
-            lock = lock or take_charge(session, state_dir)
-            if lock is None:
-                return is_changed
             while leavers():
                 if wait(limits.tend_every_s) or (polity and own_polity() != polity):
                     return is_changed
     finally:
-        if lock is not None:
-            os.close(lock)
+        os.close(lock)
 
 
 def take_charge(session: Session, state_dir: str) -> int | None:
@@ -239,13 +246,22 @@ def _turn(electorate: Electorate, session: Session) -> int:
     return min(names.index(session.node) if session.node in names else len(names), _MOST_TURNS)
 
 
-def _look(
-    session: Session, voters: Iterable[str], state_dir: str, now_s: float, forgotten: Iterable[Node] = ()
-) -> Absences:
-    """Find out which nodes are absent, and record it. Serf overrules the status of the `forgotten`."""
+def _look(session: Session, voters: Collection[str], state_dir: str, now_s: float) -> Absences:
+    """Find out which nodes are absent, and record it.
+
+    A voter that Serf has forgotten and that this node did not see leave counts as failed: it may be cut off.
+    """
+    nodes = {node.name: node for node in session.members()}
+    departures = Departures(state_dir, session.namespace, session.node)
+    for name in voters:
+        if name in nodes:
+            with suppress(OSError):
+                departures.see(name, nodes[name].status)
+        else:
+            nodes[name] = Node(name, "left" if name in departures else "failed", True)
     path = file_of(state_dir, session.namespace, session.node, "absences")
     known = _read(path, now_s)
-    absences = known.look([*forgotten, *session.members()], now_s, voters)
+    absences = known.look(nodes.values(), now_s)
     if absences != known:
         _write(path, absences)
     with suppress(OSError):

@@ -59,10 +59,11 @@ def subscribe(
     *,
     stop: threading.Event,
     on_change: Callable[[Change], None] = lambda change: None,
+    more: tuple[str, ...] = (),
     votes: bool = True,
     tick_s: float = 0.25,
 ) -> None:
-    """Pass the events of `namespace` to `handle` until `stop` is set, then disconnect safely.
+    """Pass the events of `namespace`, and `more`, to `handle` until `stop` is set, then disconnect safely.
 
     `handle` gets the client that received the event, and None as the event after `tick_s` of silence. Events
     go on arriving during the disconnect. A lost connection is reported to `on_change` and opened again; the
@@ -78,7 +79,7 @@ def subscribe(
 
     following = follow(
         lambda: _open_empty_streams(connect()),
-        [f"query:{namespace}", f"user:{namespace}"],
+        [f"query:{namespace}", f"user:{namespace}", *more],
         # While there is a connection, only a safe disconnect ends the subscription.
         wait=lambda timeout_s: not is_connected and stop.wait(timeout_s),
         draw=lambda: int.from_bytes(os.urandom(4), "big") / 2**32,

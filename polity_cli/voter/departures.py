@@ -1,5 +1,6 @@
-"""The hook's record of voters that left Serf and were not seen since: an empty file for each.
+"""A voter's record of the voters that left Serf and were not seen since: an empty file for each.
 
+The hook takes them from member events, and each check of the electorate from Serf's members.
 Serf forgets them after a day and when it restarts, which may be before the next command. A node whose Serf
 was down has missed who came back meanwhile, so only a quorum's records count (`membership/witnesses.py`).
 """
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 YES, NO = b"yes", b"no"
+_STATUS_AFTER = {"member-join": "alive", "member-failed": "failed", "member-leave": "left"}
 
 
 def query_name(namespace: str) -> str:
@@ -38,12 +40,17 @@ class Departures:
         os.makedirs(self._state_dir, mode=0o700, exist_ok=True)
         for line in members:
             fields = _text(line).split("\t")
-            if event == "member-leave" and f"{self._namespace}=voter" in fields[-1].split(","):
-                with suppress(FileExistsError):
-                    files.create(self._path(fields[0]), b"")
-            elif event in ("member-join", "member-failed") and fields[0] in self:
-                os.unlink(self._path(fields[0]))  # which works on a full disk too
-                files.sync(self._state_dir)
+            if event != "member-leave" or f"{self._namespace}=voter" in fields[-1].split(","):
+                self.see(fields[0], _STATUS_AFTER.get(event, ""))
+
+    def see(self, name: str, status: str) -> None:
+        """Record the status that Serf shows for a voter. Raises OSError."""
+        if status == "left" and name not in self:
+            with suppress(FileExistsError):
+                files.create(self._path(name), b"")
+        elif status in ("alive", "failed") and name in self:
+            os.unlink(self._path(name))  # which works on a full disk too
+            files.sync(self._state_dir)
 
     def answer(self, payload: bytes) -> bytes:
         """The answer to the query, whose payload is the name of a node."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from polity_cli.errors import LedgerError, SerfRequestError, SerfTimeout
 from polity_cli.serf.types import QueryEvent, UserEvent
 from polity_cli.system.log import should_log
+from polity_cli.voter.departures import Departures, query_name
 from polity_cli.voter.handler import answer
 from polity_cli.wire import codec
 
@@ -22,9 +23,12 @@ _LATE = ("response already sent", "past the deadline", "No pending queries match
 class Voter:
     """Answers events from one ledger, and counts them: `answered`, `garbled` and `failed`."""
 
-    def __init__(self, ledger: Ledger, namespace: str, log: Callable[[str], None]) -> None:
+    def __init__(
+        self, ledger: Ledger, namespace: str, log: Callable[[str], None], departures: Departures | None = None
+    ) -> None:
         self._ledger = ledger
         self._namespace = namespace
+        self._departures = departures
         self._log = log
         self.answered = 0
         self.garbled = 0
@@ -35,9 +39,13 @@ class Voter:
 
         Raises SerfUnreachable if the connection is lost, so that the caller can reconnect.
         """
-        if not isinstance(event, QueryEvent | UserEvent) or event.name != self._namespace:
+        if not isinstance(event, QueryEvent | UserEvent):
             return
-        reply = self.answer(event.payload)
+        reply = None
+        if event.name == self._namespace:
+            reply = self.answer(event.payload)
+        elif self._departures is not None and event.name == query_name(self._namespace):
+            reply = self._departures.answer(event.payload)
         if reply is None or not isinstance(event, QueryEvent):
             return
         try:

@@ -85,19 +85,20 @@ def _handle_event() -> bytes | None:
     reply = respond(ledger, message, reminders)
     if kind == "user" and _announces_vacancy(message, ledger):
         _start_failover(state_dir, namespace, kind)
-    if kind == "query" and _is_about_role(message):
+    if kind == "query" and _starts_check(message, reminders):
         _start_reconciling(state_dir, namespace, node)
     return reply
 
 
-def _is_about_role(message: Message) -> bool:
-    """Return whether a message comes from a command about one role, or about all.
+def _starts_check(message: Message, reminders: bytes) -> bool:
+    """Return whether a query starts a check of the electorate: each does, unless its sender changes that.
 
-    Messages about the electorate must start nothing, as they may come from the process that would be started.
+    The check itself is such a sender. Its long messages may have no room to say so.
     """
-    from polity_cli.consensus.messages import ListRegisters, Read, Stand
+    from polity_cli.consensus.messages import AcceptMany, Delta, Offer, PrepareMany
+    from polity_cli.consensus.rollback import NO_CHECK
 
-    return isinstance(message, ListRegisters) or (isinstance(message, Read | Stand) and message.role != "")
+    return NO_CHECK not in reminders and not isinstance(message, Offer | Delta | PrepareMany | AcceptMany)
 
 
 def _start_reconciling(state_dir: str, namespace: str, node: str) -> None:

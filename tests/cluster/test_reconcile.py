@@ -1,15 +1,18 @@
-"""Agents enrol and remove voters by themselves. Without agents, elections start that."""
+"""Agents enrol and remove voters by themselves. With hooks alone, commands start that."""
 
 from __future__ import annotations
 
 import json
+import shutil
 import time
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from polity_cli.devcluster import DevNode, wait_for
-from tests.cluster.commands import OK, ask, founded, ledger_files
+from polity_cli.voter.ledger import Ledger
+from tests.cluster.commands import OK, ask, founded, ledger_files, ledger_of
 from tests.support.clusters import ClusterFactory
 
 PATIENCE_S = 60
@@ -144,3 +147,48 @@ def test_hooks_remember_who_left_when_every_serf_has_forgotten(
 
     wait_for(is_removed, PATIENCE_S, "n5 to be removed")
     assert enrolled(n1).keys() == {"n1", "n2", "n3", "n4"}
+
+
+@pytest.mark.slow
+def test_an_agent_that_missed_the_return_of_a_node_does_not_remove_it(cluster, tmp_path):
+    config = tmp_path / "polity.toml"
+    config.write_text("[voters]\nleave_grace_s = 15\n")
+    nodes = founded(cluster(5, voters="agent", env={"POLITY_TEND": "0.5", "POLITY_CONFIG": str(config)}))
+    n1, n2, n3, n4, n5 = nodes.nodes
+    n4.leave()
+    absences = n1.state_dir / "polity@n1.absences"
+    wait_for(lambda: absences.exists() and "left" in absences.read_text(), PATIENCE_S, "n1 to see n4 leave")
+    n1.kill()
+    n4.start()
+    wait_for(lambda: {n.members()["n4"] for n in (n2, n3, n5)} == {"alive"}, PATIENCE_S, "n4 to be back")
+    n4.kill()
+    wait_for(lambda: {n.members()["n4"] for n in (n2, n3, n5)} == {"failed"}, PATIENCE_S, "n4 to fail")
+    n1.start()
+    nodes.wait_converged()
+    assert "n4" not in n1.members()
+    n5.leave()  # its time is over later than that of n4 would be
+    wait_for(lambda: "n5" not in enrolled(n2), PATIENCE_S, "n5 to be removed")
+    assert enrolled(n2).keys() == {"n1", "n2", "n3", "n4"}
+
+
+@pytest.mark.parametrize("command", ["voters", pytest.param("doctor", marks=pytest.mark.slow)])
+def test_with_hooks_a_look_at_the_voters_enrols_one_that_lost_its_ledger(cluster, command):
+    nodes = cluster(3, voters="hook", env={"POLITY_TEND": "1"})
+    n1, _, n3 = nodes.nodes
+    assert ask(n1, "found", "--expect", "3", "--min-votes", "2").code == OK
+    n3.kill()
+    shutil.rmtree(n3.state_dir)
+    n3.start()
+    nodes.wait_converged()
+    for words in (["voters", "sync", "--dry-run"], ["voters", "add", "n3", "--dry-run"], ["dissolve"]):
+        assert ask(n1, *words).data["outcome"] == "planned"
+    assert not [file for node in nodes.nodes for file in node.state_dir.glob("*.reconciled")]
+    ask(n1, command)
+
+    def is_enrolled():
+        """Reads the ledger, because a command would start a check too."""
+        with closing(Ledger.open(str(ledger_of(n1)), "n1")) as ledger:
+            return ledger.me().epoch == 3
+
+    wait_for(is_enrolled, PATIENCE_S, "n3 to be enrolled with its new ledger")
+    assert [row["answers"] for row in ask(n1, "voters").data["voters"]] == [True] * 3

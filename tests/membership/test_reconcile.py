@@ -9,8 +9,7 @@ from polity_cli.consensus.electorate import Electorate, Enrolled
 from polity_cli.consensus.enrolment import MOST_VOTERS, Wish, wish_of
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.errors import BadInput
-from polity_cli.membership.due import is_due
-from polity_cli.membership.reconcile import Absences
+from polity_cli.membership.reconcile import Absences, is_due
 from polity_cli.transport.port import Node
 from tests.simulator.cluster import roll
 from tests.simulator.electorates import POLITY, voter_id
@@ -85,24 +84,13 @@ def test_failed_nodes_stay_unless_a_limit_is_set() -> None:
     assert left.over(ReconcileSettings(strike_failed_after_s=60.0, leave_grace_s=60.0), 100.0) == NOBODY
 
 
-def test_a_voter_that_serf_has_forgotten_stays_absent_until_it_is_back() -> None:
-    limits = ReconcileSettings(leave_grace_s=100.0)
-    seen = Absences().look([Node("n3", "left", True)], 0.0, ["n1", "n3"]).look(ALIVE[:1], 50.0, ["n1", "n3"])
-    assert seen.may_return(limits, 99.0) == {"n3"}
-    assert seen.over(limits, 100.0) == {"n3"}
-    assert seen.may_return(limits, 100.0) == NOBODY
-    assert seen.look(ALIVE, 60.0, ["n1", "n3"]) == Absences()
-    assert seen.look(ALIVE[:1], 60.0, ["n1"]) == Absences(), "it is no voter any more"
-
-
-def test_a_voter_that_may_only_be_cut_off_counts_as_failed() -> None:
-    """Serf never hears of a failed node after a restart, nor of one that came back while nobody looked."""
-    left = Absences().look([Node("n3", "left", True)], 0.0, ["n3"])
-    for before in (Absences(), left.after(86400.0)):
-        unknown = before.look([], 86400.0, ["n3"])
-        assert unknown.over(ReconcileSettings(leave_grace_s=0.0), 1e9) == NOBODY
-        assert unknown.over(ReconcileSettings(strike_failed_after_s=60.0), 86460.0) == {"n3"}
-    assert left.after(20.0) == left
+def test_a_grace_period_begins_anew_after_a_long_time_without_a_check():
+    limits = ReconcileSettings(leave_grace_s=100.0, strike_failed_after_s=100.0)
+    absent = [Node("n2", "failed", True), Node("n3", "left", True)]
+    seen = Absences().look(absent, 0.0)
+    assert seen.after(20.0) == seen
+    assert (seen.may_return(limits, 99.0), seen.may_return(limits, 100.0)) == ({"n3"}, NOBODY)
+    assert seen.after(86400.0).look(absent, 86400.0).over(limits, 86400.0) == {"n2"}
 
 
 # Wishes

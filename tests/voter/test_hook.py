@@ -21,6 +21,7 @@ from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.electorate import Enrolled, first_record
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.quorum import QuorumPercentage
+from polity_cli.consensus.rollback import NO_CHECK
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.devcluster import wait_for
 from polity_cli.system import locks
@@ -351,15 +352,15 @@ def test_an_announced_vacancy_starts_the_failover_process_on_candidates(
     assert spawned == expected, "a newer term is known"
 
 
-def test_a_command_about_a_role_starts_a_look_at_the_electorate_once_a_minute(
+def test_a_command_starts_a_look_at_the_electorate_once_a_minute(
     founded: HookNode, monkeypatch: pytest.MonkeyPatch, spawned: list[tuple[str, ...]]
 ) -> None:
-    def ask(query: m.Query, tend: str | None = None) -> int:
+    def ask(query: m.Query, tend: str | None = None, reminders: tuple[bytes, ...] = ()) -> int:
         spawned.clear()
         monkeypatch.delenv("POLITY_TEND", raising=False)
         for name, value in founded.env(POLITY_TEND=tend).items():
             monkeypatch.setenv(name, value)
-        monkeypatch.setattr(hook, "_read_stdin", lambda most: codec.encode(query))
+        monkeypatch.setattr(hook, "_read_stdin", lambda most: codec.encode(query, reminders))
         assert hook._handle_event()
         assert all(command[1:3] == ("voters", "tend") for command in spawned)
         return len(spawned)
@@ -367,7 +368,7 @@ def test_a_command_about_a_role_starts_a_look_at_the_electorate_once_a_minute(
     about_role = m.Read(ATTEMPT, POLITY, 1, "leader")
     assert ask(about_role, tend="0") == 0
     # The process that is started sends such messages itself.
-    assert [ask(m.Fetch(ATTEMPT, b"", 0)), ask(m.Read(ATTEMPT, POLITY, 1, ""))] == [0, 0]
+    assert ask(m.Fetch(ATTEMPT, b"", 0), reminders=(bytes(len(NO_CHECK)), NO_CHECK)) == 0
     assert [ask(about_role), ask(about_role)] == [1, 0]
     file = founded.state_dir / "polity@n1.reconciled"
     os.utime(file, (0, 0))
@@ -377,7 +378,7 @@ def test_a_command_about_a_role_starts_a_look_at_the_electorate_once_a_minute(
     os.close(lock)
     assert ask(about_role) == 1
     file.unlink()
-    assert ask(m.ListRegisters(ATTEMPT, POLITY, 1, "")) == 1
+    assert ask(m.Fetch(ATTEMPT, b"", 0)) == 1
     file.unlink()
     file.mkdir()
     os.utime(file, (0, 0))
