@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from polity_cli.serf.client import SerfClient
 
 _TIMEOUT_S = 2.0
+_ASK_AGAIN_S = 0.2
 
 
 def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Finding]:
@@ -40,7 +41,14 @@ def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Fi
         for member in serf.members()
         if member.status == "alive" and settings.namespace in member.tags
     }
-    answered = _answers(link, codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0)), endpoints.keys())
+    question = codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0))
+    deadline_s = monotonic() + _TIMEOUT_S
+    answered = _answers(link, question, endpoints.keys())
+    listening = {name for name, endpoint in endpoints.items() if endpoint}
+    # An agent that has restarted has another token. The first question makes this node's agent look for it.
+    while (silent := listening - answered.keys()) and monotonic() < deadline_s:
+        sleep(_ASK_AGAIN_S)
+        answered |= _answers(link, question, silent)
     seen = _answers(link, ASK_STATUS + node.encode(), answered.keys() - {node})
     link.close()
     yield from _check_status(node, seen)
@@ -58,7 +66,8 @@ def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Fi
         WARN,
         f"{text}; {', '.join(sorted(closed))} only by Serf, which takes longer, because no agent "
         "answers there",
-        f"open TCP port {' and '.join(ports)} between the voters, and check that `polity agent` runs there",
+        f"check that `polity agent` runs there, and open TCP port {' and '.join(ports)} between the voters. "
+        "Agents try a closed port again after a minute",
     )
 
 

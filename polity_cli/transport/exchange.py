@@ -128,8 +128,8 @@ class Exchange:
         else:
             self._loop.call_later(_LOOK_EVERY_S, self._begin)
 
-    def _look(self) -> None:
-        """Ask Serf for the other agents, in another thread."""
+    def _look(self, *, is_regular: bool = True) -> None:
+        """Ask Serf for the other agents, in another thread. A regular look leads to the next one."""
 
         def look() -> None:
             seen = None
@@ -137,19 +137,20 @@ class Exchange:
                 with suppress(SerfError):
                     seen = self._directory.look(self._own)
             finally:  # look again later, even after a bug
-                self._loop.call(lambda: self._take(seen))
+                self._loop.call(lambda: self._take(seen, is_regular))
 
         self._directory_thread.call(look)
 
-    def _take(self, seen: Seen | None) -> None:
+    def _take(self, seen: Seen | None, is_regular: bool) -> None:
         """Update the links, and listen where Serf shows this node."""
         if seen is not None:
             self._set_links(seen.places, seen.unlinked)
             if seen.address != self._address:
                 self._listen(seen.address)
-                self._look()  # sets the tag
+                self._look(is_regular=is_regular)  # sets the tag
                 return
-        self._loop.call_later(_LOOK_EVERY_S, self._look)
+        if is_regular:
+            self._loop.call_later(_LOOK_EVERY_S, self._look)
 
     def _listen(self, address: str) -> None:
         if self._listener is not None:
@@ -250,6 +251,9 @@ class Exchange:
             if answer and last:
                 last.pop()()
 
+        links = (self._links.get(node) for node in nodes if node != self._node)
+        if not all(link and link.responds for link in links) and not self._directory_thread.waiting:
+            self._look(is_regular=False)  # an agent may have restarted, with another token
         for node in nodes or [*self._links, *self._unlinked]:
             link = self._links.get(node)
             if link is not None:

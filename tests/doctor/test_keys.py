@@ -1,0 +1,37 @@
+"""`polity doctor` half-way to another key."""
+
+from __future__ import annotations
+
+import base64
+import json
+
+from polity_cli.devcluster import wait_for
+from tests.cluster.commands import ask, wait_until_gossiped
+from tests.doctor.on_nodes import PATIENCE_S, found
+from tests.support.clusters import ClusterFactory
+
+
+def test_a_half_rotated_key_is_found_and_not_shown(cluster: ClusterFactory) -> None:
+    old, new = (base64.b64encode(letter * 16).decode() for letter in (b"o", b"n"))
+    made = cluster(2, voters="agent", serf_config={"encrypt_key": old})
+    n1, n2 = made.nodes
+
+    def wait_for_keys(level: str, words: str) -> None:
+        def is_said() -> bool:
+            answer = ask(n1, "doctor")
+            assert not any(key[:8] in json.dumps(answer.data) for key in (old, new))
+            keys = found(answer, "keys")
+            return keys["level"] == level and words in keys["text"] + keys["advice"]
+
+        wait_for(is_said, PATIENCE_S, f"the doctor to say {words!r}")
+
+    wait_for_keys("ok", "one key")
+    with n1.serf() as serf:
+        serf.install_key(new)
+    wait_for_keys("warn", "on all nodes")
+    wait_until_gossiped(made)  # or the restarted node may be told again to install the key
+    n2.restart()  # without a keyring file it forgets the new key
+    made.wait_converged()
+    wait_for_keys("warn", "-install NEW")
+    n2.pause_serf()
+    wait_for_keys("ok", "not compared")
