@@ -1,4 +1,4 @@
-"""Nodes whose ledger cannot be used."""
+"""How a node finds and follows the electorate, and nodes whose ledger cannot be used."""
 
 from __future__ import annotations
 
@@ -13,11 +13,43 @@ import pytest
 
 from polity_cli.client import node as module
 from polity_cli.client.node import LocalNode
-from polity_cli.errors import LedgerError
+from polity_cli.errors import FoundingRefused, LedgerError, TwoPolities
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.schema import ledger_error
+from tests.simulator.electorates import MAJORITY
 
 SERF: Any = SimpleNamespace(addr="127.0.0.1:1", stats=lambda: {"agent": {"name": "n1"}})
+
+
+def test_a_new_node_enters_the_polity_that_it_has_asked(simulated):
+    """Otherwise new nodes could found a second polity once Serf has forgotten the voters of the first."""
+    cluster = simulated(3, 4)
+    cluster.session("n4").who("job")
+    assert cluster.ledger("n4").me().polity == cluster.record.polity
+
+
+def test_a_session_that_is_bound_to_a_polity_leaves_the_own_voter_alone(simulated):
+    """The node may have left that polity on purpose."""
+    cluster = simulated(3, 4)
+    newer = cluster.enter(cluster.record._replace(epoch=3), "n1", "n2", "n3")
+    session = cluster.session("n4", electorate=cluster.record)
+    session.who("job")
+    assert (session.electorate(), cluster.ledger("n4").me().epoch) == (newer, 0)
+
+
+def test_a_new_node_joins_neither_of_two_polities(simulated):
+    cluster = simulated(3, 5)
+    cluster.found_another("n4")
+    with pytest.raises(TwoPolities):
+        cluster.session("n5").electorate()
+
+
+def test_a_polity_of_two_voters_must_be_asked_for(simulated):
+    session = simulated(0, 2).session("n1")
+    with pytest.raises(FoundingRefused, match="at least 3 voters, but Serf shows 2: n1, n2"):
+        session.found(rule=MAJORITY)
+    record, is_new = session.found(expect=2, rule=MAJORITY)
+    assert (record.current.n, is_new, session.found()) == (2, True, (record, False))
 
 
 @pytest.mark.parametrize("when", ["as it is opened", "as it is read"])

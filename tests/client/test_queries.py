@@ -1,19 +1,213 @@
-"""Lists of roles, also if a new voter knows none of them."""
+"""Questions that decide nothing: the electorate, lists of roles and holders, roll calls and logs."""
 
+from collections.abc import Iterable
+from copy import deepcopy
 from itertools import count
 
 import pytest
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.enrolment import Wish
-from polity_cli.consensus.operation import Order, Purpose
+from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.tenure import VACANT, forgetting_claim
-from polity_cli.voter.handler import handle
-from tests.simulator.cluster import founded
+from polity_cli.errors import NoQuorum
+from polity_cli.voter import handler
+from polity_cli.wire import codec, electorate_codec
+from tests.simulator.calls import TIMEOUT_S, elect, holds, operations, recall, run
+from tests.simulator.cluster import Cluster, founded, node_names, unreliable
+from tests.simulator.electorates import POLITY, ROLE, voter_id
 
 HELD = VACANT.filled_by("n2", b"claim--1")
 ROLES = [f"role {number:02}" for number in range(30)]
+
+
+# Learning the electorate.
+
+
+@pytest.mark.parametrize("size", [3, 100])
+def test_the_electorate_is_learned_in_pages(size: int) -> None:
+    cluster, record = founded(size)
+    assert cluster.operations().learn_electorate(timeout_s=TIMEOUT_S) == record
+    fetched = {message.page for message in cluster.sent if isinstance(message, m.Fetch)}
+    assert len(fetched) == len(electorate_codec.pages(electorate_codec.encode_record(record)))
+    assert (len(fetched) > 1) == (size == 100)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_the_electorate_is_learned_although_messages_are_lost(seed: int) -> None:
+    cluster, record = founded(40, seed=seed)
+    cluster.faults = unreliable(0.3, 0.3)
+    assert cluster.operations().learn_electorate(timeout_s=TIMEOUT_S) == record
+
+
+def test_there_is_no_polity_if_no_voter_has_entered_one() -> None:
+    cluster = Cluster(5)
+    assert cluster.operations().learn_electorate(timeout_s=TIMEOUT_S) is None
+    assert cluster.now_s < 1.0, "all voters have answered"
+
+
+def test_one_voter_is_enough_to_learn_the_electorate() -> None:
+    cluster = Cluster(5)
+    record = cluster.record_of()
+    cluster.enter(record, "n5")
+    assert cluster.operations().learn_electorate(timeout_s=TIMEOUT_S) == record
+
+
+def test_slow_voters_get_time_before_the_answer_is_that_there_is_no_polity() -> None:
+    cluster = Cluster(5)
+    cluster.enter(cluster.record_of(), "n5")
+    cluster.down.add("n5")
+    assert cluster.operations().learn_electorate(timeout_s=TIMEOUT_S) is None
+    assert sum(isinstance(message, m.Fetch) for message in cluster.sent) == 3
+
+
+def test_no_answer_at_all_is_no_quorum() -> None:
+    cluster, _ = founded(5)
+    cluster.kill(*node_names(5))
+    with pytest.raises(NoQuorum, match="no voter of this cluster answered") as caught:
+        cluster.operations().learn_electorate(timeout_s=TIMEOUT_S)
+    assert "polity doctor" in caught.value.hint
+    assert cluster.now_s < TIMEOUT_S
+
+
+def test_garbage_with_a_matching_digest_is_ignored() -> None:
+    cluster, record = founded(5)
+
+    def lie(node: str, data: bytes) -> Iterable[tuple[str, bytes]]:
+        reply = codec.decode_reply(data)
+        if node == "n1" and isinstance(reply, m.Page):
+            reply = reply._replace(data=b"garbage", digest=electorate_codec.digest(b"garbage"))
+        return [(node, codec.encode(reply))]
+
+    cluster.tamper = lie
+    assert cluster.operations().learn_electorate(timeout_s=TIMEOUT_S) == record
+
+
+def test_an_error_says_that_all_records_were_unreadable() -> None:
+    cluster, _ = founded(5)
+
+    def lie(node: str, data: bytes) -> Iterable[tuple[str, bytes]]:
+        reply = codec.decode_reply(data)
+        assert isinstance(reply, m.Page)
+        future = b"\x94\x02" + reply.data[2:]
+        return [(node, codec.encode(reply._replace(data=future, digest=electorate_codec.digest(future))))]
+
+    cluster.tamper = lie
+    with pytest.raises(NoQuorum, match=r"no voter .* can read") as caught:
+        cluster.operations().learn_electorate(timeout_s=TIMEOUT_S)
+    assert "version" in caught.value.hint
+    assert cluster.network.undecodable
+
+
+@pytest.mark.parametrize(("size", "garbled"), [(5, 0), (100, 0), (100, 1)])
+def test_one_garbled_page_does_not_prevent_learning_the_record(size: int, garbled: int) -> None:
+    cluster, record = founded(size)
+
+    def lie(node: str, data: bytes) -> Iterable[tuple[str, bytes]]:
+        reply = codec.decode_reply(data)
+        if node == "n1" and isinstance(reply, m.Page) and reply.page == garbled:
+            reply = reply._replace(data=b"garbage")
+        return [(node, codec.encode(reply))]
+
+    cluster.tamper = lie
+    assert cluster.operations().learn_electorate(timeout_s=TIMEOUT_S) == record
+
+
+def test_answers_to_another_question_are_ignored() -> None:
+    cluster, record = founded(3)
+    cluster.down.update(node_names(3))
+    page = electorate_codec.encode_record(record)
+    cluster.send_answer(
+        "n1", m.Page(b"another!", voter_id(1), POLITY, 1, electorate_codec.digest(page), 0, 1, page)
+    )
+    roles = m.RoleList(b"another!", voter_id(1), POLITY, 1, ("ghost",), False)
+    for number in (1, 2, 3):
+        cluster.send_answer(f"n{number}", roles._replace(voter=voter_id(number)), after_s=3.0)
+    with pytest.raises(NoQuorum):
+        cluster.operations().learn_electorate(timeout_s=2.0)
+    with pytest.raises(NoQuorum):
+        cluster.operations().list_roles(record, timeout_s=5.0)
+
+
+# Lists of roles.
+
+
+def touch(cluster: Cluster, record: Electorate, node: str, roles: Iterable[str]) -> None:
+    """Give one voter a trace of these roles."""
+    for role in roles:
+        handler.handle(
+            cluster.ledger(node),
+            m.Prepare(b"attempt!", record.polity, record.epoch, role, Ballot(1, b"attempt!")),
+        )
+
+
+def test_hundreds_of_long_names_are_listed_although_voters_know_different_ones() -> None:
+    cluster, record = founded(5)
+    roles = [f"{number:04d}-" + "a very long name of a röle " * 4 for number in range(300)]
+    for at, role in enumerate(roles):
+        for offset in range(3):
+            touch(cluster, record, f"n{(at + offset) % 5 + 1}", [role])
+    assert cluster.operations().list_roles(record, timeout_s=600.0) == tuple(roles)
+    # Every decision has left a trace with a quorum, so two voters may be down.
+    cluster.kill("n1", "n4")
+    assert cluster.operations().list_roles(record, timeout_s=600.0) == tuple(roles)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_lists_are_complete_although_messages_are_lost(seed: int) -> None:
+    cluster, record = founded(5, seed=seed)
+    roles = [f"role-{number}" for number in range(150)]
+    for at, role in enumerate(roles):
+        for offset in range(3):
+            touch(cluster, record, f"n{(at + offset) % 5 + 1}", [role])
+    cluster.faults = unreliable(0.2, 0.2, 0.2)
+    listed = cluster.operations().list_roles(record, timeout_s=600.0)
+    assert listed == tuple(sorted(roles))
+
+
+def test_names_are_sorted_by_their_bytes() -> None:
+    cluster, record = founded(3)
+    roles = ["a", "z", "ä", "\uffee", "\U0001f600"]
+    for node in node_names(3):
+        touch(cluster, record, node, roles)
+    assert cluster.operations().list_roles(record, timeout_s=TIMEOUT_S) == tuple(roles)
+
+
+def test_a_list_of_roles_needs_a_quorum() -> None:
+    cluster, record = founded(5)
+    cluster.kill("n3", "n4", "n5")
+    cluster.add("copy", deepcopy(cluster.ledger("n3")))
+    with pytest.raises(NoQuorum, match="2 of 5 voters answered, 3 are needed; no answer from n3, n4, n5"):
+        cluster.operations().list_roles(record, timeout_s=TIMEOUT_S)
+    assert cluster.now_s < 2.0
+
+
+def test_silent_voters_are_asked_less_and_less_often() -> None:
+    def asked_s(answer_s: float) -> list[float]:
+        cluster, record = founded(5)
+        cluster.answer_s = answer_s
+        cluster.down |= {"n3", "n4", "n5"}
+        times: list[float] = []
+        cluster.on_ask = lambda message: times.append(cluster.now_s)
+        with pytest.raises(NoQuorum):
+            cluster.operations().list_roles(record, timeout_s=TIMEOUT_S)
+        return [at - times[0] for at in times]
+
+    assert asked_s(0.0) == pytest.approx([0, 0.45, 0.9, 1.35, 1.8, 2.7, 4.5, 8.1, 11.7], abs=0.03)
+    assert asked_s(0.6) == pytest.approx([0, 0.9, 1.8, 2.7, 3.6, 5.4, 9.0], abs=0.03)
+
+
+def test_a_list_of_roles_offers_the_record_to_a_voter_that_missed_the_founding() -> None:
+    cluster = Cluster(3)
+    record = cluster.record_of()
+    cluster.enter(record, "n1", "n2")
+    assert cluster.operations().list_roles(record, timeout_s=5.0) == ()
+    assert cluster.ledger("n3").me().polity == record.polity
+
+
+# Lists of holders, also if a new voter knows none of them.
 
 
 def carried_over(*, is_confirmed):
@@ -25,13 +219,15 @@ def carried_over(*, is_confirmed):
     for node in ("n2", "n3", "n4"):
         for role in ROLES:
             if is_confirmed:
-                handle(cluster.ledger(node), m.Announce(*record[:2], role, Ballot(1, b"election"), HELD))
+                handler.handle(
+                    cluster.ledger(node), m.Announce(*record[:2], role, Ballot(1, b"election"), HELD)
+                )
             accept(cluster, record, node, role, 2, HELD)
     return cluster, record
 
 
 def accept(cluster, record, node, role, number, tenure):
-    handle(
+    handler.handle(
         cluster.ledger(node), m.Accept(b"attempt1", *record[:2], role, Ballot(number, b"attempt1"), tenure)
     )
 
@@ -87,3 +283,87 @@ def test_a_voter_that_was_away_brings_back_no_holder_of_a_forgotten_role(forgott
     assert cluster.ledger("n2").roles() == ["web"]
     tenures, unsettled = listed(cluster, record)
     assert ([*tenures], unsettled) == (["web"], forgotten)
+
+
+# Roll calls, logs and the ends of commands.
+
+
+def test_a_roll_call_returns_the_voters_that_answer_and_their_records() -> None:
+    cluster, _ = founded(3)
+    cluster.down.add("n2")
+    present = cluster.operations().roll_call(timeout_s=TIMEOUT_S, enough=lambda names: len(names) >= 3)
+    assert {node: page.polity for node, page in present.items()} == {"n1": POLITY, "n3": POLITY}
+    assert len(cluster.sent) == 4, "a living voter may have missed some questions"
+    assert cluster.now_s < 2.0
+    began_s = cluster.now_s
+    cluster.down.clear()
+    assert len(cluster.operations().roll_call(timeout_s=9.0, enough=lambda names: len(names) >= 3)) == 3
+    assert cluster.now_s - began_s < 0.1
+
+
+def test_a_roll_call_waits_longer_for_awaited_nodes() -> None:
+    def present(*awaited: str) -> set[str]:
+        cluster, _ = founded(3)
+        cluster.down.add("n2")
+        cluster.on_ask = lambda message: cluster.down.clear() if len(cluster.sent) > 5 else None
+        found = cluster.operations().roll_call(
+            timeout_s=TIMEOUT_S, enough=lambda names: False, awaited=awaited
+        )
+        assert cluster.now_s < 5.0
+        return set(found)
+
+    assert present() == present("n1") == {"n1", "n3"}
+    assert present("n2") == {"n1", "n2", "n3"}
+    assert present("n9") == {"n1", "n2", "n3"}
+
+
+def test_voters_log_the_vacancy_of_a_stand_that_they_missed() -> None:
+    cluster, record = founded(5)
+    assert elect(cluster, record).verdict is Verdict.WON
+    cluster.on_ask = lambda message: setattr(
+        cluster, "down", {"n1", "n3", "n4", "n5"} if isinstance(message, m.Accept) else set()
+    )
+    recall(cluster, record, "n3", timeout_s=3.0)
+    cluster.heal()
+    assert holds(elect(cluster, record, "n2", hint=True)) == ("n2", 3)
+    cluster.kill("n2")
+    found = cluster.operations().list_tenures(record, ROLE, current=None, limit=9, timeout_s=TIMEOUT_S)
+    assert [entry.term for entry in found] == [3, 2, 1]
+
+
+def test_the_log_of_a_role_comes_from_a_quorum() -> None:
+    cluster, record = founded(5)
+    for number in range(12):
+        node = f"n{number % 5 + 1}"
+        assert elect(cluster, record, node).verdict is Verdict.WON
+        if number == 3:
+            cluster.kill("n5")
+        run(cluster, record, Purpose.RECALL, node)
+    it = operations(cluster)
+    found = it.list_tenures(record, ROLE, current=None, limit=100, timeout_s=TIMEOUT_S)
+    assert [entry.term for entry in found] == list(range(24, 0, -1))
+    assert [entry.holder for entry in found[::-1][:4]] == ["n1", None, "n2", None]
+    few = it.list_tenures(record, ROLE, current=None, limit=3, timeout_s=TIMEOUT_S)
+    assert few == found[:3]
+    assert it.list_tenures(record, "another", current=None, limit=9, timeout_s=TIMEOUT_S) == []
+    cluster.kill("n3", "n4")
+    with pytest.raises(NoQuorum, match="n3, n4, n5"):
+        it.list_tenures(record, ROLE, current=None, limit=9, timeout_s=TIMEOUT_S)
+
+
+def test_only_the_voter_of_a_node_can_say_when_a_command_ended_there() -> None:
+    cluster, _ = founded(3)
+
+    def tell(node: str, data: bytes) -> list[tuple[str, bytes]]:
+        reply = codec.decode_reply(data)
+        assert isinstance(reply, m.RunEnd)
+        return [(node, codec.encode(reply._replace(term=int(node[1:]))))]
+
+    cluster.tamper = tell
+    assert cluster.operations().ask_end(ROLE, "n2", polity=POLITY, timeout_s=TIMEOUT_S) == 2
+    other = cluster.operations().ask_end(ROLE, "n2", polity=b"polity-2", timeout_s=TIMEOUT_S)
+    assert other == 0, "the terms of another polity do not count"
+    cluster.kill("n2")
+    began = cluster.now_s
+    assert cluster.operations().ask_end(ROLE, "n2", polity=POLITY, timeout_s=TIMEOUT_S) is None
+    assert cluster.now_s - began < 1.5

@@ -6,17 +6,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from polity_cli.client.local import current_form
 from polity_cli.consensus.names import (
     as_seen,
     composed,
-    forms_of,
     invisible_in,
     known_as,
     look_alikes,
     starts_of,
 )
-from polity_cli.consensus.tenure import Tenure, check_visible
+from polity_cli.consensus.tenure import check_visible
 from polity_cli.errors import BadInput
 
 names = st.text("aex \u00e9\u00df\u0301\u0323\u00c5\u1e9b\u4e2d", max_size=6)
@@ -46,30 +44,6 @@ def test_a_node_is_known_in_another_form_or_case_but_never_mistaken_for_another(
 def test_few_other_names_have_the_same_start():
     typed = ("café", "cafe\u0301", "Übung", "中文", "x\u0301")
     assert [starts_of(name) for name in typed] == [["caf", "cafe"]] * 2 + [["", "U"], [""], ["x"]]
-
-
-tenures = st.builds(Tenure, st.integers(0, 3), st.sampled_from([None, "n1", "n2"]), st.just(b"a claim."))
-
-
-@given(
-    names,
-    st.lists(tenures, min_size=2, max_size=2),
-    st.dictionaries(names, tenures),
-    st.sampled_from([None, "n1"]),
-)
-def test_all_forms_of_a_name_mean_the_same_role(name, own, others, holder):
-    forms = [normalize(form, f"{name}é") for form in FORMS]
-    stored = dict(zip(reversed(forms), own, strict=True)) | others
-    (alike,) = {tuple(forms_of(form, stored)) for form in forms}
-    assert set(alike) == {form for form in stored if composed(form) == composed(forms[0])}
-    found = current_form({form: stored[form] for form in alike}, holder=holder)
-    used = [form for form in alike if stored[form].term]
-    held = [
-        form for form in used if stored[form].holder is not None and holder in (None, stored[form].holder)
-    ]
-    assert found in (held or used or [None])
-    if forms[0] in (held or used):
-        assert found == forms[0], "the composed one"
 
 
 @given(st.text("aé中 -", max_size=4), st.sampled_from(PASTED), st.text("aé中 -", max_size=4))

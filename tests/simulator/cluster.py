@@ -42,7 +42,7 @@ class Cluster(SimNet):
     def __init__(self, nodes, *, seed=1):
         super().__init__(self._answer_that_fits, seed=seed)
         for number, node in enumerate(node_names(nodes) if isinstance(nodes, int) else nodes, 1):
-            self.add(node, MemoryLedger(voter_id(number), self.clock))
+            self.add(node, MemoryLedger(voter_id(number), lambda: self.now_s))  # a copy keeps the clock
         self.draws = Seeded(seed)
         self.network = ClusterPort(self, "")
         self.message_bytes, self.answer_s = codec.QUERY_BYTES, 0.0

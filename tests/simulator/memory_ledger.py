@@ -74,7 +74,8 @@ class MemoryLedger(Ledger):
 
     def history(self, role, before, limit):
         found = [entry for (of, term, _), entry in self._history.items() if of == role and term < before]
-        return sorted(found, key=lambda entry: (-entry.term, entry.claim))[:limit]
+        found.sort(key=lambda entry: (-entry.term, entry.claim))
+        return found if limit < 0 else found[:limit]
 
     def last_end(self, role):
         return self._ends.get(role, 0)

@@ -13,9 +13,10 @@ from pathlib import Path
 import pytest
 
 from polity_cli.config.watch import WatchSettings
-from polity_cli.watch.poller import Reading
+from polity_cli.errors import SerfUnreachable
+from polity_cli.watch.poller import Reading, WakeUp
 from polity_cli.watch.sinks import LineSink, SinkClosed
-from polity_cli.watch.watcher import Watcher
+from polity_cli.watch.watcher import Watcher, run_in_agent
 from tests.support.watching import POLITY, receiver, secret_file, until
 
 
@@ -178,3 +179,20 @@ def test_a_poller_that_ended_is_a_failure(tmp_path: Path, monkeypatch: pytest.Mo
     with watching(broken, tmp_path, WatchSettings(exec="exit 0")) as watcher:
         until(lambda: watcher.failure, "the failure")
         assert "poller" in str(watcher.failure)
+
+
+def test_an_agent_s_watcher_waits_for_serf_and_logs_that_once(roles, tmp_path, monkeypatch):
+    monkeypatch.setattr("polity_cli.watch.watcher._RESTART_S", 0.0)
+    roles.move(backup=1)
+    roles.cluster.serf_errors += [SerfUnreachable("no Serf agent answers", hint="start it")] * 3
+    settings = roles.cluster.settings("n2")._replace(watch=WatchSettings(exec=f"touch {tmp_path}/told"))
+    stop, logged = threading.Event(), []
+    options = {"wake_up": WakeUp(), "stop": stop, "log": logged.append}
+    thread = threading.Thread(target=run_in_agent, args=(settings,), kwargs=options)
+    thread.start()
+    try:
+        until((tmp_path / "told").exists, "the command")
+        assert logged == ["cannot report changes: no Serf agent answers. start it"]
+    finally:
+        stop.set()
+        thread.join()
