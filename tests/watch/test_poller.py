@@ -259,6 +259,7 @@ def test_after_an_error_it_asks_about_all_roles(roles) -> None:
         made.wake_up.wake_for_event(announced("backup", 2), "polity")
         until(lambda: made.logged, "an error")
         roles.cluster.heal()
+        made.wake_up.wake_for_event(announced("backup", 2), "polity")
         until(lambda: len(made.seen()) == 4, "both changes")
 
 
