@@ -99,7 +99,9 @@ def test_a_lease_renewed_after_the_loss_of_the_role_does_not_extend_the_wait(clu
 
 def test_a_role_lost_before_the_start_is_not_given_back(cluster):
     cluster.before("renew", cluster.session("n3").transfer, "job", "n2")
-    assert acquire(cluster, LostElection).held is None, "there is nothing to give back"
+    acquisition = acquire(cluster, LostElection)
+    assert (acquisition.held, acquisition.noted) == (None, None), "there is nothing to give back"
+    assert cluster.now_s < 1.0, "a run without a slot does not wait for the holder"
     assert cluster.session("n2").ended("job", "n1") == 1, "others need not wait for its lease"
 
 
