@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from polity_cli.consensus.electorate import Enrolled
 from polity_cli.consensus.enrolment import Wish, wish_of
 from polity_cli.consensus.quorum import QuorumPercentage
+from polity_cli.errors import BadInput
 from tests.simulator.cluster import roll
 from tests.simulator.electorates import voter_id
 
@@ -23,3 +26,50 @@ def test_a_wish_keeps_what_another_node_has_changed_meanwhile():
     stricter = QuorumPercentage(0.7, 3)
     wish = wish_of(roll(1, 2, 3), answering={"n4": voter_id(4)}, gone=frozenset({"n1"}))
     assert wish.applied_to(roll(1, 2, 3, 5, rule=stricter)) == roll(2, 3, 4, 5, rule=stricter)
+
+
+def test_a_new_voter_replaces_the_old_one_of_its_node() -> None:
+    wanted = Wish(enrol=(Enrolled(voter_id(9), "n3"), Enrolled(voter_id(4), "n4"))).applied_to(roll(1, 2, 3))
+    assert {(e.node, e.voter) for e in wanted.voters} == {
+        ("n1", voter_id(1)),
+        ("n2", voter_id(2)),
+        ("n3", voter_id(9)),
+        ("n4", voter_id(4)),
+    }
+
+
+def test_a_wish_with_an_unsafe_rule_is_refused() -> None:
+    with pytest.raises(BadInput, match="never give"):
+        Wish(strike=frozenset({"n3"})).applied_to(roll(1, 2, 3))
+    lenient = Wish(strike=frozenset({"n3"}), rule=QuorumPercentage(0.5, 1))
+    assert lenient.applied_to(roll(1, 2, 3)).q == 2
+
+
+def test_a_wish_can_be_applied_twice() -> None:
+    wish = Wish(enrol=(Enrolled(voter_id(4), "n4"),), strike=frozenset({"n1"}))
+    once = wish.applied_to(roll(1, 2, 3))
+    assert wish.applied_to(once) == once
+
+
+def test_the_wish_enrols_nodes_that_answer_and_removes_absent_ones() -> None:
+    answering = {"n1": voter_id(1), "n2": voter_id(8), "n4": voter_id(4)}
+    wish = wish_of(roll(1, 2, 3, 5), answering=answering, gone=frozenset({"n5", "n7"}))
+    assert {e.node: e.voter for e in wish.enrol} == {"n2": voter_id(8), "n4": voter_id(4)}
+    assert wish.strike == {"n5"}
+    assert {e.node for e in wish.applied_to(roll(1, 2, 3, 5)).voters} == {"n1", "n2", "n3", "n4"}
+
+
+def test_copies_of_one_ledger_are_not_enrolled() -> None:
+    answering = {"n3": voter_id(3), "n4": voter_id(7), "n5": voter_id(7), "n6": voter_id(6)}
+    wish = wish_of(roll(1, 2, 3), answering=answering, gone=frozenset())
+    assert [e.node for e in wish.enrol] == ["n6"]
+
+
+def test_if_the_electorate_is_full_a_node_replaces_one_that_left() -> None:
+    answering = {name: voter_id(int(name[1:])) for name in ("n1", "n2", "n3", "n4", "n5")}
+    wish = wish_of(roll(1, 2, 3), answering=answering, gone=frozenset(), most=4)
+    assert [e.node for e in wish.enrol] == ["n4"]
+    del answering["n3"]
+    wish = wish_of(roll(1, 2, 3, 4), answering=answering, gone=frozenset({"n3"}), most=4)
+    assert [e.node for e in wish.enrol] == ["n5"]
+    assert wish.strike == {"n3"}

@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import shutil
+import time
+from pathlib import Path
+
 import pytest
 
 from polity_cli.config.settings import ReconcileSettings
-from polity_cli.consensus.electorate import Electorate, Enrolled
-from polity_cli.consensus.enrolment import MOST_VOTERS, Wish, wish_of
-from polity_cli.consensus.quorum import QuorumPercentage
-from polity_cli.errors import BadInput
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.enrolment import MOST_VOTERS
+from polity_cli.devcluster import wait_for
 from polity_cli.membership.reconcile import Absences, is_due
 from polity_cli.transport.port import Node
+from tests.cluster.commands import OK, ask, founded, ledger_files
+from tests.membership.on_nodes import PATIENCE_S, enrolled, identity
 from tests.simulator.cluster import roll
 from tests.simulator.electorates import POLITY, voter_id
+from tests.support.clusters import ClusterFactory
 
 STABLE = Electorate(POLITY, 1, (roll(1, 2, 3),))
 ALIVE = tuple(Node(f"n{n}", "alive", True) for n in (1, 2, 3))
@@ -93,51 +99,78 @@ def test_a_grace_period_begins_anew_after_a_long_time_without_a_check():
     assert seen.after(86400.0).look(absent, 86400.0).over(limits, 86400.0) == {"n2"}
 
 
-# Wishes
+# On real agents
 
 
-def test_a_new_voter_replaces_the_old_one_of_its_node() -> None:
-    wanted = Wish(enrol=(Enrolled(voter_id(9), "n3"), Enrolled(voter_id(4), "n4"))).applied_to(roll(1, 2, 3))
-    assert {(e.node, e.voter) for e in wanted.voters} == {
-        ("n1", voter_id(1)),
-        ("n2", voter_id(2)),
-        ("n3", voter_id(9)),
-        ("n4", voter_id(4)),
-    }
+def test_agents_enrol_new_voters_and_replace_one_that_lost_its_ledger(cluster: ClusterFactory) -> None:
+    nodes = founded(cluster(3, voters="agent", env={"POLITY_TEND": "1"}))
+    n1 = nodes.nodes[0]
+    n4 = nodes.add_node()
+    wait_for(lambda: set(enrolled(n1)) == {"n1", "n2", "n3", "n4"}, PATIENCE_S, "n4 to be enrolled")
+    before = enrolled(n1)
+    n4.kill()
+    for file in ledger_files(n4):
+        file.unlink()
+    n4.start()
+    wait_for(lambda: enrolled(n1)["n4"] != before["n4"], PATIENCE_S, "n4 to be enrolled with its new ledger")
+    assert ask(n4, "elect", "leader").code == OK
 
 
-def test_a_wish_with_an_unsafe_rule_is_refused() -> None:
-    with pytest.raises(BadInput, match="never give"):
-        Wish(strike=frozenset({"n3"})).applied_to(roll(1, 2, 3))
-    lenient = Wish(strike=frozenset({"n3"}), rule=QuorumPercentage(0.5, 1))
-    assert lenient.applied_to(roll(1, 2, 3)).q == 2
+@pytest.mark.slow
+def test_restarting_a_node_does_not_change_the_electorate(cluster: ClusterFactory) -> None:
+    nodes = founded(cluster(4, voters="agent", env={"POLITY_TEND": "0.5"}))
+    n1, *_, n4 = nodes.nodes
+    before = enrolled(n1)
+    n4.leave()
+    wait_for(
+        lambda: ask(n1, "voters").data["voters"][3]["status"] == "left", PATIENCE_S, "Serf to show n4 as left"
+    )
+    n4.start()
+    nodes.wait_converged()
+    assert ask(n1, "elect", "leader").code == OK
+    assert (enrolled(n1), ask(n1, "voters").data["epoch"]) == (before, 1)
 
 
-def test_a_wish_can_be_applied_twice() -> None:
-    wish = Wish(enrol=(Enrolled(voter_id(4), "n4"),), strike=frozenset({"n1"}))
-    once = wish.applied_to(roll(1, 2, 3))
-    assert wish.applied_to(once) == once
+@pytest.mark.slow
+def test_without_agents_commands_keep_the_voters_in_line_with_the_cluster(
+    cluster: ClusterFactory, tmp_path: Path
+) -> None:
+    config = tmp_path / "polity.toml"
+    config.write_text("[voters]\nleave_grace_s = 5\n")
+    nodes = founded(cluster(5, voters="hook", env={"POLITY_TEND": "1", "POLITY_CONFIG": str(config)}))
+    n1, n2, _, n4, n5 = nodes.nodes
+    before = identity(n4).voter.hex()  # a command would start a check, and put off the next by a minute
+    n5.leave()
+    wait_for(lambda: n2.members()["n5"] == "left", PATIENCE_S, "n2 to see n5 leave")
+    n4.kill()
+    for file in n4.state_dir.iterdir():
+        file.unlink()
+    n4.start()
+    n1.restart()
+    nodes.wait_converged()
+    assert "n5" not in n1.members(), "Serf has forgotten it"
+    assert ask(n1, "elect", "leader").code == OK
+
+    def is_in_line() -> bool:
+        time.sleep(4)  # each question starts a hook on every node
+        now = enrolled(n1)
+        return now.keys() == {"n1", "n2", "n3", "n4"} and now["n4"] != before
+
+    wait_for(is_in_line, 2 * PATIENCE_S, "n4 to be enrolled anew, and n5 to be removed")
 
 
-def test_the_wish_enrols_nodes_that_answer_and_removes_absent_ones() -> None:
-    answering = {"n1": voter_id(1), "n2": voter_id(8), "n4": voter_id(4)}
-    wish = wish_of(roll(1, 2, 3, 5), answering=answering, gone=frozenset({"n5", "n7"}))
-    assert {e.node: e.voter for e in wish.enrol} == {"n2": voter_id(8), "n4": voter_id(4)}
-    assert wish.strike == {"n5"}
-    assert {e.node for e in wish.applied_to(roll(1, 2, 3, 5)).voters} == {"n1", "n2", "n3", "n4"}
-
-
-def test_copies_of_one_ledger_are_not_enrolled() -> None:
-    answering = {"n3": voter_id(3), "n4": voter_id(7), "n5": voter_id(7), "n6": voter_id(6)}
-    wish = wish_of(roll(1, 2, 3), answering=answering, gone=NOBODY)
-    assert [e.node for e in wish.enrol] == ["n6"]
-
-
-def test_if_the_electorate_is_full_a_node_replaces_one_that_left() -> None:
-    answering = {name: voter_id(int(name[1:])) for name in ("n1", "n2", "n3", "n4", "n5")}
-    wish = wish_of(roll(1, 2, 3), answering=answering, gone=NOBODY, most=4)
-    assert [e.node for e in wish.enrol] == ["n4"]
-    del answering["n3"]
-    wish = wish_of(roll(1, 2, 3, 4), answering=answering, gone=frozenset({"n3"}), most=4)
-    assert [e.node for e in wish.enrol] == ["n5"]
-    assert wish.strike == {"n3"}
+@pytest.mark.parametrize("command", ["voters", pytest.param("doctor", marks=pytest.mark.slow)])
+def test_with_hooks_a_look_at_the_voters_enrols_one_that_lost_its_ledger(cluster, command):
+    nodes = cluster(3, voters="hook", env={"POLITY_TEND": "1"})
+    n1, _, n3 = nodes.nodes
+    assert ask(n1, "found", "--expect", "3", "--min-votes", "2").code == OK
+    n3.kill()
+    shutil.rmtree(n3.state_dir)
+    n3.start()
+    nodes.wait_converged()
+    for words in (["voters", "sync", "--dry-run"], ["voters", "add", "n3", "--dry-run"], ["dissolve"]):
+        assert ask(n1, *words).data["outcome"] == "planned"
+    assert not [file for node in nodes.nodes for file in node.state_dir.glob("*.reconciled")]
+    ask(n1, command)
+    wait_for(lambda: identity(n1).epoch == 3, PATIENCE_S, "n3 to be enrolled with its new ledger")
+    assert [row["answers"] for row in ask(n1, "voters").data["voters"]] == [True] * 3

@@ -17,7 +17,6 @@ from tests.samples.test_recipes import recipe
 from tests.samples.test_use import node_json, on_all, wait_until_together
 from tests.support.needs import demand
 
-_RELEASE = "bookworm"
 _CONTENT = ("--variant=minbase", "--include=systemd-sysv,python3", "--skip=cleanup/apt")
 _INSTALLS_S = 300
 
@@ -40,15 +39,15 @@ def package() -> Path:
     return ROOT / run("scripts/package").split()[-1]
 
 
-@pytest.fixture
-def debian(package: Path, tmp_path: Path) -> Iterator[Site]:
-    """Three machines with a new Debian. /run/shared has the package and, in one file, all that it needs."""
+@pytest.fixture(params=["bookworm", "trixie"])
+def debian(request: pytest.FixtureRequest, package: Path, tmp_path: Path) -> Iterator[Site]:
+    """Three machines with Debian 12 or 13. /run/shared has the package, and all it needs in one file."""
     demand(obstacle())
     if shutil.which("mmdebstrap", path=ENV["PATH"]) is None:
         demand("there is no `mmdebstrap` here; `scripts/setup --all` installs it")
-    tree = tmp_path / _RELEASE
+    tree = tmp_path / "debian"
     try:
-        run("mmdebstrap", *_CONTENT, _RELEASE, tree)
+        run("mmdebstrap", *_CONTENT, request.param, tree)
         shutil.copy(package, tree / "srv")
         download, pack, *_ = commands("docs/operations.md", "## Installing")
         run("chroot", tree, "sh", "-ec", f"cd /srv; {download}; {pack}")

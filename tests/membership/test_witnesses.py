@@ -1,41 +1,60 @@
-"""Agents enrol and remove voters by themselves. With hooks alone, commands start that."""
+"""A voter that Serf has forgotten is removed only if a quorum saw it leave."""
 
 from __future__ import annotations
 
 import json
-import shutil
 import time
-from contextlib import closing
+from contextlib import nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.devcluster import DevNode, wait_for
-from polity_cli.voter.ledger import Ledger
-from tests.cluster.commands import OK, ask, founded, ledger_files, ledger_of
+from polity_cli.membership.witnesses import has_left
+from polity_cli.serf.types import Response
+from polity_cli.transport.port import Node
+from polity_cli.voter.departures import NO, YES
+from tests.cluster.commands import OK, ask, founded
+from tests.membership.on_nodes import PATIENCE_S, enrolled
+from tests.simulator.cluster import roll
+from tests.simulator.electorates import POLITY
 from tests.support.clusters import ClusterFactory
 
-PATIENCE_S = 60
+
+class Serf:
+    """Answers each query with the next of these rounds of answers, by node."""
+
+    def __init__(self, rounds):
+        self.rounds = list(rounds)
+
+    def query(self, name, payload, **_):
+        assert (name, payload) == ("polity/left", b"n5")
+        return nullcontext(Response(node, answer) for node, answer in self.rounds.pop(0).items())
 
 
-def enrolled(node: DevNode) -> dict[str, str]:
-    answer = ask(node, "voters")
-    assert answer.code == OK, answer
-    return {row["node"]: row["voter"] for row in answer.data["voters"] if row["enrolled"]}
-
-
-def test_agents_enrol_new_voters_and_replace_one_that_lost_its_ledger(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(3, voters="agent", env={"POLITY_TEND": "1"}))
-    n1 = nodes.nodes[0]
-    n4 = nodes.add_node()
-    wait_for(lambda: set(enrolled(n1)) == {"n1", "n2", "n3", "n4"}, PATIENCE_S, "n4 to be enrolled")
-    before = enrolled(n1)
-    n4.kill()
-    for file in ledger_files(n4):
-        file.unlink()
-    n4.start()
-    wait_for(lambda: enrolled(n1)["n4"] != before["n4"], PATIENCE_S, "n4 to be enrolled with its new ledger")
-    assert ask(n4, "elect", "leader").code == OK
+@pytest.mark.parametrize(
+    ("alive", "rounds", "expected"),
+    [
+        ("n1 n2 n3 n4", [{"n1": YES, "n2": NO, "n3": YES, "n4": YES}], True),
+        ("n1 n2 n3 n4", [{"n1": YES, "n2": YES}, {"n1": YES, "n3": YES}], True),
+        ("n1 n2 n3 n4", [{"n1": YES, "n2": YES}, {"n1": YES, "n2": YES}], False),
+        ("n1 n2 n3 n4", [{"n1": YES, "n2": NO, "n3": NO}], False),
+        ("n1 n2 n3 n9", [{"n1": YES, "n2": YES, "n9": YES, "n3": NO}], False),
+        ("n1 n2", [], False),
+    ],
+    ids=["a quorum", "a lost answer", "silence", "a return", "no voter", "too few to ask"],
+)
+def test_only_a_quorum_can_tell_that_a_node_left(alive, rounds, expected):
+    session = SimpleNamespace(
+        serf=Serf(rounds),
+        namespace="polity",
+        electorate=lambda: Electorate(POLITY, 1, (roll(1, 2, 3, 4, 5),)),
+        members=lambda: [Node(name, "alive", True) for name in alive.split()],
+    )
+    assert has_left(session, "n5") is expected
+    assert session.serf.rounds == []
 
 
 @pytest.mark.slow
@@ -54,49 +73,6 @@ def test_agents_remove_a_node_that_left_but_not_a_failed_one_though_serf_forgets
     wait_for(lambda: not {"n4", "n5"} & n1.members().keys(), PATIENCE_S, "Serf to forget n4 and n5")
     wait_for(lambda: "n4" not in enrolled(n1), PATIENCE_S, "n4 to be removed")
     assert set(enrolled(n1)) == {"n1", "n2", "n3", "n5"}
-
-
-@pytest.mark.slow
-def test_restarting_a_node_does_not_change_the_electorate(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(4, voters="agent", env={"POLITY_TEND": "0.5"}))
-    n1, *_, n4 = nodes.nodes
-    before = enrolled(n1)
-    n4.leave()
-    wait_for(
-        lambda: ask(n1, "voters").data["voters"][3]["status"] == "left", PATIENCE_S, "Serf to show n4 as left"
-    )
-    n4.start()
-    nodes.wait_converged()
-    assert ask(n1, "elect", "leader").code == OK
-    assert (enrolled(n1), ask(n1, "voters").data["epoch"]) == (before, 1)
-
-
-@pytest.mark.slow
-def test_without_agents_commands_keep_the_voters_in_line_with_the_cluster(
-    cluster: ClusterFactory, tmp_path: Path
-) -> None:
-    config = tmp_path / "polity.toml"
-    config.write_text("[voters]\nleave_grace_s = 5\n")
-    nodes = founded(cluster(5, voters="hook", env={"POLITY_TEND": "1", "POLITY_CONFIG": str(config)}))
-    n1, n2, _, n4, n5 = nodes.nodes
-    before = enrolled(n1)
-    n5.leave()
-    wait_for(lambda: n2.members()["n5"] == "left", PATIENCE_S, "n2 to see n5 leave")
-    n4.kill()
-    for file in n4.state_dir.iterdir():
-        file.unlink()
-    n4.start()
-    n1.restart()
-    nodes.wait_converged()
-    assert "n5" not in n1.members(), "Serf has forgotten it"
-    assert ask(n1, "elect", "leader").code == OK
-
-    def is_in_line() -> bool:
-        time.sleep(4)  # each question starts a hook on every node
-        now = enrolled(n1)
-        return now.keys() == {"n1", "n2", "n3", "n4"} and now["n4"] != before["n4"]
-
-    wait_for(is_in_line, 2 * PATIENCE_S, "n4 to be enrolled anew, and n5 to be removed")
 
 
 @pytest.mark.slow
@@ -169,26 +145,3 @@ def test_an_agent_that_missed_the_return_of_a_node_does_not_remove_it(cluster, t
     n5.leave()  # its time is over later than that of n4 would be
     wait_for(lambda: "n5" not in enrolled(n2), PATIENCE_S, "n5 to be removed")
     assert enrolled(n2).keys() == {"n1", "n2", "n3", "n4"}
-
-
-@pytest.mark.parametrize("command", ["voters", pytest.param("doctor", marks=pytest.mark.slow)])
-def test_with_hooks_a_look_at_the_voters_enrols_one_that_lost_its_ledger(cluster, command):
-    nodes = cluster(3, voters="hook", env={"POLITY_TEND": "1"})
-    n1, _, n3 = nodes.nodes
-    assert ask(n1, "found", "--expect", "3", "--min-votes", "2").code == OK
-    n3.kill()
-    shutil.rmtree(n3.state_dir)
-    n3.start()
-    nodes.wait_converged()
-    for words in (["voters", "sync", "--dry-run"], ["voters", "add", "n3", "--dry-run"], ["dissolve"]):
-        assert ask(n1, *words).data["outcome"] == "planned"
-    assert not [file for node in nodes.nodes for file in node.state_dir.glob("*.reconciled")]
-    ask(n1, command)
-
-    def is_enrolled():
-        """Reads the ledger, because a command would start a check too."""
-        with closing(Ledger.open(str(ledger_of(n1)), "n1")) as ledger:
-            return ledger.me().epoch == 3
-
-    wait_for(is_enrolled, PATIENCE_S, "n3 to be enrolled with its new ledger")
-    assert [row["answers"] for row in ask(n1, "voters").data["voters"]] == [True] * 3
