@@ -53,13 +53,11 @@ class Directory:
         self._log = log
         self._serf: SerfClient | None = None
         self._refusals = 0
-        self._status: dict[str, str] = {}
 
     def close(self) -> None:
         if self._serf is not None:
             self._serf.close()
         self._serf = None
-        self._status = {}
 
     def look(self, own: Endpoint | None) -> Seen | None:
         """Find the other agents, and set this agent's tag if it is missing.
@@ -67,7 +65,6 @@ class Directory:
         Returns None if Serf does not show this node.
         """
         members = self._call(lambda serf: serf.members())
-        self._status = {member.name: f"{member.status} at {member.addr}" for member in members}
         me = next((member for member in members if member.name == self._node), None)
         if me is None:
             return None
@@ -88,12 +85,10 @@ class Directory:
         return Seen(me.addr, places, frozenset(unlinked))
 
     def status_of(self, node: bytes) -> bytes:
-        """Return the status and address that Serf showed for a node at the last look; empty if it is away.
-
-        Any thread may call this.
-        """
-        status = self._status
-        return status.get(node.decode(errors="replace"), "nowhere").encode() if status else b""
+        """Return the status and address that Serf shows for a node."""
+        name = node.decode(errors="replace")
+        members = self._call(lambda serf: serf.members())
+        return next((f"{it.status} at {it.addr}" for it in members if it.name == name), "nowhere").encode()
 
     def announce(self, message: bytes) -> None:
         """Send a user event: it also reaches hooks, watchers and nodes without a voter."""

@@ -286,8 +286,17 @@ class Exchange:
             answer = self._patient_voter.answer(message)
             self._loop.call(lambda: pass_on(answer))
 
+        def tell_status() -> None:
+            status = b""
+            with suppress(SerfError):
+                status = self._directory.status_of(message.removeprefix(ASK_STATUS))
+            self._loop.call(lambda: pass_on(status))
+
         if message.startswith(ASK_STATUS):
-            pass_on(self._directory.status_of(message.removeprefix(ASK_STATUS)))
+            if self._directory_thread.waiting < _MAX_WAITING:
+                self._directory_thread.call(tell_status)
+            else:
+                pass_on(b"")
         elif not is_about_many(message):
             pass_on(self._voter.answer(message))
         elif self._patient_thread.waiting < _MAX_WAITING:

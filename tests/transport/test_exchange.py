@@ -126,6 +126,14 @@ def test_an_agent_tells_how_its_serf_shows_a_node(fast, tmp_path):
             assert answers(link, 1, number) == {"n2": status}
 
 
+def test_the_status_of_a_node_is_newer_than_the_last_look(tmp_path):
+    serf = FakeSerf("n1")
+    with agents(serf, tmp_path, "n1"):
+        serf.tags_of["n3"] = {}
+        link = AgentLink(str(tmp_path / "n1" / "socket"))
+        assert answers(link, 1, link.ask(ASK_STATUS + b"n3", ["n1"])) == {"n1": b"alive at 127.0.0.1"}
+
+
 def test_an_announcement_becomes_a_user_event(fast, tmp_path):
     serf = FakeSerf("n1")
     with agents(serf, tmp_path, "n1"):
