@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
     R = TypeVar("R", m.RoleList, m.RegisterList, m.TenureList, m.Lease, m.State)
 
+NOBODY_ANSWERED = "no voter of this cluster answered"
 _MOST_ASKS = 6
 _FEW_UNSETTLED = 2
 """If a list leaves this few roles open, a query for each is as quick as waiting for more answers."""
@@ -70,7 +71,7 @@ class Queries(Broadcaster):
         if unfounded:
             return None
         raise NoQuorum(
-            "no voter of this cluster answered",
+            NOBODY_ANSWERED,
             hint="check with `polity doctor` that voters run (the hook in Serf's configuration, or an "
             "agent), and that --namespace (POLITY_NAMESPACE) is theirs",
         )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from polity_cli.client.broadcast import two_polities
 from polity_cli.client.explain import gone_word, recall_words
 from polity_cli.client.local import known_roles
+from polity_cli.client.queries import NOBODY_ANSWERED
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
 from polity_cli.errors import PolityError
@@ -40,7 +41,14 @@ def check_electorate(
     try:
         electorate = operations.learn_electorate(timeout_s=_TIMEOUT_S)
     except PolityError as error:
-        yield Finding("electorate", FAIL, str(error), error.hint)
+        alive = [m.name for m in operations.network.members() if m.votes and m.status == "alive"]
+        advice = error.hint
+        if alive and str(error) == NOBODY_ANSWERED:
+            advice = (
+                f"Serf shows {', '.join(sorted(alive))} alive and with the voters' tag. They may be busy: "
+                "the check `voter` of `polity doctor` tells on each of them"
+            )
+        yield Finding("electorate", FAIL, str(error), advice)
         return
     members = operations.network.members()
     status = {member.name: member.status for member in members}

@@ -82,3 +82,12 @@ def test_other_nodes_tell_that_a_voter_has_another_disk():
     assert (found.level, found.text[:3]) == (WARN, "n5:")
     assert "polity voters sync" in found.advice
     assert "new ledgers" not in findings(cluster, "n5"), "the check of its enrolment tells"
+
+
+def test_voters_that_are_alive_but_silent_are_not_called_missing():
+    cluster, _ = founded(3)
+    cluster.kill("n1", "n2", "n3")
+    cluster.status |= {"n1": "alive", "n2": "alive", "n3": "failed"}
+    found = findings(cluster, "n1")["electorate"]
+    assert found.level == FAIL
+    assert found.advice.startswith("Serf shows n1, n2 alive and with the voters' tag. They may be busy")
