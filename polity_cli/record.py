@@ -11,6 +11,8 @@ their classes.
 
 from __future__ import annotations
 
+import sys
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import NamedTuple as Record
@@ -40,7 +42,8 @@ else:
             # free tuples of each size, a megabyte in an agent.
             record = tuple.__new__(self.__class__, [*map(changes.pop, self._fields, self)])
             if changes:
-                raise ValueError(f"Got unexpected field names: {list(changes)!r}")
+                kind = TypeError if sys.version_info >= (3, 13) else ValueError  # as namedtuple does
+                raise kind(f"Got unexpected field names: {list(changes)!r}")
             return record
 
         def _asdict(self):
@@ -82,7 +85,9 @@ else:
 
     class _RecordType(type):
         def __new__(meta, name, bases, body):
-            fields = tuple(body.pop("__annotations__", {}))
+            # From Python 3.14 on a function returns the annotations, unless the module has them as strings.
+            annotate = body.pop("__annotate_func__", lambda _: {})
+            fields = tuple(body.pop("__annotations__", None) or annotate(1))
             optional = [field for field in fields if field in body]
             if optional != list(fields[len(fields) - len(optional) :]):
                 raise TypeError(f"{name}: a field with a default comes before one without")

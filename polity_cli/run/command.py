@@ -34,7 +34,7 @@ class Command:
         self._parent_death = parent_death  # if it were dropped, the kernel would kill the command
         self.end_fd: int | None = None
         """Becomes readable when the first process has ended. None where a container forbids this."""
-        with suppress(OSError):
+        with suppress(OSError, AttributeError):  # some builds of Python, like conda's, lack it
             self.end_fd = os.pidfd_open(pid)
         self._term_sent_s = -inf
         """When the group last got a TERM."""

@@ -5,6 +5,7 @@ No authority signs the certificate of an agent, and it names no host: others kno
 
 from __future__ import annotations
 
+import ctypes
 import os
 import ssl
 import subprocess
@@ -16,6 +17,7 @@ from polity_cli.errors import Unfit
 SECRET_BYTES = 16
 _OPENSSL = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:{} -nodes -days 36500 -subj /CN=polity"
 _CURVE = "prime256v1"
+_MFD_CLOEXEC = 1
 
 
 def client_context() -> ssl.SSLContext:
@@ -38,7 +40,10 @@ def server_context() -> tuple[ssl.SSLContext, str]:
     except subprocess.CalledProcessError as error:
         raise Unfit(f"`openssl` failed to make a certificate: {error.stderr.strip()}") from error
     context = _context(ssl.PROTOCOL_TLS_SERVER)
-    fd = os.memfd_create("certificate")  # the key never reaches a disk
+    # The key never reaches a disk. Some builds of Python, like conda's, lack `os.memfd_create`.
+    fd = ctypes.CDLL(None, use_errno=True).memfd_create(b"certificate", _MFD_CLOEXEC)
+    if fd < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     try:
         os.write(fd, made.encode())
         context.load_cert_chain(f"/proc/self/fd/{fd}")

@@ -10,6 +10,7 @@ from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.failover.service import FailoverService
 from polity_cli.system.processes import children
 from tests.simulator.calls import elect, recall
+from tests.support.pidfd import pidfd_open
 
 _ACTIONS = {Verdict.TRANSFERRED: "take from {} {}", Verdict.RECALLED: "recall {} {}", Verdict.WON: "elect n2"}
 
@@ -51,7 +52,7 @@ def manage(cluster, method="run", *, until_s=60.0, is_settled=False, **policy):
 def _wait_for_command(limit_s):
     """Wait until one of the commands that this process has started ends; these run in real time."""
     with ExitStack() as stack:
-        ends = [os.pidfd_open(pid) for pid in children(os.getpid())]
+        ends = [pidfd_open(pid) for pid in children(os.getpid())]
         for end in ends:
             stack.callback(os.close, end)
         if ends:

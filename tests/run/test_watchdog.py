@@ -161,10 +161,13 @@ def test_what_ends_soon_after_the_command_may_finish(start: Start, tmp_path: Pat
     assert written(tmp_path / "written").strip() == "all"
 
 
-def test_without_pidfd_open_the_watchdog_polls(start: Start, tmp_path: Path) -> None:
-    """Some containers forbid pidfd_open(2)."""
+@pytest.mark.parametrize(
+    "how", ["os.pidfd_open = lambda _: os.stat('/none')", "vars(os).pop('pidfd_open', 0)"]
+)
+def test_without_pidfd_open_the_watchdog_polls(start: Start, how: str) -> None:
+    """Some containers forbid pidfd_open(2), and some builds of Python lack it."""
     forbid = (
-        "import os, runpy, sys; os.pidfd_open = lambda _: os.stat('/none'); sys.argv = sys.argv[3:]; "
+        f"import os, runpy, sys; {how}; sys.argv = sys.argv[3:]; "
         "runpy.run_module('tests.run.watchdog_process', run_name='__main__')"
     )
     runner = start(*shell("timeout 60 sleep 50 & exit 7"), user=(sys.executable, "-c", forbid))

@@ -30,6 +30,8 @@ from pathlib import Path
 from time import monotonic
 from typing import NoReturn
 
+from tests.support.pidfd import pidfd_open
+
 ROOT = Path(__file__).parents[2]
 _REQUEST_BYTES = 1 << 18
 _OF_THE_INTERPRETER = ("PYTHON", "LC_", "LANG", "LD_", "TZ")
@@ -174,7 +176,7 @@ def _serve(requests: socket.socket) -> None:
                 control = socket.socket(fileno=fds[0])
                 with contextlib.suppress(OSError):
                     control.send(str(pid).encode())
-                watched = os.pidfd_open(pid)
+                watched = pidfd_open(pid)
                 children[watched] = pid, control
                 selector.register(watched, selectors.EVENT_READ)
 
