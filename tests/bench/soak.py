@@ -9,19 +9,18 @@ from pathlib import Path
 
 from tests.bench.voters import three_voters
 
-_WINS_AND_MORE = 10
-"""The role is won, confirmed by nine more elections, and recalled."""
-
 
 def measure_long_life(report, elections):
+    """Every election is won. Nine of ten are for a new role, so that memory for each role would show too."""
     with three_voters() as (node, polity):
         pids = {"the process": os.getpid(), "its agent": node.voter_pid}
         marks = []
         began = time.monotonic()
         for number in range(1, elections + 1):
-            term = polity.run_election("role").result().term
-            if number % _WINS_AND_MORE == 0:
-                polity.run_recall_election("role", term=term).result()
+            if number % 10:
+                assert polity.run_election(f"role-{number}").result().term == 1
+            else:
+                polity.run_recall_election("role", term=polity.run_election("role").result().term).result()
             if number in (elections // 10, elections // 2, elections):
                 seen = {who: (resident_mb(pid), _open_files(pid)) for who, pid in pids.items()}
                 marks.append(seen)
