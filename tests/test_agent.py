@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import os
 import socket
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from polity_cli import agent
 from polity_cli.devcluster import wait_for
+from polity_cli.errors import LedgerError
+from polity_cli.voter.ledger import Ledger
 from tests.cluster.commands import OK, ask, founded, register_of
 from tests.support.agents import end
 from tests.support.clusters import ClusterFactory
@@ -76,3 +80,12 @@ def test_the_agent_notifies_systemd(cluster: ClusterFactory, tmp_path: Path, kin
             assert code == 0
             while received != b"STOPPING=1":
                 received = systemd.recv(1000)
+
+
+def test_an_agent_ends_if_it_cannot_write_its_ledger(tmp_path):
+    """For example if root owns the ledger and the agent runs as another user, who can only read it."""
+    with closing(Ledger.open(str(tmp_path / "ledger"), "n1")) as ledger:
+        agent._check(ledger)
+        ledger._db._connection.execute("PRAGMA query_only = ON")
+        with pytest.raises(LedgerError, match="readonly database"):
+            agent._check(ledger)

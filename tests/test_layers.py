@@ -1,4 +1,4 @@
-"""Each package imports only from packages in lower layers."""
+"""Each package imports only from packages in lower layers, and each source file has its test file."""
 
 from __future__ import annotations
 
@@ -83,3 +83,12 @@ def test_modules_import_each_other_in_no_circle():
 )
 def test_a_wrong_import_is_found(package, source):
     assert len(violations(package, source)) == 1
+
+
+def test_each_source_file_has_its_test_file():
+    tests = PACKAGE.with_name("tests")
+    sources = [path.relative_to(PACKAGE) for path in PACKAGE.rglob("*.py") if path.name != "__init__.py"]
+    wanted = {tests / path.with_name(f"test_{path.name}") for path in sources}
+    found = {path for folder in {path.parent for path in wanted} for path in folder.glob("test_*.py")}
+    about_all = {tests / f"test_{name}.py" for name in ("compatibility", "import_cost", "layers")}
+    assert found == wanted | about_all

@@ -1,6 +1,13 @@
-"""`polity voters rescue` on real agents, after most voters were lost for good."""
+"""`polity voters rescue`, after most voters were lost for good."""
 
 from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Callable
+from typing import Any
 
 import pytest
 
@@ -18,6 +25,9 @@ from tests.cluster.commands import (
     start,
     wait_until_all_know,
 )
+from tests.membership.five_voters import ROLES, Five, rows
+from tests.membership.five_voters import five as five
+from tests.simulator.electorates import POLITY
 from tests.support.clusters import ClusterFactory
 from tests.support.shapes import mismatches
 
@@ -129,3 +139,66 @@ def test_after_a_rescue_other_survivors_can_join(cluster: ClusterFactory) -> Non
     three = ok(ask(n5, "voters")).data
     assert (three["population"], three["quorum"], three["polity"]) == (3, 2, rescued["polity"])
     assert ask(n5, "who", "kept").data["term"] == 1 + TERM_JUMP
+
+
+@pytest.fixture
+def rescue_command(five: Five) -> Callable[..., subprocess.CompletedProcess[str]]:
+    clean = {k: v for k, v in os.environ.items() if not k.startswith(("SERF_", "POLITY_"))}
+    env = clean | {"POLITY_CONFIG": os.devnull, "POLITY_STATE_DIR": str(five.state)}
+
+    def command(*words: str) -> subprocess.CompletedProcess[str]:
+        argv = [sys.executable, "-m", "polity_cli", "voters", "rescue", *words]
+        return subprocess.run(argv, env=env, capture_output=True, text=True, timeout=60, check=False)
+
+    return command
+
+
+def answer(done: subprocess.CompletedProcess[str]) -> dict[str, Any]:
+    shown = json.loads(done.stdout)
+    assert mismatches(shown) == []
+    assert isinstance(shown, dict)
+    return shown
+
+
+def test_without_the_flag_nothing_is_done_and_the_error_says_what_may_be_lost(
+    five: Five, rescue_command
+) -> None:
+    before = rows(five.path)
+    for words in ((), ("--show", SURE), ("--jump", "1", SURE)):
+        done = rescue_command(*words, "--json")
+        assert done.returncode == 2, done
+        assert answer(done)["outcome"] == "error"
+        assert rows(five.path) == before
+    shown = rescue_command()
+    assert "n2, n3, n4, n5" in shown.stderr
+    assert "a rescue loses all decisions" in shown.stderr
+    assert SURE in shown.stderr
+
+
+def test_show_lists_all_roles_and_changes_nothing(five: Five, rescue_command) -> None:
+    before = rows(five.path)
+    shown = answer(rescue_command("--show", "--json"))
+    assert (shown["outcome"], shown["epoch"], shown["quorum"]) == ("shown", 1, 3)
+    assert {row["role"]: (row["holder"], row["term"], row["known"]) for row in shown["roles"]} == {
+        ROLES[0]: ("n3", 1, "confirmed"),
+        ROLES[1]: (None, 2, "confirmed"),
+        ROLES[2]: ("n4", 1, "accepted"),
+        ROLES[3]: (None, 0, "promised"),
+    }
+    text = rescue_command("--show").stdout
+    assert all(role in text for role in ROLES)
+    assert rows(five.path) == before
+
+
+def test_the_command_works_once(five: Five, rescue_command) -> None:
+    shown = answer(rescue_command(SURE, "--json", "--jump", "9"))
+    assert (shown["outcome"], shown["population"], shown["quorum"]) == ("rescued", 1, 1)
+    assert shown["old_polity"] == POLITY.hex()
+    assert {row["role"]: (row["old_term"], row["term"]) for row in shown["roles"]} == {
+        ROLES[0]: (1, 11),
+        ROLES[1]: (2, 12),
+        ROLES[2]: (1, 11),
+        ROLES[3]: (0, 10),
+    }
+    assert five.ledger("n1").me().polity.hex() == shown["polity"]
+    assert rescue_command(SURE).returncode == 8

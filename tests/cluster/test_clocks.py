@@ -13,8 +13,8 @@ import pytest
 
 from polity_cli.devcluster import DevCluster, wait_for
 from tests.cluster.commands import LOST, NO, OK, ask
-from tests.cluster.test_disk_full import lines, watching
-from tests.cluster.test_run import TIGHT, clock, end, last_alive, pid_in, running
+from tests.cluster.runs import TIGHT, clock, end, last_alive, pid_in, running
+from tests.cluster.watchers import lines, watching
 from tests.support.clocks import HOUR_S, YEAR_S, step, steppable
 
 TAKEOVER_S = 4.0

@@ -7,15 +7,15 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
-from polity_cli.devcluster import DevCluster, DevNode, wait_for
+from polity_cli.devcluster import DevCluster, wait_for
 from tests.cluster.commands import NO_QUORUM, OK, UNFIT, UNKNOWN, VACANT, ask
-from tests.cluster.test_run import TIGHT, clock, end, last_alive, pid_in, running
+from tests.cluster.runs import TIGHT, clock, end, last_alive, pid_in, running
+from tests.cluster.watchers import lines, watching
 from tests.support.disks import fill, make_room, small_disk
 from tests.support.needs import demand
 
@@ -139,23 +139,6 @@ def went_on(run: subprocess.Popen[str], *, seconds: float) -> None:
     """Whether it runs longer than it could without a confirmation by a quorum."""
     with pytest.raises(subprocess.TimeoutExpired):
         run.wait(seconds)
-
-
-def lines(path: Path) -> list[str]:
-    return [line.strip() for line in path.read_text().splitlines()] if path.exists() else []
-
-
-@contextmanager
-def watching(node: DevNode, log: Path, *words: str) -> Iterator[subprocess.Popen[str]]:
-    """Runs `polity WORDS` on a node, with its stderr in a file."""
-    with log.open("a") as file:
-        argv = [sys.executable, "-m", "polity_cli", *words]
-        process = subprocess.Popen(argv, env=node.env, stdout=subprocess.DEVNULL, stderr=file, text=True)
-    try:
-        yield process
-    finally:
-        process.kill()
-        process.wait()
 
 
 def test_a_watcher_with_a_full_disk_loses_no_change(small: Small, tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ import pytest
 from polity_cli.devcluster import DevNode, wait_for
 from polity_cli.failover.policy import turn_delay_s
 from tests.cluster.commands import LOST, NO, OK, VACANT, ask, founded, register_of
-from tests.cluster.test_run import clock, end, pid_in, running
+from tests.cluster.runs import clock, end, pid_in, running
 from tests.support.clusters import ClusterFactory
 
 PATIENCE_S = 60

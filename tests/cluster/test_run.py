@@ -11,73 +11,27 @@ import struct
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, suppress
 from ipaddress import IPv4Address
 from pathlib import Path
 
 import pytest
 
-from polity_cli.devcluster import DevCluster, DevNode, wait_for
+from polity_cli.devcluster import DevCluster, wait_for
 from polity_cli.system.processes import children, is_running
 from tests.cluster.commands import KINDS, LOST, NO, NO_QUORUM, OK, UNKNOWN, VACANT, ask, founded
+from tests.cluster.runs import TIGHT, clock, end, last_alive, pid_in, running
 from tests.netns.supervised_runs import BEHIND_A_SHELL
 from tests.support.clusters import ClusterFactory
 from tests.support.privileges import AS_NOBODY
 from tests.support.shapes import mismatches
 
 USAGE = 2
-TIGHT = ("--check", "0.5", "--grace", "3", "--kill-grace", "1")
 
 
 @pytest.fixture
 def nodes(cluster: ClusterFactory) -> DevCluster:
     return founded(cluster(3, voters="agent"))
-
-
-@contextmanager
-def running(node: DevNode, *args: str, user: Sequence[str] = ()) -> Iterator[subprocess.Popen[str]]:
-    """Runs `polity run ARGS` on a node, and kills it at the end of the block."""
-    process = subprocess.Popen(
-        [*user, sys.executable, "-m", "polity_cli", "run", *args],
-        env=node.env,
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-    )
-    try:
-        yield process
-    finally:
-        process.kill()
-        process.communicate(timeout=20)  # processes that it left may keep its streams open
-
-
-def end(process: subprocess.Popen[str], timeout_s: float = 40) -> tuple[int, str, str]:
-    out, err = process.communicate(timeout=timeout_s)
-    return process.returncode, out, err
-
-
-def clock(path: Path) -> tuple[str, ...]:
-    """A command that ignores TERM, writes its process id and then shows continuously that it is alive."""
-    return (
-        "/bin/sh",
-        "-c",
-        f"trap '' TERM; touch {path}.alive; echo $$ >{path}; "
-        f"while :; do touch {path}.alive; sleep 0.05; done",
-    )
-
-
-def pid_in(path: Path) -> int:
-    wait_for(lambda: path.exists() and path.read_text().endswith("\n"), 20, "the command to start")
-    return int(path.read_text())
-
-
-def last_alive(path: Path) -> float:
-    """Waits for the end of the command; returns the time of its last sign of life."""
-    pid = int(path.read_text())
-    wait_for(lambda: not is_running(pid), 30, "the command to end")
-    return Path(f"{path}.alive").stat().st_mtime
 
 
 def read_until(fd: int, text: bytes) -> None:
@@ -697,19 +651,6 @@ def test_impossible_time_limits_are_refused(nodes: DevCluster) -> None:
     assert "leaves no room for a confirmation every 5 s" in err
     with running(nodes["n1"], "job") as run:
         assert end(run)[0] == USAGE
-
-
-def test_a_node_can_resign_only_its_own_role(nodes: DevCluster) -> None:
-    n1, n2, _ = nodes.nodes
-    assert ask(n1, "elect", "job").code == OK
-    other = ask(n2, "resign", "job")
-    assert (other.code, other.data["outcome"], other.data["holder"]) == (NO, "guard", "n1")
-    assert other.data["error"] == "n1 holds job (term 1), so n2 cannot give it back"
-    assert ask(n1, "resign", "job", "--term", "9").code == NO
-    done = ask(n1, "resign", "job", "--term", "1")
-    assert mismatches(done.data) == []
-    assert (done.code, done.data["outcome"], done.data["term"]) == (OK, "resigned", 2)
-    assert ask(n1, "resign", "job").code == VACANT
 
 
 def test_each_slot_runs_once_in_the_whole_cluster(nodes: DevCluster, tmp_path: Path) -> None:

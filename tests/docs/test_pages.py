@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
-import click
 import pytest
 
-from polity_cli.cli.group import cli
 from tests.docs import cli_reference, json_reference
+from tests.docs.command_lines import ROOT, parse
 from tests.support.shapes import mismatches
 
-ROOT = Path(__file__).parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 _FENCE = re.compile(r"^```.*?^```$", re.MULTILINE | re.DOTALL)
 _LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
@@ -36,7 +33,7 @@ def test_every_command_has_an_example_that_is_a_command() -> None:
     for words, command in cli_reference.commands():
         example = getattr(command, "example", "")
         assert words in example, f"{words} has no example"
-        assert [_parse(line) for line in _polity_lines(example.splitlines())]
+        assert [parse(line) for line in _polity_lines(example.splitlines())]
 
 
 def test_the_page_for_developers_names_each_package() -> None:
@@ -76,7 +73,7 @@ def test_shown_commands_exist(page: Path) -> None:
     lines = [line.partition("$ ")[2] for line in _text(page).splitlines() if re.match(r"\s*(\w+ )?\$ ", line)]
     spans = re.findall(r"(?<!`)`(polity [^`]+)`(?!`)", _FENCE.sub("", _text(page)))
     for command in _polity_lines([*lines, *spans]):
-        _parse(command)
+        parse(command)
 
 
 def _polity_lines(lines: list[str]) -> Iterator[str]:
@@ -86,25 +83,6 @@ def _polity_lines(lines: list[str]) -> Iterator[str]:
             for part in _SHELL.split(whole.split(" # ")[0]):
                 if part.split()[:1] == ["polity"] and "..." not in part:
                     yield part.strip()
-
-
-def _parse(command: str) -> str:
-    """Have click parse a call without doing it; fails if there is no such command or option."""
-    name, *rest = shlex.split(command)[1:]
-    top = click.Context(cli, info_name="polity", **cli.context_settings)
-    if name.startswith("-"):
-        assert any(name in param.opts for param in cli.get_params(top)), f"`{command}`: no option {name}"
-        return command
-    try:
-        found = cli.get_command(top, name)
-        assert found is not None, f"`{command}`: there is no command {name!r}"
-        if rest:  # in running text a command may be meant as such
-            found.make_context(name, rest, parent=top)
-    except click.exceptions.Exit:
-        pass
-    except click.ClickException as error:
-        raise AssertionError(f"`{command}`: {error.format_message()}") from error
-    return command
 
 
 @pytest.mark.parametrize(

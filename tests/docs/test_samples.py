@@ -20,8 +20,7 @@ from polity_cli.config.settings import ReconcileSettings, load
 from polity_cli.config.watch import WatchSettings
 from polity_cli.run.cron import slot_of
 from polity_cli.run.job import Bounds
-from tests.docs.test_pages import ROOT
-from tests.docs.test_pages import _parse as parse
+from tests.docs.command_lines import ROOT, parse
 
 SAMPLES = ROOT / "docs" / "samples"
 _FILES = sorted(str(path.relative_to(SAMPLES)) for path in SAMPLES.rglob("*") if path.is_file())

@@ -17,7 +17,7 @@ from polity_cli.http.metrics import Durations, Metrics
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.schema import file_of
 from polity_cli.watch.outbox import Outbox
-from tests.http.test_web import AT, STATUS
+from tests.http.statuses import AT, STATUS
 from tests.support.needs import demand
 
 SAMPLES = Path(__file__).parents[2] / "docs" / "samples"

@@ -12,6 +12,7 @@ from polity_cli.http import web
 from polity_cli.http.server import Response, Server
 from polity_cli.http.web import Later, files
 from tests.docs.json_reference import HTTP
+from tests.http.statuses import STATUS
 from tests.support.browser import Browser
 from tests.support.shapes import differences
 
@@ -36,51 +37,6 @@ def test_the_page_may_load_nothing_from_elsewhere():
         headers = dict(route("").headers)
         assert headers["Content-Security-Policy"].startswith("default-src 'none'; ")
         assert "unsafe" not in headers["Content-Security-Policy"]
-
-
-AT = "2026-12-01T12:00:00Z"
-
-
-VOTER = {"voter": "00", "enrolled": True, "joins": False, "leaves": False, "set_back": False}
-
-
-STATUS = {
-    "node": "n1",
-    "outcome": "told",
-    "error": "",
-    "hint": "",
-    "asked": AT,
-    "confirmed": AT,
-    "electorate": {
-        "polity": "00",
-        "epoch": 1,
-        "quorum": 2,
-        "population": 3,
-        "may_fail": 0,
-        "may_fail_at_most": 1,
-        "has_quorum": True,
-        "is_changing": False,
-        "rule": "more than 50 %",
-        "voters": [
-            {"node": node, "status": status, "answers": status == "alive", **VOTER}
-            for node, status in (("n1", "alive"), ("n2", "alive"), ("n3", "failed"))
-        ],
-        "hint": "Run `polity doctor` there.",
-    },
-    "roles": [
-        {
-            "role": f"shard-{n:03}-" + "x" * 60,
-            "holder": {1: "n4", 499: "n3"}.get(n, "n2"),
-            "term": 1,
-            "holder_status": {1: None, 499: "failed"}.get(n, "alive"),
-            "since": AT,
-            "reason": "",
-        }
-        for n in range(500)
-    ],
-    "changes": [],
-    "slots": [],
-}
 
 
 @pytest.fixture

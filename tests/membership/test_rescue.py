@@ -4,81 +4,27 @@ from __future__ import annotations
 
 import json
 import os
-import sqlite3
-import subprocess
-import sys
-from collections.abc import Callable, Iterator
 from contextlib import closing
 from multiprocessing.connection import Connection
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.ballot import ZERO, Ballot
+from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Enrolled, Roll
 from polity_cli.consensus.messages import OTHER_POLITY, Register
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
-from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import BadInput, LedgerError, TwoPolities, Unfit
 from polity_cli.membership import rescue
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import electorate_codec
-from tests.simulator.calls import run
-from tests.simulator.cluster import Cluster
+from tests.membership.five_voters import ROLES, Five, rows
+from tests.membership.five_voters import five as five
 from tests.simulator.electorates import POLITY
 from tests.simulator.memory_ledger import MemoryLedger
 from tests.support.ledgers import Child
-from tests.support.shapes import mismatches
-
-ROLES = ("confirmed by all", "recalled", "voted for", "only asked for")
-
-
-# With other voters
-
-
-class Five(Cluster):
-    """Five voters, of which n1 has its ledger in the state directory `state`. `old` is their record."""
-
-    def __init__(self, state):
-        super().__init__(5)
-        self.state = state
-        self.path = ledger_path(str(state), "polity", "n1")
-        self.add("n1", Ledger.open(self.path, "n1"))
-        self.old = self.enter(self.record_of())
-
-    def do(self, purpose, role, node="n1", electorate=None):
-        return run(self, electorate or self.old, purpose, node, role)
-
-    def history(self) -> None:
-        """Give the roles a history, of which n1 misses the last election of ROLES[1]."""
-        assert self.do(Purpose.ELECT, ROLES[0], "n3").verdict is Verdict.WON
-        assert self.do(Purpose.ELECT, ROLES[1], "n2").verdict is Verdict.WON
-        assert self.do(Purpose.RECALL, ROLES[1]).verdict is Verdict.RECALLED
-        with self.ledger("n1").transaction(ROLES[2]) as turn:
-            turn.save(Register(Ballot(9, b"proposer"), ZERO.fast, Tenure(1, "n4", b"claim--1")))
-        with self.ledger("n1").transaction(ROLES[3]) as turn:
-            turn.save(Register(Ballot(9, b"proposer")))
-        self.kill("n1")
-        assert self.do(Purpose.ELECT, ROLES[1], "n5").verdict is Verdict.WON
-        self.heal()
-
-
-@pytest.fixture
-def five(tmp_path: Path) -> Iterator[Five]:
-    cluster = Five(tmp_path)
-    cluster.history()
-    yield cluster
-    cluster.ledger("n1").close()
-
-
-def rows(path: str) -> dict[str, list[tuple[Any, ...]]]:
-    with closing(sqlite3.connect(path)) as db:
-        return {
-            table: db.execute(f"SELECT * FROM {table}").fetchall() for table in ("self", "register", "page")
-        }
 
 
 def test_a_rescued_voter_decides_alone_in_higher_terms_and_enrols_others(five: Five) -> None:
@@ -320,74 +266,3 @@ def test_with_several_ledgers_the_node_must_be_named(tmp_path: Path) -> None:
         rescue.find_ledger(str(tmp_path), "polity", None)
     assert "--node" in caught.value.hint
     assert rescue.find_ledger(str(tmp_path), "polity", "n2")[0] == "n2"
-
-
-# The command
-
-
-@pytest.fixture
-def polity(five: Five) -> Callable[..., subprocess.CompletedProcess[str]]:
-    clean = {k: v for k, v in os.environ.items() if not k.startswith(("SERF_", "POLITY_"))}
-    env = clean | {"POLITY_CONFIG": os.devnull, "POLITY_STATE_DIR": str(five.state)}
-
-    def command(*words: str) -> subprocess.CompletedProcess[str]:
-        argv = [sys.executable, "-m", "polity_cli", "voters", "rescue", *words]
-        return subprocess.run(argv, env=env, capture_output=True, text=True, timeout=60, check=False)
-
-    return command
-
-
-def answer(done: subprocess.CompletedProcess[str]) -> dict[str, Any]:
-    shown = json.loads(done.stdout)
-    assert mismatches(shown) == []
-    assert isinstance(shown, dict)
-    return shown
-
-
-SURE = "--i-know-that-decisions-may-be-lost"
-
-
-def test_without_the_flag_nothing_is_done_and_the_error_says_what_may_be_lost(
-    five: Five, polity: Callable[..., subprocess.CompletedProcess[str]]
-) -> None:
-    before = rows(five.path)
-    for words in ((), ("--show", SURE), ("--jump", "1", SURE)):
-        done = polity(*words, "--json")
-        assert done.returncode == 2, done
-        assert answer(done)["outcome"] == "error"
-        assert rows(five.path) == before
-    shown = polity()
-    assert "n2, n3, n4, n5" in shown.stderr
-    assert "a rescue loses all decisions" in shown.stderr
-    assert SURE in shown.stderr
-
-
-def test_show_lists_all_roles_and_changes_nothing(
-    five: Five, polity: Callable[..., subprocess.CompletedProcess[str]]
-) -> None:
-    before = rows(five.path)
-    shown = answer(polity("--show", "--json"))
-    assert (shown["outcome"], shown["epoch"], shown["quorum"]) == ("shown", 1, 3)
-    assert {row["role"]: (row["holder"], row["term"], row["known"]) for row in shown["roles"]} == {
-        ROLES[0]: ("n3", 1, "confirmed"),
-        ROLES[1]: (None, 2, "confirmed"),
-        ROLES[2]: ("n4", 1, "accepted"),
-        ROLES[3]: (None, 0, "promised"),
-    }
-    text = polity("--show").stdout
-    assert all(role in text for role in ROLES)
-    assert rows(five.path) == before
-
-
-def test_the_command_works_once(five: Five, polity: Callable[..., subprocess.CompletedProcess[str]]) -> None:
-    shown = answer(polity(SURE, "--json", "--jump", "9"))
-    assert (shown["outcome"], shown["population"], shown["quorum"]) == ("rescued", 1, 1)
-    assert shown["old_polity"] == POLITY.hex()
-    assert {row["role"]: (row["old_term"], row["term"]) for row in shown["roles"]} == {
-        ROLES[0]: (1, 11),
-        ROLES[1]: (2, 12),
-        ROLES[2]: (1, 11),
-        ROLES[3]: (0, 10),
-    }
-    assert five.ledger("n1").me().polity.hex() == shown["polity"]
-    assert polity(SURE).returncode == 8

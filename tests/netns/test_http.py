@@ -12,7 +12,7 @@ import pytest
 from polity_cli.devcluster import wait_for
 from polity_cli.devcluster.children import Children
 from tests.cluster.commands import OK
-from tests.cluster.test_load_balancers import reached, serve, start
+from tests.cluster.load_balancers import reached, serve, start
 from tests.netns.cluster import NetCluster
 from tests.support.http_nodes import ask
 

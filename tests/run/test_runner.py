@@ -15,15 +15,13 @@ import pytest
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.devcluster import wait_for
-from polity_cli.run import confirmer as confirmer_module
 from polity_cli.run.confirmer import Confirmer
-from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Bounds
 from polity_cli.run.runner import Ended
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.processes import is_running
 from polity_cli.voter import run_locks
-from tests.run.jobs import held_role, make_runner, run
+from tests.run.jobs import make_runner, run
 
 BRIEF = Bounds(check_s=0.2, grace_s=3.0, kill_grace_s=0.5)
 """Limits for commands that soon lose their role. On a busy machine a command takes over a second to start."""
@@ -336,31 +334,3 @@ def test_the_grace_counts_from_the_question(tmp_path: Path, monkeypatch: pytest.
     asked_s = boottime_s() - 4.0
     runner._apply(asked_s, runner._held.tenure)
     assert orders == [f"until {asked_s + Bounds().grace_s}"]
-
-
-def test_a_newer_term_causes_one_question(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(confirmer_module, "_READ_LEDGER_S", 0.01)
-    newest = [7]
-    monkeypatch.setattr(HeldRole, "newest_term_here", lambda _: newest[0])
-    confirmer = Confirmer(held_role(tmp_path))
-
-    def waited_s() -> float:
-        began_s = boottime_s()
-        assert not confirmer._wait_until(began_s + 0.3)
-        return boottime_s() - began_s
-
-    assert waited_s() >= 0.3
-    newest[0] = 8
-    assert waited_s() < 0.3
-    assert waited_s() >= 0.3
-
-
-@pytest.mark.parametrize(("ago_s", "waits_s"), [(0.0, 5.0), (2.0, 3.0), (9.0, -4.0)])
-def test_the_next_question_counts_from_the_last(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ago_s: float, waits_s: float
-) -> None:
-    """After a slow first answer, it comes at once: little of the grace is left."""
-    held, until_s = held_role(tmp_path, ago_s=ago_s), list[float]()
-    monkeypatch.setattr(Confirmer, "_wait_until", lambda _, next_s: until_s.append(next_s) or True)
-    Confirmer(held).run()
-    assert until_s == [pytest.approx(boottime_s() + waits_s, abs=1.0)]

@@ -6,7 +6,6 @@ import fcntl
 import os
 import resource
 import signal
-import subprocess
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -19,12 +18,9 @@ from polity_cli.devcluster import wait_for
 from polity_cli.run import watchdog
 from polity_cli.run.watchdog import _wait_for
 from polity_cli.system.clock import boottime_s
-from polity_cli.system.processes import is_running, state_of
+from polity_cli.system.processes import is_running
 from tests.run.watchdogs import TIMEOUT_S, Runner, Start, shell, wait_until_gone, written
 from tests.support.privileges import AS_NOBODY
-
-_EXIT = {"x86_64": 60}.get(os.uname().machine, 93)
-"""The number of the system call _exit(2), which ends a single thread."""
 
 
 @pytest.mark.parametrize(("text", "code"), [("exit 0", 0), ("exit 7", 7), ("kill -9 $$", -9)])
@@ -138,20 +134,6 @@ def test_an_ignored_sigchld_does_not_hide_the_exit_status(tmp_path: Path) -> Non
     runner.go()
     assert runner.ended() == 5
     runner.close()
-
-
-def test_a_process_runs_until_its_last_thread_ends() -> None:
-    program = (
-        "import ctypes, threading, time; threading.Thread(target=time.sleep, args=[30]).start(); "
-        f"print('up', flush=True); ctypes.CDLL(None).syscall({_EXIT}, 0)"
-    )
-    with subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE) as process:
-        assert process.stdout is not None
-        assert process.stdout.readline() == b"up\n"
-        wait_for(lambda: state_of(process.pid) == "Z", TIMEOUT_S, "its first thread to end")
-        assert is_running(process.pid)
-        process.kill()
-    assert not is_running(process.pid)
 
 
 def test_what_ends_soon_after_the_command_may_finish(start: Start, tmp_path: Path) -> None:

@@ -1,11 +1,17 @@
-"""Programs that cannot be started, and what the error advises."""
+"""Whether a process runs; programs that cannot be started, and what the error advises."""
 
 import os
+import subprocess
+import sys
 
 import pytest
 
+from polity_cli.devcluster import wait_for
 from polity_cli.errors import NotStarted
-from polity_cli.system.processes import find_program
+from polity_cli.system.processes import find_program, is_running, state_of
+
+_EXIT = {"x86_64": 60}.get(os.uname().machine, 93)
+"""The number of the system call _exit(2), which ends a single thread."""
 
 
 @pytest.mark.parametrize(
@@ -47,3 +53,17 @@ def test_the_error_says_how_to_write_the_command(command, advice):
     with pytest.raises(NotStarted) as caught:
         find_program(command)
     assert advice in caught.value.hint
+
+
+def test_a_process_runs_until_its_last_thread_ends() -> None:
+    program = (
+        "import ctypes, threading, time; threading.Thread(target=time.sleep, args=[30]).start(); "
+        f"print('up', flush=True); ctypes.CDLL(None).syscall({_EXIT}, 0)"
+    )
+    with subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE) as process:
+        assert process.stdout is not None
+        assert process.stdout.readline() == b"up\n"
+        wait_for(lambda: state_of(process.pid) == "Z", 10, "its first thread to end")
+        assert is_running(process.pid)
+        process.kill()
+    assert not is_running(process.pid)

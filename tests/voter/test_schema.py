@@ -18,7 +18,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from polity_cli import agent
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import LedgerError
@@ -595,17 +594,6 @@ def test_an_error_keeps_its_cause(path):
     with pytest.raises(LedgerError) as caught:
         Ledger.open(path, NODE)
     assert isinstance(caught.value.__cause__, sqlite3.DatabaseError)
-
-
-def test_an_agent_ends_if_it_cannot_write_its_ledger(tmp_path):
-    """For example if root owns the ledger and the agent runs as another user, who can only read it."""
-    ledger = Ledger.open(str(tmp_path / "ledger"), NODE)
-    assert ledger is not None
-    with contextlib.closing(ledger):
-        agent._check(ledger)
-        ledger._db._connection.execute("PRAGMA query_only = ON")
-        with refused("readonly database"):
-            agent._check(ledger)
 
 
 def test_processes_that_create_a_ledger_at_once_agree_on_the_voter_id(tmp_path):
