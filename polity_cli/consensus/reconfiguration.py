@@ -121,7 +121,7 @@ def hear(
     step = _hear(change, node, reply, now_s, draws, codec)
     is_waiting = step.state.phase is change.phase and change.phase not in (Phase.YIELD, Phase.DONE)
     is_resting = now_s < step.state.rests_until_s
-    if not is_waiting or is_resting or not _is_mine(change, reply) or not change.counts(node, reply):
+    if not is_waiting or is_resting or not change.counts(node, reply):
         return step
     wake_at_s = max(step.state.wake_at_s, now_s + change.wait_s)
     return step._replace(state=step.state._replace(wake_at_s=wake_at_s))
@@ -132,9 +132,9 @@ def _hear(
 ) -> Next:
     if isinstance(reply, m.Page) and change.phase is Phase.LEARN:
         return next_record.take_page(change, reply, now_s, draws, codec)
-    if change.phase is Phase.DONE or not _is_mine(change, reply):
+    if change.phase is Phase.DONE or not change.is_answered_by(reply):
         return Step(change)
-    is_enrolled = change.counts(node, reply)
+    is_enrolled = change.electorate.node_of(reply.voter) == node
     match reply:
         case m.Refusal(reason=m.OLD_EPOCH):
             if change.phase is Phase.ENTER:
@@ -221,13 +221,6 @@ def give_up(change: Reconfiguration) -> Next:
     if change.electorate.is_joint:
         return end(change, Verdict.UNFINISHED)
     return end(change, Verdict.UNKNOWN if change.proposed else Verdict.NO_QUORUM)
-
-
-def _is_mine(change: Reconfiguration, reply: m.Reply) -> bool:
-    """True if this is an answer to the current messages."""
-    if change.phase is Phase.CARRY:
-        return any(reply.attempt == carry.attempt for carry in change.carries)
-    return reply.attempt == change.attempt
 
 
 def _count_if_entered(

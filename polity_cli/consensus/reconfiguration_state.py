@@ -202,5 +202,11 @@ class Reconfiguration(Record):
         needed = max(roll.q for roll in self.electorate.rolls)
         return Progress(self.phase.value, len(self.answered), needed, silent)
 
+    def is_answered_by(self, reply: m.Reply) -> bool:
+        """True if this is an answer to the current messages."""
+        if self.phase is ReconfigurationPhase.CARRY:
+            return any(reply.attempt == carry.attempt for carry in self.carries)
+        return reply.attempt == self.attempt
+
     def counts(self, node: str, reply: m.Reply) -> bool:
-        return self.electorate.node_of(reply.voter) == node
+        return self.is_answered_by(reply) and self.electorate.node_of(reply.voter) == node

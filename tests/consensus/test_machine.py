@@ -62,6 +62,7 @@ def test_the_progress_counts_a_voter_once_and_only_for_its_own_node_and_attempt(
         silent.append((state.progress.have, state.progress.silent))
     assert silent == [(0, NODES)] * 2 + [(1, NODES[1:])] * 2
     assert (state.counts("n0", reply), state.counts("copy", reply)) == (True, False)
+    assert not state.counts("n0", reply._replace(attempt=b"another!"))
 
 
 def test_to_give_up_before_a_proposal_sends_nothing_and_leaves_no_doubt(machine, first):
