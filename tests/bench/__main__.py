@@ -121,6 +121,8 @@ class Report:
 
 
 def ms(seconds: float) -> str:
+    if seconds < 0.001:
+        return f"{seconds * 1e6:.0f} µs"
     return f"{seconds * 1000:.{0 if seconds > 0.02 else 1}f} ms"
 
 

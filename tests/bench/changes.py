@@ -12,6 +12,7 @@ import sys
 import time
 from contextlib import contextmanager
 from pathlib import Path
+from statistics import median
 from tempfile import TemporaryDirectory
 
 from polity_cli import Polity
@@ -20,12 +21,14 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Enrolled
 from polity_cli.consensus.enrolment import Wish
+from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.devcluster import DevCluster, wait_for
 from polity_cli.voter import handler
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire.frames import REPLY_BYTES
+from tests.simulator.calls import elect
 from tests.simulator.cluster import Cluster, node_names
 
 HELD = Tenure(1, "n1", b"claim--1")
@@ -40,39 +43,53 @@ def measure_changes(report, is_quick):
 
 
 def measure_growth(report, is_quick):
-    """The processor time of a change that adds a voter, by role and voter."""
-    few = cost_of_change(10, 3)
+    """The processor time of an election, a list of roles, and a change that adds a voter."""
     for roles in (100, 1_000) if is_quick else (100, 1_000, 10_000):
-        report.ratio(
-            f"adding a voter: {roles:,} roles to 10, by role", [cost_of_change(roles, 3)], [few], 1.2
-        )
+        _compare_costs(report, f"{roles:,} roles to 10", (roles, 3), (10, 3), turns=3)
     for voters in (9,) if is_quick else (9, 30):
-        turns = [(cost_of_change(100, voters), cost_of_change(100, 3)) for _ in range(7)]
-        report.ratio(
-            f"adding a voter: {voters} voters to 3, by role and voter", *zip(*turns, strict=True), 1.2
-        )
+        _compare_costs(report, f"{voters} voters to 3", (100, voters), (100, 3), turns=7)
 
 
-def cost_of_change(roles, voters):
-    """Seconds of processor time, of the coordinator and all voters, for each role and voter."""
+def _compare_costs(report, what, large, small, *, turns):
+    measured = [(costs(*large), costs(*small)) for _ in range(turns)]
+    for work in measured[0][0]:
+        report.ratio(f"{what}: {work}", *zip(*((a[work], b[work]) for a, b in measured), strict=True), 1.2)
+
+
+def costs(roles, voters):
+    """Seconds of processor time that the node that asks and all voters take, by what they do."""
+
+    def timed(work, *args, **options):
+        began_s = time.process_time()
+        done = work(*args, **options)
+        return time.process_time() - began_s, done
+
     with TemporaryDirectory() as folder:
         nodes = node_names(voters + 1)
-        cluster = Cluster(nodes)
-        for node in nodes:
+        cluster = Cluster(nodes[:-1])
+        for node in nodes[:-1]:
             cluster.add(node, Ledger.open(f"{folder}/{node}", node))
         cluster.message_bytes = REPLY_BYTES
-        record = cluster.enter(cluster.record_of(nodes[:-1]), *nodes[:-1])
-        fill(cluster.ledgers()[:-1], roles)
-        wish = Wish(enrol=(Enrolled(cluster.ledger(nodes[-1]).me().voter, nodes[-1]),))
-        change = cluster.operations().change
-        began_s = time.process_time()
-        outcome = change(record, wish.applied_to(record.current), node="n1", timeout_s=600, patient=True)
-        took_s = time.process_time() - began_s
-        assert outcome.verdict is ReconfigurationVerdict.CHANGED
-        assert len(outcome.carried) == roles
+        record = cluster.enter(cluster.record_of())
+        fill(cluster.ledgers(), roles)
+        operations = cluster.operations()
+        list_s, (listed, _) = timed(operations.list_holders, record, timeout_s=600)
+        assert len(listed) == roles
+        cluster.add(nodes[-1], Ledger.open(f"{folder}/{nodes[-1]}", nodes[-1]))
+        target = Wish(enrol=(Enrolled(cluster.ledger(nodes[-1]).me().voter, nodes[-1]),)).applied_to
+        change_s, changed = timed(
+            operations.change, record, target(record.current), node="n1", timeout_s=600, patient=True
+        )
+        assert (changed.verdict, len(changed.carried)) == (ReconfigurationVerdict.CHANGED, roles)
+        elections = [timed(elect, cluster, changed.electorate, role=f"new {n}") for n in range(20)]
+        assert all(outcome.verdict is Verdict.WON for _, outcome in elections)
         for ledger in cluster.ledgers():
             ledger.close()
-        return took_s / roles / (voters + 1)
+    return {
+        "an election, by voter": median(took_s for took_s, _ in elections) / (voters + 1),
+        "a list, by role and voter": list_s / roles / voters,
+        "adding a voter, by role and voter": change_s / roles / (voters + 1),
+    }
 
 
 def fill(ledgers, count):
