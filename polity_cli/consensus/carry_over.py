@@ -163,7 +163,7 @@ def _asked(change: Reconfiguration, carry: Carry, now_s: float) -> Carry:
 def _decided(change: Reconfiguration, carry: Carry) -> frozenset[str]:
     """The roles for which quorums of the old and of the new voters agree."""
     deciding = change.deciding
-    if not deciding.is_quorum(dict(carry.agreed)):
+    if not deciding.is_quorum([v for v, agreed in carry.agreed if agreed]):  # late promises accept nothing
         return frozenset()
     if deciding.is_quorum([v for v, agreed in carry.agreed if len(agreed) == len(carry.roles)]):
         return frozenset(carry.roles)
