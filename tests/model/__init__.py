@@ -5,6 +5,7 @@ each.
     reconfiguration/  operations while the electorate changes
     search            breadth-first search, for both
     ids               ids of operations, and the orders in which ballots can be
+    ways              Serf queries and direct connections, for both
     interning         numbers in place of large values
     parallel          several cases at once
 

@@ -2,8 +2,9 @@
 have.
 
 Without names it explores the cases of CI, with `--full` also those that take minutes. A name such as
-`1-3/stands` is that of a reconfiguration, here from one voter to three. The exit code is 1 if a promise is
-broken; the steps that break it are printed.
+`1-3/stands` is that of a reconfiguration, here from one voter to three. Messages travel by Serf, unless
+the name ends with `@direct` or `@both-ways`. The exit code is 1 if a promise is broken; the steps that break
+it are printed.
 """
 
 from __future__ import annotations

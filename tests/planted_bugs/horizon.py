@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from polity_cli.consensus import acceptor, horizon, inventory, tally
+from polity_cli.consensus import acceptor, horizon, inventory, listing, tally
 from polity_cli.consensus.ballot import MAX_ROUND, ZERO, Ballot
 from polity_cli.consensus.messages import Announce
 from polity_cli.consensus.tenure import VACANT, Tenure, is_joint_epoch
 from polity_cli.voter import handler
-from tests.model.reconfiguration.cases import FORGOTTEN, OVERLOOKED
+from tests.model.reconfiguration.cases import COMES_BACK, FORGOTTEN, NEW_NAME, OVERLOOKED
+from tests.model.ways import BOTH
 from tests.planted_bugs.checks import Directed, ModelCheck
 from tests.planted_bugs.registry import bug
 from tests.simulation import reconfiguration_scenarios
@@ -45,7 +46,7 @@ def an_announcement_ends_the_promise_for_an_unused_role(patch):
     patch.setattr(acceptor, "receive", receive)
 
 
-@bug(ModelCheck(FORGOTTEN, "S2"))
+@bug(ModelCheck(FORGOTTEN, "S3"))
 def a_horizon_is_accepted_against_a_promise(patch):
     """An operation with that promise was told of the role as it was before."""
     patch.setattr(MemoryLedger, "has_promised", lambda self, ballot: False)
@@ -71,7 +72,9 @@ def a_settled_role_below_the_horizon_is_not_carried_over(patch):
     patch.setattr(inventory, "to_carry", to_carry)
 
 
-@bug(Directed(reconfiguration_scenarios.an_election_in_doubt_is_above_the_horizon))
+@bug(
+    ModelCheck(NEW_NAME, "S3"), Directed(reconfiguration_scenarios.an_election_in_doubt_is_above_the_horizon)
+)
 def a_horizon_is_confirmed_for_every_role(patch):
     patch.setattr(tally, "NO_CLAIM", None)
 
@@ -79,3 +82,14 @@ def a_horizon_is_confirmed_for_every_role(patch):
 @bug(Directed(reconfiguration_scenarios.a_list_meets_a_horizon_that_is_not_entered_yet))
 def lists_show_registers_as_they_are_stored(patch):
     patch.setattr(handler, "_with_horizon", lambda registers, _: tuple(registers))
+
+
+@bug(ModelCheck(COMES_BACK.by(BOTH), "S3: a list"))
+def a_voter_that_does_not_list_a_role_has_never_heard_of_it(patch):
+    """It may have deleted the role, whose old holder another voter still lists."""
+    shipped = listing.read
+
+    def read(answers, electorate, without_horizon=(), **rest):
+        return shipped(answers, electorate, [it.voter for it in answers], **rest)
+
+    patch.setattr(listing, "read", read)

@@ -51,6 +51,7 @@ def all_bugs() -> dict[str, Bug]:
         "reconfiguration",
         "harmless_reconfiguration",
         "horizon",
+        "ways",
     ):
         import_module(f"tests.planted_bugs.{module}")
     return _BUGS

@@ -5,11 +5,15 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from tests.model.operations.cases import Case as OperationCase
 from tests.model.parallel import CI, space_of
 from tests.model.search import explore
+from tests.model.ways import BOTH, DIRECT, SERF
+from tests.planted_bugs import ways
 from tests.planted_bugs.checks import Directed, ModelCheck
 from tests.planted_bugs.registry import all_bugs
 
@@ -53,6 +57,17 @@ def test_a_harmless_change_is_not_accused(bug, check, monkeypatch):
     bug.plant(monkeypatch)
     found = check.run()
     assert not found.violation, "\n".join((found.violation, *found.trace))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "bug", [it for it in BUGS if it.plant.__module__ == ways.__name__], ids=lambda it: it.name
+)
+def test_a_bug_of_a_way_does_not_show_without_that_way(bug, monkeypatch):
+    bug.plant(monkeypatch)
+    (check,) = bug.checks
+    for fewer in {BOTH: (SERF, DIRECT), DIRECT: (SERF,)}[check.case.ways]:
+        assert not replace(check, case=check.case._replace(ways=fewer)).run().violation
 
 
 _SCRIPTS = {check.script: check for bug in BUGS for check in bug.checks if isinstance(check, Directed)}

@@ -19,6 +19,7 @@ from typing import NamedTuple
 from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.tenure import Tenure
 from tests.model.ids import Order, distinct_orders, operation_of
+from tests.model.ways import BOTH, DIRECT, NAMES, SERF, Ways
 
 
 class Op(NamedTuple):
@@ -69,6 +70,11 @@ class Case(NamedTuple):
     ops: tuple[Op, ...]
     past: tuple[Past, ...] = ()
     limit: int | None = None
+    ways: Ways = SERF
+
+    def by(self, ways: Ways) -> Case:
+        """The same case with other ways to the voters."""
+        return self._replace(name=f"{self.name}@{NAMES[ways]}", ways=ways)
 
     @property
     def all_ops(self) -> tuple[Op, ...]:
@@ -163,6 +169,8 @@ def _begun(name: str, home: int, *voters: int) -> Past:
 _WON = Past(elect("P", 2), ((0, 1, 2),))
 _RECALLED = Past(recall("S"), ((0, 1),))
 _TWO = (elect("E0", 0), elect("E1", 1))
+_ELECTIONS = Case("elect+elect", 3, _TWO)
+_RACE = Case("elect+recall", 3, (elect("E", 0), recall("R")))
 _STALE = Case("elect+recall-on-recalled", 3, (elect("E", 0), recall("R")), (_WON, _RECALLED))
 
 _FOR_1 = Past(elect("P", 2, slot="1"), ((0, 1, 2),))
@@ -182,10 +190,13 @@ CI = (
     Case("use+recall", 3, (use("U", 0, "1"), recall("R")), (_WON,)),
     Case("slot+recall", 3, (elect("E", 0, slot="1"), recall("R")), (_FOR_1,)),
     Case("elect+elect-of-4", 4, _TWO),
-    Case("elect+elect", 3, _TWO),
-    Case("elect+recall", 3, (elect("E", 0), recall("R"))),
+    _ELECTIONS,
+    _RACE,
     Case("elect+query", 3, (elect("E", 0), query("Q"))),
     *_SPLIT,
+    _SPLIT[0].by(DIRECT),
+    _ELECTIONS.by(BOTH),
+    _RACE.by(BOTH),
 )
 """These take a minute. The longest one is the first."""
 
@@ -209,12 +220,17 @@ FULL = (
     Case("transfer-on-recalled", 3, (elect("E", 0), transfer("T", 1)), (_WON, _RECALLED)),
     Case("elect+elect+recall", 3, (*_TWO, recall("R"))),
     Case("elect+recall+query", 3, (elect("E", 0), recall("R"), query("Q"))),
+    _STALE.by(BOTH),
 )
 """These take minutes."""
 
 FLOORS = {
     "elect+forget": 130_000,
     "elect+elect": 9_900,
+    "split-vote-of-5@direct": 1_400,
+    "elect+recall-on-recalled@both-ways": 133_000,
+    "elect+elect@both-ways": 9_900,
+    "elect+recall@both-ways": 9_100,
     "elect+elect-of-4": 15_900,
     "elect+elect-of-5": 393_000,
     "split-vote-of-5": 1_400,

@@ -15,7 +15,7 @@ from polity_cli.consensus.machine import Step
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.operation import Order, Phase, Proposer, Purpose
 from tests.model.ids import Draws
-from tests.model.operations.transitions import PACE, Transitions
+from tests.model.operations.transitions import Transitions
 from tests.simulator.electorates import ROLE
 
 MAX_ATTEMPTS = 3
@@ -46,7 +46,7 @@ def _run(rules: Transitions, live: tuple[Register, ...], purpose: Purpose, hint:
         return Draws(repeat(bytes((0, 0x7F, next(drawn))) + bytes(5)))
 
     step = proposer.begin(
-        order, rules.electorate, local=hint, alive=None, now_s=0.0, draws=draws(), pace=PACE
+        order, rules.electorate, local=hint, alive=None, now_s=0.0, draws=draws(), pace=rules.paces[0]
     )
     while step.state.outcome is None and step.state.attempts <= MAX_ATTEMPTS:
         if next(drawn) > _MAX_DRAWS:

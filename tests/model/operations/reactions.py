@@ -45,6 +45,9 @@ class Reactions(Transitions):
 
     def reactions(self, op: int, c: Proposer, answers: tuple[frozenset[State], ...]) -> list[Action]:
         """All that an operation can do next, if these answers of voter 0, of voter 1, ... have arrived."""
+        return [action for paced in self.at_each_pace(c) for action in self._reactions(op, paced, answers)]
+
+    def _reactions(self, op: int, c: Proposer, answers: tuple[frozenset[State], ...]) -> list[Action]:
         alike = [answers.index(answer) for answer in answers]
         offers = [(i, self._answers(s)) for i, states in enumerate(answers) for s in sorted(states)]
         found: dict[int, tuple[int, tuple[tuple[int, int], ...]]] = {}

@@ -42,6 +42,7 @@ from tests.model.operations.transitions import ALL, Act, Assumptions, Receive, S
 from tests.model.operations.voters import Progress, Voter
 from tests.model.search import Path, Search, State
 from tests.simulator.electorates import POLITY, ROLE
+from tests.simulator.faults import Route
 
 
 class Reductions(NamedTuple):
@@ -77,7 +78,7 @@ class OperationSpace(Pruning):
         self._anonymous = reductions.symmetric and assume.looks and not traced
         self._drops_votes = reductions.dead_votes and assume.messages
         self._silences = reductions.hopeless_operations and assume == ALL
-        self._received: dict[tuple[int, int, int], tuple[int, ...]] = {}
+        self._received: dict[tuple[int, int, int, bool], tuple[int, ...]] = {}
         self._acted: dict[tuple[int, int, int, int], tuple[int, int, int, int]] = {}
         self._after_choice: dict[tuple[int, int], int] = {}
         self._checked_values: set[tuple[int, int]] = set()
@@ -106,7 +107,7 @@ class OperationSpace(Pruning):
                 return state
             assert c.phase is not Phase.LOOK or not self.assume.looks, "a past begins with a ballot"
             for voter in past.reached[phase] if phase < len(past.reached) else last:
-                state = self._receive(state, 3 + voter, self.messages(c.message))[0]
+                state = self._receive(state, 3 + voter, self.messages(c.message), self.case.ways[0])[0]
             if past.fate is not Fate.ENDS and phase + 1 == len(past.reached):
                 return self._die(state, op) if past.fate is Fate.DIES else state
             state = self._act(state, op, self._best_action(state, op))
@@ -150,9 +151,10 @@ class OperationSpace(Pruning):
                 while todo:
                     low = todo & -todo
                     todo ^= low
-                    step = Receive(voter, low.bit_length() - 1)
-                    after = self._receive(state, 3 + i, step.message)
-                    found += [(step, self._canonical(each)) for each in after]
+                    for route in self.case.ways:
+                        step = Receive(voter, low.bit_length() - 1, route)
+                        after = self._receive(state, 3 + i, step.message, route)
+                        found += [(step, self._canonical(each)) for each in after]
             for op in range(len(self.case.all_ops)):
                 for action in self._actions_of(state, op):
                     step = Act(op, action)
@@ -195,13 +197,15 @@ class OperationSpace(Pruning):
             ops, voters = self._silence_hopeless(ops, voters)
         return (ops, history, *(sorted(voters) if self.symmetric else voters))
 
-    def _receive(self, state: State, at: int, message: int) -> list[State]:
+    def _receive(self, state: State, at: int, message: int, route: Route) -> list[State]:
         """The states in which the voter at this position has received a message."""
         before = state[at]
-        key = (before, message, state[1])
+        key = (before, message, state[1], route is Route.SERF)
         known = self._received.get(key)
         if known is None:
-            known = self._received[key] = self._after_message(before, self.messages.items[message], state[1])
+            known = self._received[key] = self._after_message(
+                before, self.messages.items[message], route, state[1]
+            )
         cast = self.voters.items[known[0]].votes & ~self.voters.items[before].votes
         if cast:
             state = self._count((*state[:at], known[0], *state[at + 1 :]), cast)
@@ -337,7 +341,7 @@ class OperationSpace(Pruning):
     def order_after(self, state: State, step: Step, after: State) -> list[int]:
         """For each voter of the state behind a step, its position before the step."""
         if isinstance(step, Receive):
-            ends = self._receive(state, 3 + state[3:].index(step.voter), step.message)
+            ends = self._receive(state, 3 + state[3:].index(step.voter), step.message, step.route)
         else:
             ends = [self._act(state, step.op, step.action)]
         end = next(end for end in ends if self._canonical(end) == after)

@@ -29,6 +29,7 @@ from tests.model.operations.space import EVERY, OperationSpace, Reductions
 from tests.model.operations.transitions import ALL, NOT_ANSWERS, NOT_LOOKS, NOT_MESSAGES, Assumptions
 from tests.model.parallel import FLOORS, explore_all
 from tests.model.search import Search
+from tests.model.ways import BOTH, DIRECT, NAMES
 from tests.planted_bugs.registry import all_bugs
 
 QUICK = ("elect+recall",)
@@ -74,6 +75,12 @@ def _reached(case: Case, assume: Assumptions = ALL, reductions: Reductions = EVE
         set(space.messages.items),
         {op for op in ops if any(space.progress_of(state, op).denied for state in states)},
     )
+
+
+@pytest.mark.parametrize("ways", [DIRECT, BOTH], ids=NAMES.get)
+def test_operations_on_one_role_reach_the_same_by_each_way(ways):
+    """Their messages fit into a Serf query, and a pace only says when a wait ends."""
+    assert _reached(OUTLIVED.by(ways), NOT_LOOKS) == _reached(OUTLIVED, NOT_LOOKS)
 
 
 # The reductions.

@@ -40,12 +40,13 @@ def describe(space: OperationSpace, path: Path) -> tuple[str, ...]:
 def _receive(space: OperationSpace, step: Receive, voter: str) -> str:
     message = space.messages.items[step.message]
     register = space.voters.items[step.voter].register
-    after, reply = space.rules.answer(register, message)
+    after, reply = space.rules.answer(register, message, step.route)
     said = describe_message(reply) if reply is not None else f"takes {after.tenure} at {after.accepted}"
     if isinstance(message, m.Announce):
         return f"{voter} <- news: {describe_message(message)}    {said}"
     word = "" if reply is None else tally.vote_of(message, reply)  # type: ignore[arg-type]
     by = space.case.all_ops[operation_of(message.attempt) or 0].name
+    by += f" {step.route.value}" if len(space.case.ways) > 1 else ""
     return f"{voter} <- {by}: {describe_message(message)}    {word + ': ' if word else ''}{said}"
 
 

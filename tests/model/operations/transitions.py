@@ -2,7 +2,8 @@
 
 Nothing here decides anything. A voter's step is `handler.answer` on a ledger in memory, wire format included.
 An operation's step is what `proposer.begin`, `hear`, `wake` and `give_up` make of answers. They are looked up
-in their modules at each call, so that a bug planted there is what gets explored.
+in their modules at each call, so that a bug planted there is what gets explored. Each step is computed for
+each of the case's ways.
 
 **What is left out of an operation's state.** Counters and times, and the answers of earlier phases, decide
 nothing: with `Pace(asks=1, looks=1)` any wait may end at any time. `reduced` and `relevant` leave out more,
@@ -27,10 +28,11 @@ from polity_cli.consensus.operation import Outcome, Pace, Phase, Proposer
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import ELECTORATE, VACANT
 from polity_cli.voter import handler
-from polity_cli.wire import codec
+from tests.model import ways
 from tests.model.ids import Draws, Order, claim_of
 from tests.model.operations.cases import Case
 from tests.simulator.electorates import POLITY, ROLE, founding_record, majority_of, voter_id
+from tests.simulator.faults import Route
 from tests.simulator.memory_ledger import MemoryLedger
 
 PACE = Pace(asks=1, looks=1)
@@ -69,10 +71,11 @@ class Action(NamedTuple):
 
 
 class Receive(NamedTuple):
-    """A voter with this number receives a message."""
+    """A voter with this number receives a message, which came this way."""
 
     voter: int
     message: int
+    route: Route
 
 
 class Act(NamedTuple):
@@ -100,6 +103,7 @@ class Transitions:
 
     def __init__(self, case: Case, order: Order, assume: Assumptions) -> None:
         self.ops, self.assume = case.all_ops, assume
+        self.paces = [ways.paced(PACE, route) for route in case.ways]
         self.voters = [voter_id(i) for i in range(case.n)]
         self.electorate = founding_record(majority_of(*range(case.n)))
         self._ranks = {attempt: rank for rank, attempt in enumerate(order, start=1)}
@@ -109,11 +113,10 @@ class Transitions:
 
     # A voter.
 
-    def answer(self, register: Register, message: m.Message) -> tuple[Register, m.State | None]:
-        """The register after a message, and the answer."""
+    def answer(self, register: Register, message: m.Message, route: Route) -> tuple[Register, m.State | None]:
+        """The register after a message that came this way, and the answer."""
         self._ledger.hold(register)
-        data = handler.answer(self._ledger, codec.encode(message))
-        reply = None if data is None else codec.decode_reply(data)
+        reply = ways.answer(self._ledger, message, route)
         return self._ledger.register(ROLE), _without_serial(reply)
 
     def handle(self, register: Register, message: m.RoleQuery) -> tuple[Register, m.State | None]:
@@ -154,9 +157,12 @@ class Transitions:
 
     def begin_after_look(self, op: int, base: Chosen | None) -> list[Action]:
         """The first actions of an operation that looked and found this vacancy settled, or nothing."""
-        after = self._after_look(op, self.first_look(op), base)
-        goes_on = after.state.phase is Phase.PREPARE if base is None else after.state.base == base
-        return self._actions(op, after, (), "begins, and has looked") if goes_on else []
+        actions = []
+        for look in self.at_each_pace(self.first_look(op)):
+            after = self._after_look(op, look, base)
+            if after.state.phase is Phase.PREPARE if base is None else after.state.base == base:
+                actions += self._actions(op, after, (), "begins, and has looked")
+        return actions
 
     def _beginning(
         self, op: int, local: Register | None, *, alive: tuple[bytes, ...] | None
@@ -170,6 +176,10 @@ class Transitions:
 
     # An operation goes on.
 
+    def at_each_pace(self, c: Proposer) -> list[Proposer]:
+        """The operation as its runner leaves it before a step, for each way by which answers may come."""
+        return [c._replace(pace=pace) for pace in self.paces]
+
     def yielded(self, op: int, c: Proposer) -> Proposer:
         """An operation that has heard nothing, yields and looks."""
         yields = self._draw(op, c.attempts, lambda d: proposer.wake(c, 0.0, d)).state
@@ -179,8 +189,11 @@ class Transitions:
 
     def end_after_look(self, op: int, c: Proposer, chosen: Chosen) -> list[Action]:
         """How an operation ends whose look finds this settled; nothing if it goes on."""
-        step = self._after_look(op, c, chosen)
-        return self._actions(op, step, (), "finds settled what is chosen") if step.state.outcome else []
+        steps = [self._after_look(op, look, chosen) for look in self.at_each_pace(c)]
+        cause = "finds settled what is chosen"
+        return [
+            action for step in steps if step.state.outcome for action in self._actions(op, step, (), cause)
+        ]
 
     def _after_look(self, op: int, c: Proposer, settled: Chosen | None) -> ProposerStep[Proposer]:
         """What an operation does once all voters show this accepted, or no two of them the same."""
@@ -253,7 +266,7 @@ class Transitions:
 
     def reduced(self, op: int, c: Proposer) -> Proposer:
         """The state of an operation without what its phase never reads again."""
-        c = c._replace(states=(), asks=1, round_trips=0, wake_at_s=0.0, unsettled=0)
+        c = c._replace(states=(), asks=1, round_trips=0, wake_at_s=0.0, unsettled=0, pace=PACE)
         if not self.assume.answers:
             return c
         c = c._replace(highest_round=0)

@@ -27,6 +27,7 @@ from tests.model.operations.cases import Case
 from tests.model.operations.reactions import Reactions
 from tests.model.operations.safety import History
 from tests.model.operations.transitions import Assumptions
+from tests.simulator.faults import Route
 
 
 class Voter(NamedTuple):
@@ -66,16 +67,18 @@ class Voters:
         """The progress of all operations."""
         self.histories: Interner[History] = Interner()
         self._votes: Interner[Chosen] = Interner()
-        self._answered: dict[tuple[Register, m.Message], tuple[Register, m.State | None]] = {}
+        self._answered: dict[tuple[Register, m.Message, Route], tuple[Register, m.State | None]] = {}
         self._effects: dict[int, tuple[int, int, int]] = {}
         self._offers: dict[tuple[int, int, int], int] = {}
         self._without_chosen: dict[tuple[int, int], int] = {}
 
-    def _answer(self, register: Register, message: m.Message) -> tuple[Register, m.State | None]:
-        key = (register, message)
+    def _answer(
+        self, register: Register, message: m.Message, route: Route
+    ) -> tuple[Register, m.State | None]:
+        key = (register, message, route)
         known = self._answered.get(key)
         if known is None:
-            known = self._answered[key] = self.rules.answer(register, message)
+            known = self._answered[key] = self.rules.answer(register, message, route)
         return known
 
     def _effects_on(self, voter: int) -> tuple[int, int, int]:
@@ -87,15 +90,18 @@ class Voters:
         _, now, ever = known
         for i, message in enumerate(self.messages.items[known[0] :], start=known[0]):
             if not isinstance(message, m.Read):
-                now |= (self._answer(register, message)[0] != register) << i
+                now |= (
+                    any(self._answer(register, message, route)[0] != register for route in self.case.ways)
+                    << i
+                )
                 ever |= (not self.rules.is_spent(register, message)) << i
         known = self._effects[voter] = (len(self.messages.items), now, ever)
         return known
 
-    def _after_message(self, voter: int, message: m.Message, ops: int) -> tuple[int, ...]:
+    def _after_message(self, voter: int, message: m.Message, route: Route, ops: int) -> tuple[int, ...]:
         """The states that a voter may have once it has received a message."""
         before = self.voters.items[voter]
-        register, reply = self._answer(before.register, message)
+        register, reply = self._answer(before.register, message, route)
         check_register("a voter", before.register, register)
         votes = before.votes
         if (register.accepted, register.tenure) != (before.register.accepted, before.register.tenure):
@@ -141,8 +147,8 @@ class Voters:
         if not self.assume.answers and c.phase is Phase.ACCEPT:
             first = Phase.PREPARE if c.stood is None else Phase.STAND
             asked.append(c._replace(phase=first, proposal=c.stood).message)
-        for message in asked:
-            after, reply = self._answer(register, message)
+        for message, route in product(asked, self.case.ways):
+            after, reply = self._answer(register, message, route)
             if after == register and reply is not None:
                 answers.add(reply)
         relevant = (self.rules.relevant(op, c, answer) for answer in answers)

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from polity_cli.consensus.operation import Proposer
 from tests.model.interning import Interner
+from tests.model.reconfiguration.voters import Twice
 
 if TYPE_CHECKING:
-    from tests.model.reconfiguration.proposers import Action, Heard, Progress
+    from tests.model.reconfiguration.proposers import Action, Heard
     from tests.model.reconfiguration.space import ReconfigurationSpace
     from tests.model.search import State
 
@@ -37,11 +37,9 @@ class Answers:
         self._replies_of: dict[int, tuple[Option, int]] = {}
         self._acting: dict[object, list[tuple[Picks, Action]]] = {}
 
-    def acting(
-        self, state: State, proposer: int, number: int, progress: Progress
-    ) -> Iterator[tuple[Taken, Action]]:
+    def acting(self, state: State, proposer: int, number: int) -> Iterator[tuple[Taken, Action]]:
         """Each set of answers on which a proposer acts, if it would not do the same on fewer of them."""
-        options, twins = self._options(state, proposer, number, progress)
+        options, twins = self._options(state, number)
         key = (proposer, number, twins, *[self._number(option) for option in options])
         known = self._acting.get(key)
         if known is None:
@@ -53,11 +51,9 @@ class Answers:
         for picks, action in known:
             yield _taken(options, picks), action
 
-    def all(
-        self, state: State, proposer: int, number: int, progress: Progress
-    ) -> Iterator[tuple[Taken, Key]]:
+    def all(self, state: State, proposer: int, number: int) -> Iterator[tuple[Taken, Key]]:
         """Every set of answers that a proposer may hear, up to the one that makes it act."""
-        options, twins = self._options(state, proposer, number, progress)
+        options, twins = self._options(state, number)
         for picks, key in self._choose(proposer, number, options, twins):
             yield _taken(options, picks), key
 
@@ -66,17 +62,15 @@ class Answers:
         free = [first for first, _ in self._space.spans]
         heard = []
         for kind, reply in key:
-            heard.append((free[kind], self._space.voters.replies.items[reply]))
+            it = self._space.voters.replies.items[reply]
+            heard += [(free[kind], each) for each in (it if isinstance(it, Twice) else (it,))]
             free[kind] += 1
         return tuple(heard)
 
-    def _options(
-        self, state: State, proposer: int, number: int, progress: Progress
-    ) -> tuple[list[Option], int]:
+    def _options(self, state: State, number: int) -> tuple[list[Option], int]:
         """The options of each voter, and the voters that are like the one before, as a set of bits."""
-        assert progress.message is not None
-        message, asked, voters = self._space.message(progress.message), self._space.asked(state[1]), state[3:]
-        options = [self._space.voters.heard(voter, state[0], asked, message) for voter in voters]
+        questions, asked, voters = self._space.questions(number), self._space.asked(state[1]), state[3:]
+        options = [self._space.voters.heard(voter, state[0], asked, questions) for voter in voters]
         twins = 0
         for i in range(1, len(voters)):
             if voters[i] == voters[i - 1] and self._kinds[i] == self._kinds[i - 1]:
@@ -146,9 +140,10 @@ class Answers:
             return action
         if (proposer, number, key) not in self._waits:
             machine = self._space.progress.items[number].machine
-            if isinstance(machine, Proposer):
-                action = self._space.proposers.wait(proposer, machine, self.heard(key))
-            self._waits[proposer, number, key] = action
+            assert machine is not None
+            self._waits[proposer, number, key] = self._space.proposers.wait(
+                proposer, machine, self.heard(key)
+            )
         return self._waits[proposer, number, key]
 
 

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from polity_cli.consensus.operation import Purpose
 from tests.model.ids import Attempt, Order, distinct_orders
+from tests.model.ways import BOTH, DIRECT, NAMES, SERF, Ways
 
 Numbers = tuple[int, ...]
 
@@ -29,14 +30,18 @@ class Op(NamedTuple):
 
 
 class Coordinator(NamedTuple):
-    """A process that finishes the reconfiguration from the joint epoch on; with a `target`, it begins one."""
+    """A process that finishes the reconfiguration from the joint epoch on; with a `target`, it begins one.
+
+    One that is `ahead` makes the whole change of the case, and first carries roles over in the old epoch.
+    """
 
     name: str
     target: Numbers = ()
+    ahead: bool = False
 
     @property
     def epochs(self) -> tuple[int, ...]:
-        return (1,) if self.target else (2,)
+        return (1, 2) if self.ahead else (1,) if self.target else (2,)
 
 
 class Case(NamedTuple):
@@ -54,8 +59,19 @@ class Case(NamedTuple):
     """The role was forgotten before, and some voters missed that; see `past.py`."""
     other_forgotten: bool = False
     """Only another role was forgotten before; all voters know who holds this one."""
+    unknown: bool = False
+    """With `other_forgotten`: no voter has heard of this role."""
     limit: int | None = None
     """Explore only so many states of each order, those of the fewest actions."""
+    ways: Ways = SERF
+    crowded: bool = False
+    """Voters know more roles than fit into an answer by Serf; see `crowd.py`."""
+    long_waits: bool = False
+    """Coordinators may wait so long that they ask role by role, as for voters of earlier versions."""
+
+    def by(self, ways: Ways) -> Case:
+        """The same case with other ways to the voters."""
+        return self._replace(name=f"{self.name}@{NAMES[ways]}", ways=ways)
 
     @property
     def proposers(self) -> tuple[Op | Coordinator, ...]:
@@ -120,6 +136,7 @@ THREE, OTHERS, FOUR, FIVE = (0, 1, 2), (3, 4, 5), (0, 1, 2, 3), (0, 1, 2, 3, 4)
 SHAPES: dict[str, tuple[Numbers, Numbers]] = {
     "1-3": ((0,), THREE),
     "1-4": ((0,), FOUR),
+    "1-other": ((0,), (1,)),
     "3-1": (THREE, (0,)),
     "3-4": (THREE, FOUR),
     "3-5": (THREE, FIVE),
@@ -180,6 +197,24 @@ BEGUN = Case("3-4/begun", THREE, FOUR, (), (Coordinator("C", FOUR),))
 STAND_IN_JOINT_EPOCH = across("1-3", "joint-stand", elect("A", 0, 2, stands=True), elect("B", 5, 2, 3))
 LATE_ACCEPT = Case("3-2-others/late-accept", THREE, (0, 3, 4), (elect("A", 0, 1, 3), elect("B", 5, 3)))
 
+NEW_NAME = across("1-3", "new-name", elect("A", 0, 2), other_forgotten=True, unknown=True)
+"""The first election for a role meets a change that forgets another role."""
+
+COMES_BACK = across("3-4", "comes-back", elect("A", 0, 2), forgotten=True)
+"""One of the old voters has missed that the role was forgotten, and may be asked for a list."""
+
+AHEAD = across("3-1", "ahead", elect("A", 0, 1), coordinators=(Coordinator("C", ahead=True),))
+"""The role is carried over before the joint epoch, while two voters that will leave may still decide it."""
+
+CROWD = across("1-other", "crowd", elect("A", 0, 1), crowded=True)
+"""Lists have pages, roles are carried over in a group, and answers by Serf lack some of its roles."""
+
+ROLE_BY_ROLE = across("1-other", "role-by-role", elect("A", 0, 2), crowded=True, long_waits=True)
+"""Roles that fit into no answer are carried over by themselves, and so are all if voters stay silent."""
+
+LONG_WAITS = across("1-3", "long-waits", elect("A", 0, 1), long_waits=True)
+"""Some voters do not answer messages about several roles, as those of earlier versions."""
+
 CI = (
     TRAVELLING_VOTES,
     *(STANDS[shape] for shape in ("1-3", "3-1", "3-4", "3-others")),
@@ -190,8 +225,13 @@ CI = (
     OVERLOOKED,
     HANDED_ON,
     RIVALS,
+    NEW_NAME,
+    ROLE_BY_ROLE,
+    *(case.by(DIRECT) for case in (STANDS["1-3"], AHEAD, CROWD)),
+    *(case.by(BOTH) for case in (STANDS["1-3"], COMES_BACK, CROWD, LONG_WAITS)),
+    AHEAD._replace(name="3-1/ahead-outbid", highest=(0, 1)).by(BOTH),
 )
-"""These take half a minute."""
+"""These take a minute."""
 
 FULL = (
     across("3-4", "announced", elect("A", 0, 1, stands=True), recall("R", 3), news=True),
@@ -202,10 +242,26 @@ FULL = (
     across("1-3", "elect+recall", elect("A", 0, 2), recall("R", 2, 3)),
     across("1-3", "through", elect("A", 0, 1, 2), elect("B", 5, 2, 3)),
     across("1-3", "stand-through", elect("A", 0, 1, 2, stands=True), elect("B", 5, 2, 3)),
+    *(case.by(BOTH) for case in (STANDS["3-4"], MEETING, FORGOTTEN, AHEAD, ROLE_BY_ROLE)),
 )
 """These take minutes."""
 FLOORS = {
-    "1-3/forgotten": 2_500,
+    "1-3/new-name": 560,
+    "1-other/role-by-role": 840,
+    "1-3/stands@direct": 920,
+    "3-1/ahead@direct": 2_900,
+    "1-other/crowd@direct": 70,
+    "1-3/stands@both-ways": 1_000,
+    "3-4/comes-back@both-ways": 380,
+    "1-other/crowd@both-ways": 170,
+    "1-3/long-waits@both-ways": 1_500,
+    "3-1/ahead-outbid@both-ways": 1_300,
+    "3-4/stands@both-ways": 7_100,
+    "1-3/meeting@both-ways": 19_100,
+    "1-3/forgotten@both-ways": 6_100,
+    "3-1/ahead@both-ways": 12_000,
+    "1-other/role-by-role@both-ways": 2_100,
+    "1-3/forgotten": 3_000,
     "1-3/overlooked": 70,
     "1-3/announced": 1_100,
     "3-4/announced": 8_600,

@@ -19,6 +19,8 @@ from polity_cli.wire import electorate_codec
 OTHER = "another"
 BETWEEN = 10
 """The rounds of the case are this and its multiples."""
+ABOVE = 30
+"""The same for a role that no voter knows: they would promise no lower ballot for it."""
 JOINT = Ballot(25, b"the past")
 
 HELD = VACANT.filled_by("n7", b"elected!")

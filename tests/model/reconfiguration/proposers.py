@@ -20,19 +20,21 @@ from polity_cli.consensus import reconfiguration, reconfiguration_steps
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import Register
-from polity_cli.consensus.operation import Order, Outcome, Phase, Proposer, Verdict
+from polity_cli.consensus.operation import Order, Outcome, Pace, Phase, Proposer, Verdict
 from polity_cli.consensus.reconfiguration_state import Reconfiguration
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as ChangePhase
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import VACANT
-from polity_cli.wire import codec, electorate_codec
+from polity_cli.wire import electorate_codec
+from tests.model import ways
 from tests.model.ids import Draws, claim_of
 from tests.model.ids import Order as BallotOrder
 from tests.model.operations.transitions import without_counts
 from tests.model.reconfiguration import past
 from tests.model.reconfiguration.cases import Case, Coordinator
-from tests.model.reconfiguration.voters import FIRST_ID, Entry, Message
+from tests.model.reconfiguration.voters import FIRST_ID, Asked, Entry, Message
 from tests.simulator.electorates import POLITY, ROLE, founding_record, majority_of, voter_id
+from tests.simulator.faults import Route
 
 Machine = Proposer | Reconfiguration
 _LISTED = ((b"", m.BallotList(b"", b"", b"", 0, (), False)),)
@@ -42,13 +44,13 @@ Heard = tuple[tuple[int, m.Reply], ...]
 
 
 class Progress(NamedTuple):
-    """A proposer that has not begun, waits for answers to `message`, or is `over`.
+    """A proposer that has not begun, waits for answers to its `questions`, or is `over`.
 
     `denied` says that it ended with a verdict by which its claim must never be chosen.
     """
 
     machine: Machine | None = None
-    message: Message | None = None
+    questions: tuple[Asked, ...] = ()
     over: bool = False
     denied: bool = False
 
@@ -66,8 +68,9 @@ class Proposers:
 
     def __init__(self, case: Case, order: BallotOrder) -> None:
         self.case = case
-        step = past.BETWEEN if case.has_past else 1
+        step = past.ABOVE if case.unknown else past.BETWEEN if case.has_past else 1
         self._ranks = {attempt: step * rank for rank, attempt in enumerate(order, start=1)}
+        self._after_hearing: dict[tuple[int, int, m.Reply], tuple[Machine, Machine]] = {}
         both = [v for v in case.old if v in case.new]
         self.numbers = (
             [v for v in case.old if v not in case.new],
@@ -90,7 +93,8 @@ class Proposers:
         spec = self.case.proposers[proposer]
         draws = self._draws(proposer, record.epoch, 0)
         if isinstance(spec, Coordinator):
-            target = majority_of(*spec.target).roll if spec.target else None
+            wanted = self.case.new if spec.ahead else spec.target
+            target = majority_of(*wanted).roll if wanted else None
             step = reconfiguration.begin(
                 record,
                 target,
@@ -99,7 +103,7 @@ class Proposers:
                 now_s=0.0,
                 draws=draws,
                 codec=electorate_codec,
-                message_bytes=codec.QUERY_BYTES,
+                message_bytes=ways.MESSAGE_BYTES[self.case.ways[0]],
             )
             return self._after_change(proposer, step.state)
         order = Order(spec.purpose, ROLE, f"n{spec.home}", claim_of(proposer))
@@ -114,7 +118,7 @@ class Proposers:
         draws = self._draws(proposer, record.epoch, 0)
         entered = proposer_rules.enter_epoch(c, record, 0.0, draws).state
         if entered.phase is not Phase.LOOK:
-            return Action(Progress(_reduced(entered), entered.message))
+            return Action(self._asking(_reduced(entered)))
         return self._prepare(proposer, entered, draws)
 
     def _prepare(self, proposer: int, c: Proposer, draws: Draws) -> Action | None:
@@ -123,6 +127,11 @@ class Proposers:
         return self._after(proposer, proposer_rules._prepare(c, 0.0, draws).state)
 
     # What follows from answers.
+
+    def by_each_way(self, progress: Progress) -> list[Progress]:
+        """The proposer as its runner leaves it before a step, for each way by which it may reach voters."""
+        assert progress.machine is not None
+        return [progress._replace(machine=_adjusted(progress.machine, route)) for route in self.case.ways]
 
     def hear(self, proposer: int, machine: Machine, heard: Heard) -> Action | None:
         """What a proposer does on these answers, if the last one makes it act and none before that did."""
@@ -136,8 +145,10 @@ class Proposers:
                     return self._after(proposer, after)
         return None
 
-    def wait(self, proposer: int, c: Proposer, heard: Heard) -> Action | None:
-        """What a candidate does that heard these answers, and waited for more in vain."""
+    def wait(self, proposer: int, c: Machine, heard: Heard) -> Action | None:
+        """What a proposer does that heard these answers, and waited for more in vain."""
+        if isinstance(c, Reconfiguration):
+            return self._wake(proposer, c, heard)
         if c.phase is not Phase.STAND:
             return None
         before = self.listen(proposer, c, heard)
@@ -146,6 +157,19 @@ class Proposers:
         draws = self._draws(proposer, c.electorate.epoch, 8)
         waited = proposer_rules.wake(before._replace(asks=99), 0.0, draws).state
         return None if waited.phase is Phase.YIELD else self._after(proposer, waited)
+
+    def _wake(self, proposer: int, c: Reconfiguration, heard: Heard) -> Action | None:
+        """What a coordinator does after one wait, or else after many if the case has that."""
+        before = self.listen(proposer, c, heard)
+        if not isinstance(before, Reconfiguration) or c.phase not in (ChangePhase.LIST, ChangePhase.CARRY):
+            return None
+        for asks in (1, 99) if self.case.long_waits else (1,):
+            late = before._replace(asks=asks, carries=tuple(it._replace(asks=asks) for it in before.carries))
+            draws = self._draws(proposer, c.electorate.epoch, 12 + _stage(c), _turn(c))
+            woken = reconfiguration.wake(late, 0.0, draws, None, electorate_codec).state
+            if _phases(woken) != _phases(c):
+                return self._after_change(proposer, woken)
+        return None
 
     def listen(self, proposer: int, machine: Machine, heard: Heard) -> Machine | None:
         """The proposer after these answers, if it still waits for more of them."""
@@ -157,8 +181,16 @@ class Proposers:
         return now
 
     def _hear_one(self, proposer: int, machine: Machine, position: int, reply: m.Reply) -> Machine:
+        key = (id(machine), position, reply)
+        known = self._after_hearing.get(key)
+        if known is None:
+            # The machine itself is kept so that its id stays its own.
+            known = self._after_hearing[key] = self._take(proposer, machine, position, reply), machine
+        return known[0]
+
+    def _take(self, proposer: int, machine: Machine, position: int, reply: m.Reply) -> Machine:
         reply = reply._replace(voter=self.voters[position])
-        draws = self._draws(proposer, machine.electorate.epoch, 1 + _stage(machine))
+        draws = self._draws(proposer, machine.electorate.epoch, 1 + _stage(machine), _turn(machine))
         if isinstance(machine, Proposer):
             assert isinstance(reply, m.State)
             return proposer_rules.hear_state(machine, reply, 0.0, draws).state
@@ -167,11 +199,11 @@ class Proposers:
 
     # What the shipped code's new state comes to.
 
-    def _draws(self, proposer: int, epoch: int, stage: int) -> Draws:
-        """Ids that differ by proposer, epoch and stage."""
-        head = (FIRST_ID + proposer, 16 * epoch + stage)
+    def _draws(self, proposer: int, epoch: int, stage: int, turn: int = 0) -> Draws:
+        """Ids that differ by proposer, epoch, turn and stage."""
+        head = (FIRST_ID + proposer, 16 * epoch, turn, stage)
         return Draws(
-            (bytes((*head, number)) + bytes(5) for number in count(1)), self._ranks.get((proposer, epoch), 99)
+            (bytes((*head, number)) + bytes(3) for number in count(1)), self._ranks.get((proposer, epoch), 99)
         )
 
     def _fits(self, proposer: int, ballot: Ballot, epoch: int) -> bool:
@@ -188,18 +220,24 @@ class Proposers:
             may_take_effect = c.outcome.verdict in (Verdict.WON, Verdict.RECALLED, Verdict.UNKNOWN)
             return Action(Progress(over=True, denied=not may_take_effect), news, without_counts(c.outcome))
         return (
-            Action(Progress(_reduced(c), c.message))
-            if self._fits(proposer, c.ballot, c.electorate.epoch)
-            else None
+            Action(self._asking(_reduced(c))) if self._fits(proposer, c.ballot, c.electorate.epoch) else None
         )
+
+    def _asking(self, machine: Machine) -> Progress:
+        """A proposer with its questions: as it words them for each way, by each way that can carry them."""
+        questions = [it for route in self.case.ways for it in _messages(_adjusted(machine, route))]
+        asked = [Asked(it, route) for it in questions for route in self.case.ways if ways.carries(route, it)]
+        return Progress(_adjusted(machine, self.case.ways[0]), tuple(dict.fromkeys(asked)))
 
     def _after_change(self, proposer: int, c: Reconfiguration) -> Action | None:
         news: list[Message] = []
-        while not _is_waiting(c):
+        spec = self.case.proposers[proposer]
+        assert isinstance(spec, Coordinator)
+        while not _is_waiting(c, begins=bool(spec.target)):
             if c.phase is ChangePhase.ENTER:
                 assert c.record is not None
                 news.append(Entry(c.record))
-                if c.electorate.epoch == 1:
+                if spec.target:
                     # Another coordinator, of the joint epoch, goes on from here.
                     return Action(Progress(over=True), tuple(news))
             before = c
@@ -220,9 +258,7 @@ class Proposers:
                 return None
         elif c.phase is ChangePhase.PREPARE and c.ballot.round != self._ranks[proposer, 1]:
             return None
-        (message,) = reconfiguration_steps.messages(c, electorate_codec)
-        assert isinstance(message, m.ListBallots | m.Prepare | m.Accept | m.ManyQuery)
-        return Action(Progress(_reduced_change(c), message), tuple(news))
+        return Action(self._asking(_reduced_change(c)), tuple(news))
 
     def _agreements(self, c: Reconfiguration) -> Iterator[m.Reply]:
         """The answers of all voters in a phase in which nothing is decided here."""
@@ -257,7 +293,28 @@ def _phases(machine: Machine) -> object:
     """This changes when the proposer sends something new."""
     if isinstance(machine, Proposer):
         return machine.phase
-    return machine.phase, [bool(carry.tenures) for carry in machine.carries]
+    return machine.phase, machine.attempt, [(carry.attempt, bool(carry.tenures)) for carry in machine.carries]
+
+
+def _messages(machine: Machine) -> tuple[m.Query, ...]:
+    if isinstance(machine, Proposer):
+        return (machine.message,)
+    return reconfiguration_steps.messages(machine, electorate_codec)
+
+
+def _adjusted(machine: Machine, route: Route) -> Machine:
+    """What `OperationRunner` tells a proposer before each step, if it reaches the voters this way."""
+    machine = machine._replace(pace=ways.paced(Pace(), route))
+    if isinstance(machine, Reconfiguration) and machine.message_bytes:
+        return machine._replace(message_bytes=ways.MESSAGE_BYTES[route])
+    return machine
+
+
+def _turn(machine: Machine) -> int:
+    """A number that grows when a coordinator goes through its stages again, for more pages or more roles."""
+    if isinstance(machine, Proposer):
+        return 0
+    return 128 * (not machine.message_bytes) + 8 * len(machine.carried) + bool(machine.after)
 
 
 def _stage(machine: Machine) -> int:
@@ -272,13 +329,16 @@ def _stage(machine: Machine) -> int:
     return 0 if machine.phase is ChangePhase.LIST else 7
 
 
-def _is_waiting(c: Reconfiguration) -> bool:
-    """True if the next answers decide something here, or nothing follows."""
+def _is_waiting(c: Reconfiguration, *, begins: bool) -> bool:
+    """True if the next answers decide something here, or nothing follows.
+
+    The first record is decided here only if the coordinator `begins` a change of its own.
+    """
     if c.phase in (ChangePhase.LIST, ChangePhase.CARRY, ChangePhase.DONE, ChangePhase.YIELD):
         return True
     if c.phase is ChangePhase.ACCEPT and c.horizon != ZERO:
         return True  # this changes the registers of roles
-    return c.phase in (ChangePhase.PREPARE, ChangePhase.ACCEPT) and c.electorate.epoch == 1
+    return c.phase in (ChangePhase.PREPARE, ChangePhase.ACCEPT) and begins
 
 
 def _reduced(c: Proposer) -> Proposer:

@@ -28,8 +28,10 @@ from polity_cli.consensus.tenure import ELECTORATE, VACANT
 from tests.judges.invariants import conflict
 from tests.judges.operation import Violation
 from tests.model.ids import operation_of
+from tests.model.reconfiguration.lists import Lists
 from tests.model.reconfiguration.voters import Vote
 from tests.model.reconfiguration.votes import bits
+from tests.model.ways import SERF
 
 if TYPE_CHECKING:
     from polity_cli.consensus.electorate import Electorate
@@ -43,6 +45,9 @@ class Judge:
     def __init__(self, space: ReconfigurationSpace) -> None:
         self._space, self._voters, self._votes = space, space.voters, space.votes
         self._ids = space.proposers.voters
+        self._looks_ahead = space.case.has_past or space.case.ways != SERF
+        """Whether looks also meet voters that no operation of the case has made enter a newer epoch."""
+        self._lists = Lists(space.voters, space.case.ways)
         self._begins_changes = any(c.target for c in space.case.coordinators)
         self._conflicts: dict[tuple[int, int], str] = {}
         self._judged: set[tuple[object, ...]] = set()
@@ -60,6 +65,9 @@ class Judge:
         self._check_future(state, denied)
         self._check_horizon(state)
         self._check_looks(state)
+        if self._looks_ahead:
+            for entered in self._space.all_entered(state):
+                self._check_looks(entered)
         if self._begins_changes:
             self._check_records(state)
 
@@ -89,7 +97,7 @@ class Judge:
     def _check_looks(self, state: State) -> None:
         """Whichever quorum of one epoch a look hears now, it settles the newest chosen tenure, or nothing."""
         voters = [self._voters.voters.items[voter] for voter in state[3:]]
-        mark = (state[0], state[2], *((it.epoch, it.role) for it in voters))
+        mark = (state[0], state[2], *((it.epoch, it.role, it.stored, it.electorate) for it in voters))
         if mark in self._looked:
             return
         self._looked.add(mark)
@@ -107,9 +115,12 @@ class Judge:
                         f"S3: a look in epoch {epoch} settles {found.tenure} at {found.ballot}, "
                         f"and chosen are {listed}"
                     )
-                shown = listing.current(registers, record)
-                if shown is not None and (shown.term < term or all(shown != c.tenure for c in chosen)):
-                    raise Violation(f"S3: a list in epoch {epoch} shows {shown}, and the term is {term}")
+                lists = self._lists.shown(record, {self._ids[i]: voters[i] for i in some})
+                for shown in {listing.current(registers, record), *lists} - {None}:
+                    if shown.term < term or all(shown != c.tenure for c in chosen):
+                        raise Violation(f"S3: a list in epoch {epoch} shows {shown}, and the term is {term}")
+                if None in lists and not all(c.tenure.is_unused for c in chosen if c.tenure.term == term):
+                    raise Violation(f"S3: a list in epoch {epoch} lacks the role, which is in term {term}")
 
     def _quorums_of(self, record: Electorate, positions: tuple[int, ...]) -> list[tuple[int, ...]]:
         """All quorums among the voters at these positions."""

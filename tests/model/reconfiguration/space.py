@@ -62,7 +62,7 @@ class ReconfigurationSpace:
     def __init__(self, case: Case, order: Order) -> None:
         self.case = case
         self.proposers = Proposers(case, order)
-        self.voters = self.voters_of(self.proposers.records)
+        self.voters = self.voters_of(self.proposers.records, crowded=case.crowded)
         self.progress: Interner[Progress] = Interner()
         self.all_progress: Interner[tuple[int, ...]] = Interner()
         sizes = [len(kind) for kind in self.proposers.numbers]
@@ -76,6 +76,8 @@ class ReconfigurationSpace:
         self._entries: dict[int, Electorate] = {}
         self._useful: dict[tuple[int, int, int], int] = {}
         self._asked: dict[int, int] = {}
+        self._questions: dict[int, tuple[int, ...]] = {}
+        self._by_each_way: dict[int, list[int]] = {}
         self._all_begun: set[tuple[int, int]] = set()
         """Numbers of known records and of progress, with which no proposer is still to begin."""
 
@@ -86,11 +88,14 @@ class ReconfigurationSpace:
         for kind, number in zip(self.kinds, numbers, strict=True):
             role = electorate = Register()
             if self.case.has_past:
-                role = past.register_of(number, is_gone=self.case.forgotten and kind < 2)
+                if not self.case.unknown:
+                    role = past.register_of(number, is_gone=self.case.forgotten and kind < 2)
                 electorate = past.accepted(self.proposers.records[1])
             first = None if kind == 2 else self.proposers.first
             voters.append(self.voters.begin(first, many, electorate, role))
-        for vote in past.CHOSEN[: 3 if self.case.forgotten else self.case.other_forgotten]:
+        for vote in past.CHOSEN[
+            : 3 if self.case.forgotten else self.case.other_forgotten and not self.case.unknown
+        ]:
             chosen |= 1 << self.voters.votes(Vote(1, ROLE, *vote))
         sent = 1 << self.message(Entry(self.proposers.first))
         if not any(c.target for c in self.case.coordinators):
@@ -132,9 +137,17 @@ class ReconfigurationSpace:
         """The messages to which a proposer waits for answers."""
         known = self._asked.get(all_progress)
         if known is None:
-            messages = [self.progress.items[it].message for it in self.all_progress.items[all_progress]]
-            bits = {self.message(message) for message in messages if message is not None}
+            bits = {bit for it in self.all_progress.items[all_progress] for bit in self.questions(it)}
             known = self._asked[all_progress] = sum(1 << bit for bit in bits)
+        return known
+
+    def questions(self, progress: int) -> tuple[int, ...]:
+        """The messages to which one proposer waits for answers."""
+        known = self._questions.get(progress)
+        if known is None:
+            known = self._questions[progress] = tuple(
+                map(self.message, self.progress.items[progress].questions)
+            )
         return known
 
     def message(self, message: Message) -> int:
@@ -157,8 +170,9 @@ class ReconfigurationSpace:
                 if isinstance(spec, Op) and spec.stands and spec.epochs[0] in known:
                     found.append(self._stand(state, proposer, known[spec.epochs[0]]))
                 continue
-            later = [epoch for epoch in spec.epochs if epoch > progress.machine.electorate.epoch]
-            hears = self._hear(state, proposer, progress)
+            epochs = spec.epochs if isinstance(spec, Op) else ()
+            later = [epoch for epoch in epochs if epoch > progress.machine.electorate.epoch]
+            hears = self._hear(state, proposer)
             first = next(hears, None)
             if first is None and not later and self.prunes:
                 act = Act(proposer, _STOP)
@@ -194,11 +208,15 @@ class ReconfigurationSpace:
         it = self.voters.voters.items[voter]
         return it.role if it.epoch == epoch else None
 
-    def _hear(self, state: State, proposer: int, progress: Progress) -> Iterator[tuple[Act, State]]:
+    def _hear(self, state: State, proposer: int) -> Iterator[tuple[Act, State]]:
         number = self.all_progress.items[state[1]][proposer]
-        for heard, action in self._answers.acting(state, proposer, number, progress):
-            act = Act(proposer, action, heard)
-            yield act, self._after(state, act)
+        if number not in self._by_each_way:
+            adjusted = self.proposers.by_each_way(self.progress.items[number])
+            self._by_each_way[number] = [self.progress(it) for it in adjusted]
+        for each in self._by_each_way[number]:
+            for heard, action in self._answers.acting(state, proposer, each):
+                act = Act(proposer, action, heard)
+                yield act, self._after(state, act)
 
     def _enter_epoch(
         self, state: State, proposer: int, c: Proposer, record: Electorate
@@ -211,7 +229,7 @@ class ReconfigurationSpace:
         if c.phase is not Phase.STAND:
             return
         number = self.all_progress.items[state[1]][proposer]
-        for heard, key in self._answers.all(state, proposer, number, self.progress.items[number]):
+        for heard, key in self._answers.all(state, proposer, number):
             void = self._enter_void(proposer, number, key, record)
             if void is None:
                 continue
@@ -252,7 +270,7 @@ class ReconfigurationSpace:
     def _with(self, state: State, voters: Iterable[int], proposer: int, action: Action) -> State:
         effect = self._effects.get((proposer, id(action)))
         if effect is None:
-            sent = [self.message(it) for it in (*action.news, action.progress.message) if it is not None]
+            sent = [self.message(it) for it in (*action.news, *action.progress.questions)]
             # The action itself is kept so that its id stays its own.
             effect = action, self.progress(action.progress), sum(1 << bit for bit in sent)
             self._effects[proposer, id(action)] = effect
@@ -280,6 +298,14 @@ class ReconfigurationSpace:
         for entry in self._entries:
             useful |= 1 << entry
         return (sent & useful, all_progress, chosen, *voters)
+
+    def all_entered(self, state: State) -> Iterator[State]:
+        """The state once all voters have entered a record, for each one that is known to be chosen."""
+        for bit in self._entries:
+            if state[0] >> bit & 1:
+                yield self._counted(
+                    (*state[:3], *(self.voters.take(voter, bit, False) for voter in state[3:]))
+                )
 
     def _counted(self, state: State) -> State:
         state = self._begun(state)

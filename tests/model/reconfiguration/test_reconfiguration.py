@@ -23,6 +23,7 @@ from tests.model.reconfiguration.cases import (
 from tests.model.reconfiguration.space import ReconfigurationSpace
 from tests.model.reconfiguration.unreduced import Reached, reached
 from tests.model.search import explore
+from tests.model.ways import BOTH
 
 QUICK = STANDS["1-3"]
 
@@ -60,11 +61,12 @@ def test_an_exploration_stops_at_its_limit():
 
 ALONE = across("1-3", "one alone", elect("A", 0, 1, stands=True))
 UNTIL = across("1-3", "one in two epochs", elect("A", 0, 1, 2))
+TWO_WAYS = across("1-other", "one by both ways", elect("A", 0, 1)).by(BOTH)
 EMPTIED = across("3-1", "a recall of nothing", recall("R", 2))
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("case", [ALONE, UNTIL, EMPTIED], ids=lambda case: case.name)
+@pytest.mark.parametrize("case", [ALONE, UNTIL, EMPTIED, TWO_WAYS], ids=lambda case: case.name)
 def test_no_reduction_hides_anything(case):
     for order in case.orders():
         full, reduced = reached(case, order, reduced=False), reached(case, order, reduced=True)

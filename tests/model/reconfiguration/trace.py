@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.describe import describe as describe_message
-from tests.model.reconfiguration.voters import FIRST_ID, Entry, Message, proposer_of
+from tests.model.reconfiguration.voters import FIRST_ID, Asked, Entry, Message, proposer_of
 from tests.simulation.checker import describe as describe_outcome
 
 if TYPE_CHECKING:
@@ -47,8 +47,9 @@ def _messages_to(
         if isinstance(message, Entry):
             lines.append(f"{name} enters epoch {it.epoch}")
             continue
-        line = f"{name} <- {_sender(space, message)}: {describe_message(message)}"
-        if not isinstance(message, m.ListBallots):
+        said = message.question if isinstance(message, Asked) else message
+        line = f"{name} <- {_sender(space, message)}: {describe_message(said)}"
+        if not isinstance(said, m.ListBallots | m.ListRoles):
             holds = f"promised {it.role.promised}, accepted {it.role.tenure} at {it.role.accepted}"
             line += f"    in epoch {it.epoch}: {holds}"
         lines.append(line)
@@ -56,9 +57,10 @@ def _messages_to(
 
 
 def _sender(space: ReconfigurationSpace, message: Message) -> str:
-    if isinstance(message, m.Announce | Entry):
+    if not isinstance(message, Asked):
         return "news"
-    return space.case.proposers[proposer_of(message.attempt)].name
+    name = space.case.proposers[proposer_of(message.question.attempt)].name
+    return f"{name} {message.route.value}" if len(space.case.ways) > 1 else name
 
 
 def _act(space: ReconfigurationSpace, act: Act, names: list[str]) -> str:
@@ -69,10 +71,10 @@ def _act(space: ReconfigurationSpace, act: Act, names: list[str]) -> str:
         words.append(f"hears {', '.join(names[position] for position, _, _ in act.heard)};")
     if act.action.outcome is not None:
         words.append(describe_outcome(act.action.outcome).rsplit(", after", 1)[0])
-    for message in (*act.action.news, act.action.progress.message):
+    for message in (*act.action.news, *(it.question for it in act.action.progress.questions[:1])):
         if isinstance(message, Entry):
             words.append(f"epoch {message.record.epoch} is chosen;")
-        elif message is not None:
+        else:
             words.append(describe_message(message))
     return f"{space.case.proposers[act.proposer].name}: {' '.join(words) or 'stops'}"
 
@@ -84,4 +86,5 @@ def rename(space: ReconfigurationSpace, text: str) -> str:
         proposer, epoch = int(found[1], 16) - FIRST_ID, found[2]
         return f".{space.case.proposers[proposer].name}{epoch}"
 
+    text = re.sub(r"(\w)\1{100,}", r"\1...", text)  # the names of a crowd
     return re.sub(r"\.(d[0-9a-f])([0-9a-f])[0-9a-f]{3}\b", name, text)

@@ -26,8 +26,8 @@ class _Voters(Voters):
     def reachable(self, voter: int, sent: int, asked: int) -> dict[int, list[tuple[int, int]]]:
         return {voter: []}
 
-    def heard(self, voter: int, sent: int, asked: int, message: int) -> list[tuple[int, int]]:
-        return [it for it in super().heard(voter, sent, asked, message) if it[0] == voter]
+    def heard(self, voter: int, sent: int, asked: int, questions: tuple[int, ...]) -> list[tuple[int, int]]:
+        return [it for it in super().heard(voter, sent, asked, questions) if it[0] == voter]
 
 
 class _Answers(Answers):

@@ -7,6 +7,7 @@ the newest.
 
 from __future__ import annotations
 
+from itertools import product
 from typing import NamedTuple
 
 from polity_cli.consensus import epochs
@@ -16,12 +17,13 @@ from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY, Register
 from polity_cli.consensus.tenure import ELECTORATE, VACANT, Tenure
-from polity_cli.voter import handler
-from polity_cli.wire import codec, electorate_codec
+from polity_cli.wire import electorate_codec
 from tests.judges.invariants import check_register, without_fast_vote
+from tests.model import ways
 from tests.model.interning import Interner
-from tests.model.reconfiguration import past
+from tests.model.reconfiguration import crowd, past
 from tests.simulator.electorates import POLITY, ROLE
+from tests.simulator.faults import Route
 from tests.simulator.memory_ledger import MemoryLedger
 
 SOMEBODY = b"somebody"
@@ -38,7 +40,24 @@ class Entry(NamedTuple):
     record: Electorate
 
 
-Message = m.RoleQuery | m.ManyQuery | m.ListBallots | m.Announce | Entry
+Question = m.RoleQuery | m.ManyQuery | m.ListBallots | m.ListRoles
+
+
+class Asked(NamedTuple):
+    """A question that travels this way."""
+
+    question: Question
+    route: Route
+
+
+class Twice(NamedTuple):
+    """Two different answers of one voter to one attempt."""
+
+    first: m.Reply
+    second: m.Reply
+
+
+Message = Asked | m.Announce | Entry
 
 
 class Vote(NamedTuple):
@@ -51,32 +70,41 @@ class Vote(NamedTuple):
 
 
 class Voter(NamedTuple):
+    """`role` is the register as a read shows it, and `stored` as the ledger has it, if at all."""
+
     polity: bytes
     epoch: int
     digest: bytes
     electorate: Register
     role: Register
+    stored: Register | None
     answers: tuple[frozenset[m.Reply], ...]
     votes: int = 0
 
 
 class _Ledger(MemoryLedger):
-    def hold(self, voter: Voter) -> None:
+    def hold(self, voter: Voter, others: dict[str, Register]) -> None:
         self._me = VoterIdentity(SOMEBODY, voter.polity, voter.epoch, voter.digest)
-        named = ((ELECTORATE, voter.electorate), (ROLE, voter.role))
-        self._registers = {role: register for role, register in named if register != Register()}
+        named = ((ELECTORATE, voter.electorate), (ROLE, voter.stored), *others.items())
+        self._registers = {role: register for role, register in named if register not in (None, Register())}
+        self.last_list = None, b""
         if voter.electorate.promised.proposer == past.OTHER_GONE.promised.proposer:
             self._registers[past.OTHER] = past.OTHER_GONE
+
+    @property
+    def stored(self) -> Register | None:
+        return self._registers.get(ROLE)
 
 
 class Voters:
     """Computes each state of a voter once; these are the records of the case, which all voters store."""
 
-    def __init__(self, records: list[Electorate]) -> None:
+    def __init__(self, records: list[Electorate], *, crowded: bool) -> None:
+        self._others = crowd.REGISTERS if crowded else {}
         self.voters: Interner[Voter] = Interner()
         self.messages: Interner[Message] = Interner()
         self.votes: Interner[Vote] = Interner()
-        self.replies: Interner[m.Reply] = Interner()
+        self.replies: Interner[m.Reply | Twice] = Interner()
         self._ledger = _Ledger(SOMEBODY)
         for record in records:
             with self._ledger.transaction(ELECTORATE) as turn:
@@ -84,16 +112,22 @@ class Voters:
                     turn.save_page(offer.digest, offer.page, offer.pages, offer.data)
         self._taken: dict[tuple[int, int, bool], int] = {}
         self._reachable: dict[tuple[int, int, int], dict[int, list[tuple[int, int]]]] = {}
-        self._heard: dict[tuple[int, int, int, int], list[tuple[int, int]]] = {}
+        self._heard: dict[tuple[int, int, int, tuple[int, ...]], list[tuple[int, int]]] = {}
         self._cleared: dict[tuple[int, int], int] = {}
 
     def begin(self, record: Electorate | None, proposers: int, electorate: Register, role: Register) -> int:
         """A voter with these registers that has entered this record, or none."""
         answers: tuple[frozenset[m.Reply], ...] = (frozenset(),) * proposers
+        stored = None if role == Register() else role
         if record is None:
-            return self.voters(Voter(NO_POLITY, 0, b"", Register(), role, answers))
+            return self.voters(Voter(NO_POLITY, 0, b"", Register(), role, stored, answers))
         digest = electorate_codec.digest(electorate_codec.encode_record(record))
-        return self.voters(Voter(POLITY, record.epoch, digest, electorate, role, answers))
+        return self.voters(Voter(POLITY, record.epoch, digest, electorate, role, stored, answers))
+
+    def answer(self, voter: Voter, message: m.Message, route: Route) -> m.Reply | None:
+        """The answer of a voter; the ledger is left as the message has changed it."""
+        self._ledger.hold(voter, self._others)
+        return ways.answer(self._ledger, message, route)
 
     def take(self, voter: int, message: int, is_asked: bool) -> int:
         """The voter after a message. Its answer is kept if a proposer waits for it now (`is_asked`)."""
@@ -105,15 +139,12 @@ class Voters:
             )
         return known
 
-    def _take(self, before: Voter, message: Message, is_asked: bool) -> int:
+    def _take(self, before: Voter, sent: Message, is_asked: bool) -> int:
         ledger = self._ledger
-        ledger.hold(before)
-        reply = None
+        message, route = sent if isinstance(sent, Asked) else (sent, Route.SERF)
         if isinstance(message, Entry):
-            handler.handle(ledger, _offers(message.record)[-1])
-        else:
-            answer = handler.answer(ledger, codec.encode(message))
-            reply = None if answer is None else codec.decode_reply(answer)._replace(serial=0)
+            message = _offers(message.record)[-1]
+        reply = self.answer(before, message, route)
         me = ledger.me()
         electorate, role = ledger.register(ELECTORATE), ledger.register(ROLE)
         known = before.role
@@ -122,7 +153,12 @@ class Voters:
         check_register("a voter", known, role)
         check_register("a voter", before.electorate, electorate)
         after = before._replace(
-            polity=me.polity, epoch=me.epoch, digest=me.digest, electorate=electorate, role=role
+            polity=me.polity,
+            epoch=me.epoch,
+            digest=me.digest,
+            electorate=electorate,
+            role=role,
+            stored=ledger.stored,
         )
         after = after._replace(votes=before.votes | self._cast(before, after, message))
         if reply is not None and is_asked and is_useful(message, reply):
@@ -132,7 +168,7 @@ class Voters:
             after = after._replace(answers=tuple(answers))
         return self.voters(after)
 
-    def _cast(self, before: Voter, after: Voter, message: Message) -> int:
+    def _cast(self, before: Voter, after: Voter, message: m.Message) -> int:
         votes = 0
         for epoch in {before.epoch, after.epoch} - {0}:
             is_new = epoch != before.epoch
@@ -178,42 +214,54 @@ class Voters:
 
     def path(self, voter: int, after: int, sent: int, asked: int) -> list[tuple[int, int]]:
         """The shortest way from one state of a voter to another: each message, and the state before it."""
-        ways: dict[int, list[tuple[int, int]]] = {voter: []}
+        paths: dict[int, list[tuple[int, int]]] = {voter: []}
         waiting = [voter]
         for now in waiting:  # which grows
             for bit in range(sent.bit_length()):
                 then = self.take(now, bit, bool(asked >> bit & 1)) if sent >> bit & 1 else now
-                if then not in ways:
-                    ways[then] = [*ways[now], (now, bit)]
+                if then not in paths:
+                    paths[then] = [*paths[now], (now, bit)]
                     waiting.append(then)
-        return ways[after]
+        return paths[after]
 
-    def heard(self, voter: int, sent: int, asked: int, message: int) -> list[tuple[int, int]]:
-        """What a voter may be just after it has answered this message, and the answer.
+    def heard(self, voter: int, sent: int, asked: int, questions: tuple[int, ...]) -> list[tuple[int, int]]:
+        """What a voter may be just after it has answered one of a proposer's questions, and the answer.
 
-        If the last message before the answer could come after it too, only that order is given.
+        If the last message before the answer could come after it too, only that order is given. Answers about
+        a crowd may lack roles that another answer has, so a proposer may also hear two of them.
         """
-        key = (voter, sent, asked, message)
+        key = (voter, sent, asked, questions)
         known = self._heard.get(key)
         if known is None:
-            question = self.messages.items[message]
-            assert not isinstance(question, m.Announce | Entry)
-            owner = proposer_of(question.attempt)
-            known = self._heard[key] = [
-                (voter, self.replies(reply)) for reply in sorted(self.voters.items[voter].answers[owner])
-            ]
-            for now, ways in self.reachable(voter, sent, asked).items():
+            first = self.messages.items[questions[0]]
+            assert isinstance(first, Asked)
+            owner = proposer_of(first.question.attempt)
+            found = [(voter, reply) for reply in sorted(self.voters.items[voter].answers[owner])]
+            for (now, steps), message in product(self.reachable(voter, sent, asked).items(), questions):
                 after = self.take(now, message, True)
                 new = self.voters.items[after].answers[owner] - self.voters.items[now].answers[owner]
-                if not new or self._is_deferrable(ways, message, asked, after):
-                    continue
-                known += [(after, self.replies(reply)) for reply in new]
+                if new and not self._is_deferrable(steps, message, questions, asked, after):
+                    found += [(after, reply) for reply in new]
+            if self._others and not isinstance(first.question, m.RoleQuery):
+                found += [
+                    (after, Twice(*pair))
+                    for after, reply in found
+                    for other in sorted(self.voters.items[after].answers[owner] - {reply})
+                    for pair in ((other, reply), (reply, other))
+                ]
+            # Once the proposer has acted, it does not matter which other answers it might have heard.
+            different: dict[tuple[int, int], int] = {}
+            for after, reply in found:
+                different.setdefault((self.cleared(after, owner), self.replies(reply)), after)
+            known = self._heard[key] = [(after, reply) for (_, reply), after in different.items()]
         return known
 
-    def _is_deferrable(self, ways: list[tuple[int, int]], message: int, asked: int, after: int) -> bool:
-        """True if the last message before this one can as well come after it."""
-        for before, last in ways:
-            if last != message:
+    def _is_deferrable(
+        self, steps: list[tuple[int, int]], message: int, questions: tuple[int, ...], asked: int, after: int
+    ) -> bool:
+        """True if the last message before this one is of another attempt, and can as well come after it."""
+        for before, last in steps:
+            if last not in questions:
                 first = self.take(before, message, True)
                 if self.take(first, last, bool(asked >> last & 1)) == after:
                     return True
@@ -225,13 +273,15 @@ def proposer_of(attempt: bytes) -> int:
     return attempt[0] - FIRST_ID
 
 
-def relevant(message: Message, reply: m.Reply) -> m.Reply:
+def relevant(message: m.Message, reply: m.Reply) -> m.Reply:
     """An answer without what its proposer never reads."""
     if isinstance(reply, m.RegisterList):
         registers = []
         for role, register in reply.registers:
             register = register._replace(confirmed_ballot=ZERO, confirmed=VACANT)
-            if isinstance(message, m.AcceptMany):
+            if not _agrees(message, register):
+                register = Register(register.promised)
+            elif isinstance(message, m.AcceptMany):
                 register = register._replace(promised=message.ballot, tenure=dict(message.tenures)[role])
             registers.append((role, register))
         return reply._replace(registers=tuple(registers))
@@ -248,6 +298,10 @@ def relevant(message: Message, reply: m.Reply) -> m.Reply:
     return reply
 
 
+def _agrees(message: m.ManyQuery, register: Register) -> bool:
+    return (register.accepted if isinstance(message, m.AcceptMany) else register.promised) == message.ballot
+
+
 def _settled(known: m.RoleBallots) -> m.RoleBallots:
     """What makes a coordinator leave a role as it is, if all voters say the same; any other ballots will
     not."""
@@ -255,14 +309,12 @@ def _settled(known: m.RoleBallots) -> m.RoleBallots:
     return known if is_settled or known.forgotten else known._replace(promised=ZERO.fast, accepted=ZERO)
 
 
-def is_useful(message: Message, reply: m.Reply) -> bool:
+def is_useful(message: m.Message, reply: m.Reply) -> bool:
     """True if an answer to this message may decide anything."""
     match message, reply:
-        case m.PrepareMany(), m.RegisterList():
-            return dict(reply.registers).get(ROLE, past.OTHER_GONE).promised == message.ballot
-        case m.AcceptMany(), m.RegisterList():
-            return dict(reply.registers).get(ROLE, past.OTHER_GONE).accepted == message.ballot
-        case m.ListBallots(), m.BallotList():
+        case m.PrepareMany() | m.AcceptMany(), m.RegisterList():
+            return any(role != past.OTHER and _agrees(message, it) for role, it in reply.registers)
+        case (m.ListBallots(), m.BallotList()) | (m.ListRoles(), m.RoleList()):
             return True
         case m.Stand(), m.State():
             is_vote = reply.accepted == message.base.fast and reply.tenure == message.tenure
@@ -276,4 +328,4 @@ def is_useful(message: Message, reply: m.Reply) -> bool:
 
 
 def _offers(record: Electorate) -> tuple[m.Offer, ...]:
-    return epochs.offers(b"chosen", record, electorate_codec, chosen=True)
+    return epochs.offers(b"a record", record, electorate_codec, chosen=True)
