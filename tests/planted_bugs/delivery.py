@@ -251,7 +251,7 @@ def an_agent_makes_serf_superfluous(patch: Patch) -> None:
     patch.setattr(DirectNetwork, "_ask_by_serf", lambda *_: None)
 
 
-@bug(RandomSchedules("3"))
+@bug(RandomSchedules("3"), RandomSchedules("3-others", 600))
 def one_wrong_clock_uses_up_the_rounds(patch: Patch) -> None:
     """The time of day may raise a ballot as far as one message may raise a voter: the next one is too far."""
     patch.setattr(ballot, "MAX_TIME_ROUND", 2**42)

@@ -173,7 +173,7 @@ def settled_by_any_confirmation(patch: Patch) -> None:
     _settled_with(patch, any_confirmed=True)
 
 
-@bug(ModelCheck(ANNOUNCED, "S3"))
+@bug(ModelCheck(ANNOUNCED, "S3"), RandomSchedules("3-4", 600))
 def listed_by_any_confirmation(patch: Patch) -> None:
     def confirmed(registers, _):
         tenure = max(registers.values(), key=lambda it: it.confirmed_ballot).confirmed
@@ -200,3 +200,18 @@ def a_stand_is_void_one_voter_early(patch: Patch) -> None:
 @bug(ModelCheck(TWO_ELECTIONS, "S3"), RandomSchedules("5"))
 def a_stand_is_always_void(patch: Patch) -> None:
     patch.setattr(tally, "is_void", lambda *_: True)
+
+
+@bug(ModelCheck(TWO_ELECTIONS, "S3"))
+def two_answers_of_a_voter_count_as_two_voters(patch: Patch) -> None:
+    """A voter answers twice if both ways reach it, or a copy does; in between it may have promised more."""
+    shipped = proposer.hear_state
+
+    def hear_state(c: Proposer, state: State, now_s: float, draws: Draws) -> Step[Proposer]:
+        heard = dict(c.states)
+        silent = [e.voter for e in c.voters if e.voter not in heard]
+        if silent and heard.get(state.voter, state) != state:
+            state = state._replace(voter=silent[0])
+        return shipped(c, state, now_s, draws)
+
+    patch.setattr(proposer, "hear_state", hear_state)

@@ -2,6 +2,7 @@
 
     operations   elections, recalls, transfers and queries
     changes      reconfigurations, see `reconfiguration_plan.py`
+    lists        of all roles, while the electorate changes
     events       of nodes: crashes, restarts with the ledger or without it, pauses; of their agents
     faults       of the network, often other ones for each of the two ways to the voters
     clocks       of nodes, some of them wrong: the rounds of ballots grow with the time of day
@@ -118,6 +119,14 @@ class PlannedChange(NamedTuple):
         return f"C{self.number}"
 
 
+class PlannedList(NamedTuple):
+    """A list of all roles, by the node `home`."""
+
+    number: int
+    at_s: float
+    home: int
+
+
 class NodeEvent(Enum):
     DIE_BEFORE_SAVE = "will die between receiving and saving"
     DIE_BEFORE_REPLY = "will die between saving and replying"
@@ -177,6 +186,7 @@ class Plan(NamedTuple):
     changes: tuple[PlannedChange, ...] = ()
     goal: int = 0
     clocks: tuple[PlannedClock, ...] = ()
+    lists: tuple[PlannedList, ...] = ()
 
 
 def draw_plan(seed: int, shape: str, callers: Callable[[], Sequence[Caller]]) -> Plan:

@@ -93,7 +93,7 @@ def _check_after_changes(schedule: RandomSchedule, quiet: QuietPhase) -> None:
     home = next(i for i in quiet.order if i in voters) if quiet.at_home else schedule.node_count
     # A node that no longer votes would give the same outdated hint for ever.
     newest = schedule.checker.electorates.newest.epoch
-    is_behind = quiet.at_home and net.ledger(f"n{home}").me().epoch < newest
+    is_behind = quiet.at_home and (home in schedule.lost or net.ledger(f"n{home}").me().epoch < newest)
     hint = schedule.node_count if is_behind else home
     for role in schedule.checker.role_names() or [ROLE]:
         for turn, purpose in enumerate((Purpose.QUERY, Purpose.ELECT, Purpose.ELECT)):

@@ -13,7 +13,7 @@ from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure, forgetting_claim
 from polity_cli.voter import handler
 from tests.judges.operation import Violation
-from tests.simulation import quiet_phase
+from tests.simulation import lists, quiet_phase
 from tests.simulation.checker import Checker
 from tests.simulation.plan import (
     NodeEvent,
@@ -46,6 +46,7 @@ if TYPE_CHECKING:
 
     from polity_cli.consensus.electorate import Electorate
     from polity_cli.voter.ledger import Ledger
+    from tests.simulator.network import Answer
 
 FAULTS_S = 8.0
 FAULTS_WITH_CHANGES_S = 14.0
@@ -75,7 +76,9 @@ class MemoryLedgers:
 class RandomSchedule:
     """The schedule of a seed. `shape` names its electorates, see `tests/simulator/electorates.py`."""
 
-    def __init__(self, seed: int, shape: str, ledgers: Ledgers | None = None) -> None:
+    def __init__(
+        self, seed: int, shape: str, ledgers: Ledgers | None = None, answer: Answer | None = None
+    ) -> None:
         self.electorates = electorates_of(shape)
         self.has_changes = shape in CHANGING
         self.node_count = node_count(shape)
@@ -89,7 +92,7 @@ class RandomSchedule:
         self._ahead_s: dict[int, float] = {}
         self._first = founding_record(self.electorates[0])
         self.checker = Checker(self._first, self.electorates)
-        self.net = self.checker.net = SimNet(handler.answer, seed=seed, observer=self.checker)
+        self.net = self.checker.net = SimNet(answer or handler.answer, seed=seed, observer=self.checker)
         self.checker.clock = lambda: f"{self.net.now_s:7.3f}  "
         self.checker.shows_hearing = True
         draw = draw_reconfiguration_plan if self.has_changes else draw_plan
@@ -126,6 +129,11 @@ class RandomSchedule:
             self.net.call_at(event.at_s, self._happen, event)
         for change in plan.changes:
             self.net.call_at(change.at_s, self._change, change, node=f"n{change.home}")
+        for it in plan.lists:  # the shipped client waits for its answers, so lists come one after the other
+            self.net.run(it.at_s)
+            if self.operations:  # else there is nothing to list
+                draws = Seeded(self.plan.seed * 64 + it.number)
+                lists.list_roles(self.checker, f"n{it.home}", self.record_known_to(it.home), draws)
         self.net.run(FAULTS_WITH_CHANGES_S if self.has_changes else FAULTS_S)
         self.events = hits(plan.faults) + self.checker.events
         if plan.quiet is not None:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Sequence
 from random import Random
 
 from polity_cli.consensus.operation import Purpose
+from polity_cli.consensus.tenure import MAX_ROLE_BYTES
 from tests.simulation.plan import (
     ROLES,
     NodeEvent,
@@ -17,6 +18,7 @@ from tests.simulation.plan import (
     PlannedChange,
     PlannedClock,
     PlannedEvent,
+    PlannedList,
     PlannedOperation,
     QuietPhase,
     draw_agents,
@@ -34,6 +36,7 @@ SPAN_S = 5.0
 
 FIRST_CHANGE = 40
 """The number of a schedule's first change."""
+FIRST_LIST = 50
 
 
 def draw_reconfiguration_plan(seed: int, shape: str, callers: Callable[[], Sequence[Caller]]) -> Plan:
@@ -63,7 +66,16 @@ def draw_reconfiguration_plan(seed: int, shape: str, callers: Callable[[], Seque
         changes = tuple(it._replace(at_s=1.0 + 2 * it.at_s) for it in changes)
         if rng.random() < 0.8:  # roles are left behind only if their ballots are below those of the change
             clocks = tuple(PlannedClock(0.0, node, 1.0) for node in range(n + 1))
-    return Plan(seed, shape, roles, None, operations, events, faults, quiet, changes, goal, clocks)
+    lists = _draw_lists(rng, n)
+    if lists and rng.random() < 0.5:  # Serf then needs several pages for a list
+        roles = tuple(role.ljust(MAX_ROLE_BYTES, ".") for role in roles)
+        operations = tuple(it._replace(role=it.role.ljust(MAX_ROLE_BYTES, ".")) for it in operations)
+    return Plan(seed, shape, roles, None, operations, events, faults, quiet, changes, goal, clocks, lists)
+
+
+def _draw_lists(rng: Random, n: int) -> tuple[PlannedList, ...]:
+    times_s = sorted(2 * SPAN_S * rng.random() for _ in range(rng.choice((0, 0, 3))))
+    return tuple(PlannedList(FIRST_LIST + i, at_s, rng.randrange(n + 1)) for i, at_s in enumerate(times_s))
 
 
 def _draw_forgetting(rng: Random, n: int, roles: tuple[str, ...]) -> tuple[PlannedOperation, ...]:

@@ -42,6 +42,7 @@ def test_schedules_with_changes_reach_every_verdict_and_phase():
     assert died >= {*ChangePhase} - seldom - with_leases - {ChangePhase.DONE}
     assert epochs >= {1, 2, 3, 5}, "operations end in stable and in joint epochs"
     assert went_on >= 50
+    assert totals.events["list"] >= 50
 
 
 @pytest.mark.slow
