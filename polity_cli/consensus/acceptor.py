@@ -112,6 +112,9 @@ def receive(
         case Prepare(ballot=ballot):
             register = _promise(register, ballot)
         case Accept(ballot=ballot, tenure=tenure):
+            if message.role == ELECTORATE and not is_joint_epoch(me.epoch):
+                # If an earlier version entered this epoch, the horizon is only in the tenure that goes now.
+                register = horizon.entered(register)
             register = _accept(register, ballot, tenure)
         case Stand():
             register = _stand(register, message)

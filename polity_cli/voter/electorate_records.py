@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from polity_cli.consensus import acceptor, horizon
 from polity_cli.consensus import messages as m
+from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.wire import codec, electorate_codec, electorate_delta
 
@@ -41,7 +42,8 @@ def acceptable(ledger: Ledger, transaction: Transaction, message: m.Accept) -> f
     if transaction.me.polity == m.NO_POLITY:
         return transaction.held
     raised = horizon.unpacked(message.tenure.after)
-    if raised > horizon.accepted(transaction.register) and ledger.has_promised(raised):
+    # Also if the voter has this horizon already: an earlier version may have stored it without this check.
+    if raised != ZERO and ledger.has_promised(raised):
         return frozenset()  # the proposer has to list the roles again
     entered = ledger.record(transaction.me.digest)
     now = electorate_codec.decode_record(entered) if entered is not None else None

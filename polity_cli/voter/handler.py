@@ -188,10 +188,8 @@ def _list(ledger: Ledger, query: m.ListRegisters | m.ListBallots, reply_bytes: i
 def _with_horizon(
     registers: list[tuple[str, m.Register]], electorate: m.Register
 ) -> tuple[tuple[str, m.Register], ...]:
-    """Return stored registers as a read shows them: they do not have a horizon that is not entered yet."""
+    """Return stored registers as a read shows them: some may be below the horizon, and not deleted yet."""
     confirmed, accepted = electorate.confirmed_ballot, horizon.accepted(electorate)
-    if accepted == confirmed:
-        return tuple(registers)
     return tuple((role, horizon.applied(register, confirmed, accepted)) for role, register in registers)
 
 

@@ -380,7 +380,7 @@ class Transaction:
         """
         if me == self.me:
             return
-        if self._role == ELECTORATE and (entered := horizon.entered(self.register)) != self.register:
+        if self._role == ELECTORATE and (entered := horizon.entered(self.register)).confirmed_ballot != ZERO:
             table.forget_below(self._db, entered.confirmed_ballot)
             self.save(entered)
         votes = table.with_fast_votes(self._db)

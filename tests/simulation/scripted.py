@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from random import Random
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.electorate import Electorate
@@ -28,6 +28,7 @@ from polity_cli.wire import codec
 from tests.judges.operation import Violation
 from tests.simulation import lists
 from tests.simulation.checker import Checker, describe
+from tests.simulation.random_schedule import Ledgers, MemoryLedgers
 from tests.simulator.electorates import (
     ROLE,
     electorates_of,
@@ -38,9 +39,11 @@ from tests.simulator.electorates import (
     voter_id,
 )
 from tests.simulator.faults import Parcel, Way
-from tests.simulator.memory_ledger import MemoryLedger
 from tests.simulator.network import SimNet
 from tests.simulator.operations import SimChange, SimOperation, SimProcess
+
+if TYPE_CHECKING:
+    from tests.simulator.network import Answer
 
 
 class Scenario(NamedTuple):
@@ -92,13 +95,15 @@ class Script:
     entered it.
     """
 
-    def __init__(self, shape: str) -> None:
+    def __init__(self, shape: str, ledgers: Ledgers | None = None, answer: Answer | None = None) -> None:
         self.electorates = electorates_of(shape)
         self.first = founding_record(self.electorates[0])
         self.checker = Checker(self.first, self.electorates)
-        self.net = self.checker.net = SimNet(handler.answer, faults=[self._hold], observer=self.checker)
+        self.net = self.checker.net = SimNet(
+            answer or handler.answer, faults=[self._hold], observer=self.checker
+        )
         for i in range(node_count(shape)):
-            ledger = MemoryLedger(voter_id(i))
+            ledger = (ledgers or MemoryLedgers()).new(voter_id(i))
             if i in self.electorates[0].numbers:
                 enter(ledger, self.first)
             self.net.add(f"n{i}", ledger)

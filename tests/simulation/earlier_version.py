@@ -1,0 +1,82 @@
+"""Voters of the first version, until they are upgraded.
+
+They know no message about several roles and no horizon. They store a record's horizon all the same, as a part
+of its tenure that means nothing to them, and find it there after the upgrade.
+"""
+
+from __future__ import annotations
+
+from random import Random
+
+from polity_cli.consensus import messages as m
+from polity_cli.consensus.acceptor import on_entering
+from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.voter import handler
+from polity_cli.wire import codec
+from tests.simulation.checker import Checker
+from tests.simulation.random_schedule import FAULTS_WITH_CHANGES_S, MemoryLedgers, RandomSchedule
+from tests.simulator.electorates import node_count, voter_id
+from tests.simulator.memory_ledger import MemoryLedger, MemoryTransaction
+
+
+class EarlierLedger(MemoryLedger):
+    is_upgraded = False
+
+    @property
+    def _electorate(self):
+        """The register of the electorate, as far as it bears on roles."""
+        return super()._electorate if self.is_upgraded else m.Register()
+
+    def has_promised(self, ballot):
+        return self.is_upgraded and super().has_promised(ballot)
+
+    def transaction(self, role):
+        return super().transaction(role) if self.is_upgraded else _EarlierTransaction(self, role)
+
+
+class _EarlierTransaction(MemoryTransaction):
+    def enter(self, me):
+        if me != self.me:
+            registers = self._ledger._registers
+            self._entered = {role: on_entering(self.me, me.epoch, it) for role, it in registers.items()}
+            self._has_changed, self.me = True, me
+
+
+def answer(ledger, data, *reply_bytes):
+    """`handler.answer`, as the version of this ledger's voter has it."""
+    if getattr(ledger, "is_upgraded", True):
+        return handler.answer(ledger, data, *reply_bytes)
+    if codec.is_about_many(data):
+        raise codec.Garbled("a message of a kind unknown here")
+    message = codec.decode_message(data)
+    reply = handler.handle(ledger, message)
+    if isinstance(reply, m.State) and message.role == ELECTORATE:
+        reply = m.State(*reply[:4], *ledger.register(ELECTORATE), reply.serial)
+    return None if reply is None else codec.encode(reply)
+
+
+def upgrade(checker: Checker, node: str) -> None:
+    checker.net.ledger(node).is_upgraded = True
+    checker.happened(node, "is upgraded")
+    checker.check_all(node)
+
+
+class MixedLedgers(MemoryLedgers):
+    """The voters with these numbers are of the first version."""
+
+    def __init__(self, *earlier: int) -> None:
+        self._earlier = {voter_id(number) for number in earlier}
+
+    def new(self, voter):
+        return EarlierLedger(voter) if voter in self._earlier else MemoryLedger(voter)
+
+
+def mixed_schedule(seed: int, shape: str) -> RandomSchedule:
+    """A schedule in which some voters are of the first version. All are upgraded before its quiet phase."""
+    rng = Random(seed)
+    earlier = [number for number in range(node_count(shape)) if rng.random() < 0.3]
+    schedule = RandomSchedule(seed, shape, MixedLedgers(*earlier), answer)
+    for number in earlier:
+        at_s = FAULTS_WITH_CHANGES_S * rng.random()
+        schedule.net.call_at(at_s, lambda node: upgrade(schedule.checker, node), f"n{number}")
+    return schedule
