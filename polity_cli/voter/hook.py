@@ -194,7 +194,15 @@ def _spawn(command: list[str], output: str) -> None:
         (os.POSIX_SPAWN_OPEN, 1, output, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644),
         (os.POSIX_SPAWN_DUP2, 1, 2),
     ]
-    os.posix_spawn(command[0], command, os.environ, file_actions=files, setsid=True)
+    try:
+        os.posix_spawn(command[0], command, os.environ, file_actions=files, setsid=True)
+    except NotImplementedError:  # in some builds of Python, like conda's
+        import subprocess
+
+        with open(output, "ab") as log:
+            subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
+            )
 
 
 def _read_stdin(limit: int) -> bytes:
