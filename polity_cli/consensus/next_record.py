@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from polity_cli.consensus import epochs, horizon, tally
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.ballot import Ballot
+from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.machine import Step
 from polity_cli.consensus.reconfiguration_state import Reconfiguration
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
@@ -54,7 +54,9 @@ def take_state(change: Reconfiguration, state: m.State, now_s: float, draws: Dra
         promised = tally.promises(states, change.ballot)
         change = change._replace(done_by=promised, horizon=above, raises_horizon=above > highest)
     else:
-        knowing = tally.select(states, lambda s: s.confirmed_ballot >= change.horizon)
+        # Only the record that ends a change comes with the horizon. A voter may have missed an earlier one.
+        above = change.horizon if change.electorate.is_joint else ZERO
+        knowing = tally.select(states, lambda s: s.confirmed_ballot >= above)
         change = change._replace(done_by=tally.acceptances(states, change.ballot) & knowing)
     if change.electorate.is_quorum(change.done_by):
         if change.phase is Phase.ACCEPT:

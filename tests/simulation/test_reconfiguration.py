@@ -177,6 +177,23 @@ def test_votes_of_voters_that_stay_while_others_leave_decide_nothing():
     _vote_unseen(Script("7-4"), (4, 5, 6), (0, 1, 2, 3), (0, 3, 4, 5))
 
 
+def test_a_change_begins_with_a_quorum_in_which_one_voter_has_missed_the_horizon():
+    """n3 was away during the first change, and n1 is dead during the second."""
+    script = Script("4-3")
+    for purpose in (Purpose.ELECT, Purpose.RECALL, Purpose.FORGET):
+        script.talk(script.begin(purpose, 0), (0, 1, 2))
+    first = script.change(0, floor=50)
+    script.talk(first, (0, 1, 2))
+    script.first = first.outcome.electorate
+    second = script.change(2, target=2)
+    script.talk(second, (0, 2, 3))
+    assert second.outcome is not None
+    assert second.outcome.verdict is ChangeVerdict.CHANGED
+    election = script.begin(Purpose.ELECT, 0)
+    script.talk(election, (0, 2))
+    script.expect(election, Verdict.WON, 7)
+
+
 def test_an_operation_goes_on_waiting_when_nobody_answers():
     script = Script("3-others")
     op = script.query(0)
