@@ -14,7 +14,7 @@ from __future__ import annotations
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import FAST, ID_BYTES, MAX_ROUND, Ballot
 from polity_cli.consensus.history import MAX_AT, HistoryEntry
-from polity_cli.consensus.rollback import REMINDER_BYTES
+from polity_cli.consensus.rollback import NO_CHECK, REMINDER_BYTES
 from polity_cli.consensus.slot import MAX_SLOT_BYTES, NO_SLOT, is_plain
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, MAX_REASON_BYTES, MAX_ROLE_BYTES, MAX_TERM, Tenure
 from polity_cli.record import make
@@ -291,7 +291,8 @@ def encode(
 def encode_reminding(query: m.Query, reminders: Sequence[bytes], most: int = QUERY_BYTES) -> bytes:
     """Encode a query with as many reminders as fit into `most` bytes.
 
-    Each attempt begins with a different reminder, so that each of them gets its turn.
+    Each attempt begins with a different reminder, so that each of them gets its turn. NO_CHECK always
+    comes first.
     """
     data = encode(query, most=max(most, QUERY_BYTES))
     # msgpack puts a header of three bytes before them.
@@ -299,7 +300,8 @@ def encode_reminding(query: m.Query, reminders: Sequence[bytes], most: int = QUE
     if room <= 0:
         return data
     first = query.attempt[0] % len(reminders)
-    return encode(query, [*reminders[first:], *reminders[:first]][:room], most=most)
+    in_turn = sorted([*reminders[first:], *reminders[:first]], key=lambda reminder: reminder != NO_CHECK)
+    return encode(query, in_turn[:room], most=most)
 
 
 def with_attempt(reply: bytes, attempt: bytes) -> bytes:

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import MAX_ROUND, Ballot
-from polity_cli.consensus.rollback import REMINDER_BYTES
+from polity_cli.consensus.rollback import NO_CHECK, REMINDER_BYTES
 from polity_cli.consensus.tenure import MAX_TERM, Tenure
 from polity_cli.wire import codec
 from tests.support import strategies as some
@@ -285,6 +285,12 @@ def test_several_attempts_remind_every_voter() -> None:
         _, reminders = codec.decode_reminding(codec.encode_reminding(query, REMINDERS))
         seen |= {reminders[at : at + REMINDER_BYTES] for at in range(0, len(reminders), REMINDER_BYTES)}
     assert seen == set(REMINDERS)
+
+
+def test_no_check_is_sent_in_each_attempt_however_many_voters_there_are() -> None:
+    for attempt in range(256):
+        query = m.Read(bytes([attempt]) * 8, ID, EPOCH, ROLE)
+        assert NO_CHECK in codec.decode_reminding(codec.encode_reminding(query, [NO_CHECK, *REMINDERS]))[1]
 
 
 @pytest.mark.parametrize("reminders", [b"", b"x" * (REMINDER_BYTES + 1), "x" * REMINDER_BYTES, [], None, 16])
