@@ -69,7 +69,7 @@ class CommandGroup(Command, click.Group):
     """A `Command` with subcommands."""
 
 
-class Seconds(click.FloatRange):
+class Seconds(click.types.FloatParamType):
     """A duration: a number of seconds, or a text such as `30s`, `5m` or `2h`."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
@@ -79,6 +79,10 @@ class Seconds(click.FloatRange):
             return super().convert(seconds(value), param, ctx)
         except ValueError:
             self.fail(f"{value!r} is not a duration: give a number of seconds, or 30s, 5m, 2h", param, ctx)
+
+
+class SecondsRange(Seconds, click.FloatRange):
+    """A duration within limits, which the help page shows."""
 
 
 class Percent(click.FloatRange):
@@ -107,7 +111,7 @@ def seconds_option(name: str, default: float, text: str) -> Callable[[Function],
     """An option for a duration of up to a day."""
     return click.option(
         name,
-        type=Seconds(0, 86_400, min_open=True),
+        type=SecondsRange(0, 86_400, min_open=True),
         default=default,
         show_default=True,
         metavar="SECONDS",

@@ -26,6 +26,7 @@ def test_help_pages_end_with_exit_codes_and_an_example(command: str) -> None:
     done = polity(command, "--help")
     assert done.returncode == 0
     assert done.stderr == ""
+    assert "None" not in done.stdout
     codes, example = done.stdout.split("Exit codes:\n")[1].split("\n\nExample:\n")
     assert codes.startswith("  0    ")
     assert "polity " in example
