@@ -1,8 +1,9 @@
-"""The commands by which docs/samples.md installs the samples."""
+"""Reads the commands that docs/samples.md and docs/operations.md tell the user to type."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 
 from tests.samples.machine import ROOT
 
@@ -17,3 +18,12 @@ def installation(heading: str) -> str:
     commands = [line[2:] for line in lines if line.startswith("# ")]
     assert commands, f"{heading!r} installs nothing"
     return "\n".join(commands)
+
+
+def recipe(heading: str) -> Iterator[list[tuple[str, str]]]:
+    """The blocks of commands below a heading: each line with its host, or "" for all hosts."""
+    page = (ROOT / "docs" / "operations.md").read_text(encoding="utf-8")
+    section = page.partition(f"\n### {heading}\n")[2].partition("\n##")[0]
+    for block in _CONSOLE.findall(section):
+        lines = [re.fullmatch(r"(?:(\w+) )?# (.+)", line) for line in block.splitlines()]
+        yield [(line[1] or "", line[2]) for line in lines if line]

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from tests.netns.namespace import ENV
+from tests.samples.hosts import node_json, on_all, wait_until_together
 from tests.samples.machine import ROOT, Site, obstacle
-from tests.samples.test_recipes import recipe
-from tests.samples.test_use import node_json, on_all, wait_until_together
+from tests.samples.page import recipe
 from tests.support.needs import demand
 
 _CONTENT = ("--variant=minbase", "--include=systemd-sysv,python3", "--skip=cleanup/apt")

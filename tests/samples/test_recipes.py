@@ -3,27 +3,14 @@
 from __future__ import annotations
 
 import json
-import re
-from collections.abc import Iterator
 
 import pytest
 
 from polity_cli.devcluster import wait_for
 from tests.samples.conftest import Sites
-from tests.samples.machine import ROOT, Site
-from tests.samples.page import installation
-from tests.samples.test_use import node_json, on_all, wait_until_together
-
-_BLOCK = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-
-
-def recipe(heading: str) -> Iterator[list[tuple[str, str]]]:
-    """The blocks of commands below a heading: each line with its host, or "" for all hosts."""
-    page = (ROOT / "docs" / "operations.md").read_text(encoding="utf-8")
-    section = page.partition(f"\n### {heading}\n")[2].partition("\n##")[0]
-    for block in _BLOCK.findall(section):
-        lines = [re.fullmatch(r"(?:(\w+) )?# (.+)", line) for line in block.splitlines()]
-        yield [(line[1] or "", line[2]) for line in lines if line]
+from tests.samples.hosts import node_json, on_all, wait_until_together
+from tests.samples.machine import Site
+from tests.samples.page import installation, recipe
 
 
 def follow(site: Site, block: list[tuple[str, str]]) -> None:

@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-import json
 import re
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
 
-from polity_cli.devcluster import wait_for as _wait_for
 from tests.samples.conftest import Sites
-from tests.samples.machine import SAMPLES, Host, Site
+from tests.samples.hosts import node_json, on_all, wait_for, wait_until_together
+from tests.samples.machine import Host, Site
 from tests.samples.page import installation
 from tests.support.needs import demand
 
-KEY = "cG9saXR5LCB0ZXN0ZWQuLg=="
 NO, NO_QUORUM, NO_SERF = 3, 5, 7
 JOB = """#!/bin/sh
 echo "$(date +%s) $POLITY_TERM $POLITY_SLOT $*" >>/var/log/jobs
@@ -29,28 +26,6 @@ echo "$POLITY_TERM" >>/var/log/web
 sleep 4242 &
 wait
 """
-
-
-def wait_for(
-    predicate: Callable[[], object], timeout_s: float, what: str, *, seen: Callable[[], str] | None = None
-) -> None:
-    """Like `wait_for` of devcluster, but calls the predicate less often: most of them start processes."""
-    asked_s = 0.0
-
-    def asked() -> bool:
-        nonlocal asked_s
-        if time.monotonic() < asked_s + 0.25:
-            return False
-        asked_s = time.monotonic()
-        return bool(predicate())
-
-    _wait_for(asked, timeout_s, what, seen=seen)
-
-
-def on_all(site: Site, script: str) -> list[str]:
-    """Runs a script on all hosts at once. It must succeed; returns its outputs."""
-    with ThreadPoolExecutor(len(site.hosts)) as pool:
-        return list(pool.map(lambda host: host.do(script), site.hosts))
 
 
 def jobs(site: Site) -> list[str]:
@@ -68,23 +43,6 @@ def without_cron(host: Host) -> Iterator[None]:
     wait_for(lambda: host.run("pgrep -f '[r]un minutely'").returncode, 20, "cron's run to end")
     yield
     host.do("systemctl start cron || true")
-
-
-def node_json(host: Host) -> str:
-    """The sample, edited for this host as the manual says."""
-    node = json.loads((SAMPLES / "serf/node.json").read_text())
-    assert (node["node_name"], node["bind"]) == ("db1", "10.0.0.1:7946")
-    bind = f"10.0.0.{host.name[2:]}:7946"
-    others = sorted({"10.0.0.1:7946", *node["retry_join"]} - {bind})
-    node |= {"node_name": host.name, "bind": bind, "encrypt_key": KEY, "retry_join": others}
-    return json.dumps(node)
-
-
-def wait_until_together(site: Site) -> None:
-    def together() -> bool:
-        return all(host.run("serf members").stdout.count(" alive ") == len(site.hosts) for host in site.hosts)
-
-    wait_for(together, 45, "all to see each other", seen=lambda: "\n".join(host.log() for host in site.hosts))
 
 
 @pytest.fixture(scope="module")
