@@ -1,6 +1,6 @@
 """Writes to stderr without waiting. A stopped terminal (Ctrl-S) or a full pipe then never blocks the caller.
 
-A thread could wait instead, but a process with threads cannot fork safely (`run/watchdog.py`).
+A thread could wait instead, but a process with threads cannot fork safely (`run/watchdog_link.py`).
 """
 
 from __future__ import annotations

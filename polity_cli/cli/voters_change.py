@@ -61,7 +61,7 @@ def add(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options:
 def remove(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options: Options) -> None:
     """Remove nodes from the electorate. They no longer vote, but keep their roles.
 
-    If agents run, remove the voters' tag from these nodes first, or the agents add them again.
+    Remove the voters' tag from these nodes first, or agents and hooks add them again.
     """
     from polity_cli.membership import voters
 

@@ -19,8 +19,8 @@ _TICK_S = 0.5
 def reconcile(options: Options) -> None:
     """Change the electorate to match the cluster, once, as `polity agent` does regularly.
 
-    The hook starts this command when other commands ask its voter, and if a killed `polity run` left a role
-    held.
+    The hook starts this command when other commands ask its voter. The command also gives back the roles of
+    runs that were killed on this node.
     """
     from time import monotonic, sleep
 

@@ -150,7 +150,7 @@ class LocalNode:
         return remember
 
     def start_no_checks(self) -> None:
-        """Keep the hooks that answer from checking the electorate, which the caller looks after itself."""
+        """Tell the hooks to start no check of the electorate, because the caller changes it itself."""
         self._network.reminders = lambda: [NO_CHECK, *self.operations.rollbacks.reminders()]
 
     def keep_to_own_polity(self) -> None:

@@ -9,11 +9,11 @@
 
 Every change is decided by consensus, and none is made that would leave too few voters answering. Agents check
 every `tend_every_s` seconds. On nodes that have only the hook, the hook starts a process that checks
-(`voter/hook.py`), and that goes on while a node that has left may still come back.
+(`voter/hook.py`). That process stays until each node that has left is back or removed.
 
 A file beside the ledger records since when nodes are absent, so that the grace period continues across
 processes. Its modification time shows when the last check was. Serf forgets absent nodes after a day and when
-it restarts; then only the voters know who left (`voter/departures.py`, `witnesses.py`).
+it restarts; then only the voters know who left (`departures.py`).
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from time import time
 
 from polity_cli.consensus.enrolment import MOST_VOTERS
 from polity_cli.errors import BadInput
-from polity_cli.membership.witnesses import has_left
+from polity_cli.membership.departures import has_left
 from polity_cli.record import Record
 from polity_cli.transport.port import Node
 from polity_cli.voter.departures import Departures

@@ -1,4 +1,4 @@
-"""The runner's end of the pipes to its watchdog (`watchdog.py`), which this module forks.
+"""Forks the watchdog of a run (`watchdog.py`), and keeps the runner's ends of the pipes to it.
 
 A run forks its watchdog as soon as it has the lock of its role. So the watchdog gets ready while the run
 stands for the role, and learns the term with the order to start.
@@ -34,8 +34,8 @@ class WatchdogLink:
     def prepare(self, job: Job, node: str, lock: RunLock) -> None:
         """Fork a watchdog for this job, unless one is waiting for it. Raises OSError.
 
-        A new interpreter would take ten times as long. Only a process without threads may do this: otherwise
-        the child could inherit a lock that nobody releases.
+        Starting a new interpreter would take ten times as long. Only a process without threads may fork:
+        otherwise the child could inherit a lock that nobody releases.
         """
         duty = duty_of(job, node, lock)
         if duty != self._duty or self._has(os.WEXITED | os.WSTOPPED):

@@ -54,7 +54,7 @@ _MAX_STRANGERS = 64
 """Connections at a time that have not shown the token yet. The kernel lets a few more wait."""
 _FULL_S = 0.01
 _MAX_WAITING = 100
-"""Messages at a time that wait for Serf, or for the voter as they are about many roles. More are dropped."""
+"""How many messages may wait for a worker thread. More are dropped."""
 
 
 class Exchange:
@@ -129,7 +129,7 @@ class Exchange:
             self._loop.call_later(_LOOK_EVERY_S, self._begin)
 
     def _look(self, *, is_regular: bool = True) -> None:
-        """Ask Serf for the other agents, in another thread. A regular look leads to the next one."""
+        """Ask Serf for the other agents, in another thread. With `is_regular`, do so again later."""
 
         def look() -> None:
             seen = None
@@ -278,8 +278,9 @@ class Exchange:
     def _answer(self, message: bytes, pass_on: Callable[[bytes], object]) -> None:
         """Pass this node's answer on, which is empty if there is none.
 
-        A message about many roles is answered in another thread. For others, that would take longer than most
-        answers. So a slow disk delays other messages too, and their senders then ask by Serf.
+        A message about many roles is answered in another thread. Other messages are answered in this one,
+        because a change of threads takes longer than most answers. So a slow disk delays all connections, and
+        the senders then ask by Serf.
         """
 
         def answer_patiently() -> None:

@@ -63,7 +63,9 @@ def subscribe(
     votes: bool = True,
     tick_s: float = 0.25,
 ) -> None:
-    """Pass the events of `namespace`, and `more`, to `handle` until `stop` is set, then disconnect safely.
+    """Pass the events of `namespace` to `handle` until `stop` is set, then disconnect safely.
+
+    `more` are further filters for Serf's event stream.
 
     `handle` gets the client that received the event, and None as the event after `tick_s` of silence. Events
     go on arriving during the disconnect. A lost connection is reported to `on_change` and opened again; the

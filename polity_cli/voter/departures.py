@@ -1,8 +1,8 @@
 """A voter's record of the voters that left Serf and were not seen since: an empty file for each.
 
-The hook takes them from member events, and each check of the electorate from Serf's members.
-Serf forgets them after a day and when it restarts, which may be before the next command. A node whose Serf
-was down has missed who came back meanwhile, so only a quorum's records count (`membership/witnesses.py`).
+The hook updates the record with each member event, and so does each check of the electorate. Serf itself
+forgets absent nodes after a day and when it restarts, which may be before the next check. A node whose Serf
+was down has missed who came back meanwhile, so only a quorum's records count (`membership/departures.py`).
 """
 
 from __future__ import annotations

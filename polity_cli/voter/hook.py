@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 _NAME_BYTES = 128
 _RECONCILE_EVERY_S = 60.0
-"""How often commands in the cluster may start the process that looks after the electorate."""
+"""How often commands in the cluster may start the process that checks the electorate."""
 
 
 def main() -> None:
@@ -91,9 +91,10 @@ def _handle_event() -> bytes | None:
 
 
 def _starts_check(message: Message, reminders: bytes) -> bool:
-    """Return whether a query starts a check of the electorate: each does, unless its sender changes that.
+    """Return whether a query starts a check of the electorate.
 
-    The check itself is such a sender. Its long messages may have no room to say so.
+    Commands that change the electorate, and the check itself, prevent that by sending NO_CHECK. Their long
+    messages may have no room for it, so those never start a check.
     """
     from polity_cli.consensus.messages import AcceptMany, Delta, Offer, PrepareMany
     from polity_cli.consensus.rollback import NO_CHECK

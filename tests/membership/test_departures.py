@@ -12,7 +12,7 @@ import pytest
 
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.devcluster import DevNode, wait_for
-from polity_cli.membership.witnesses import has_left
+from polity_cli.membership.departures import has_left
 from polity_cli.serf.types import Response
 from polity_cli.transport.port import Node
 from polity_cli.voter.departures import NO, YES

@@ -1,14 +1,14 @@
-"""Asks the voters whether one that Serf has forgotten left on purpose.
+"""Asks the voters whether a node that Serf has forgotten left on purpose (see `voter/departures.py`).
 
-A node counts as left if a quorum saw it leave and not come back. Had it come back while any quorum ran,
-one of these voters would have seen that.
+A node counts as left if a quorum saw it leave and not come back. Any two quorums share a voter, so this
+quorum knows of each return that another quorum has seen.
 """
 
 from __future__ import annotations
 
 from polity_cli.serf.types import Response
 from polity_cli.transport.serf_queries import RELAY_FACTOR
-from polity_cli.voter.departures import YES, query_name
+from polity_cli.voter.departures import NO, YES, query_name
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -25,17 +25,19 @@ def has_left(session: Session, name: str) -> bool:
     query, payload = query_name(session.namespace), name.encode(errors="surrogateescape")
     answers: dict[str, bytes] = {}
 
-    def is_quorum(if_silent: bytes) -> bool:
+    def is_quorum(*, if_silent: bytes) -> bool:
         agree = {node for node in alive if answers.get(node, if_silent) == YES}
         return electorate.is_quorum({e.voter for e in electorate.voters if e.node in agree})
 
     for timeout_s in _TIMEOUTS_S:
-        if not is_quorum(YES):
+        if not is_quorum(if_silent=YES):
             break
         with session.serf.query(query, payload, relay_factor=RELAY_FACTOR, timeout_s=timeout_s) as records:
             for record in records:
                 if isinstance(record, Response):
                     answers[record.node] = record.payload
-                if is_quorum(b"") or not is_quorum(YES):
-                    return is_quorum(b"")
+                if is_quorum(if_silent=NO):
+                    return True
+                if not is_quorum(if_silent=YES):
+                    return False
     return False
