@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from polity_cli.cli.options import Command, Options, with_options
+from polity_cli.errors import NotFounded
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -40,9 +41,12 @@ def reconcile(options: Options) -> None:
             return invocation.interruption.signal != 0
 
         give_back(session, settings, say)
-        is_changed = reconcile_until_settled(
-            session, settings.reconcile, state_dir=settings.state_dir, wait=wait, log=say
-        )
+        try:
+            is_changed = reconcile_until_settled(
+                session, settings.reconcile, state_dir=settings.state_dir, wait=wait, log=say
+            )
+        except NotFounded:  # commands such as `polity doctor` ask the hook before the founding too
+            is_changed = False
         return Answer({"command": "voters tend", "outcome": "changed" if is_changed else "unchanged"})
 
     run_in_session("voters tend", options, work)
