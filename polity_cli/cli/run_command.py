@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from time import monotonic
 
 from polity_cli.cli import terminal
@@ -24,6 +25,9 @@ if TYPE_CHECKING:
     from typing import NoReturn
 
     from polity_cli.run.held_role import HeldRole
+
+_SHORTAGES = (OSError, MemoryError, ImportError)
+"""A lack of files or memory raises these, even in an import. That must not hide the command's exit code."""
 
 
 def run(role: str, argv: Sequence[str]) -> None:
@@ -138,10 +142,11 @@ class RunCommand:
                 reason=reason,
                 should_stop=lambda: interruption.signal != 0,
             )
-        except (PolityError, Interrupted) as error:
+        except (PolityError, Interrupted, *_SHORTAGES) as error:
             status.clear()
             if released:
-                held.note_end()
+                with suppress(*_SHORTAGES):
+                    held.note_end()
             why = "interrupted" if interruption.signal else error
             terminal.print_error(
                 PolityError(

@@ -82,6 +82,7 @@ class WatchdogLink:
             pipes += os.pipe()
             orders_r, orders_w, events_r, events_w = pipes
             if not (pid := os.fork()):
+                os.close(orders_w)  # listing the other descriptors takes a free one
                 _become_watchdog(duty, orders_r, events_w, mask)
             os.set_blocking(orders_w, False)  # a watchdog that was stopped does not read
             self.pid, self.orders, self.events, self._duty = pid, orders_w, events_r, duty

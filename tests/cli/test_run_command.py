@@ -1,4 +1,4 @@
-"""What `polity run` checks before it stands for the role."""
+"""What `polity run` checks before it stands for the role, and how it exits."""
 
 from __future__ import annotations
 
@@ -73,3 +73,20 @@ def test_a_table_for_the_same_name_in_another_case_is_told(
     assert "the table [roles.Web] does not apply to web" in capsys.readouterr().err
     check(Job("db", ("true",)), Options(location=Location(config=str(config))))
     assert capsys.readouterr().err == ""
+
+
+def test_with_few_open_files_the_exit_code_tells_whether_the_command_ran(nodes):
+    """Each limit lets another step fail, among them the fork of the watchdog and giving the role back."""
+    seen = set()
+    for limit in range(11, 21):
+        words = ["prlimit", f"--nofile={limit}", sys.executable, "-m", "polity_cli", "run", f"limit {limit}"]
+        done = subprocess.run(
+            [*words, "--", "sh", "-c", "echo ran; exit 42"],
+            env=nodes["n1"].env,
+            capture_output=True,
+            text=True,
+        )
+        assert (done.stdout, done.returncode) in {("ran\n", 42), ("", 8), ("", 125), ("", 126)}, done
+        assert "Traceback" not in done.stderr
+        seen.add(done.stdout)
+    assert seen == {"", "ran\n"}
