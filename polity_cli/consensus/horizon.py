@@ -12,10 +12,9 @@ Voters act as if they had accepted one and the same vacancy at the horizon for t
 Raising the horizon is therefore an accept for all these roles at once, and it keeps the rules for an accept:
 
 - *Nothing can be decided below the horizon any more.* A voter promises for each role that nobody uses what it
-  has promised for the electorate. A quorum of the old voters had promised more than the horizon when it
-  listed the roles, and the horizon is above all promises for the forgotten ones. The voters go on promising
-  that after the change, because one of them may have accepted a higher horizon than the chosen one, from a
-  coordinator that died.
+  has promised for the electorate. Quorums of the old and of the new voters had promised more than the horizon
+  when they listed the roles, and the horizon is above all their promises for the forgotten ones. A role is
+  forgotten only if none of them lists it as in use, since that voter would not keep the promise for it.
 - *It overwrites no decision.* Every other role was first decided by the old and the new voters above it.
 - *No voter breaks a promise.* It refuses a horizon between what it promised and what it accepted for a role.
 
@@ -25,9 +24,20 @@ that was away still remembers of forgotten roles. Once the record is entered, th
 shows the horizon as its confirmed ballot. Voters of earlier versions show none, and do not count as having
 accepted it.
 
-That confirms nothing for a single role. A voter may have accepted a higher ballot for the role before the
-horizon, and the record may have been chosen without this horizon. So a reader takes the vacancy at a horizon
-for settled only if a quorum shows it as accepted (`tally.confirmed`).
+A coordinator may die when only one voter has accepted its horizon, and a rival may end the change with a
+lower one, or none. That voter keeps the horizon, and deletes the roles below it. So this must hold for each
+horizon that was ever sent, each role and each later electorate: a quorum has promised the horizon or more for
+the role. Therefore:
+
+- The new voters list and promise too, and voters keep their promises after the change.
+- A later coordinator learns the horizon of each old voter whose list it uses. That horizon may be all that
+  these lists have left of a forgotten role.
+- A later change that does not leave a forgotten role behind carries it over, even if it is settled. That
+  passes the promise on to the next voters.
+
+A horizon confirms nothing for a single role. A voter may have accepted a higher ballot for the role before
+the horizon, and the record may have been chosen without this horizon. So a reader takes the vacancy at a
+horizon for settled only if a quorum shows it as accepted (`tally.confirmed`).
 """
 
 from __future__ import annotations

@@ -3,7 +3,8 @@
 A role is *settled* if all voters that list it have accepted it last at the same classic ballot and promised
 no more, and they are quorums of the old and of the new voters. That is all that carrying it over would
 achieve, so it stays as it is. So a second attempt goes on where the first one stopped, and a role is seldom
-carried over again if it has not changed since the last change of the electorate.
+carried over again if it has not changed since the last change of the electorate. That does not hold for a
+forgotten role: its old voters have promised more than they list (`horizon.py`), and the new ones may not.
 """
 
 from __future__ import annotations
@@ -20,24 +21,25 @@ if TYPE_CHECKING:
 
 
 class ListedRole(Record):
-    """A role of which an old voter has a trace.
+    """A role of which a voter has a trace.
 
     `promised` is the highest round that a voter has promised, and `settled` the ballot at which the role is
-    settled, or None. `forgotten` is the newest term if all old voters that list the role say that it was
-    forgotten, otherwise 0.
+    settled, or None. `forgotten` is the newest term if all voters that list the role say that it was
+    forgotten, otherwise 0. `is_stray` says that only new voters list it. That matters only to a horizon.
     """
 
     role: str
     promised: int = 0
     settled: Ballot | None = None
     forgotten: int = 0
+    is_stray: bool = False
 
 
 class Page(Record):
     """A page of the voters' lists, or several.
 
-    The next page begins after the name `cut`, or there is none. `promised` is the least that an old voter has
-    promised for the electorate.
+    The next page begins after the name `cut`, or there is none. `promised` is the least that one of
+    these voters has promised for the electorate.
     """
 
     roles: tuple[ListedRole, ...]
@@ -54,17 +56,21 @@ def joined(pages: Page, page: Page) -> Page:
     return Page((*pages.roles, *page.roles), page.cut, promised)
 
 
-def raised(pages: Page, known: Ballot) -> Ballot:
-    """The horizon that covers all forgotten roles, or the `known` one if there are none.
-
-    It must be below what the old voters have promised for the electorate (see `horizon.py`). Otherwise the
-    forgotten roles wait for another change.
-    """
+def wanted(pages: Page, known: Ballot) -> Ballot:
+    """The horizon that covers all forgotten roles, or the `known` one if there are none."""
     gone = [it for it in pages.roles if it.forgotten]
     if not gone:
         return known
     number, term = 1 + max(it.promised for it in gone), 2 + max(it.forgotten for it in gone)
-    new = horizon.merged(known, horizon.at(number, term))
+    return horizon.merged(known, horizon.at(number, term))
+
+
+def raised(pages: Page, known: Ballot) -> Ballot:
+    """The wanted horizon, if all voters that list have promised more for the electorate (see `horizon.py`).
+
+    Otherwise the forgotten roles are carried over, and wait for another change.
+    """
+    new = wanted(pages, known)
     return new if new < pages.promised else known
 
 
@@ -76,9 +82,9 @@ def to_carry(pages: Page, above: Ballot, least: int) -> tuple[tuple[int, str], .
     """
     waiting = []
     for it in pages.roles:
-        is_settled = it.settled is not None and it.settled > above
+        is_settled = it.settled is not None and it.settled > above and not it.forgotten
         is_covered = 0 < it.forgotten < horizon.term_of(above) and it.promised < above.round
-        if not is_settled and not is_covered:
+        if not is_settled and not is_covered and not (it.is_stray and above == ZERO):
             waiting.append((max(it.promised, least), it.role))
     return tuple(sorted(waiting))
 
@@ -120,9 +126,7 @@ def _with_ballots(answers: Mapping[bytes, BallotList], electorate: Electorate) -
         if cut is not None and role.encode() > cut.encode():
             break
         known = entries[role]
-        terms = [entry.forgotten for voter, entry in known.items() if voter in old]
-        if not terms:
-            continue  # no old voter knows the role, so nothing was decided
+        terms = [entry.forgotten for entry in known.values()]
         promised = max(entry.promised for entry in known.values())
         first = next(iter(known.values()))
         is_settled = (
@@ -132,6 +136,6 @@ def _with_ballots(answers: Mapping[bytes, BallotList], electorate: Electorate) -
             and is_quorum(frozenset(known))
         )
         forgotten = max(terms) if all(terms) else 0
-        found.append(ListedRole(role, promised.round, promised if is_settled else None, forgotten))
-    least = min((answers[voter].promised for voter in old), default=ZERO)
-    return Page(tuple(found), cut, least)
+        settled = promised if is_settled else None
+        found.append(ListedRole(role, promised.round, settled, forgotten, old.isdisjoint(known)))
+    return Page(tuple(found), cut, min(answer.promised for answer in answers.values()))

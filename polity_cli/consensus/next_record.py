@@ -53,12 +53,14 @@ def take_state(change: Reconfiguration, state: m.State, now_s: float, draws: Dra
         above = horizon.merged(change.horizon, highest)
         promised = tally.promises(states, change.ballot)
         change = change._replace(done_by=promised, horizon=above, raises_horizon=above > highest)
+        # A voter does not list the roles that it has deleted, and perhaps no other one has its horizon.
+        change = change._replace(unheard=change.unheard - {state.voter})
     else:
         # Only the record that ends a change comes with the horizon. A voter may have missed an earlier one.
         above = change.horizon if change.electorate.is_joint else ZERO
         knowing = tally.select(states, lambda s: s.confirmed_ballot >= above)
         change = change._replace(done_by=tally.acceptances(states, change.ballot) & knowing)
-    if change.electorate.is_quorum(change.done_by):
+    if change.electorate.is_quorum(change.done_by) and not change.unheard:
         if change.phase is Phase.ACCEPT:
             return enter(change, Phase.ENTER, now_s, codec)
         return _recover(change, now_s, draws, codec)
@@ -110,7 +112,9 @@ def _propose(change: Reconfiguration, record: Electorate, now_s: float, codec: C
     return enter(change._replace(record=record, digest=digest, found=found), Phase.OFFER, now_s, codec)
 
 
-def take_holding(change: Reconfiguration, holding: m.Holding, now_s: float, codec: Codec) -> Next:
+def take_holding(
+    change: Reconfiguration, holding: m.Holding, now_s: float, draws: Draws, codec: Codec
+) -> Next:
     """Count a voter that holds the record, and send the record to one that could not use the delta."""
     if not holding.complete:
         return offer_pages(change, codec)
@@ -118,4 +122,8 @@ def take_holding(change: Reconfiguration, holding: m.Holding, now_s: float, code
     if not change.electorate.is_quorum(change.done_by):
         return Step(change)
     change = change._replace(proposed=change.proposed or not change.electorate.is_joint)
+    if change.electorate.is_joint and change.horizon != ZERO:
+        # Late answers to the prepare must not count: a voter may have stored the horizon before its upgrade,
+        # and checks it only when it answers an accept.
+        change = change._replace(attempt=draws.id())
     return enter(change, Phase.ACCEPT, now_s, codec)

@@ -2,9 +2,9 @@
 
     stable record ──► joint record ──► stable record of the new voters
        PREPARE          LIST              PREPARE
-       LEARN            CARRY             LEARN
-       OFFER            LEASE             OFFER
-       ACCEPT                             ACCEPT
+       LEARN            PROMISE           LEARN
+       OFFER            CARRY             OFFER
+       ACCEPT           LEASE             ACCEPT
        ENTER                              ENTER
 
     READ     nothing is wanted: checks that a quorum knows of no newer electorate and of no change begun
@@ -14,6 +14,7 @@
     ACCEPT   voters accept the record as the next one; it is chosen once a quorum has
     ENTER    tells all voters that it is chosen, until a quorum has entered it
     LIST     in the joint epoch: collects the roles of which a quorum of the old voters has any trace
+    PROMISE  if roles were forgotten: has the new voters promise their horizon too, and then LISTs again
     CARRY    decides the current tenure of each role once more, by quorums of the old and of the new voters
              (`carry_over.py`), unless the role is settled (`inventory.py`) or forgotten (`horizon.py`)
     LEASE    if commands may still run by leases (`run/handover.py`): tells both quorums for how long
@@ -47,6 +48,7 @@ from __future__ import annotations
 
 from polity_cli.consensus import carry_over, inventory, next_record
 from polity_cli.consensus import messages as m
+from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Electorate, Roll
 from polity_cli.consensus.machine import Step
 from polity_cli.consensus.reconfiguration_state import Reconfiguration
@@ -146,10 +148,14 @@ def _hear(
             return offer_missing(change, reply, codec)
         case m.State() | m.RegisterList() if is_enrolled and change.phase is Phase.CARRY:
             return _after_carry(carry_over.hear(change, reply, now_s, draws), now_s, draws, codec)
+        case m.State() if is_enrolled and change.phase is Phase.PROMISE:
+            change = change._replace(done_by=change.done_by | {reply.voter})
+            is_promised = change.electorate.is_quorum(change.done_by)
+            return _list(change, now_s, draws, codec) if is_promised else Step(change)
         case m.State() if is_enrolled:
             return next_record.take_state(change, reply, now_s, draws, codec)
         case m.Holding() if is_enrolled and change.phase is Phase.OFFER:
-            return next_record.take_holding(change, reply, now_s, codec)
+            return next_record.take_holding(change, reply, now_s, draws, codec)
         case m.Holding(complete=False) if change.phase is Phase.ENTER:
             return offer_pages(change, codec)
         case m.Holding() if change.phase is Phase.ENTER:
@@ -171,8 +177,10 @@ def wake(
         return Step(change)
     change = change._replace(has_offered=False, alive=change.alive if alive is None else frozenset(alive))
     if change.phase is Phase.YIELD:
-        # Voters refuse a higher horizon if somebody has asked for a forgotten role since it was listed.
-        return (_list if change.raises_horizon else next_record.prepare)(change, now_s, draws, codec)
+        # Voters refuse a higher horizon if somebody has asked for a forgotten role since it was listed. The
+        # list of a voter that does not show its horizon is of no use.
+        lists_again = change.raises_horizon or change.unheard
+        return (_list if lists_again else next_record.prepare)(change, now_s, draws, codec)
     if not change.patient and change.asks >= ENTER_ASKS and not change.electorate.is_quorum(change.alive):
         return give_up(change)
     if (
@@ -250,7 +258,7 @@ def _entered(change: Reconfiguration, now_s: float, draws: Draws, codec: Codec) 
 
 def _list(change: Reconfiguration, now_s: float, draws: Draws, codec: Codec, after: str = "") -> Next:
     if not after:
-        change = change._replace(listed=inventory.EMPTY, leased_s=0)
+        change = change._replace(listed=inventory.EMPTY, leased_s=0, unheard=frozenset())
     return enter(change._replace(attempt=draws.id(), after=after, lists=()), Phase.LIST, now_s, codec)
 
 
@@ -282,10 +290,22 @@ def _after_page(
         leased_s=leased_s,
         highest_round=max([change.highest_round, *rounds]),
     )
+    if change.electorate.is_joint and change.electorate.epoch > 2:  # else no earlier change left a horizon
+        old = {voter for voter in lists if change.electorate.current.node_of(voter)}
+        change = change._replace(unheard=change.unheard | old)
     if page.cut is not None:
         return _list(change, now_s, draws, codec, page.cut)
-    above = change.horizon if change.is_ahead else inventory.raised(change.listed, change.horizon)
-    roles = inventory.to_carry(change.listed, above, change.highest_round)
+    listed, above = change.listed, change.horizon
+    if change.is_ahead:
+        listed = listed._replace(roles=tuple(it for it in listed.roles if not it.forgotten))
+    else:
+        above, wanted = inventory.raised(listed, above), inventory.wanted(listed, above)
+        # Ask once for each horizon, and for no round beyond those in use: a clock may have been far ahead.
+        if above < wanted and change.promise.round < wanted.round <= change.highest_round:
+            attempt = draws.id()
+            change = change._replace(attempt=attempt, promise=Ballot(wanted.round, attempt))
+            return enter(change, Phase.PROMISE, now_s, codec)
+    roles = inventory.to_carry(listed, above, change.highest_round)
     change = change._replace(roles=roles, listed=inventory.EMPTY, horizon=above)
     return _carry_next(change, now_s, draws, codec)
 

@@ -41,6 +41,7 @@ class ReconfigurationPhase(Enum):
     ACCEPT = "acceptance of the new record"
     ENTER = "voters that enter it"
     LIST = "lists of roles"
+    PROMISE = "promises for forgotten roles"
     CARRY = "roles carried over"
     LEASE = "voters that know how long something may run"
     YIELD = "another change"
@@ -109,7 +110,9 @@ class Reconfiguration(Record):
     `apart` are for later, by themselves, and `carried` are done. The next ones begin at `rests_until_s`.
     `message_bytes` is the length of messages about several roles, or 0 if there are none. `leased_s` is the
     longest time for which commands may still run by leases that the old voters know of. `horizon` stands for
-    the roles that were forgotten, and `raises_horizon` says that no voter knows it yet.
+    the roles that were forgotten, and `raises_horizon` says that no voter knows it yet. `promise` is the
+    ballot that the voters were asked to promise for it. `unheard` are the old voters whose lists were used,
+    and that have not shown their horizons since.
     """
 
     electorate: Electorate
@@ -135,6 +138,8 @@ class Reconfiguration(Record):
     listed: inventory.Page = inventory.EMPTY
     horizon: Ballot = ZERO
     raises_horizon: bool = False
+    promise: Ballot = ZERO
+    unheard: frozenset[bytes] = frozenset()
     roles: Waiting = ()
     carries: tuple[Carry, ...] = ()
     apart: Waiting = ()

@@ -43,6 +43,8 @@ def messages(change: Reconfiguration, codec: Codec) -> tuple[m.Query, ...]:
                 if change.message_bytes
                 else m.ListRoles(*head, change.after),
             )
+        case Phase.PROMISE:
+            return (m.Prepare(*head, ELECTORATE, change.promise),)
         case Phase.CARRY:
             return tuple(
                 message for carry in change.carries for message in carry_over.messages(change, carry)

@@ -118,3 +118,12 @@ def test_a_change_ends_only_if_enough_voters_know_the_horizon():
     assert (stuck.verdict, stuck.electorate.epoch) == (ReconfigurationVerdict.UNFINISHED, 2)
     cluster.tamper = lambda node, data: [(node, data)]
     assert alter(cluster, stuck.electorate, None).verdict is ReconfigurationVerdict.CHANGED
+
+
+def test_agents_carry_no_forgotten_role_ahead():
+    cluster, record = founded(3, 4)
+    cluster.message_bytes = 65_000
+    used(cluster, record)
+    forget(cluster, record)
+    changed = alter(cluster, record, roll(1, 2, 3, 4))
+    assert (changed.verdict, changed.carried) == (ReconfigurationVerdict.CHANGED, ())

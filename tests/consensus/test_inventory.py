@@ -70,14 +70,20 @@ def test_a_page_needs_both_quorums_and_ends_with_the_shortest_list():
     assert ([it.role for it in page.roles], page.cut) == (["a", "b"], "b")
 
 
-def test_only_old_voters_say_whether_a_role_exists_and_all_must_have_forgotten_it():
+def test_a_role_is_forgotten_only_if_no_old_or_new_voter_lists_it_as_in_use():
     gone = AT_5._replace(forgotten=4)
-    assert read({1: [], 2: [], 3: [AT_5]}).roles == ()
-    assert read({1: [gone], 2: [gone._replace(forgotten=6)], 3: [AT_5]}).roles[0].forgotten == 6
+    assert read({1: [gone], 2: [gone._replace(forgotten=6)], 3: []}).roles[0].forgotten == 6
     assert read({1: [gone], 2: [AT_5]}).roles[0].forgotten == 0
+    assert read({1: [gone], 2: [gone], 3: [AT_5]}).roles[0].forgotten == 0
 
 
-def test_a_horizon_is_raised_only_below_what_the_old_voters_have_promised_on_every_page():
+def test_a_role_that_only_new_voters_list_is_carried_over_only_above_a_horizon():
+    page = read({1: [], 2: [], 3: [AT_5]})
+    assert inventory.to_carry(page, ZERO, 10) == ()
+    assert inventory.to_carry(page, horizon.at(6, 6), 10) == ((10, "a"),)
+
+
+def test_a_horizon_is_raised_only_below_what_the_voters_have_promised_on_every_page():
     gone = Page((ListedRole("gone", 5, None, 4),), "gone", B7)
     assert inventory.raised(gone, ZERO) == horizon.at(6, 6)
     pages = inventory.joined(inventory.joined(inventory.EMPTY, Page((), "a", B5)), gone)

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from polity_cli.consensus import acceptor, horizon, inventory, listing, tally
+from polity_cli.consensus import acceptor, horizon, inventory, listing, next_record, tally
 from polity_cli.consensus.ballot import MAX_ROUND, ZERO, Ballot
-from polity_cli.consensus.messages import Announce
+from polity_cli.consensus.messages import Announce, BallotList
 from polity_cli.consensus.tenure import VACANT, Tenure, is_joint_epoch
 from polity_cli.voter import handler
 from tests.model.reconfiguration.cases import COMES_BACK, FORGOTTEN, NEW_NAME, OVERLOOKED
@@ -46,7 +46,37 @@ def an_announcement_ends_the_promise_for_an_unused_role(patch):
     patch.setattr(acceptor, "receive", receive)
 
 
-@bug(ModelCheck(FORGOTTEN, "S3"))
+def _change_lists_of_new_voters(patch, changed):
+    shipped = inventory.read
+
+    def read(answers, electorate):
+        new = {v: it for v, it in answers.items() if not electorate.current.node_of(v)}
+        lists = {v: changed(it) for v, it in new.items() if isinstance(it, BallotList)}
+        return shipped(answers | lists, electorate)
+
+    patch.setattr(inventory, "read", read)
+
+
+@bug(Directed(reconfiguration_scenarios.only_new_voters_know_that_a_forgotten_role_came_back))
+def only_old_voters_say_that_a_role_is_forgotten(patch):
+    _change_lists_of_new_voters(patch, lambda answer: answer._replace(roles=()))
+
+
+@bug(Directed(reconfiguration_scenarios.no_new_voter_has_both_forgotten_a_role_and_promised_the_horizon))
+def only_old_voters_promise_the_horizon_before_they_list(patch):
+    high = Ballot(MAX_ROUND, b"")
+    _change_lists_of_new_voters(patch, lambda answer: answer._replace(promised=high))
+
+
+@bug(Directed(reconfiguration_scenarios.a_voter_lists_after_it_deleted_a_role_below_a_horizon_of_its_own))
+def a_coordinator_learns_only_the_horizons_of_those_that_promise(patch):
+    shipped = next_record.take_state
+    patch.setattr(
+        next_record, "take_state", lambda change, *rest: shipped(change._replace(unheard=frozenset()), *rest)
+    )
+
+
+@bug(ModelCheck(FORGOTTEN, "S2"))
 def a_horizon_is_accepted_against_a_promise(patch):
     """An operation with that promise was told of the role as it was before."""
     patch.setattr(MemoryLedger, "has_promised", lambda self, ballot: False)

@@ -5,6 +5,7 @@ Under the shipped rules each ends well.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from itertools import count
 
 from polity_cli.consensus import operation
@@ -132,6 +133,7 @@ def a_dead_coordinator_leaves_a_horizon_with_one_voter(script: Script) -> None:
     )
     script.reach(first, 3, back=False)
     first.stop()
+    script.talk(script.begin(Purpose.ELECT, 0, role="typo"), (0, 1, 2))
     second = script.change(1, known=first.state.electorate, floor=50)
     script.talk(second, (0, 1, 2), until=lambda: second.state.phase is Phase.ENTER)
     script.talk(second, range(4))
@@ -142,22 +144,22 @@ def a_dead_coordinator_leaves_a_horizon_with_one_voter(script: Script) -> None:
 
 @scenario("3-others")
 def a_late_announcement_reaches_a_voter_that_has_listed(script: Script) -> None:
-    """n0 has listed without a trace of the forgotten role, and then hears of its last holder.
+    """n0 and n3 have listed without a trace of the forgotten role, and then hear of its last holder.
 
-    n2 has missed the ballot of the change, and its clock is behind: it asks with ballots below the horizon.
+    n2 and n5 have missed the ballots of the change. n2's clock is behind: its ballots are below the horizon.
     """
     _forget_another_role(script, floor=30)
     script.talk(script.elect(1), (1, 2))
     change = script.change(0, floor=50)
     script.talk(change, (0, 1, 3, 4), until=lambda: change.state.phase is Phase.LIST)
     query = script.query(1)
-    script.talk(query, (1, 2, 3, 4))
+    script.talk(query, (1, 2, 4, 5))
     for purpose in (Purpose.RECALL, Purpose.FORGET):
-        script.talk(script.begin(purpose, 1), (1, 2, 3, 4))
+        script.talk(script.begin(purpose, 1), (1, 2, 4, 5))
     script.talk(change, (0, 1, 3, 4), until=lambda: change.state.phase is Phase.PREPARE)
-    script.announce(query, 0)
+    script.announce(query, 0, 3)
     for purpose in (Purpose.ELECT, Purpose.RECALL, Purpose.ELECT):
-        script.talk(script.begin(purpose, 2), (0, 2, 3, 4))
+        script.talk(script.begin(purpose, 2), (0, 2, 3, 5))
     script.talk(change, range(6))
     script.talk(script.elect(4), (3, 4, 5))
     script.judge()
@@ -199,6 +201,87 @@ def a_list_meets_a_horizon_that_is_not_entered_yet(script: Script) -> None:
     script.talk(change, (1, 2, 4), until=lambda: change.state.phase is Phase.ENTER)
     script.talk(script.begin(Purpose.QUERY, 1, role="a"), (1, 2, 4))
     script.list_roles(0, 2, 4)
+    script.judge()
+
+
+def a_rival_leaves_a_horizon(
+    script: Script,
+    listing: tuple[int, ...],
+    promising: tuple[int, ...],
+    meanwhile: Callable[[], None] = lambda: None,
+) -> None:
+    """A change carries a held role over, which the `listing` voters then forget. It ends without a horizon.
+
+    Before the voters hear of that, a rival raises one, and dies when only the last of those that are
+    `promising` has accepted it. Further changes begin in the new epoch.
+    """
+    both = sorted({*listing, *promising})
+    first = script.change(0, floor=50)
+    script.talk(first, both, until=lambda: any(carry.tenures for carry in first.state.carries))
+    carried = [script.answer(first, voter) for voter in both]
+    for purpose in (Purpose.RECALL, Purpose.FORGET):
+        script.talk(script.begin(purpose, 0), listing)
+    meanwhile()
+    for purpose in (Purpose.ELECT, Purpose.RECALL, Purpose.FORGET):
+        script.talk(script.begin(purpose, 0, role="typo", floor=60), listing)
+    script.set_clocks(70)
+    for answer in carried:
+        script.deliver(answer)
+    script.talk(first, promising, until=lambda: first.state.phase is Phase.ENTER)
+    rival = script.change(1, known=first.state.electorate, floor=80)
+    script.talk(rival, listing, until=lambda: _is_about_to_end(rival))
+    script.lose(rival)
+    script.talk(rival, promising, until=lambda: rival.state.phase is Phase.ACCEPT)
+    script.reach(rival, promising[-1], back=False)
+    rival.stop()
+    script.lose(first)
+    script.talk(first, range(9))
+    script.first = first.state.electorate
+
+
+def _n3_and_n5_are_elected(script: Script) -> None:
+    for purpose in (Purpose.ELECT, Purpose.RECALL, Purpose.ELECT):
+        script.talk(script.begin(purpose, 3), (3, 4))
+    script.talk(script.elect(5), (4, 5))
+    script.judge()
+
+
+@scenario("3-others")
+def only_new_voters_know_that_a_forgotten_role_came_back(script: Script) -> None:
+    """What n3 and n4 have accepted is chosen in the next epoch, so no horizon may stand for the role."""
+
+    def elect() -> None:
+        election = script.elect(3)
+        script.talk(election, range(6), until=lambda: election.state.phase is operation.Phase.ACCEPT)
+        script.reach(election, 3, 4, back=False)
+        election.stop()
+
+    script.talk(script.elect(0), (0, 1, 2))
+    a_rival_leaves_a_horizon(script, (0, 1, 3, 5), (0, 1, 4, 5), elect)
+    _n3_and_n5_are_elected(script)
+
+
+@scenario("3-others")
+def no_new_voter_has_both_forgotten_a_role_and_promised_the_horizon(script: Script) -> None:
+    """n3 misses the last ballots of both coordinators, and n4 has missed that the role was forgotten."""
+    script.talk(script.elect(0), (0, 1, 2))
+    a_rival_leaves_a_horizon(script, (0, 1, 3, 5), (0, 1, 4, 5))
+    _n3_and_n5_are_elected(script)
+
+
+@scenario("5-3")
+def a_voter_lists_after_it_deleted_a_role_below_a_horizon_of_its_own(script: Script) -> None:
+    """Only n1 has the horizon. It lists in the next change, and falls silent. n2 and n4 know no role."""
+    knowing = (0, 3, 1)
+    script.talk(script.elect(0), knowing)
+    script.reach(script.recall(0), 0, back=False)  # so the role has to be carried over
+    a_rival_leaves_a_horizon(script, knowing, knowing)
+    change = script.change(2, target=2, floor=90)
+    script.talk(change, (0, 2), until=lambda: change.state.phase is Phase.ENTER)
+    script.talk(change, (1, 2, 4), until=lambda: _is_about_to_end(change))
+    script.lose(change)
+    script.talk(change, (0, 2, 4))
+    script.talk(script.elect(4), (2, 4))
     script.judge()
 
 

@@ -185,6 +185,10 @@ class Script:
         op.begin(patient=True)
         return op
 
+    def set_clocks(self, floor: int) -> None:
+        """Give the next ballots a round of `floor` at least, until another operation begins."""
+        self._draws.floor = floor
+
     def list_roles(self, home: int, *voters: int) -> None:
         """List all roles, by the answers of these voters, and judge the list."""
         names = {f"n{i}" for i in (home, *voters)}

@@ -78,6 +78,24 @@ def test_an_upgraded_voter_keeps_its_horizon_in_the_next_change(script):
     assert _horizon(script, 2) == _horizon(script, 0)
 
 
+def test_a_late_prepare_does_not_make_an_upgraded_voter_count_for_a_horizon():
+    """n2 has stored the horizon against its promise for the role, and n1 knows nothing of either."""
+    script = Script("1-3", MixedLedgers(2), answer)
+    for purpose in (Purpose.ELECT, Purpose.RECALL, Purpose.FORGET):
+        script.talk(script.begin(purpose, 0), (0,))
+    change = script.change(0, floor=50)
+    script.talk(
+        change, (0, 1), until=lambda: change.state.phase is Phase.PREPARE and change.state.electorate.is_joint
+    )
+    prepare = len(change.sent) - 1
+    script.talk(change, (0, 1, 2), until=lambda: change.state.phase is Phase.ACCEPT)
+    script.reach(script.begin(Purpose.RECALL, 0, floor=60, hint=False), 2, back=False)
+    script.reach(change, 0, 2)
+    upgrade(script.checker, "n2")
+    script.reach(change, 2, nth=prepare)
+    assert change.state.phase is Phase.ACCEPT
+
+
 @pytest.mark.slow
 def test_random_changes_among_voters_that_are_upgraded_break_no_promise():
     upgraded = 0

@@ -1,11 +1,11 @@
 """What happened to a forgotten role before a case begins.
 
 The node n7 held it in term 1, a recall made it vacant, and it was forgotten in term 4. The old voters know
-that, except for voter 2. That one and the new voters still know n7 as the holder.
+that, and the new ones know nothing of it. Only voter 2, old or new, still knows n7 as the holder.
 
-Another role was forgotten later, and then the old voters accepted the joint record. The first ballot of the
-case is below all that, so that it is below the horizon too. The second is between the two, and further ones
-are above them.
+Another role was forgotten later. Then the old voters accepted the joint record, and the new ones promised the
+horizon. The first ballot of the case is below all that, so that it is below the horizon too. The second is
+between the two, and further ones are above them.
 """
 
 from __future__ import annotations
@@ -28,11 +28,15 @@ RECALLED = HELD.emptied(b"recalled")
 GONE = RECALLED.forgotten(FORGOTTEN + b"past")
 CHOSEN = [(Ballot(at, b"the past"), tenure) for at, tenure in enumerate((HELD, RECALLED, GONE), start=1)]
 OTHER_GONE = Register(Ballot(14, b"the past"), Ballot(14, b"the past"), GONE)
+PROMISED = Register(Ballot(15, b"promised"))
+"""The register of the electorate that a new voter has."""
 
 
-def register_of(number: int, *, is_gone: bool) -> Register:
-    """The register of the role that this voter has; `is_gone` says that the old voters forgot the role."""
-    ballot, tenure = CHOSEN[-1 if is_gone and number < 2 else 0]
+def register_of(number: int, *, is_gone: bool, is_new: bool) -> Register:
+    """The register of the role that this voter has; `is_gone` says that the role was forgotten."""
+    if is_gone and is_new and number != 2:
+        return Register()
+    ballot, tenure = CHOSEN[-1 if is_gone and number != 2 else 0]
     return Register(ballot, ballot, tenure)
 
 

@@ -89,8 +89,8 @@ class ReconfigurationSpace:
             role = electorate = Register()
             if self.case.has_past:
                 if not self.case.unknown:
-                    role = past.register_of(number, is_gone=self.case.forgotten and kind < 2)
-                electorate = past.accepted(self.proposers.records[1])
+                    role = past.register_of(number, is_gone=self.case.forgotten, is_new=kind == 2)
+                electorate = past.accepted(self.proposers.records[1]) if kind < 2 else past.PROMISED
             first = None if kind == 2 else self.proposers.first
             voters.append(self.voters.begin(first, many, electorate, role))
         for vote in past.CHOSEN[

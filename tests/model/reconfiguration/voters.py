@@ -120,7 +120,7 @@ class Voters:
         answers: tuple[frozenset[m.Reply], ...] = (frozenset(),) * proposers
         stored = None if role == Register() else role
         if record is None:
-            return self.voters(Voter(NO_POLITY, 0, b"", Register(), role, stored, answers))
+            return self.voters(Voter(NO_POLITY, 0, b"", electorate, role, stored, answers))
         digest = electorate_codec.digest(electorate_codec.encode_record(record))
         return self.voters(Voter(POLITY, record.epoch, digest, electorate, role, stored, answers))
 
