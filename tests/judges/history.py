@@ -29,7 +29,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from polity_cli.consensus.ballot import Ballot
+from polity_cli.consensus.ballot import ID_BYTES, Ballot
 from polity_cli.consensus.horizon import NO_CLAIM
 from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
@@ -169,6 +169,21 @@ def _judge_uses(history: Sequence[Entry], chosen: Mapping[Ballot, Tenure]) -> No
             raise Violation(f"S6: {entry.name} for {order.slot} ended as {outcome.verdict.value}")
 
 
+def _named_by(tenure: Tenure) -> set[bytes]:
+    return {tenure.after[:ID_BYTES], tenure.after[ID_BYTES:]} - {NO_CLAIM, b""}
+
+
+def _with_ancestors(
+    chosen: Mapping[Ballot, Tenure], voted: Iterable[tuple[Ballot, Tenure]]
+) -> dict[Ballot, Tenure]:
+    """Add the tenures that took effect only because a proposer recovered them, and proposed a later one."""
+    found = dict(chosen)
+    for ballot, tenure in sorted(voted, key=lambda vote: vote[0], reverse=True):
+        if any(later.term > tenure.term and tenure.claim in _named_by(later) for later in found.values()):
+            found.setdefault(ballot, tenure)
+    return found
+
+
 def _skipped(chosen: Mapping[Ballot, Tenure]) -> set[int]:
     """The terms up to those of vacancies that stand for roles left behind: no operation made them.
 
@@ -185,8 +200,13 @@ def _skipped(chosen: Mapping[Ballot, Tenure]) -> set[int]:
     return skipped
 
 
-def judge(history: Sequence[Entry], chosen: Mapping[Ballot, Tenure]) -> None:
-    """Raise Violation unless the history of one role is linearizable, and fits what was `chosen`."""
+def judge(
+    history: Sequence[Entry], chosen: Mapping[Ballot, Tenure], voted: Iterable[tuple[Ballot, Tenure]] = ()
+) -> None:
+    """Raise Violation unless the history of one role is linearizable, and fits what was `chosen`.
+
+    `voted` is what any voter has accepted.
+    """
     claims = {tenure.claim for tenure in chosen.values()}
     _judge_slots(history, chosen)
     _judge_uses(history, chosen)
@@ -197,7 +217,7 @@ def judge(history: Sequence[Entry], chosen: Mapping[Ballot, Tenure]) -> None:
             raise Violation(f"S3: {entry.name} ended with no quorum, and yet it was chosen")
     operations = [entry.operation() for entry in history]
     try:
-        order_of(operations, skipped=_skipped(chosen))
+        order_of(operations, skipped=_skipped(_with_ancestors(chosen, voted)))
     except Violation as error:
         lines = "\n".join(f"    {operation}" for operation in operations)
         raise Violation(f"S3: the outcomes contradict each other: {error}\n{lines}") from error

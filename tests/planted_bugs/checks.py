@@ -17,6 +17,7 @@ from tests.model.operations.transitions import ALL, Assumptions
 from tests.model.parallel import Case, space_of
 from tests.model.search import explore
 from tests.simulation.random_schedule import Ledgers, run_schedule
+from tests.simulation.random_script import run_script
 from tests.simulation.scripted import Scenario
 from tests.simulation.shrink import shorten
 from tests.simulation.sqlite_ledgers import SqliteLedgers
@@ -93,6 +94,24 @@ class RandomSchedules:
 
 
 @dataclass(frozen=True)
+class RandomScripts:
+    """Runs random scripts about a forgotten role, until one breaks a promise."""
+
+    most: int = 1500
+
+    name: ClassVar = "random scripts"
+    breaks: ClassVar = "S"
+
+    def run(self, *, with_trace: bool = True) -> Finding:
+        for seed in range(self.most):
+            try:
+                run_script(seed)
+            except Violation as violation:
+                return Finding(f"{seed + 1:,} scripts", str(violation), tuple(violation.__notes__))
+        return Finding(f"{self.most:,} scripts")
+
+
+@dataclass(frozen=True)
 class Directed:
     """Runs a scripted schedule, or a function that is given an empty folder and prints what it does."""
 
@@ -116,4 +135,4 @@ class Directed:
         return Finding("one script")
 
 
-Check = ModelCheck | RandomSchedules | Directed
+Check = ModelCheck | RandomSchedules | RandomScripts | Directed

@@ -9,13 +9,13 @@ from polity_cli.consensus.tenure import VACANT, Tenure, is_joint_epoch
 from polity_cli.voter import handler
 from tests.model.reconfiguration.cases import COMES_BACK, FORGOTTEN, NEW_NAME, OVERLOOKED
 from tests.model.ways import BOTH
-from tests.planted_bugs.checks import Directed, ModelCheck
+from tests.planted_bugs.checks import Directed, ModelCheck, RandomScripts
 from tests.planted_bugs.registry import bug
 from tests.simulation import reconfiguration_scenarios
 from tests.simulator.memory_ledger import MemoryLedger
 
 
-@bug(ModelCheck(FORGOTTEN, "S2"))
+@bug(ModelCheck(FORGOTTEN, "S2"), RandomScripts())
 def a_forgotten_role_may_be_filled_below_the_horizon(patch):
     """Voters promise nothing for it when they have listed it."""
     shipped = acceptor.receive
@@ -76,13 +76,13 @@ def a_coordinator_learns_only_the_horizons_of_those_that_promise(patch):
     )
 
 
-@bug(ModelCheck(FORGOTTEN, "S2"))
+@bug(ModelCheck(FORGOTTEN, "S2"), RandomScripts())
 def a_horizon_is_accepted_against_a_promise(patch):
     """An operation with that promise was told of the role as it was before."""
     patch.setattr(MemoryLedger, "has_promised", lambda self, ballot: False)
 
 
-@bug(ModelCheck(FORGOTTEN, "S2"))
+@bug(ModelCheck(FORGOTTEN, "S2"), RandomScripts())
 def terms_begin_anew_after_a_role_was_forgotten(patch):
     def vacancy(ballot):
         return VACANT if ballot == ZERO else Tenure(2, None, bytes(8))
@@ -114,7 +114,7 @@ def lists_show_registers_as_they_are_stored(patch):
     patch.setattr(handler, "_with_horizon", lambda registers, _: tuple(registers))
 
 
-@bug(ModelCheck(COMES_BACK.by(BOTH), "S3: a list"))
+@bug(ModelCheck(COMES_BACK.by(BOTH), "S3: a list"), RandomScripts())
 def a_voter_that_does_not_list_a_role_has_never_heard_of_it(patch):
     """It may have deleted the role, whose old holder another voter still lists."""
     shipped = listing.read

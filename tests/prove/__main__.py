@@ -18,7 +18,7 @@ from typing import NamedTuple
 import pytest
 
 from tests.model.parallel import CI, FLOORS, FULL, explore_all
-from tests.planted_bugs.checks import Finding
+from tests.planted_bugs.checks import Finding, RandomScripts
 from tests.planted_bugs.registry import all_bugs
 from tests.simulation.campaign import CHANGES, campaign, explain
 
@@ -40,6 +40,7 @@ def main() -> int:
     parser.add_argument(
         "--changes", type=int, default=600, help="... in which the electorate changes (default %(default)s)"
     )
+    parser.add_argument("--scripts", type=int, default=1000, help="random scripts (default %(default)s)")
     parser.add_argument("--full", action="store_true", help="also explore the cases that take minutes")
     parser.add_argument("--brief", action="store_true", help="do not print how each bug shows itself")
     parser.add_argument("--without-bugs", action="store_true", help="plant no bugs; the test suite does")
@@ -54,6 +55,7 @@ def main() -> int:
         iter(()) if args.without_bugs else bugs(jobs=args.jobs, brief=args.brief),
         schedules("S1-S3, L1: random schedules", args.schedules, jobs=args.jobs),
         schedules("S1-S3, S5, L1: random reconfigurations", args.changes, jobs=args.jobs, shape=CHANGES),
+        scripts(args.scripts),
     ):
         for row in part:
             print(f"[{time.monotonic() - began:5.0f} s] {row.what}: {row.extent}: {row.result}", flush=True)
@@ -95,6 +97,14 @@ def schedules(what: str, count: int, *, jobs: int, shape: str | None = None) -> 
         "BROKEN" if failure else "kept",
         failure is None and totals.schedules == count,
     )
+
+
+def scripts(count: int) -> Iterator[Row]:
+    found = RandomScripts(count).run()
+    if found.violation:
+        print(*found.trace, found.violation, sep="\n")
+    result = "BROKEN" if found.violation else "kept"
+    yield Row("S1-S3, S5: random scripts about a forgotten role", found.effort, result, not found.violation)
 
 
 def bugs(*, jobs: int, brief: bool) -> Iterator[Row]:

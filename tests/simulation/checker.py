@@ -159,7 +159,7 @@ class Checker(Observer):
     def judge(self) -> None:
         """Raise Violation unless all answers so far are true, for each role."""
         for role in self.role_names():
-            judge(self.history(role), self.monitor(role).chosen)
+            judge(self.history(role), self.monitor(role).chosen, self.monitor(role).voted)
         for op in self.changes:
             verdict = None if op.outcome is None else op.outcome.verdict
             denies = verdict in (

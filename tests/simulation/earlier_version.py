@@ -35,6 +35,11 @@ class EarlierLedger(MemoryLedger):
 
 
 class _EarlierTransaction(MemoryTransaction):
+    def save(self, register, reason=""):
+        # Today's acceptor takes a stored horizon for confirmed when it accepts a joint record.
+        is_electorate = self._role == ELECTORATE
+        super().save(m.Register(*register[:3]) if is_electorate else register, reason)
+
     def enter(self, me):
         if me != self.me:
             registers = self._ledger._registers

@@ -234,6 +234,10 @@ class RoleMonitor:
         if newest != vote.tenure and not newest.is_unused and not (newest.is_vacant and begun):
             raise Violation(f"S2: {newest!r} at {ballot} is left behind, by {vote.tenure!r} at {vote.ballot}")
 
+    @property
+    def voted(self) -> Iterable[Chosen]:
+        return self._votes.keys()
+
     def has_chosen(self, ballot: Ballot, tenure: Tenure) -> bool:
         return self.chosen.get(ballot) == tenure
 

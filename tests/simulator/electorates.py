@@ -89,10 +89,17 @@ CHANGING: dict[str, tuple[Voters, ...]] = {
 }
 """Of schedules with reconfiguration: the first electorate, and those that coordinators may want."""
 
+WANDERING: dict[str, tuple[Voters, ...]] = {
+    "among-4": (THREE, majority_of(1, 2, 3), majority_of(0, 1, 3), FOUR),
+    "among-5": (ONE, THREE, majority_of(3), majority_of(2, 3, 4)),
+    "among-6": (THREE, majority_of(3, 4, 5), majority_of(0, 3, 4)),
+}
+"""Likewise, of random scripts."""
+
 
 def electorates_of(shape: str) -> tuple[Voters, ...]:
     """All electorates of a schedule of this shape, the first one first."""
-    return (FIXED[shape],) if shape in FIXED else CHANGING[shape]
+    return (FIXED[shape],) if shape in FIXED else (CHANGING | WANDERING)[shape]
 
 
 def node_count(shape: str) -> int:

@@ -1,0 +1,44 @@
+"""Random scripts about a forgotten role."""
+
+from __future__ import annotations
+
+import pytest
+
+from polity_cli.consensus import horizon
+from polity_cli.consensus.ballot import ZERO
+from polity_cli.consensus.operation import Phase, Purpose, Verdict
+from polity_cli.consensus.tenure import ELECTORATE
+from tests.simulation.random_script import run_script
+from tests.simulation.scripted import Script
+from tests.simulator.electorates import entered_record
+
+
+@pytest.mark.parametrize("seeds", [range(40), pytest.param(range(40, 300), marks=pytest.mark.slow)])
+def test_no_promise_is_broken_while_voters_know_different_horizons(seeds):
+    different = 0
+    for script in map(run_script, seeds):
+        known = {horizon.accepted(script.net.ledger(n).register(ELECTORATE)) for n in script.net.voters()}
+        different += len(known) > 1 and max(known) != ZERO
+    assert different > len(seeds) / 4
+
+
+def test_one_seed_makes_one_script():
+    assert run_script(3, tells=True).transcript == run_script(3, tells=True).transcript
+
+
+def test_the_judge_accepts_a_term_above_the_horizon_that_only_its_recall_has_chosen():
+    script = Script("3-4")
+    for purpose in (Purpose.ELECT, Purpose.RECALL, Purpose.FORGET):
+        script.talk(script.begin(purpose, 0), (0, 1, 2))
+    change = script.change(0, floor=50)
+    script.talk(
+        change, range(4), lambda: change.state.electorate.is_joint and change.state.phase.name == "ACCEPT"
+    )
+    script.reach(change, 0, back=False)
+    assert entered_record(script.net.ledger("n0")).is_joint
+    election = script.elect(1, floor=60)
+    script.talk(election, (0, 1, 3), lambda: election.state.phase is Phase.ACCEPT)
+    script.reach(election, 1, back=False)
+    recall = script.begin(Purpose.RECALL, 1, floor=70)
+    script.talk(recall, (1, 2, 3))
+    script.expect(recall, Verdict.RECALLED, 8)
