@@ -169,8 +169,9 @@ def _judge_uses(history: Sequence[Entry], chosen: Mapping[Ballot, Tenure]) -> No
             raise Violation(f"S6: {entry.name} for {order.slot} ended as {outcome.verdict.value}")
 
 
-def _named_by(tenure: Tenure) -> set[bytes]:
-    return {tenure.after[:ID_BYTES], tenure.after[ID_BYTES:]} - {NO_CLAIM, b""}
+def _named_by(tenure: Tenure) -> set[tuple[int, bytes]]:
+    """The terms and claims of the tenures before this one. An operation may have proposed several terms."""
+    return {(tenure.term - 1, tenure.after[:ID_BYTES]), (tenure.term - 2, tenure.after[ID_BYTES:])}
 
 
 def _with_ancestors(
@@ -179,7 +180,7 @@ def _with_ancestors(
     """Add the tenures that took effect only because a proposer recovered them, and proposed a later one."""
     found = dict(chosen)
     for ballot, tenure in sorted(voted, key=lambda vote: vote[0], reverse=True):
-        if any(later.term > tenure.term and tenure.claim in _named_by(later) for later in found.values()):
+        if any((tenure.term, tenure.claim) in _named_by(later) for later in found.values()):
             found.setdefault(ballot, tenure)
     return found
 
