@@ -137,7 +137,7 @@ class _Sent:
         self.is_queried = False
 
     def note(self, node: str, has_answered: bool) -> None:
-        """`has_answered` is False if there will be no direct answer from this node."""
+        """`has_answered` is False if no direct answer is expected from this node."""
         if has_answered:
             self.silent.discard(node)
         else:

@@ -257,6 +257,8 @@ class Exchange:
         for node in nodes or [*self._links, *self._unlinked]:
             link = self._links.get(node)
             if link is not None:
+                if link.seems_lost:
+                    pass_on(node, None)  # the process asks by Serf at once; a direct answer still counts
                 link.ask(message, partial(on_answer, node))
             elif node != self._node:
                 pass_on(node, None)

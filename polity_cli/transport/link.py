@@ -20,6 +20,8 @@ HELLO_TIMEOUT_S = 5.0
 _IDLE_S = 600
 """A connection without messages is closed after this time."""
 _HANGS_AFTER_S = 0.1
+_LOST_AFTER_S = 2.0
+"""Longer than any answer takes, also one about many roles."""
 _RETRY_S = 60.0
 """A port that did not answer is tried again after this time, or when its agent has a new token."""
 _UNACKNOWLEDGED_MS = 5000
@@ -46,6 +48,11 @@ class Link:
         """Whether there is a connection, and the agent does not keep messages waiting."""
         is_open = self._channel is not None and self._channel.is_open
         return is_open and monotonic() - self._silent_since_s < _HANGS_AFTER_S
+
+    @property
+    def seems_lost(self) -> bool:
+        """Whether an answer is overdue, as behind a firewall that drops packets. TCP notices that later."""
+        return monotonic() - self._silent_since_s >= _LOST_AFTER_S
 
     def close(self) -> None:
         if self._channel is not None:

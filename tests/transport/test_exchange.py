@@ -272,6 +272,22 @@ def test_a_closed_port_is_reported_at_once(fast, tmp_path, closed_port):
             assert answers(link, 2, link._number) == {"n1": b"n1:hello", "n2": None}
 
 
+def test_an_agent_whose_answer_is_overdue_is_not_waited_for_but_still_heard(fast, tmp_path, monkeypatch):
+    monkeypatch.setattr("polity_cli.transport.link._LOST_AFTER_S", 0.05)
+    goes_on, shipped = threading.Event(), Voter.answer
+    monkeypatch.setattr(Voter, "answer", lambda *args: goes_on.wait(20) and shipped(*args))
+    with agents(FakeSerf("n1", "n2"), tmp_path, "n1", "n2") as (first, _):
+        wait_for(lambda: first._links, 20, "the first agent to find the other")
+        link = AgentLink(str(tmp_path / "n1" / "socket"))
+        link.ask(b"one", ["n2"])
+        wait_for(lambda: first._links["n2"].seems_lost, 20, "the answer to be overdue")
+        second = link.ask(b"two", ["n2"])
+        assert wait_for(link.next, 5, "word that n2 is not to be waited for") == (second, "n2", None)
+        goes_on.set()
+        assert [wait_for(link.next, 20, "an answer")[2] for _ in range(2)] == [b"n2:one", b"n2:two"]
+        assert not first._links["n2"].seems_lost
+
+
 def test_a_second_agent_of_a_node_takes_over_when_the_first_one_ends(fast, tmp_path):
     serf = FakeSerf("n1")
     path = str(tmp_path / "n1" / "socket")
