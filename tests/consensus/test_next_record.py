@@ -15,7 +15,7 @@ from tests.simulator.cluster import founded, roll, unreliable
 from tests.simulator.network import Seeded
 
 
-@pytest.mark.parametrize("wanted", ["nothing", "what is so already"])
+@pytest.mark.parametrize("wanted", ["nothing", "the present voters"])
 def test_a_quorum_must_confirm_that_there_is_nothing_to_do(wanted: str) -> None:
     cluster, record = founded(3)
     target = None if wanted == "nothing" else record.current

@@ -187,7 +187,7 @@ def a_list_meets_a_horizon_that_is_not_entered_yet(script: Script) -> None:
 
     n2 and n4 still store the vacancies before that, and n0 knows neither the roles nor the horizon.
     """
-    for role in ("a", "b", "c"):  # with fewer open roles, a list does not ask who has a horizon
+    for role in ("a", "b", "c"):  # with fewer open roles, a list does not ask for the horizons
         script.talk(script.begin(Purpose.ELECT, 1, role=role), (1, 2, 4))
         recall = script.begin(Purpose.RECALL, 1, role=role)
         script.talk(recall, (1, 2, 4))
