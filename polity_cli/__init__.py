@@ -4,7 +4,8 @@ The library consists of the names below. Each is imported when it is first used,
 this package for every query and needs none of them.
 """
 
-from __future__ import annotations
+from importlib import import_module
+from typing import TYPE_CHECKING
 
 _MODULES = {
     "__version__": "polity_cli.version",
@@ -25,7 +26,6 @@ _MODULES = {
     "SlotTaken": "polity_cli.errors",
 }
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
     from polity_cli.api import Election as Election
     from polity_cli.api import Polity as Polity
@@ -49,8 +49,6 @@ def __getattr__(name: str) -> object:
     module = _MODULES.get(name)
     if module is None:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from importlib import import_module
-
     return getattr(import_module(module), name)
 
 

@@ -7,44 +7,39 @@ Its voter keeps all state in the ledger, as the hook does. So an agent may run b
 time, and continue after any number of restarts of Serf. While it is down, its voter is merely silent.
 """
 
-from __future__ import annotations
-
 import os
+import socket
 import sys
 import threading
 import time
+from collections.abc import Callable
 from contextlib import suppress
 
 from polity_cli.client.connect import connect_to_agent, open_session
 from polity_cli.client.local import node_name
+from polity_cli.client.session import Session
 from polity_cli.config.direct import DirectSettings
+from polity_cli.config.paths import file_of
+from polity_cli.config.settings import Settings
 from polity_cli.errors import LedgerError, NotFounded, PolityError
+from polity_cli.failover.service import FailoverService
+from polity_cli.http.service import HttpService
 from polity_cli.membership.reconcile import reconcile, take_charge
 from polity_cli.run.left_over import give_back
-from polity_cli.system.log import should_log
-from polity_cli.system.memory import share_memory
-from polity_cli.system.preload import load_all_soon
+from polity_cli.serf.client import SerfClient
+from polity_cli.serf.follow import Change
+from polity_cli.serf.types import Event
+from polity_cli.system.log import log_to_stderr, logger, should_log
 from polity_cli.system.shortage import end_on_shortage
-from polity_cli.system.signals import on_ending
+from polity_cli.system.signals import on_stop_signal
 from polity_cli.transport.endpoint import withdraw
+from polity_cli.transport.exchange import Exchange
 from polity_cli.transport.subscription import subscribe
 from polity_cli.voter.departures import Departures, query_name
 from polity_cli.voter.events import Voter
 from polity_cli.voter.ledger import Ledger, ledger_path
-from polity_cli.voter.schema import file_of
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from polity_cli.client.session import Session
-    from polity_cli.config.settings import Settings
-    from polity_cli.http.service import HttpService
-    from polity_cli.serf.client import SerfClient
-    from polity_cli.serf.follow import Change
-    from polity_cli.serf.types import Event
-    from polity_cli.transport.exchange import Exchange
-    from polity_cli.watch.poller import WakeUp
+from polity_cli.watch.poller import WakeUp
+from polity_cli.watch.watcher import run_in_agent
 
 _TICK_S = 1.0
 """The longest time between a signal and the beginning of the end."""
@@ -77,7 +72,7 @@ class Agent:
 
     def run(self) -> None:
         """Run until SIGTERM or SIGINT. Raises LedgerError, SerfAuthError, SerfRequestError, BadInput."""
-        on_ending(lambda _: self._stopping.set())
+        on_stop_signal(lambda _: self._stopping.set())
         _start("reconcile", self._reconcile_electorate)
         failover = _start("failover", self._manage_failover) if self._settings.roles else None
         watcher = self._start_watcher() if self._settings.watch is not None else None
@@ -128,10 +123,9 @@ class Agent:
         if self._ledger is None:
             path = ledger_path(self._settings.state_dir, self._settings.namespace, node)
             self._ledger = Ledger.open(path, node)
-            assert self._ledger is not None
             _check(self._ledger)
             departures = Departures(self._settings.state_dir, self._settings.namespace, node)
-            self._voter = Voter(self._ledger, self._settings.namespace, _log, departures)
+            self._voter = Voter(self._ledger, self._settings.namespace, departures)
             self._exchanging = _start("exchange", lambda: self._exchange_messages(node))
         _log(f"voting as {node} with {self._ledger.path}")
         _notify_systemd(f"READY=1\nSTATUS=voting as {node}")
@@ -149,14 +143,12 @@ class Agent:
             with suppress(PolityError), self._connect() as serf:
                 withdraw(serf, namespace, node)
             return
-        from polity_cli.transport.exchange import Exchange  # slow to import, and voting does not need it
 
         def open_voter() -> Voter:
             path = ledger_path(state_dir, namespace, node)
             ledger = Ledger.open(path, node, busy_timeout_s=_EXCHANGE_WAITS_S)
-            assert ledger is not None
             ledger.let_log_grow()  # the voter that hears the announcements shortens it
-            return Voter(ledger, namespace, _log)
+            return Voter(ledger, namespace)
 
         self._exchange = Exchange(
             node=node,
@@ -165,7 +157,6 @@ class Agent:
             open_voter=open_voter,
             connect=self._connect,
             listen_on=(direct.host, direct.port),
-            log=_log,
         )
         self._exchange.run()
 
@@ -215,15 +206,12 @@ class Agent:
     def _give_back_orphans(self, session: Session) -> None:
         """Give back the roles of killed runs. An error does not prevent the reconciliation."""
         try:
-            give_back(session, self._settings, _log)
+            give_back(session, self._settings)
         except (PolityError, OSError) as error:
             _log(f"cannot give back the role of a run that was killed; trying again later: {error}")
 
     def _start_watcher(self) -> threading.Thread:
         """Report changes as the table [watch] says."""
-        from polity_cli.watch.poller import WakeUp  # few agents have such a table
-        from polity_cli.watch.watcher import run_in_agent
-
         self._wake_up = wake_up = WakeUp()
         return _start(
             "watcher",
@@ -232,15 +220,11 @@ class Agent:
 
     def _manage_failover(self) -> None:
         """Take over the roles of the tables [roles.NAME] when that is due."""
-        from polity_cli.failover.service import FailoverService  # few agents have such a table
-
         FailoverService(self._settings, wait=self._stopping.wait, log=_log).run()
 
     def _start_http(self) -> None:
         """Answer HTTP where the table [http] says."""
-        from polity_cli.http.service import HttpService  # few agents have such a table
-
-        self._http = HttpService(self._settings, _log)
+        self._http = HttpService(self._settings)
         _start("http", self._http.run)
 
     def _connect(self) -> SerfClient:
@@ -249,22 +233,10 @@ class Agent:
 
 def serve(settings: Settings) -> None:
     """Run an agent, and load the code that it may need later."""
-    share_memory()
+    log_to_stderr("polity agent")
     end_on_shortage()
     sys.setswitchinterval(_SWITCH_S)
-    load_all_soon(*unused_packages(settings))
     Agent(settings).run()
-
-
-def unused_packages(settings: Settings) -> list[str]:
-    """Return the packages and modules that an agent with these settings never needs."""
-    unused = ["api", "cli", "fencing", "run", "voter.hook", "voter.hook_log"]
-    unused += ["consensus.rescue", "membership.rescue", "membership.dissolve", "voter.backup"]
-    unused += [] if settings.roles else ["failover"]
-    unused += [] if settings.watch else ["watch"]
-    unused += [] if settings.http else ["http"]
-    unused += [] if (settings.direct or DirectSettings()).enabled else ["transport"]
-    return unused
 
 
 def _start(name: str, work: Callable[[], None]) -> threading.Thread:
@@ -290,8 +262,7 @@ def _draw() -> float:
 
 
 def _log(text: str) -> None:
-    with suppress(OSError):  # a full disk must not end the agent
-        print(f"{time.strftime('%Y-%m-%dT%H:%M:%S')} polity agent: {text}", file=sys.stderr, flush=True)
+    logger.info(text)
 
 
 def _notify_systemd(state: str) -> None:
@@ -299,7 +270,6 @@ def _notify_systemd(state: str) -> None:
     path = os.environ.get("NOTIFY_SOCKET")
     if not path:
         return
-    import socket
 
     address = "\0" + path[1:] if path.startswith("@") else path
     try:

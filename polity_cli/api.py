@@ -3,15 +3,14 @@
 `docs/library.md` describes it. Names such as `run_election` are those of the Go package that it replaces.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
+from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import Future
 from concurrent.futures import wait as wait_for_futures
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING
+from types import TracebackType
 
 from polity_cli.client.connect import connect_to_agent
 from polity_cli.client.explain import error_of
@@ -20,8 +19,10 @@ from polity_cli.client.node import DEFAULT_TIMEOUT_S
 from polity_cli.client.pool import SessionPool
 from polity_cli.client.session import TENURES, Session
 from polity_cli.config import settings
-from polity_cli.consensus.operation import Purpose
+from polity_cli.consensus.history import HistoryEntry
+from polity_cli.consensus.operation import Outcome, Purpose
 from polity_cli.consensus.rollback import way_out
+from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import (
     ElectionAborted,
     FoundingRefused,
@@ -32,25 +33,16 @@ from polity_cli.errors import (
     SerfTimeout,
     SerfUnreachable,
 )
+from polity_cli.serf.client import SerfClient
+from polity_cli.serf.follow import Change
 from polity_cli.serf.streams import Stream
-from polity_cli.serf.types import StreamClosed, StreamOverflow
+from polity_cli.serf.types import Event, StreamClosed, StreamOverflow
 from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S, subscribe
 from polity_cli.voter.events import Voter
 from polity_cli.voter.ledger import Ledger, ledger_path
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterable, Iterator
-    from types import TracebackType
-
-    from polity_cli.consensus.history import HistoryEntry
-    from polity_cli.consensus.operation import Outcome
-    from polity_cli.consensus.tenure import Tenure
-    from polity_cli.serf.client import SerfClient
-    from polity_cli.serf.follow import Change
-    from polity_cli.serf.types import Event
-
-    Operation = Callable[[Session, str], Outcome]
-    Take = Callable[[SerfClient, Event | None], None]
+Operation = Callable[[Session, str], Outcome]
+Take = Callable[[SerfClient, Event | None], None]
 
 log = logging.getLogger("polity")
 
@@ -128,7 +120,7 @@ class Polity:
         state_dir: str | None = None,
         quorum_func: Callable[[int], int] | None = None,
         vote: bool = True,
-    ) -> Polity:
+    ) -> "Polity":
         """Connect to the local agent, and reconnect when the agent restarts.
 
         Settings that are not given come from the environment and the configuration file, as for the commands.
@@ -153,7 +145,7 @@ class Polity:
             polity._start_voting(take_streamed, node_name(serf))
         return polity
 
-    def __enter__(self) -> Polity:
+    def __enter__(self) -> "Polity":
         return self
 
     def __exit__(
@@ -201,7 +193,7 @@ class Polity:
             lambda session, name: session.elect(
                 name,
                 timeout_s=timeout_s,
-                patient=wait,
+                retry=wait,
                 quorum_func=self.quorum_func,
                 slot=slot,
                 reason=reason,
@@ -227,7 +219,7 @@ class Polity:
             role,
             timeout_s,
             lambda session, name: session.recall(
-                name, holder=holder, term=term, timeout_s=timeout_s, patient=wait, reason=reason
+                name, holder=holder, term=term, timeout_s=timeout_s, retry=wait, reason=reason
             ),
         )
 
@@ -252,7 +244,7 @@ class Polity:
             role,
             timeout_s,
             lambda session, name: session.transfer(
-                name, to, holder=holder, term=term, timeout_s=timeout_s, patient=wait, reason=reason
+                name, to, holder=holder, term=term, timeout_s=timeout_s, retry=wait, reason=reason
             ),
         )
 
@@ -267,7 +259,7 @@ class Polity:
             Purpose.FORGET,
             role,
             timeout_s,
-            lambda session, name: session.forget(name, timeout_s=timeout_s, patient=wait, reason=reason),
+            lambda session, name: session.forget(name, timeout_s=timeout_s, retry=wait, reason=reason),
         )
 
     def query_log(
@@ -363,13 +355,11 @@ class Polity:
         path = ledger_path(self._state_dir, self._namespace, node)
         # Open the ledger here once, so that the caller gets the error if it cannot be used.
         probe = Ledger.open(path, node)
-        assert probe is not None
         probe.close()
 
         def vote() -> None:
             ledger = Ledger.open(path, node)
-            assert ledger is not None
-            voter = Voter(ledger, self._namespace, self.log.warning)
+            voter = Voter(ledger, self._namespace)
 
             def take(client: SerfClient, event: Event | None) -> None:
                 if event is not None:

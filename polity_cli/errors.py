@@ -32,8 +32,6 @@ The errors marked "decided" are answers, and always true. A time-out never raise
 or OutcomeUnknown.
 """
 
-from __future__ import annotations
-
 
 class PolityError(Exception):
     """The base of all errors. `hint` says what to do next. Commands end with `exit_code`."""

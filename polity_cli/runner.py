@@ -4,8 +4,6 @@ Such a process imports this module when it has won the role. Its other modules d
 starts again from its command line, and the new version takes the role over.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -4,8 +4,6 @@ Such a process manages the roles of its node until the installed program changes
 and `settings` to see whether the new version works, and replaces itself by running this module.
 """
 
-from __future__ import annotations
-
 import sys
 
 from polity_cli.failover.hook_process import main

@@ -22,7 +22,7 @@ from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import Leased, Register
 from polity_cli.consensus.quorum import QuorumRule
-from polity_cli.consensus.rollback import ROLLED_BACK, reminder
+from polity_cli.consensus.rollback import ROLLED_BACK, serial_entry
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
 from polity_cli.fencing import state_file
 from polity_cli.voter import leases, run_locks
@@ -141,8 +141,8 @@ def test_a_ledger_opens_with_everything_in_it(path, monkeypatch):
     record = electorate_codec.decode_record(ledger.record(ME.digest))
     assert [voter.node for voter in record.voters] == ["node-1", "node-2", "node-3"]
     voter = "node-1", ME.voter
-    assert not ledger.is_rolled_back(reminder(voter, SERIAL) + reminder(voter, 7))
-    assert ledger.is_rolled_back(reminder(voter, 8))
+    assert not ledger.is_rolled_back(serial_entry(voter, SERIAL) + serial_entry(voter, 7))
+    assert ledger.is_rolled_back(serial_entry(voter, 8))
     ledger.close()
     assert schema(path) == before
 
@@ -202,8 +202,10 @@ def test_a_ledger_of_schema_2_knows_only_its_latest_serial(path):
     restore(path, 2)
     ledger = open_ledger(path)
     voter = "node-1", ME.voter
-    assert not ledger.is_rolled_back(reminder(voter, 6) + reminder(voter, 7)), "older ones were not kept"
-    assert ledger.is_rolled_back(reminder(voter, 8))
+    assert not ledger.is_rolled_back(serial_entry(voter, 6) + serial_entry(voter, 7)), (
+        "older ones were not kept"
+    )
+    assert ledger.is_rolled_back(serial_entry(voter, 8))
     ledger.close()
 
 

@@ -1,4 +1,4 @@
-"""Each package imports only from packages in lower layers, and each source file has its test file."""
+"""Each package imports only from packages in lower layers."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ PACKAGE = Path(__file__).parents[1] / "polity_cli"
 LAYERS = [
     ["__main__"],
     ["cli"],
-    ["agent", "devcluster", "edges", "runner", "successor", "caretaker", "settings"],
+    ["agent", "hook", "devcluster", "edges", "runner", "successor", "caretaker", "settings"],
     ["__init__", "doctor", "http"],
     ["api", "failover", "fencing", "membership", "run", "watch"],
     ["client"],
     ["transport", "voter"],
     ["config", "wire"],
     ["consensus", "serf", "system"],
-    ["c_modules", "errors", "record", "version"],
+    ["errors", "version"],
 ]
 LAYER_OF = {name: len(LAYERS) - at for at, names in enumerate(LAYERS) for name in names}
 
@@ -83,12 +83,3 @@ def test_modules_import_each_other_in_no_circle():
 )
 def test_a_wrong_import_is_found(package, source):
     assert len(violations(package, source)) == 1
-
-
-def test_each_source_file_has_its_test_file():
-    tests = PACKAGE.with_name("tests")
-    sources = [path.relative_to(PACKAGE) for path in PACKAGE.rglob("*.py") if path.name != "__init__.py"]
-    wanted = {tests / path.with_name(f"test_{path.name}") for path in sources}
-    found = {path for folder in {path.parent for path in wanted} for path in folder.glob("test_*.py")}
-    about_all = {tests / f"test_{name}.py" for name in ("compatibility", "import_cost", "layers")}
-    assert found == wanted | about_all

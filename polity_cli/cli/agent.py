@@ -1,9 +1,8 @@
 """`polity agent`."""
 
-from __future__ import annotations
-
 import click
 
+from polity_cli.agent import serve
 from polity_cli.cli.options import Command, Location, with_location
 
 
@@ -21,6 +20,4 @@ def agent(location: Location) -> None:
     configuration says, and takes over the roles of its tables [roles.NAME]. It continues after restarts of
     the Serf agent, and notifies systemd when it is ready (Type=notify).
     """
-    from polity_cli.agent import serve
-
     serve(location.settings())

@@ -1,17 +1,13 @@
 """The options that many commands have, as values. click parses them; `plain.py` does without it."""
 
-from __future__ import annotations
+from typing import NamedTuple
 
-from polity_cli.record import Record
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.config.settings import Settings
+from polity_cli.config.settings import Settings, load
 
 DEFAULT_TIMEOUT_S = 15.0
 
 
-class Location(Record):
+class Location(NamedTuple):
     """The options that select the agent, the ledger and the namespace; None if not given."""
 
     rpc_addr: str | None = None
@@ -27,12 +23,10 @@ class Location(Record):
 
     def settings(self) -> Settings:
         """The settings from these options, the environment and the configuration file."""
-        from polity_cli.config.settings import load
-
         return load(**self._asdict())
 
 
-class Options(Record):
+class Options(NamedTuple):
     """The options of every command that runs operations on the cluster."""
 
     timeout: float = DEFAULT_TIMEOUT_S

@@ -1,31 +1,27 @@
 """Runs a command's work, prints its answer and ends the process with the exit code."""
 
-from __future__ import annotations
-
+import json
+from collections.abc import Callable, Iterable, Mapping
 from time import monotonic, sleep
+from typing import NamedTuple, NoReturn, TypeVar
 
 from polity_cli.cli import terminal
 from polity_cli.cli.interruption import Interrupted, Interruption
+from polity_cli.cli.options import Options
+from polity_cli.cli.progress import Progress
+from polity_cli.client.connect import connect_to_agent, open_session
+from polity_cli.client.local import node_name, open_ledger
+from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
 from polity_cli.errors import FoundingRefused, NoQuorum, PolityError
-from polity_cli.record import Record
+from polity_cli.voter.ledger import Ledger
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
-    from typing import NoReturn, TypeVar
-
-    from polity_cli.cli.options import Options
-    from polity_cli.cli.progress import Progress
-    from polity_cli.client.session import Session
-    from polity_cli.config.settings import Settings
-    from polity_cli.voter.ledger import Ledger
-
-    T = TypeVar("T")
+T = TypeVar("T")
 
 _RETRY_S = 0.4
 
 
-class Answer(Record):
+class Answer(NamedTuple):
     """What a command prints: `data` with --json, else `text`; `note` goes to stderr unless --json is given.
 
     `error` makes the exit code, and is None for a plain yes.
@@ -37,7 +33,7 @@ class Answer(Record):
     note: str = ""
 
 
-class Invocation(Record):
+class Invocation(NamedTuple):
     """A command's session, options and time limit. `later` has work for the time after the answer."""
 
     session: Session
@@ -52,7 +48,7 @@ class Invocation(Record):
         """Seconds until the time limit; above 0 even after it, so that every step asks at least once."""
         return max(0.001, self.started + self.options.timeout - monotonic())
 
-    def with_new_deadline(self) -> Invocation:
+    def with_new_deadline(self) -> "Invocation":
         """The same invocation with its time limit counted from now."""
         return self._replace(started=monotonic())
 
@@ -72,7 +68,7 @@ class Invocation(Record):
                 sleep(_RETRY_S)
 
 
-class LocalInvocation(Record):
+class LocalInvocation(NamedTuple):
     """An invocation with --cached, which has this node's ledger and no session."""
 
     node: str
@@ -100,7 +96,6 @@ def with_session(
     """
     settings = options.location.settings()
     interruption.listen(lambda: progress.draw(f"waiting for the Serf agent at {settings.rpc_addr}"))
-    from polity_cli.client.connect import open_session
 
     started = monotonic()
     try:
@@ -123,8 +118,6 @@ def with_session(
 
 def run_in_session(command: str, options: Options, work: Callable[[Invocation], Answer]) -> NoReturn:
     """Do `work` with a session on the local agent, print its answer, and end the process."""
-    from polity_cli.cli.progress import Progress
-
     interruption = Interruption()
     progress = Progress(verbose=options.verbose, started=monotonic())
     later: list[Callable[[], None]] = []
@@ -147,8 +140,6 @@ def run_on_ledger(command: str, options: Options, work: Callable[[LocalInvocatio
     def run() -> Answer:
         settings = options.location.settings()
         interruption.listen(lambda: status.draw(f"waiting for the Serf agent at {settings.rpc_addr}"))
-        from polity_cli.client.connect import connect_to_agent
-        from polity_cli.client.local import node_name, open_ledger
 
         started = monotonic()
         try:
@@ -207,8 +198,6 @@ def print_and_exit(
         code = 0 if error is None else error.exit_code
     is_written = True
     if as_json:
-        import json
-
         data = dict(answer.data)
         if error is not None:
             data |= {"error": str(error), "hint": error.hint, "exit_code": code}

@@ -4,29 +4,29 @@ Each command that the tour shows really runs, on the node named before the `$`, 
 The tour fails with exit code 1 if a command ends with another exit code than expected.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import signal
 import sys
 import threading
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from time import monotonic
+from typing import Any, TextIO
 from urllib.parse import urlsplit
 
 import click
 
+from polity_cli.cli.interruption import Interrupted
 from polity_cli.cli.options import Command
+from polity_cli.cli.terminal import exit_now, say
+from polity_cli.config.http import HttpSettings
+from polity_cli.config.settings import Settings, load
+from polity_cli.devcluster import DevCluster, DevNode
 from polity_cli.errors import BadInput
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from typing import Any, TextIO
-
-    from polity_cli.config.settings import Settings
-    from polity_cli.devcluster import DevCluster, DevNode
+from polity_cli.http.service import HttpService
+from polity_cli.http.status import Status
+from polity_cli.voter.schema import ledger_path
 
 _SMALLEST = 4
 _LARGEST = 50
@@ -46,8 +46,6 @@ def demo(size: int, keep: bool) -> None:
     Needs the program `serf`, but neither root nor a running agent. A page in the browser shows what happens.
     Ends everything that it has started. Exits with 1 if a command does not end as the tour says.
     """
-    from polity_cli.cli.interruption import Interrupted
-    from polity_cli.cli.terminal import exit_now, say
 
     def terminate(_: int, __: object) -> None:
         raise Interrupted  # an exception, so that the cluster is stopped on the way out
@@ -71,8 +69,6 @@ def run(size: int = 5, *, keep: bool = False, out: TextIO = sys.stdout) -> int:
             f"the tour takes {_SMALLEST} to {_LARGEST} nodes, not {size}",
             hint="with fewer than 4 voters none may fail, and the tour kills one",
         )
-    from polity_cli.config.settings import load
-    from polity_cli.devcluster import DevCluster
 
     tour = Tour(out)
     tour.say(f"Starting {size} real Serf agents on loopback addresses, each with a voter. No root needed.")
@@ -101,12 +97,8 @@ def run(size: int = 5, *, keep: bool = False, out: TextIO = sys.stdout) -> int:
 @contextmanager
 def _http(settings: Settings, node: str) -> Iterator[str]:
     """Answer HTTP for a `with` block as the agent of a node does. The block gets the address."""
-    from polity_cli.config.http import HttpSettings
-    from polity_cli.http.service import HttpService
-    from polity_cli.voter.schema import ledger_path
-
     where = HttpSettings(settings.rpc_addr.rpartition(":")[0])
-    service = HttpService(settings._replace(http=where), lambda _: None)
+    service = HttpService(settings._replace(http=where))
     service.begin(node, ledger_path(settings.state_dir, settings.namespace, node))
     thread = threading.Thread(target=service.run, daemon=True)
     thread.start()
@@ -119,8 +111,6 @@ def _http(settings: Settings, node: str) -> Iterator[str]:
 
 def _summary(settings: Settings) -> str:
     """What the page shows, in a line."""
-    from polity_cli.http.status import Status
-
     found: dict[str, Any] = Status(settings).look().data
     if found["outcome"] != "told":
         return str(found["error"])

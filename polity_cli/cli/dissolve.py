@@ -1,15 +1,14 @@
 """`polity dissolve`."""
 
-from __future__ import annotations
-
 import click
 
+from polity_cli.cli.command import Answer, Invocation, run_in_session
 from polity_cli.cli.options import Command, Options, with_options
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.cli.command import Invocation
-    from polity_cli.membership.dissolve import Inventory, Kept
+from polity_cli.cli.results import sentence
+from polity_cli.cli.terminal import printable
+from polity_cli.errors import BadInput
+from polity_cli.membership import dissolve as dissolution
+from polity_cli.membership.dissolve import Inventory, Kept, rows
 
 
 @click.command(
@@ -28,14 +27,10 @@ def dissolve(yes: bool, options: Options) -> None:
     Do this on each node of the polity that is to end, then run `polity voters sync` on a node of the other
     polity.
     """
-    from polity_cli.cli.command import Answer, run_in_session
 
     def work(invocation: Invocation) -> Answer:
-        from polity_cli.errors import BadInput
-        from polity_cli.membership import dissolve
-
         session = invocation.session
-        found = dissolve.take_inventory(session, timeout_s=invocation.left_s())
+        found = dissolution.take_inventory(session, timeout_s=invocation.left_s())
         if found is None:
             hint = (
                 "When no node of its old polity is left, run `polity voters sync` on a node of the other one."
@@ -47,7 +42,7 @@ def dissolve(yes: bool, options: Options) -> None:
             data = _data("planned", session.node, found, None, hint, invocation.seconds())
             error = BadInput("nothing was done: this cannot be undone, so it needs --yes", hint=hint)
             return Answer(data, _describe(found), error)
-        kept = dissolve.leave(session, found)
+        kept = dissolution.leave(session, found)
         hint = _next_steps(session.node, found)
         text = (
             f"{_describe(found)}\n{session.node} has left polity {found.polity.hex()}\n"
@@ -62,8 +57,6 @@ def dissolve(yes: bool, options: Options) -> None:
 def _data(
     outcome: str, node: str, found: Inventory | None, kept: Kept | None, hint: str, seconds: float
 ) -> dict[str, object]:
-    from polity_cli.membership.dissolve import rows
-
     return {
         "command": "dissolve",
         "outcome": outcome,
@@ -80,9 +73,6 @@ def _data(
 
 
 def _describe(found: Inventory) -> str:
-    from polity_cli.cli.results import sentence
-    from polity_cli.cli.terminal import printable
-
     nodes = ", ".join(found.same) or "no node"
     lines = [f"polity {found.polity.hex()}, electorate {found.epoch}, answered by {nodes}"]
     if found.others:

@@ -1,14 +1,13 @@
 """`polity doctor`."""
 
-from __future__ import annotations
-
 import click
 
+from polity_cli.cli.command import Answer, run_and_exit
 from polity_cli.cli.options import Command, Location, json_option, with_location
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.cli.command import Answer
+from polity_cli.cli.terminal import printable
+from polity_cli.doctor.checks import run_checks
+from polity_cli.doctor.finding import FAIL
+from polity_cli.errors import SerfError, Unfit
 
 
 @click.command(
@@ -24,14 +23,8 @@ def doctor(as_json: bool, location: Location) -> None:
 
     Exits with 0 if no check fails, with 7 if the Serf agent has a problem, and with 8 for all others.
     """
-    from polity_cli.cli.command import Answer, run_and_exit
-    from polity_cli.cli.terminal import printable
-    from polity_cli.errors import SerfError, Unfit
 
     def run() -> Answer:
-        from polity_cli.doctor.checks import run_checks
-        from polity_cli.doctor.finding import FAIL
-
         findings = run_checks(location.settings)
         lines = []
         for finding in findings:

@@ -1,9 +1,8 @@
 """`polity elect ROLE`."""
 
-from __future__ import annotations
-
 import click
 
+from polity_cli.cli import plain
 from polity_cli.cli.options import Command, Options, reason_option, with_options
 
 
@@ -21,6 +20,4 @@ def elect(role: str, reason: str, options: Options) -> None:
     Exits with 0 if this node holds ROLE now, even if it held it before, and with 3 if another node does. The
     printed term only grows: it is the fencing token. The first election in a cluster founds its polity.
     """
-    from polity_cli.cli import plain
-
     plain.elect(role, options, reason=reason)

@@ -1,13 +1,8 @@
 """Electorates in words: what `polity found`, `elect` and `voters` print."""
 
-from __future__ import annotations
-
 from polity_cli.cli.terminal import printable
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.consensus.electorate import Electorate, Roll
-    from polity_cli.membership.voters import VoterList, VoterStatus
+from polity_cli.consensus.electorate import Electorate, Roll
+from polity_cli.membership.voters import VoterList, VoterStatus
 
 
 def counted(count: int, noun: str) -> str:

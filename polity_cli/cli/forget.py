@@ -1,16 +1,14 @@
 """`polity forget ROLE`."""
 
-from __future__ import annotations
-
 import click
 
+from polity_cli.cli.command import Answer, Invocation
+from polity_cli.cli.operation import run_operation
 from polity_cli.cli.options import Command, Options, reason_option, with_options
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.cli.command import Invocation
-    from polity_cli.consensus.operation import Outcome
-    from polity_cli.errors import PolityError
+from polity_cli.cli.results import holder_and_term
+from polity_cli.consensus.operation import Outcome, Purpose
+from polity_cli.consensus.tenure import check_role
+from polity_cli.errors import PolityError
 
 
 @click.command(
@@ -28,12 +26,6 @@ def forget(role: str, reason: str, options: Options) -> None:
     If a node is elected into ROLE later, the terms continue where they ended. Exits with 3 if a node holds
     ROLE, and with 4 if there is no such role.
     """
-    from polity_cli.cli.command import Answer
-    from polity_cli.cli.operation import run_operation
-    from polity_cli.cli.results import holder_and_term
-    from polity_cli.consensus.operation import Purpose
-    from polity_cli.consensus.tenure import check_role
-
     check_role(role)
 
     def answer(_: Invocation, outcome: Outcome, error: PolityError | None) -> Answer:

@@ -1,17 +1,15 @@
 """`polity found`."""
 
-from __future__ import annotations
-
 import click
 from click.core import ParameterSource
 
+from polity_cli.cli.command import Answer, Invocation, run_in_session
+from polity_cli.cli.electorate_text import founded
 from polity_cli.cli.options import Command, Options, Percent, with_options
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.cli.command import Invocation
-    from polity_cli.consensus.electorate import Electorate
-    from polity_cli.consensus.quorum import QuorumRule
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule
+from polity_cli.errors import BadInput, FoundingRefused
+from polity_cli.membership.advice import advice
 
 
 @click.command(
@@ -56,12 +54,6 @@ def found(
     With 3 voters, the default rule needs all three votes, so none may fail; `--min-votes 2` lets one fail. A
     polity of one node needs `--expect 1 --min-votes 1`.
     """
-    from polity_cli.cli.command import Answer, run_in_session
-    from polity_cli.cli.electorate_text import founded
-    from polity_cli.consensus.quorum import QuorumPercentage
-    from polity_cli.errors import BadInput
-    from polity_cli.membership.advice import advice
-
     if percent < 50:
         raise BadInput(
             f"a quorum of more than {percent:g} percent is unsafe: two such quorums need not have a voter in "
@@ -99,8 +91,6 @@ def found(
 
 def _check_match(electorate: Electorate, expect: int | None, rule: QuorumRule | None) -> None:
     """Raise FoundingRefused if the existing polity is not the one that the options ask for."""
-    from polity_cli.errors import FoundingRefused
-
     roll = electorate.current
     hint = "see `polity voters`; to change the polity, use `polity voters add` and `polity voters rule`"
     if expect is not None and roll.n < expect:

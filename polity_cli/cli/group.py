@@ -1,6 +1,6 @@
 """The commands of `polity`; each is imported when it is asked for."""
 
-from __future__ import annotations
+from importlib import import_module
 
 import click
 
@@ -41,7 +41,6 @@ class LazyGroup(click.Group):
     def get_command(self, ctx: click.Context, name: str) -> click.Command | None:
         if name not in COMMANDS:
             return None
-        from importlib import import_module
 
         module, attribute = COMMANDS[name]
         command: click.Command = getattr(import_module(module), attribute)

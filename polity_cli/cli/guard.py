@@ -1,16 +1,15 @@
 """`polity guard`."""
 
-from __future__ import annotations
-
 import click
 
+from polity_cli.cli.command import Answer, run_and_exit
 from polity_cli.cli.options import Command, Seconds, from_home
+from polity_cli.cli.terminal import exit_now, say
 from polity_cli.consensus.tenure import MAX_TERM
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.cli.command import Answer
-    from polity_cli.fencing.state_file import GuardState
+from polity_cli.errors import GuardBusy, TermRefused
+from polity_cli.fencing import guard as guard_module
+from polity_cli.fencing import state_file
+from polity_cli.fencing.state_file import GuardState
 
 DEFAULT_WAIT_S = 60.0
 
@@ -108,11 +107,6 @@ def guard(
     if command and as_json:
         raise click.UsageError("--json does not go with CMD, because stdout is CMD's", ctx=ctx)
 
-    from polity_cli.cli.command import Answer, run_and_exit
-    from polity_cli.cli.terminal import exit_now, say
-    from polity_cli.errors import TermRefused
-    from polity_cli.fencing import guard as guard_module
-
     def run() -> Answer:
         if show or term is None:
             return _shown(state)
@@ -132,10 +126,6 @@ def _is_on_command_line(ctx: click.Context, name: str) -> bool:
 
 
 def _shown(path: str) -> Answer:
-    from polity_cli.cli.command import Answer
-    from polity_cli.fencing import guard as guard_module
-    from polity_cli.fencing import state_file
-
     state = state_file.read(path)
     running = guard_module.running(path)
     if state is None:
@@ -148,11 +138,6 @@ def _shown(path: str) -> Answer:
 
 
 def _checked(path: str, term: int, role: str | None, wait_s: float) -> Answer:
-    from polity_cli.cli.command import Answer
-    from polity_cli.cli.terminal import say
-    from polity_cli.errors import GuardBusy
-    from polity_cli.fencing import guard as guard_module
-
     try:
         before, now = guard_module.check(path, term, role, wait_s=wait_s, on_wait=say)
     except GuardBusy as error:
@@ -171,9 +156,6 @@ def _role_prefix(state: GuardState) -> str:
 
 def _result(outcome: str, path: str, given: int | None) -> dict[str, object]:
     """The JSON object: the outcome, the term that was given, and the guard's present state."""
-    from polity_cli.fencing import guard as guard_module
-    from polity_cli.fencing import state_file
-
     state = state_file.read(path)
     running = guard_module.running(path)
     return {

@@ -4,17 +4,11 @@ A command that has not sent a request to the cluster yet ends at once. Later the
 the command can say whether the outcome is known.
 """
 
-from __future__ import annotations
-
 import os
+import signal
+from collections.abc import Callable
 
-from polity_cli.c_modules import signal
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
+from polity_cli.system.signals import STOP_SIGNALS
 
 # How long an interrupted operation may take to end. It checks for signals about five times a second, so only
 # an agent that hangs makes it exceed this.
@@ -91,6 +85,6 @@ def stop_timer() -> None:
 
 def handle_ending_signals(handler: Callable[[int, object], None]) -> None:
     """Install a handler for the signals that ask for the end, except for those that are ignored."""
-    for number in ENDING:
+    for number in STOP_SIGNALS:
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, handler)

@@ -1,17 +1,18 @@
 """`polity log ROLE`."""
 
-from __future__ import annotations
+from collections.abc import Sequence
 
 import click
 
+from polity_cli.cli.command import Answer, Invocation, LocalInvocation, run_in_session, run_on_ledger
 from polity_cli.cli.options import Command, Options, cached_option, with_options
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from polity_cli.cli.command import Answer, Invocation, LocalInvocation
-    from polity_cli.consensus.history import HistoryEntry
+from polity_cli.cli.results import FROM_LEDGER, local_time
+from polity_cli.cli.terminal import printable
+from polity_cli.client.explain import never_held
+from polity_cli.client.local import known_history
+from polity_cli.consensus.history import HistoryEntry, missing
+from polity_cli.consensus.tenure import check_role
+from polity_cli.system.clock import utc
 
 
 @click.command(
@@ -38,14 +39,9 @@ def log(role: str, limit: int, cached: bool, options: Options) -> None:
     The list comes from a quorum of the voters. Times are taken from the voters' clocks and shown in the local
     time zone. Each voter keeps the last 400 terms of each role. Exits with 4 if no node ever held ROLE.
     """
-    from polity_cli.cli.command import run_in_session, run_on_ledger
-    from polity_cli.consensus.tenure import check_role
-
     check_role(role)
 
     def read(local: LocalInvocation) -> Answer:
-        from polity_cli.client.local import known_history
-
         found = known_history(local.ledger, role, limit=limit)
         note = f"from the ledger of {local.node}, which may lack some tenures"
         return _answer(role, found, "ledger", local.seconds(), note=note)
@@ -65,11 +61,6 @@ def _answer(
     role: str, found: Sequence[HistoryEntry], source: str, seconds: float, *, note: str = ""
 ) -> Answer:
     """The answer with the tenures `found`, the newest first."""
-    from polity_cli.cli.command import Answer
-    from polity_cli.cli.results import FROM_LEDGER
-    from polity_cli.client.explain import never_held
-    from polity_cli.consensus.history import missing
-
     data = {
         "command": "log",
         "role": role,
@@ -85,8 +76,6 @@ def _answer(
 
 
 def _row(entry: HistoryEntry) -> dict[str, object]:
-    from polity_cli.system.clock import utc
-
     return {
         "term": entry.term,
         "holder": entry.holder,
@@ -99,10 +88,6 @@ def _row(entry: HistoryEntry) -> dict[str, object]:
 
 def _lines(found: Sequence[HistoryEntry]) -> list[str]:
     """The table of tenures, the oldest first; `found` has the newest first."""
-    from polity_cli.cli.results import local_time
-    from polity_cli.cli.terminal import printable
-    from polity_cli.consensus.history import missing
-
     names = [printable(entry.holder) if entry.holder else "vacant" for entry in found]
     width, digits = max(map(len, names)), len(str(found[0].term))
     lines = []

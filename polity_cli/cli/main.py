@@ -4,15 +4,10 @@ Start-up time is part of every election from a shell, so each module imports onl
 it. Importing click alone takes 30 ms.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import sys
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import NoReturn
+from typing import NoReturn
 
 _NOT_FOUND = 127
 

@@ -1,10 +1,13 @@
 """`polity metrics`."""
 
-from __future__ import annotations
-
 import click
 
 from polity_cli.cli.options import Command, Location, from_home, with_location
+from polity_cli.cli.terminal import exit_now, write_answer
+from polity_cli.errors import BadInput
+from polity_cli.http.metrics import Metrics
+from polity_cli.http.status import Status
+from polity_cli.system import files
 
 
 @click.command(
@@ -23,12 +26,6 @@ def metrics(output: str | None, location: Location) -> None:
     For the textfile collector of node_exporter, run this each minute. Exits with 0 even without a quorum;
     `polity_has_quorum` is then 0.
     """
-    from polity_cli.cli.terminal import exit_now, write_answer
-    from polity_cli.errors import BadInput
-    from polity_cli.http.metrics import Metrics
-    from polity_cli.http.status import Status
-    from polity_cli.system import files
-
     settings = location.settings()
     text = Metrics(settings).text(Status(settings, is_once=True).look().data)
     if output is None:

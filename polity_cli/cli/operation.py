@@ -1,19 +1,13 @@
 """Runs operations on a role, and turns their outcomes into the JSON of docs/json.md."""
 
-from __future__ import annotations
+from collections.abc import Callable
+from typing import NoReturn
 
-from polity_cli.cli.command import Answer, run_in_session
-from polity_cli.consensus.operation import Outcome, Verdict
+from polity_cli.cli.command import Answer, Invocation, run_in_session
+from polity_cli.cli.options import Options
+from polity_cli.client.explain import error_of
+from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.errors import NoQuorum, OutcomeUnknown, PolityError
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from typing import NoReturn
-
-    from polity_cli.cli.command import Invocation
-    from polity_cli.cli.options import Options
-    from polity_cli.consensus.operation import Purpose
 
 
 def run_operation(
@@ -37,7 +31,7 @@ def run_operation(
         session = invocation.session
 
         def run(name: str) -> Outcome:
-            return operation(session, name, timeout_s=invocation.left_s(), patient=options.wait)
+            return operation(session, name, timeout_s=invocation.left_s(), retry=options.wait)
 
         def run_typed() -> Outcome:
             return session.on_meant_role(role, run, timeout_s=invocation.left_s())[1]
@@ -57,8 +51,6 @@ def decide(
 
     Two errors count as outcomes too: no quorum to learn the electorate from, and an unknown founding.
     """
-    from polity_cli.client.explain import error_of
-
     try:
         outcome = invocation.with_retries(operation)
     except (NoQuorum, OutcomeUnknown) as error:

@@ -1,21 +1,20 @@
 """Command line options that several commands share, and the layout of their help pages."""
 
-from __future__ import annotations
-
+from collections.abc import Callable
 from functools import wraps
+from typing import Any
 
 import click
 
 from polity_cli.cli.arguments import DEFAULT_TIMEOUT_S
 from polity_cli.cli.arguments import Location as Location
 from polity_cli.cli.arguments import Options as Options
+from polity_cli.cli.terminal import say
+from polity_cli.config.duration import seconds
+from polity_cli.config.paths import expanded
+from polity_cli.consensus.tenure import usable_reason
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from typing import Any
-
-    Function = Callable[..., None]
+Function = Callable[..., None]
 
 EXIT_CODES = {
     0: "yes: done, held, answered",
@@ -73,8 +72,6 @@ class Seconds(click.types.FloatParamType):
     """A duration: a number of seconds, or a text such as `30s`, `5m` or `2h`."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        from polity_cli.config.duration import seconds
-
         try:
             return super().convert(seconds(value), param, ctx)
         except ValueError:
@@ -102,8 +99,6 @@ def above_zero(_: click.Context, __: click.Parameter, value: float) -> float:
 
 def from_home(_: click.Context, __: click.Parameter, path: str | None) -> str | None:
     """Return the path of a file, with the home directory for `~`."""
-    from polity_cli.config.paths import expanded
-
     return None if path is None else expanded(path)
 
 
@@ -121,9 +116,6 @@ def seconds_option(name: str, default: float, text: str) -> Callable[[Function],
 
 def _usable_reason(_: click.Context, __: click.Parameter, value: str) -> str:
     """Shorten a reason that does not fit, and say so."""
-    from polity_cli.cli.terminal import say
-    from polity_cli.consensus.tenure import usable_reason
-
     usable = usable_reason(value)
     if usable != value:
         say(f"polity: the reason is shortened to one line of 100 bytes: {usable}")

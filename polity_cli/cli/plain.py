@@ -4,23 +4,21 @@ Importing click takes longer than an election. So this module does not import it
 before it loads click.
 """
 
-from __future__ import annotations
+from collections.abc import Sequence
+from typing import NoReturn
 
 from polity_cli.cli.arguments import Options
-from polity_cli.cli.command import Answer, run_on_ledger
+from polity_cli.cli.command import Answer, Invocation, LocalInvocation, run_on_ledger
+from polity_cli.cli.electorate_text import founded
+from polity_cli.cli.operation import run_operation
 from polity_cli.cli.results import FROM_LEDGER, holder_and_term, holder_status, sentence
-from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name, check_role
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from typing import NoReturn
-
-    from polity_cli.cli.command import Invocation, LocalInvocation
-    from polity_cli.consensus.operation import Outcome
-    from polity_cli.consensus.tenure import Tenure
-    from polity_cli.errors import PolityError
-    from polity_cli.transport.port import Node
+from polity_cli.client.explain import never_held, shell_word
+from polity_cli.client.local import known_tenure
+from polity_cli.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.consensus.tenure import MAX_NODE_BYTES, Tenure, check_name, check_role
+from polity_cli.errors import PolityError, RoleUnfilled
+from polity_cli.membership.advice import advice
+from polity_cli.transport.port import Node
 
 
 def run(command: str, *words: str) -> None:
@@ -41,9 +39,6 @@ def run(command: str, *words: str) -> None:
 
 
 def elect(role: str, options: Options, *, reason: str = "") -> NoReturn:
-    from polity_cli.cli.operation import run_operation
-    from polity_cli.consensus.operation import Purpose, Verdict
-
     check_role(role)
 
     def answer(invocation: Invocation, outcome: Outcome, error: PolityError | None) -> Answer:
@@ -55,9 +50,6 @@ def elect(role: str, options: Options, *, reason: str = "") -> NoReturn:
             if outcome.verdict is Verdict.WON:
                 note = session.note_on_case(role, tenure)
         if session.founded is not None:
-            from polity_cli.cli.electorate_text import founded
-            from polity_cli.membership.advice import advice
-
             note = f"{founded(session.founded)}. {advice(session.founded)}".strip()
         return Answer({**holder_and_term(tenure), "candidate": session.node}, text, error, note)
 
@@ -74,9 +66,6 @@ def elect(role: str, options: Options, *, reason: str = "") -> NoReturn:
 def recall(
     role: str, options: Options, *, holder: str | None = None, term: int | None = None, reason: str = ""
 ) -> NoReturn:
-    from polity_cli.cli.operation import run_operation
-    from polity_cli.consensus.operation import Purpose, Verdict
-
     check_role(role)
     if holder is not None:
         check_name(holder, "holder's name", MAX_NODE_BYTES)
@@ -106,8 +95,6 @@ def who(role: str, options: Options, *, cached: bool = False, quiet: bool = Fals
     check_role(role)
 
     def read(local: LocalInvocation) -> Answer:
-        from polity_cli.client.local import known_tenure
-
         answer = _holder(role, known_tenure(local.ledger, role), (), quiet=quiet, is_cached=True)
         if quiet and answer.text:
             answer = answer._replace(note=f"from the ledger of {local.node}, which may be out of date")
@@ -122,8 +109,6 @@ def who(role: str, options: Options, *, cached: bool = False, quiet: bool = Fals
 
     if cached:
         run_on_ledger("who", options, read)
-    from polity_cli.cli.operation import run_operation
-    from polity_cli.consensus.operation import Purpose
 
     run_operation(
         "who",
@@ -148,8 +133,6 @@ def _holder(
     }
     if tenure.holder is not None:
         return Answer(data, tenure.holder if quiet else f"{sentence(role, tenure, members)}{known}")
-    from polity_cli.client.explain import never_held, shell_word
-    from polity_cli.errors import RoleUnfilled
 
     if tenure.is_unused:
         return Answer(data, error=never_held(role, known, is_forgotten=tenure.is_forgotten))

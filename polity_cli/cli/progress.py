@@ -1,22 +1,16 @@
 """Shows what a command waits for: one line on a terminal after a second, or every message with --verbose."""
 
-from __future__ import annotations
-
+from collections.abc import Callable, Sequence
 from time import monotonic
 
 from polity_cli.cli import terminal
 from polity_cli.client.broadcast import Got, Sent, Waiting
-from polity_cli.consensus.messages import Accept, Announce, Prepare, Read, Reply, Stand, State
+from polity_cli.consensus.describe import describe
+from polity_cli.consensus.messages import Accept, Announce, Prepare, Query, Read, Reply, Stand, State
 from polity_cli.consensus.rollback import way_out
 from polity_cli.consensus.tally import vote_of
 from polity_cli.errors import SerfError
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from polity_cli.consensus.messages import Query
-    from polity_cli.transport.port import Node
+from polity_cli.transport.port import Node
 
 _SHOWN_AFTER_S = 1.0
 
@@ -101,8 +95,6 @@ class Progress:
         return monotonic() - self._started >= _SHOWN_AFTER_S
 
     def _log_message(self, before: str, message: Query | Announce | Reply, after: str) -> None:
-        from polity_cli.consensus.describe import describe
-
         self._log(f"{before}{describe(message)}{after}")
 
     def _log(self, line: str) -> None:

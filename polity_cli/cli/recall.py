@@ -1,9 +1,8 @@
 """`polity recall ROLE`."""
 
-from __future__ import annotations
-
 import click
 
+from polity_cli.cli import plain
 from polity_cli.cli.options import Command, Options, holder_option, reason_option, term_option, with_options
 
 
@@ -23,6 +22,4 @@ def recall(role: str, holder: str | None, term: int | None, reason: str, options
     Exits with 0 if ROLE was held until now, with 4 if it was vacant already, and with 3 if --holder or --term
     does not match.
     """
-    from polity_cli.cli import plain
-
     plain.recall(role, options, holder=holder, term=term, reason=reason)

@@ -1,14 +1,14 @@
 """`--watch` of `polity roles` and `polity voters`: prints the answer again after each change."""
 
-from __future__ import annotations
+import json
+from collections.abc import Callable
+from time import sleep
+from typing import NoReturn
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from typing import NoReturn
-
-    from polity_cli.cli.command import Answer
-    from polity_cli.cli.interruption import Interruption
+from polity_cli.cli.command import Answer
+from polity_cli.cli.interruption import Interruption
+from polity_cli.cli.terminal import exit_now, print_error, write_answer
+from polity_cli.errors import NoQuorum, PolityError
 
 _INTERVAL_S = 1.0
 
@@ -24,12 +24,6 @@ def answer_or_watch(
 
 def _watch(look: Callable[[], Answer], interruption: Interruption, *, as_json: bool) -> NoReturn:
     """Print the answers. A lack of a quorum is printed and retried. Raises other PolityErrors."""
-    import json
-    from time import sleep
-
-    from polity_cli.cli.terminal import exit_now, print_error, write_answer
-    from polity_cli.errors import NoQuorum, PolityError
-
     last: object = None
     while interruption.signal == 0:
         try:

@@ -1,16 +1,15 @@
 """`polity resign ROLE`."""
 
-from __future__ import annotations
-
 import click
 
+from polity_cli.cli.command import Answer, Invocation
+from polity_cli.cli.operation import run_operation
 from polity_cli.cli.options import Command, Options, reason_option, with_options
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.cli.command import Invocation
-    from polity_cli.consensus.operation import Outcome
-    from polity_cli.errors import PolityError
+from polity_cli.cli.results import holder_and_term
+from polity_cli.cli.terminal import never_wait_for_stderr
+from polity_cli.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.consensus.tenure import check_role
+from polity_cli.errors import GuardFailed, PolityError
 
 
 @click.command(
@@ -35,14 +34,6 @@ def resign(role: str, term: int | None, released: bool, reason: str, options: Op
     Exits with 0 if this node held ROLE until now, with 4 if it was vacant already, and with 3 if another node
     holds it or --term does not match.
     """
-    from polity_cli.cli.command import Answer
-    from polity_cli.cli.operation import run_operation
-    from polity_cli.cli.results import holder_and_term
-    from polity_cli.cli.terminal import never_wait_for_stderr
-    from polity_cli.consensus.operation import Purpose, Verdict
-    from polity_cli.consensus.tenure import check_role
-    from polity_cli.errors import GuardFailed
-
     check_role(role)
 
     def answer(invocation: Invocation, outcome: Outcome, error: PolityError | None) -> Answer:

@@ -1,24 +1,19 @@
 """Tenures and times as the JSON of docs/json.md, and as text."""
 
-from __future__ import annotations
+from collections.abc import Sequence
+from datetime import datetime
 
 from polity_cli.cli.terminal import printable
+from polity_cli.client.explain import gone_word, shell_word
 from polity_cli.consensus.names import invisible_in
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from polity_cli.consensus.tenure import Tenure
-    from polity_cli.transport.port import Node
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.transport.port import Node
 
 FROM_LEDGER = ", as far as this node's ledger knows"
 
 
 def local_time(at: int) -> str:
     """A time in seconds since 1970, for people: in the local time zone."""
-    from datetime import datetime
-
     return datetime.fromtimestamp(at).astimezone().strftime("%Y-%m-%d %H:%M:%S")
 
 
@@ -41,15 +36,11 @@ def sentence(role: str, tenure: Tenure, members: Sequence[Node] = ()) -> str:
     A role whose name has an invisible character is quoted for bash, so that people can type it.
     """
     if not role.isprintable() or invisible_in(role):
-        from polity_cli.client.explain import shell_word
-
         role = shell_word(role)
     if tenure.holder is None:
         return f"{role} is vacant (term {tenure.term})"
     gone = ""
     if members:
-        from polity_cli.client.explain import gone_word
-
         gone = gone_word(tenure, members)
     # Escape the name here. Later, a newline in it would look like the end of a line of the answer.
     return f"{printable(tenure.holder)} holds {role} (term {tenure.term}){gone}"

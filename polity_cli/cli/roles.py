@@ -1,18 +1,16 @@
 """`polity roles`."""
 
-from __future__ import annotations
+from collections.abc import Sequence
 
 import click
 
+from polity_cli.cli.command import Answer, Invocation, LocalInvocation, run_in_session, run_on_ledger
 from polity_cli.cli.options import Command, Options, cached_option, with_options
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from polity_cli.cli.command import Answer, Invocation, LocalInvocation
-    from polity_cli.consensus.tenure import Tenure
-    from polity_cli.transport.port import Node
+from polity_cli.cli.repeat import answer_or_watch
+from polity_cli.cli.results import holder_and_term, holder_status, sentence
+from polity_cli.client.local import known_roles, tenure_in
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.transport.port import Node
 
 
 @click.command(
@@ -28,8 +26,6 @@ def roles(cached: bool, watch: bool, options: Options) -> None:
 
     A quorum decides each role, one after the other, so the list is no snapshot of a single moment.
     """
-    from polity_cli.cli.command import run_in_session, run_on_ledger
-    from polity_cli.cli.repeat import answer_or_watch
 
     def read(local: LocalInvocation) -> Answer:
         return answer_or_watch(lambda: _read(local), local.interruption, watch=watch, as_json=options.as_json)
@@ -49,8 +45,6 @@ def roles(cached: bool, watch: bool, options: Options) -> None:
 
 def _read(local: LocalInvocation) -> Answer:
     """The roles in this node's ledger."""
-    from polity_cli.client.local import known_roles, tenure_in
-
     tenures = {role: tenure_in(local.ledger, role) for role in known_roles(local.ledger)}
     answer = _answer(tenures, "ledger", (), local.seconds())
     if not answer.note:
@@ -62,15 +56,12 @@ def _ask(invocation: Invocation) -> Answer:
     """The roles as a quorum decides them."""
     session = invocation.session
     tenures = invocation.with_retries(
-        lambda: session.holders(timeout_s=invocation.left_s(), patient=invocation.options.wait)
+        lambda: session.holders(timeout_s=invocation.left_s(), retry=invocation.options.wait)
     )
     return _answer(tenures, "quorum", session.last_members, invocation.seconds())
 
 
 def _answer(tenures: dict[str, Tenure], source: str, members: Sequence[Node], seconds: float) -> Answer:
-    from polity_cli.cli.command import Answer
-    from polity_cli.cli.results import holder_and_term, holder_status, sentence
-
     tenures = {role: tenure for role, tenure in tenures.items() if not tenure.is_unused}
     rows = [
         {

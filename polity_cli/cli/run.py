@@ -1,14 +1,16 @@
 """`polity run ROLE -- CMD...`."""
 
-from __future__ import annotations
+from collections.abc import Iterable
 
 import click
 
+from polity_cli.cli import run_command, run_report
 from polity_cli.cli.options import Command, Options, from_home, reason_option, seconds_option, with_options
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable
+from polity_cli.consensus.slot import NO_SLOT, check_slot
+from polity_cli.errors import BadInput
+from polity_cli.run.cron import slot_of
+from polity_cli.run.job import Bounds, Job
+from polity_cli.run.privileges import renounce
 
 
 class _Run(Command):
@@ -113,10 +115,6 @@ def run(
     short or clocks differ. If the slot was used already, polity exits with 3, as it does if another node
     holds ROLE. CMD finds the slot in POLITY_SLOT.
     """
-    from polity_cli.cli import run_command, run_report
-    from polity_cli.run.job import Bounds, Job
-    from polity_cli.run.privileges import renounce
-
     with run_report.of_failure(report, role):
         bounds = Bounds(check, grace, kill_grace)
         slot = _slot(line, slot_id, keep)
@@ -131,9 +129,6 @@ def run(
 
 def _slot(line: str | None, slot_id: str | None, keep: bool) -> str:
     """The slot that these options ask for, or "". Raises BadInput."""
-    from polity_cli.consensus.slot import NO_SLOT, check_slot
-    from polity_cli.errors import BadInput
-
     if line is None and slot_id is None:
         return NO_SLOT
     if keep or None not in (line, slot_id):
@@ -143,7 +138,6 @@ def _slot(line: str | None, slot_id: str | None, keep: bool) -> str:
         )
     if slot_id is not None:
         return check_slot(slot_id)
-    from polity_cli.run.cron import slot_of
 
     assert line is not None
     return slot_of(line)

@@ -12,21 +12,24 @@ While this process may hold the role, the run file (`voter/run_locks.py`) names 
 run can give the role back if this process is killed.
 """
 
-from __future__ import annotations
-
+import signal
+from collections.abc import Callable
 from contextlib import suppress
 from math import ceil
 from time import monotonic, sleep
 
-from polity_cli.c_modules import signal
 from polity_cli.cli import terminal
-from polity_cli.cli.command import with_session
+from polity_cli.cli.arguments import Options
+from polity_cli.cli.command import Invocation, with_session
 from polity_cli.cli.interruption import Interruption
 from polity_cli.cli.operation import decide
 from polity_cli.cli.progress import Progress
 from polity_cli.cli.run_waiting import StandBy
 from polity_cli.client.explain import slot_taken
+from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
 from polity_cli.consensus.operation import Purpose, Verdict
+from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import (
     BadInput,
     Busy,
@@ -40,22 +43,11 @@ from polity_cli.errors import (
 from polity_cli.run import left_over
 from polity_cli.run.handover import is_run_here, lease_left_s, wait_for_runs
 from polity_cli.run.held_role import LONGEST_ASK_S, HeldRole
+from polity_cli.run.job import Job
 from polity_cli.run.slots import not_run
+from polity_cli.run.watchdog_link import WatchdogLink
 from polity_cli.system.clock import boottime_s
-from polity_cli.voter.run_locks import has_runner, lock_run
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from polity_cli.cli.arguments import Options
-    from polity_cli.cli.command import Invocation
-    from polity_cli.client.session import Session
-    from polity_cli.config.settings import Settings
-    from polity_cli.consensus.tenure import Tenure
-    from polity_cli.run.job import Job
-    from polity_cli.run.watchdog_link import WatchdogLink
-    from polity_cli.voter.run_locks import RunLock
+from polity_cli.voter.run_locks import RunLock, has_runner, lock_run
 
 _RETRY_S = 1.0
 _LOCK_POLL_S = 0.2

@@ -1,11 +1,11 @@
 """What `polity run` does: it acquires the role, runs the command, gives the role back, and exits."""
 
-from __future__ import annotations
-
+from collections.abc import Sequence
 from contextlib import suppress
 from time import monotonic
+from typing import NoReturn
 
-from polity_cli.cli import terminal
+from polity_cli.cli import run_report, terminal
 from polity_cli.cli.arguments import Options
 from polity_cli.cli.interruption import Interrupted, Interruption
 from polity_cli.cli.run_acquire import Acquisition, not_started
@@ -14,17 +14,11 @@ from polity_cli.consensus.names import invisible_in
 from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import BadConfiguration, LostElection, OutcomeUnknown, PolityError, SlotTaken
 from polity_cli.run import runner
+from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
 from polity_cli.run.slots import NOT_STARTED, ended_with
 from polity_cli.run.watchdog_link import WatchdogLink
 from polity_cli.system import processes
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from typing import NoReturn
-
-    from polity_cli.run.held_role import HeldRole
 
 _SHORTAGES = (OSError, MemoryError, ImportError)
 """A lack of files or memory raises these, even in an import. That must not hide the command's exit code."""
@@ -167,8 +161,6 @@ class RunCommand:
         if outcome == "not_started" and self._job.slot and given_back:
             terminal.say(f"  the slot {self._job.slot} is still free")
         if self._report is not None:
-            from polity_cli.cli import run_report
-
             content = run_report.content(
                 self._job.role,
                 outcome,

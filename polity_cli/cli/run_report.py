@@ -1,22 +1,17 @@
 """The report of `polity run --report`: its content, and how it is written to a file, a pipe or a device."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os
 import select
 import stat
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from fcntl import F_GETFL, fcntl
 
 from polity_cli.cli import terminal
 from polity_cli.errors import PolityError
 from polity_cli.system import files
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 _PIPE_TIMEOUT_S = 5.0
 """How long to wait for a reader if a pipe or terminal is full."""

@@ -1,22 +1,15 @@
 """How `polity run` waits for its role, and what it says meanwhile."""
 
-from __future__ import annotations
-
 import os
 from time import monotonic, sleep
 
+from polity_cli.cli.arguments import Options
+from polity_cli.cli.interruption import Interruption
+from polity_cli.cli.progress import Progress
 from polity_cli.cli.terminal import say
-from polity_cli.errors import LostElection, SlotTaken
-from polity_cli.system.preload import load_all
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.cli.arguments import Options
-    from polity_cli.cli.interruption import Interruption
-    from polity_cli.cli.progress import Progress
-    from polity_cli.errors import PolityError
-    from polity_cli.run.job import Job
-    from polity_cli.run.turn import Turn
+from polity_cli.errors import LostElection, PolityError, SlotTaken
+from polity_cli.run.job import Job
+from polity_cli.run.turn import Turn, turn_of
 
 _LOOK_S = 1.0
 
@@ -39,7 +32,6 @@ class StandBy:
 
         Raises SlotTaken if this run `may_give_way` and another one waits for a later time of the cron line.
         """
-        load_all()
         is_gone = isinstance(why, LostElection) and why.is_gone
         self.say_once(f"standing by for {self._job.role}: {why}", str(why), hint=why.hint if is_gone else "")
         until_s = monotonic() + self._job.bounds.check_s * _jitter()
@@ -64,8 +56,6 @@ class StandBy:
 
     def _give_way(self, why: PolityError) -> None:
         """Raise SlotTaken if another run waits in place of this one."""
-        from polity_cli.run.turn import turn_of  # few runs wait for a cron line
-
         role, slot = self._job.role, self._job.slot
         try:
             if self._turn is None:

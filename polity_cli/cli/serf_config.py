@@ -1,10 +1,16 @@
 """`polity serf-config`."""
 
-from __future__ import annotations
+import json
+import os
+import shlex
 
 import click
 
+from polity_cli.cli.command import Answer, print_and_exit
 from polity_cli.cli.options import Command, Location, with_location
+from polity_cli.config.direct import DirectSettings
+from polity_cli.config.serf_handler import handler_command
+from polity_cli.voter.departures import query_name
 
 _MEMBER_EVENTS = "member-join,member-failed,member-leave,member-reap"
 
@@ -25,15 +31,6 @@ def serf_config(for_agent: bool, location: Location) -> None:
     who leaves. If the configuration has tables [roles.NAME], the handler also starts when nodes fail, so that
     it can take over roles. Serf merges several configuration files. No agent needs to run.
     """
-    import json
-    import os
-    import shlex
-
-    from polity_cli.cli.command import Answer, print_and_exit
-    from polity_cli.config.direct import DirectSettings
-    from polity_cli.config.serf_handler import handler_command
-    from polity_cli.voter.departures import query_name
-
     settings = location.settings()
     config: dict[str, object] = {"tags": {settings.namespace: "voter"}}
     note = ""

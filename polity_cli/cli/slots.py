@@ -1,17 +1,16 @@
 """`polity slots ROLE`."""
 
-from __future__ import annotations
+from collections.abc import Sequence
 
 import click
 
+from polity_cli.cli.command import Answer, Invocation, run_in_session
 from polity_cli.cli.options import Command, Options, with_options
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from polity_cli.cli.command import Answer, Invocation
-    from polity_cli.run.slots import SlotRun
+from polity_cli.cli.results import local_time
+from polity_cli.cli.terminal import printable
+from polity_cli.consensus.tenure import check_role
+from polity_cli.errors import RoleUnfilled, SlotFailed
+from polity_cli.run.slots import SlotRun, due_slots, slot_runs, with_missed
 
 _ENTRIES = 4
 """Tenures to read for each slot. A slot has two in the log, and other changes of hands add some."""
@@ -48,10 +47,6 @@ def slots(role: str, count: int, line: str | None, options: Options) -> None:
     the cron line that were missed; a time counts as missed after five minutes. A monitoring system can look
     at the exit code: 0 if the command of the latest slot is running or ended with 0.
     """
-    from polity_cli.cli.command import run_in_session
-    from polity_cli.consensus.tenure import check_role
-    from polity_cli.run.slots import due_slots, slot_runs, with_missed
-
     check_role(role)
     due = [] if line is None else due_slots(line, count)
 
@@ -66,9 +61,6 @@ def slots(role: str, count: int, line: str | None, options: Options) -> None:
 
 def _answer(role: str, runs: Sequence[SlotRun], seconds: float) -> Answer:
     """The answer with these slots, the newest first."""
-    from polity_cli.cli.command import Answer
-    from polity_cli.errors import RoleUnfilled, SlotFailed
-
     data = {
         "command": "slots",
         "role": role,
@@ -87,9 +79,6 @@ def _answer(role: str, runs: Sequence[SlotRun], seconds: float) -> Answer:
 
 def _lines(runs: Sequence[SlotRun]) -> list[str]:
     """The table of slots, the oldest first."""
-    from polity_cli.cli.results import local_time
-    from polity_cli.cli.terminal import printable
-
     rows = []
     for run in reversed(runs):
         began = "" if run.begun_at is None else local_time(run.begun_at)

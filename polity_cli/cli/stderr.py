@@ -3,8 +3,6 @@
 A thread could wait instead, but a process with threads cannot fork safely (`run/watchdog_link.py`).
 """
 
-from __future__ import annotations
-
 import os
 import select
 from contextlib import suppress

@@ -1,10 +1,11 @@
 """`polity succeed`."""
 
-from __future__ import annotations
-
 import click
 
 from polity_cli.cli.options import Command, Location, with_location
+from polity_cli.cli.terminal import exit_now, say
+from polity_cli.failover.service import FailoverService
+from polity_cli.system.signals import StopSignal
 
 
 @click.command(
@@ -25,10 +26,6 @@ def succeed(location: Location) -> None:
     it observes the cluster for 5 seconds before it takes a role from a holder. Only one process of a node
     does this work: if an agent or another process is at it, the command ends at once.
     """
-    from polity_cli.cli.terminal import exit_now, say
-    from polity_cli.failover.service import FailoverService
-    from polity_cli.system.signals import StopSignal
-
     settings = location.settings()
     if not settings.roles:
         say("polity: nothing to do: the configuration has no table [roles.NAME]")

@@ -3,21 +3,15 @@
 stdout carries the answer alone: text, or one JSON object. Everything else goes to stderr.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys
+from typing import NoReturn
 
 from polity_cli.cli.interruption import handle_ending_signals, stop_timer
+from polity_cli.cli.stderr import StderrWriter
 from polity_cli.errors import PolityError
 from polity_cli.version import __version__
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import NoReturn
-
-    from polity_cli.cli.stderr import StderrWriter
 
 # How long a command that is done waits for a blocked stderr to take its last lines.
 _LAST_LINES_S = 5.0
@@ -81,7 +75,6 @@ def write_stderr(text: str) -> None:
 def never_wait_for_stderr() -> None:
     """From now on, a blocked stderr delays this process only when it ends, and for some seconds at most."""
     global _writer
-    from polity_cli.cli.stderr import StderrWriter
 
     _writer = StderrWriter()
 

@@ -1,16 +1,14 @@
 """`polity transfer ROLE --to NODE`."""
 
-from __future__ import annotations
-
 import click
 
+from polity_cli.cli.command import Answer, Invocation
+from polity_cli.cli.operation import run_operation
 from polity_cli.cli.options import Command, Options, holder_option, reason_option, term_option, with_options
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.cli.command import Invocation
-    from polity_cli.consensus.operation import Outcome
-    from polity_cli.errors import PolityError
+from polity_cli.cli.results import holder_and_term
+from polity_cli.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name, check_role
+from polity_cli.errors import PolityError
 
 
 @click.command(
@@ -35,12 +33,6 @@ def transfer(role: str, to: str, holder: str | None, term: int | None, reason: s
     If the old node runs a command by `polity run`, that command ends first. A waiting `polity run` on NODE
     then starts its command.
     """
-    from polity_cli.cli.command import Answer
-    from polity_cli.cli.operation import run_operation
-    from polity_cli.cli.results import holder_and_term
-    from polity_cli.consensus.operation import Purpose, Verdict
-    from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name, check_role
-
     check_role(role)
     check_name(to, "node name", MAX_NODE_BYTES)
     if holder is not None:

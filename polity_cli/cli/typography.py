@@ -1,12 +1,8 @@
 """Finds the marks of web pages, word processors and phones in a command line that could not be used."""
 
-from __future__ import annotations
+from collections.abc import Sequence
 
 from polity_cli.consensus.names import TYPOGRAPHIC_QUOTES, invisible_in
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 _DASHES = tuple("\u2010\u2011\u2012\u2013\u2014\u2015\u2212")
 

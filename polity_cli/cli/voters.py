@@ -1,18 +1,17 @@
 """`polity voters`: shows the electorate. The subcommands are in the other modules `voters_*`."""
 
-from __future__ import annotations
-
 import click
 from click.core import ParameterSource
 
 from polity_cli.cli import voters_change
+from polity_cli.cli.command import Answer, Invocation, run_in_session
+from polity_cli.cli.electorate_text import voter_table
 from polity_cli.cli.options import CommandGroup, Options, with_options
+from polity_cli.cli.repeat import answer_or_watch
 from polity_cli.cli.voters_reconcile import reconcile
 from polity_cli.cli.voters_rescue import rescue
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.cli.command import Answer, Invocation
+from polity_cli.membership.advice import summary
+from polity_cli.membership.voters import voter_list
 
 
 @click.group(
@@ -34,9 +33,6 @@ def voters(context: click.Context, watch: bool, options: Options) -> None:
 
     Exits with 0 even if there is no quorum (`has_quorum` in JSON), and with 5 if no voter answers.
     """
-    from polity_cli.cli.command import run_in_session
-    from polity_cli.cli.repeat import answer_or_watch
-
     if context.invoked_subcommand is not None:
         if any(
             context.get_parameter_source(name) not in (ParameterSource.DEFAULT, None)
@@ -69,11 +65,6 @@ for command in (
 
 
 def _look(invocation: Invocation) -> Answer:
-    from polity_cli.cli.command import Answer
-    from polity_cli.cli.electorate_text import voter_table
-    from polity_cli.membership.advice import summary
-    from polity_cli.membership.voters import voter_list
-
     found = invocation.with_retries(lambda: voter_list(invocation.session, timeout_s=invocation.left_s()))
     data = summary(found)
     return Answer(

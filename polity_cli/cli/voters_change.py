@@ -1,22 +1,20 @@
 """`polity voters add`, `remove`, `replace`, `rule` and `sync`: change the electorate."""
 
-from __future__ import annotations
+from collections.abc import Callable
+from typing import TypeVar
 
 import click
 
+from polity_cli.cli.command import Answer, Invocation, run_in_session
+from polity_cli.cli.electorate_text import counted, size_of
 from polity_cli.cli.options import Command, Options, Percent, with_options
+from polity_cli.consensus.electorate import Electorate, Roll
+from polity_cli.consensus.enrolment import Wish
+from polity_cli.membership import voters
+from polity_cli.membership.reconcile import nodes_that_left
+from polity_cli.membership.voters import Plan, VoterList
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from typing import TypeVar
-
-    from polity_cli.cli.command import Invocation
-    from polity_cli.consensus.electorate import Electorate, Roll
-    from polity_cli.consensus.enrolment import Wish
-    from polity_cli.membership.voters import Plan, VoterList
-
-    F = TypeVar("F", bound=Callable[..., object])
+F = TypeVar("F", bound=Callable[..., object])
 
 _EXITS = (2, 5, 6, 7, 8, 130)
 
@@ -46,7 +44,6 @@ def add(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options:
     Each of them must answer as a voter. If a node is enrolled but lost its ledger, its new voter replaces the
     old one.
     """
-    from polity_cli.membership import voters
 
     def wish(invocation: Invocation, found: VoterList) -> Wish:
         return voters.wish_to_add(invocation.session, nodes, found)
@@ -63,7 +60,6 @@ def remove(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, optio
 
     Remove the voters' tag from these nodes first, or agents and hooks add them again.
     """
-    from polity_cli.membership import voters
 
     def wish(_: Invocation, found: VoterList) -> Wish:
         return voters.wish_to_remove(nodes, found)
@@ -81,8 +77,6 @@ def replace(node: str, by: str | None, dry_run: bool, even_if_it_blocks: bool, o
 
     Without BY, the new voter of NODE replaces the old one: use this if NODE has lost its ledger.
     """
-    from polity_cli.membership import voters
-
     new = by or node
 
     def wish(invocation: Invocation, found: VoterList) -> Wish:
@@ -105,9 +99,6 @@ def rule(
     percent: float | None, min_votes: int | None, dry_run: bool, even_if_it_blocks: bool, options: Options
 ) -> None:
     """Change how many votes are a quorum. An option that is not given keeps its value."""
-    from polity_cli.consensus.enrolment import Wish
-    from polity_cli.membership import voters
-
     if percent is None and min_votes is None:
         raise click.UsageError("give --percent, --min-votes or both", ctx=click.get_current_context())
 
@@ -126,11 +117,8 @@ def sync(dry_run: bool, even_if_it_blocks: bool, options: Options) -> None:
     Adds all members with the voters' tag that answer, and removes nodes that left Serf. Failed nodes stay
     voters, because they may come back; `polity voters remove` removes them.
     """
-    from polity_cli.membership import voters
 
     def wish(invocation: Invocation, found: VoterList) -> Wish:
-        from polity_cli.membership.reconcile import nodes_that_left
-
         session, names = invocation.session, [e.node for e in found.electorate.voters]
         gone = nodes_that_left(session, names, invocation.settings.state_dir)
         return voters.wish_to_sync(session, found, gone=gone)
@@ -148,11 +136,8 @@ def _change(
     awaited: tuple[str, ...] = (),
 ) -> None:
     """Change the electorate, print the result and end the process. The nodes `awaited` must answer first."""
-    from polity_cli.cli.command import Answer, run_in_session
 
     def work(invocation: Invocation) -> Answer:
-        from polity_cli.membership import voters
-
         session = invocation.session
         found = invocation.with_retries(
             lambda: voters.voter_list(session, timeout_s=invocation.left_s(), awaited=awaited)
@@ -168,7 +153,7 @@ def _change(
                 wish,
                 found,
                 timeout_s=invocation.left_s(),
-                patient=options.wait,
+                retry=options.wait,
                 may_block=may_block,
             )
         )
@@ -216,8 +201,6 @@ def _data(
 
 
 def _describe_plan(plan: Plan) -> str:
-    from polity_cli.cli.electorate_text import size_of
-
     lines = [
         f"now:  {size_of(plan.electorate.current)}; {plan.answer_before} answer",
         f"then: {size_of(plan.target)}; {plan.answer_after} answer",
@@ -233,8 +216,6 @@ def _describe_plan(plan: Plan) -> str:
 
 
 def _describe_change(electorate: Electorate, outcome: str, carried: tuple[str, ...]) -> str:
-    from polity_cli.cli.electorate_text import counted, size_of
-
     names = ", ".join(e.node for e in electorate.voters)
     done = "nothing to do"
     if outcome == "changed":

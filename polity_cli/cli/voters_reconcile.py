@@ -1,15 +1,17 @@
 """`polity voters tend`, a hidden command: changes the electorate to match the cluster, once."""
 
-from __future__ import annotations
+import logging
+from time import monotonic, sleep
 
 import click
 
+from polity_cli.cli.command import Answer, Invocation, run_in_session
 from polity_cli.cli.options import Command, Options, with_options
+from polity_cli.cli.terminal import say
 from polity_cli.errors import NotFounded
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.cli.command import Invocation
+from polity_cli.membership.reconcile import reconcile_until_settled
+from polity_cli.run.left_over import give_back
+from polity_cli.system.log import log_to
 
 _TICK_S = 0.5
 """How quickly to notice a signal. When systemd stops Serf, it waits for this process too."""
@@ -23,15 +25,8 @@ def reconcile(options: Options) -> None:
     The hook starts this command when other commands ask its voter. The command also gives back the roles of
     runs that were killed on this node.
     """
-    from time import monotonic, sleep
-
-    from polity_cli.cli.command import Answer, run_in_session
-    from polity_cli.cli.terminal import say
 
     def work(invocation: Invocation) -> Answer:
-        from polity_cli.membership.reconcile import reconcile_until_settled
-        from polity_cli.run.left_over import give_back
-
         session, settings = invocation.session, invocation.settings
 
         def wait(seconds: float) -> bool:
@@ -40,7 +35,8 @@ def reconcile(options: Options) -> None:
                 sleep(min(left_s, _TICK_S))
             return invocation.interruption.signal != 0
 
-        give_back(session, settings, say)
+        log_to(logging.StreamHandler())
+        give_back(session, settings)
         try:
             is_changed = reconcile_until_settled(
                 session, settings.reconcile, state_dir=settings.state_dir, wait=wait, log=say

@@ -1,17 +1,16 @@
 """`polity voters rescue`."""
 
-from __future__ import annotations
-
 import click
 
+from polity_cli.cli.command import Answer, run_and_exit
+from polity_cli.cli.electorate_text import counted
 from polity_cli.cli.options import Command, Location, json_option, with_location
+from polity_cli.cli.terminal import printable
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.rescue import TERM_JUMP
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.cli.command import Answer
-    from polity_cli.consensus.electorate import Electorate
-    from polity_cli.membership.rescue import Memory, Remembered, Rescued
+from polity_cli.errors import BadInput
+from polity_cli.membership import rescue as rescuing
+from polity_cli.membership.rescue import Memory, Remembered, Rescued
 
 _FLAG = "--i-know-that-decisions-may-be-lost"
 
@@ -54,20 +53,16 @@ def rescue(
     Rescue the survivor that knows most: run this with --show on each, and compare electorate, roles and
     terms. Afterwards, move the ledgers of all other nodes away; `polity voters add` then adds the nodes.
     """
-    from polity_cli.cli.command import run_and_exit
-    from polity_cli.errors import BadInput
 
     def run() -> Answer:
-        from polity_cli.membership import rescue
-
         if show and sure:
             raise BadInput(f"--show and {_FLAG} exclude each other", hint="use --show first")
         settings = location.settings()
-        name, path = rescue.find_ledger(settings.state_dir, settings.namespace, node)
+        name, path = rescuing.find_ledger(settings.state_dir, settings.namespace, node)
         if show:
-            return _show(rescue.show(path, name))
+            return _show(rescuing.show(path, name))
         if not sure:
-            memory = rescue.show(path, name)
+            memory = rescuing.show(path, name)
             lost = ", ".join(e.node for e in memory.electorate.voters if e.node != name) or "no other node"
             raise BadInput(
                 f"nothing was done: a rescue loses all decisions that {lost} made without {name}, and if "
@@ -75,7 +70,7 @@ def rescue(
                 hint=f"if `polity voters` finds no quorum and these nodes are lost for ever, add {_FLAG}. "
                 "First compare the survivors with --show, and rescue the one that knows most",
             )
-        return _report(rescue.carry_out(path, name, also=also, jump=jump))
+        return _report(rescuing.carry_out(path, name, also=also, jump=jump))
 
     run_and_exit("voters rescue", run, as_json=as_json)
 
@@ -101,8 +96,6 @@ def _data(memory: Memory) -> dict[str, object]:
 
 
 def _show(memory: Memory) -> Answer:
-    from polity_cli.cli.command import Answer
-
     me, electorate = memory.me, memory.electorate
     head = f"{memory.node}, voter {me.voter.hex()}: {_describe(electorate)}"
     if electorate.node_of(me.voter) != memory.node:
@@ -119,8 +112,6 @@ def _show(memory: Memory) -> Answer:
 
 
 def _report(done: Rescued) -> Answer:
-    from polity_cli.cli.command import Answer
-
     before, after = done.before, done.after
     data = _data(after) | {
         "outcome": "rescued",
@@ -145,8 +136,6 @@ def _report(done: Rescued) -> Answer:
 
 def _table(rows: list[tuple[Remembered, str]]) -> list[str]:
     """A line for each role, with what is to be said about it."""
-    from polity_cli.cli.terminal import printable
-
     width = max((len(printable(row.role)) for row, _ in rows), default=0)
     return [
         f"  {printable(row.role):{width}}  term {row.term} {printable(row.holder or 'vacant')}  {details}"
@@ -155,8 +144,6 @@ def _table(rows: list[tuple[Remembered, str]]) -> list[str]:
 
 
 def _describe(electorate: Electorate) -> str:
-    from polity_cli.cli.electorate_text import counted
-
     roll = electorate.current
     names = ", ".join(e.node for e in electorate.voters)
     return (

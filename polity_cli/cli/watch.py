@@ -1,19 +1,29 @@
 """`polity watch [ROLE...]`."""
 
-from __future__ import annotations
-
+import hashlib
+import json
 import os
 import sys
+from threading import Thread
 
 import click
 
 from polity_cli.cli.options import Command, Location, from_home, seconds_option, with_location
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.config.settings import Settings
-    from polity_cli.config.watch import WatchSettings
-    from polity_cli.watch.outbox import RoleChange
+from polity_cli.cli.results import sentence
+from polity_cli.cli.terminal import exit_now, say
+from polity_cli.client.local import node_name
+from polity_cli.config.paths import file_of
+from polity_cli.config.settings import Settings
+from polity_cli.config.watch import WatchSettings, check_url
+from polity_cli.consensus.names import composed
+from polity_cli.consensus.tenure import MAX_TERM, Tenure, check_role
+from polity_cli.serf.client import SerfClient
+from polity_cli.system.shortage import end_on_shortage
+from polity_cli.system.signals import StopSignal
+from polity_cli.watch.outbox import RoleChange
+from polity_cli.watch.sinks import LineSink, SinkClosed
+from polity_cli.watch.watcher import Watcher, asker, follow_events
+from polity_cli.watch.webhook import read_secrets
 
 _FAILURE_CHECK_S = 1.0
 _DISCONNECT_S = 12.0
@@ -80,12 +90,6 @@ def watch(
     CMD has POLITY_ROLE, POLITY_TERM, POLITY_HOLDER (empty if vacant) and POLITY_NODE in its environment. It
     runs again until it exits with 0. URL receives signed JSON, again until it answers with 2xx.
     """
-    from polity_cli.config.watch import WatchSettings, check_url
-    from polity_cli.consensus.tenure import check_role
-    from polity_cli.watch.sinks import LineSink, SinkClosed
-    from polity_cli.watch.watcher import Watcher, asker, follow_events
-    from polity_cli.watch.webhook import read_secrets
-
     for role in roles:
         check_role(role)
     last_terms = dict(_parse_since(text, roles) for text in since)
@@ -104,14 +108,6 @@ def watch(
         webhook_timeout_s=webhook_timeout,
         every_s=every,
     )
-    from threading import Thread
-
-    from polity_cli.cli.terminal import exit_now, say
-    from polity_cli.client.local import node_name
-    from polity_cli.serf.client import SerfClient
-    from polity_cli.system.preload import load_all_soon
-    from polity_cli.system.shortage import end_on_shortage
-    from polity_cli.system.signals import StopSignal
 
     def log(text: str) -> None:
         say(f"polity: {text}")
@@ -142,7 +138,6 @@ def watch(
         daemon=True,
     )
     end_on_shortage()
-    load_all_soon()
     if not no_events:
         events.start()
     watcher.start()
@@ -162,11 +157,6 @@ def watch(
 
 def _state_of(plan: WatchSettings, settings: Settings, node: str) -> str:
     """Return the path of a watcher's file, so that different watchers have different files."""
-    import hashlib
-
-    from polity_cli.consensus.names import composed
-    from polity_cli.voter.schema import file_of
-
     paths = []
     for roles in (plan.roles, tuple(map(composed, plan.roles))):
         name = hashlib.sha256(repr((roles, plan.exec, plan.webhook)).encode()).hexdigest()[:16]
@@ -177,9 +167,6 @@ def _state_of(plan: WatchSettings, settings: Settings, node: str) -> str:
 
 def _parse_since(text: str, roles: tuple[str, ...]) -> tuple[str, int]:
     """Return the role and the term of `--since ROLE=TERM`; the role may contain a '='."""
-    from polity_cli.consensus.names import composed
-    from polity_cli.consensus.tenure import MAX_TERM, check_role
-
     role, _, term = text.rpartition("=")
     role = composed(role)
     if not role or not (term.isascii() and term.isdigit()) or int(term) > MAX_TERM:
@@ -190,13 +177,8 @@ def _parse_since(text: str, roles: tuple[str, ...]) -> tuple[str, int]:
 
 
 def _as_json(change: RoleChange) -> str:
-    import json
-
     return json.dumps(change.data())
 
 
 def _as_text(change: RoleChange) -> str:
-    from polity_cli.cli.results import sentence
-    from polity_cli.consensus.tenure import Tenure
-
     return f"{change.seen} {sentence(change.role, Tenure(change.term, change.holder, b''))}"

@@ -1,9 +1,8 @@
 """`polity who ROLE`."""
 
-from __future__ import annotations
-
 import click
 
+from polity_cli.cli import plain
 from polity_cli.cli.options import Command, Options, cached_option, with_options
 
 
@@ -21,6 +20,4 @@ def who(role: str, cached: bool, quiet: bool, options: Options) -> None:
 
     Exits with 0 if a node holds ROLE. Exits with 4 if ROLE is vacant, and prints nothing to standard output.
     """
-    from polity_cli.cli import plain
-
     plain.who(role, options, cached=cached, quiet=quiet)

@@ -4,37 +4,27 @@ Every wait ends at the caller's time limit or when the caller wants to stop. A w
 so that an operator can see it.
 """
 
-from __future__ import annotations
-
 import os
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from time import monotonic, time
+from typing import NamedTuple, TypeVar
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ID_BYTES, round_of_time
-from polity_cli.consensus.machine import Step
-from polity_cli.consensus.operation import Pace
-from polity_cli.consensus.rollback import RollbackDetector
+from polity_cli.consensus.bootstrap import Bootstrap
+from polity_cli.consensus.electorate import Enrolled
+from polity_cli.consensus.machine import Machine, Randomness, S, Step
+from polity_cli.consensus.operation import Pace, Proposer
+from polity_cli.consensus.reconfiguration_state import Reconfiguration
+from polity_cli.consensus.rollback import RollbackDetector, Source
+from polity_cli.consensus.survey import Survey
 from polity_cli.errors import BadInput, OutcomeUnknown, SerfError, TwoPolities
-from polity_cli.record import Record
+from polity_cli.transport.port import Network, Received
 from polity_cli.wire import electorate_codec
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Mapping
-    from typing import TypeVar
-
-    from polity_cli.consensus.bootstrap import Bootstrap
-    from polity_cli.consensus.electorate import Enrolled
-    from polity_cli.consensus.machine import Draws, Machine, S
-    from polity_cli.consensus.operation import Proposer
-    from polity_cli.consensus.reconfiguration_state import Reconfiguration
-    from polity_cli.consensus.rollback import Source
-    from polity_cli.consensus.survey import Survey
-    from polity_cli.transport.port import Heard, Network
-
-    P = TypeVar("P", Bootstrap, Proposer, Survey, Reconfiguration)
-    Watch = Callable[["Sent | Got | Waiting"], None]
+P = TypeVar("P", Bootstrap, Proposer, Survey, Reconfiguration)
+Watch = Callable[["Sent | Got | Waiting"], None]
 
 _STOP_CHECK_S = 0.2
 """How often a wait checks whether the caller wants to stop."""
@@ -43,14 +33,14 @@ _NAMING_S = 0.3
 _PACE = Pace()
 
 
-class Sent(Record):
+class Sent(NamedTuple):
     """A message was sent to all voters; `again` if not for the first time."""
 
     message: m.Query | m.Announce
     again: bool
 
 
-class Got(Record):
+class Got(NamedTuple):
     """A node has answered. `counts` is False if the operation ignores the answer.
 
     That is so for answers to other attempts, for voters that are not enrolled, and for voters whose ledger
@@ -63,7 +53,7 @@ class Got(Record):
     rolled_back: bool = False
 
 
-class Waiting(Record):
+class Waiting(NamedTuple):
     """The operation still waits for these nodes. It has `have` of the `need` answers or votes."""
 
     what: str
@@ -101,7 +91,7 @@ def two_polities(mine: bytes, found: Mapping[str, bytes], warning: str = "") -> 
     )
 
 
-class SystemDraws:
+class SystemRandomness:
     """Chance from the operating system."""
 
     def id(self) -> bytes:
@@ -134,14 +124,14 @@ class Broadcaster:
         watch: Watch = lambda event: None,
         should_stop: Callable[[], bool] = lambda: False,
         clock: Callable[[], float] = monotonic,
-        draws: Draws | None = None,
+        rng: Randomness | None = None,
         remembered: Mapping[Source, int] | None = None,
     ) -> None:
         self.network = network
         self.rollbacks = RollbackDetector(remembered or {})
         self.polities: dict[str, bytes] = {}
         self._attempts: set[bytes] = set()
-        self.draws: Draws = draws or SystemDraws()
+        self.rng: Randomness = rng or SystemRandomness()
         self._watch = watch
         self.should_stop = should_stop
         self._clock = clock
@@ -198,14 +188,14 @@ class Broadcaster:
         now_s = self._clock()
         if now_s >= state.wake_at_s:
             self._watch(Waiting(*state.progress))
-            return machine.wake(state, now_s, self.draws, self._alive(state.voters), electorate_codec)
-        heard = self._listen(min(state.wake_at_s, deadline))
-        if heard is None:
+            return machine.wake(state, now_s, self.rng, self._alive(state.voters), electorate_codec)
+        received = self._listen(min(state.wake_at_s, deadline))
+        if received is None:
             return Step(state)
-        self._watch(Got(*heard, state.counts(*heard)))
-        if isinstance(heard.reply, m.Refusal) and heard.reply.reason == m.OTHER_POLITY:
+        self._watch(Got(*received, state.counts(*received)))
+        if isinstance(received.reply, m.Refusal) and received.reply.reason == m.OTHER_POLITY:
             self._report_other_polities(polity, warning(_may_take_effect(machine, state)))
-        return machine.hear(state, *heard, self._clock(), self.draws, electorate_codec)
+        return machine.on_reply(state, *received, self._clock(), self.rng, electorate_codec)
 
     def _ask(self, message: m.Query, *, again: bool) -> None:
         self._attempts.add(message.attempt)
@@ -213,14 +203,14 @@ class Broadcaster:
         self.network.ask(message, again=again)
         self._watch(Sent(message, again))
 
-    def _listen(self, until_s: float) -> Heard | None:
+    def _listen(self, until_s: float) -> Received | None:
         """Return the next answer, except those from ledgers that were rolled back."""
-        heard = self.network.listen(max(0.0, min(until_s - self._clock(), _STOP_CHECK_S)))
-        if heard is not None and heard.reply.attempt in self._attempts:
-            self.polities[heard.node] = heard.reply.polity
-        if heard is None or self.rollbacks.check(heard.node, heard.reply):
-            return heard
-        self._watch(Got(heard.node, heard.reply, False, rolled_back=True))
+        received = self.network.listen(max(0.0, min(until_s - self._clock(), _STOP_CHECK_S)))
+        if received is not None and received.reply.attempt in self._attempts:
+            self.polities[received.node] = received.reply.polity
+        if received is None or self.rollbacks.check(received.node, received.reply):
+            return received
+        self._watch(Got(received.node, received.reply, False, rolled_back=True))
         return None
 
     def _alive(self, voters: Collection[Enrolled]) -> frozenset[bytes]:

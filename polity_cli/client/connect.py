@@ -1,23 +1,16 @@
 """Opens connections to the Serf agent that the settings name, and sessions on them."""
 
-from __future__ import annotations
-
+from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Any
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from typing import Any
-
-    from polity_cli.client.session import Session
-    from polity_cli.config.settings import Settings
-    from polity_cli.serf.client import SerfClient
+from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
+from polity_cli.serf.client import SerfClient
 
 
 def connect_to_agent(settings: Settings, limit_s: float = 10.0) -> SerfClient:
     """Connect to the Serf agent. `limit_s` limits this and each later call, to 5 and 10 seconds at most."""
-    from polity_cli.serf.client import SerfClient
-
     return SerfClient.connect(
         settings.rpc_addr,
         auth_key=settings.rpc_auth,
@@ -29,8 +22,6 @@ def connect_to_agent(settings: Settings, limit_s: float = 10.0) -> SerfClient:
 @contextmanager
 def open_session(settings: Settings, limit_s: float = 10.0, **options: Any) -> Iterator[Session]:
     """Open a session for a `with` block, on a connection of its own. `options` are those of `Session`."""
-    from polity_cli.client.session import Session  # commands with --cached need none
-
     with (
         connect_to_agent(settings, limit_s) as serf,
         Session(serf, namespace=settings.namespace, state_dir=settings.state_dir, **options) as session,

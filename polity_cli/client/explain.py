@@ -1,9 +1,13 @@
 """The errors that report an outcome to an operator, each with what to do next."""
 
-from __future__ import annotations
+from collections.abc import Collection, Mapping
 
+from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.names import invisible_in
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.consensus.reconfiguration_state import ReconfigurationOutcome, ReconfigurationVerdict
+from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import (
     FoundingRefused,
     GuardFailed,
@@ -15,17 +19,7 @@ from polity_cli.errors import (
     SlotTaken,
     Unfit,
 )
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping
-
-    from polity_cli.consensus.bootstrap import BootstrapOutcome
-    from polity_cli.consensus.electorate import Electorate
-    from polity_cli.consensus.reconfiguration_state import ReconfigurationOutcome
-    from polity_cli.consensus.tenure import Tenure
-    from polity_cli.transport.port import Node
-
+from polity_cli.transport.port import Node
 
 _TRY_AGAIN = "this command cannot take effect later, so it is safe to try again; see `polity voters`"
 
@@ -133,8 +127,6 @@ def slot_taken(role: str, tenure: Tenure) -> SlotTaken:
 def error_of_founding(outcome: BootstrapOutcome, status: Mapping[str, str], namespace: str) -> PolityError:
     """The error for a founding that failed. `status` has Serf's status of each node that should vote."""
 
-    from polity_cli.consensus.bootstrap import BootstrapVerdict  # few processes found a polity
-
     def say(names: tuple[str, ...]) -> str:
         return ", ".join(f"{n} ({status[n]})" if n in status else n for n in names)
 
@@ -182,8 +174,6 @@ def error_of_change(outcome: ReconfigurationOutcome, *, in_doubt: bool) -> Polit
 
     `in_doubt` says that an earlier attempt of the same change may still take effect.
     """
-    from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict  # few change the electorate
-
     roll = outcome.electorate.current
     silent = f"; no answer from {', '.join(outcome.silent)}" if outcome.silent else ""
     match outcome.verdict:

@@ -3,23 +3,16 @@
 Commands with `--cached` need only this module, so it imports little.
 """
 
-from __future__ import annotations
-
 import os
+from collections.abc import Callable, Iterable, Mapping
 
-from polity_cli.consensus.history import merged
+from polity_cli.client.explain import shell_word
+from polity_cli.consensus.history import HistoryEntry, merged
 from polity_cli.consensus.names import composed, forms_of, look_alikes
-from polity_cli.consensus.tenure import MAX_NODE_BYTES, MAX_TERM, check_name, check_role
+from polity_cli.consensus.tenure import MAX_NODE_BYTES, MAX_TERM, Tenure, check_name, check_role
 from polity_cli.errors import BadInput, SerfProtocolError, Unfit
+from polity_cli.serf.client import SerfClient
 from polity_cli.voter.ledger import Ledger, ledger_path
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
-
-    from polity_cli.consensus.history import HistoryEntry
-    from polity_cli.consensus.tenure import Tenure
-    from polity_cli.serf.client import SerfClient
 
 
 def node_name(serf: SerfClient) -> str:
@@ -36,7 +29,7 @@ def node_name(serf: SerfClient) -> str:
 def open_ledger(state_dir: str, namespace: str, node: str) -> Ledger:
     """Open this node's ledger. Raises Unfit if there is none that this user can read, and LedgerError."""
     path = ledger_path(state_dir, namespace, node)
-    ledger = Ledger.open(path, node, create=False) if os.access(path, os.R_OK | os.W_OK) else None
+    ledger = Ledger.open_existing(path, node) if os.access(path, os.R_OK | os.W_OK) else None
     if ledger is None:
         raise Unfit(
             f"{node} has no ledger that this user can read",
@@ -83,8 +76,6 @@ def only_look_alike(role: str, stored: Iterable[str], tenure_of: Callable[[str],
     """
     alike = [name for name in look_alikes(role, stored) if not tenure_of(name).is_unused]
     if len(alike) > 1:
-        from polity_cli.client.explain import shell_word
-
         raise BadInput(
             f"{len(alike)} roles look like {role}: {' and '.join(map(shell_word, alike))}",
             hint="their names have invisible characters: copy the one you mean from here",

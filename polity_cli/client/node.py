@@ -4,20 +4,23 @@ A node whose voter has entered a record of the electorate finds it in its ledger
 `session.py` adds the operations on roles.
 """
 
-from __future__ import annotations
-
 import os
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from typing import Self
 
-from polity_cli.client.broadcast import deadline_of, left, two_polities
+from polity_cli.client.broadcast import Watch, deadline_of, left, two_polities
 from polity_cli.client.explain import error_of_founding
 from polity_cli.client.local import node_name
 from polity_cli.client.operations import OperationRunner
+from polity_cli.config.paths import file_of
 from polity_cli.config.settings import namespace_words
 from polity_cli.consensus import epochs
+from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY
-from polity_cli.consensus.quorum import SimpleMajority
+from polity_cli.consensus.quorum import QuorumRule, SimpleMajority
 from polity_cli.consensus.rollback import NO_CHECK
 from polity_cli.errors import (
     BadInput,
@@ -26,23 +29,14 @@ from polity_cli.errors import (
     NoQuorum,
     NotFounded,
 )
+from polity_cli.serf.client import SerfClient
 from polity_cli.transport.direct import connect
-from polity_cli.voter.database import LedgerDb
-from polity_cli.voter.ledger import BUSY_TIMEOUT_S, Ledger, ledger_path
-from polity_cli.voter.schema import DiskFull, file_of, open_file
+from polity_cli.transport.outcomes import report
+from polity_cli.transport.port import Node
+from polity_cli.voter.handler import handle
+from polity_cli.voter.ledger import Ledger, ledger_path
+from polity_cli.voter.schema import DiskFull
 from polity_cli.wire import electorate_codec
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from typing import Self
-
-    from polity_cli.client.broadcast import Watch
-    from polity_cli.consensus.bootstrap import BootstrapOutcome
-    from polity_cli.consensus.electorate import Electorate
-    from polity_cli.consensus.quorum import QuorumRule
-    from polity_cli.serf.client import SerfClient
-    from polity_cli.transport.port import Node
 
 DEFAULT_TIMEOUT_S = 15.0
 _LEAST_VOTERS = 3
@@ -82,7 +76,7 @@ class LocalNode:
         readable = os.access(path, os.R_OK | os.W_OK)
         # Operations also work without the ledger, with more round trips.
         try:
-            self.ledger = _open_ledger(path, self.node) if readable else None
+            self.ledger = Ledger.open_existing(path, self.node, one_thread=False) if readable else None
         except DiskFull:
             self.ledger = None
         self._network = connect(serf, namespace, file_of(state_dir, namespace, self.node, "socket"))
@@ -93,10 +87,8 @@ class LocalNode:
                 should_stop=should_stop,
                 remembered=None if self.ledger is None else self.ledger.known_serials(),
             )
-            self._network.reminders = self.operations.rollbacks.reminders
+            self._network.serial_entries = self.operations.rollbacks.serial_entries
             if os.path.exists(counts := file_of(state_dir, namespace, self.node, "counts")):
-                from polity_cli.transport.outcomes import report
-
                 self.operations.on_outcome = partial(report, counts)
             self._is_bound = electorate is not None
             if electorate is not None:
@@ -140,7 +132,7 @@ class LocalNode:
             if ledger is None or not serials:
                 return
             with suppress(LedgerError):  # without the serials, some rollbacks may not be detected
-                again = Ledger.open(ledger.path, node, create=False, busy_timeout_s=_REMEMBER_TIMEOUT_S)
+                again = Ledger.open_existing(ledger.path, node, busy_timeout_s=_REMEMBER_TIMEOUT_S)
                 if again is not None:
                     try:
                         again.remember(serials)
@@ -151,7 +143,7 @@ class LocalNode:
 
     def start_no_checks(self) -> None:
         """Tell the hooks to start no check of the electorate, because the caller changes it itself."""
-        self._network.reminders = lambda: [NO_CHECK, *self.operations.rollbacks.reminders()]
+        self._network.serial_entries = lambda: [NO_CHECK, *self.operations.rollbacks.serial_entries()]
 
     def keep_to_own_polity(self) -> None:
         """Ignore voters of another polity in the same Serf cluster, if this node belongs to a polity."""
@@ -217,7 +209,7 @@ class LocalNode:
             )
         outcome = self.operations.found(
             [node.name for node in candidates],
-            self.operations.draws.id(),
+            self.operations.rng.id(),
             rule,
             timeout_s=left(deadline),
         )
@@ -235,11 +227,9 @@ class LocalNode:
         self._electorate = electorate
         if self._is_bound:
             return  # this node's voter may have left that polity on purpose
-        offers = epochs.offers(self.operations.draws.id(), electorate, electorate_codec, chosen=True)
+        offers = epochs.offers(self.operations.rng.id(), electorate, electorate_codec, chosen=True)
         with suppress(LedgerError):  # the operation does not depend on it
             if self.ledger is not None and self.ledger.me().epoch < electorate.epoch:
-                from polity_cli.voter.handler import handle  # few commands meet a newer record
-
                 for offer in offers:
                     handle(self.ledger, offer)
 
@@ -255,8 +245,6 @@ class LocalNode:
     def _after_founding(
         self, outcome: BootstrapOutcome, nodes: dict[str, Node], deadline: float
     ) -> tuple[Electorate, bool]:
-        from polity_cli.consensus.bootstrap import BootstrapVerdict
-
         match outcome.verdict:
             case BootstrapVerdict.FOUNDED:
                 assert outcome.record is not None
@@ -309,9 +297,3 @@ class LocalNode:
         if newest != electorate or self._learned is not None:
             self._learned = None
             self.adopt(newest)
-
-
-def _open_ledger(path: str, node: str) -> Ledger | None:
-    """Open the ledger for one thread after the other, as `SessionPool` passes sessions on."""
-    file = open_file(path, node, create=False, busy_timeout_s=BUSY_TIMEOUT_S, one_thread=False)
-    return None if file is None else Ledger(LedgerDb(path, file, BUSY_TIMEOUT_S))

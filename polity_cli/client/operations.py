@@ -1,26 +1,23 @@
 """Runs elections, changes of the electorate and foundings."""
 
-from __future__ import annotations
-
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 from polity_cli.client.broadcast import Sent, warning
 from polity_cli.client.queries import Queries
+from polity_cli.consensus import bootstrap, proposer, reconfiguration
 from polity_cli.consensus import messages as m
-from polity_cli.consensus import proposer
-from polity_cli.consensus.operation import Proposer
+from polity_cli.consensus.bootstrap import BootstrapOutcome
+from polity_cli.consensus.electorate import Electorate, Roll
+from polity_cli.consensus.operation import Order, Outcome, Proposer, Purpose, Verdict
+from polity_cli.consensus.quorum import QuorumRule
+from polity_cli.consensus.reconfiguration_state import (
+    Reconfiguration,
+    ReconfigurationOutcome,
+    ReconfigurationVerdict,
+)
 from polity_cli.errors import FoundingRefused, SerfError
 from polity_cli.wire import codec, electorate_codec
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from polity_cli.consensus.bootstrap import BootstrapOutcome
-    from polity_cli.consensus.electorate import Electorate, Roll
-    from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict
-    from polity_cli.consensus.quorum import QuorumRule
-    from polity_cli.consensus.reconfiguration_state import Reconfiguration, ReconfigurationOutcome
 
 
 class OperationRunner(Queries):
@@ -48,9 +45,7 @@ class OperationRunner(Queries):
         """
         deadline, begun_s = self._begin(timeout_s), self._clock()
         alive = self._alive(electorate.voters)
-        begun = proposer.begin(
-            order, electorate, local=local, alive=alive, now_s=self._clock(), draws=self.draws
-        )
+        begun = proposer.start(order, electorate, local=local, alive=alive, now_s=self._clock(), rng=self.rng)
 
         def adjust(op: Proposer) -> Proposer:
             if at_least_of is not None and op.electorate != electorate:
@@ -86,21 +81,19 @@ class OperationRunner(Queries):
         *,
         node: str,
         timeout_s: float,
-        patient: bool = False,
+        retry: bool = False,
     ) -> ReconfigurationOutcome:
         """Change the electorate to the voters and the rule of `target`, or finish the change under way."""
-        from polity_cli.consensus import reconfiguration  # few processes change the electorate
-
         deadline = self._begin(timeout_s)
-        begun = reconfiguration.begin(
+        begun = reconfiguration.start(
             electorate,
             target,
             node=node,
             alive=self._alive(electorate.voters),
             now_s=self._clock(),
-            draws=self.draws,
+            rng=self.rng,
             codec=electorate_codec,
-            patient=patient,
+            retry=retry,
             message_bytes=self.network.message_bytes,
         )
 
@@ -128,10 +121,8 @@ class OperationRunner(Queries):
         self, nodes: Iterable[str], polity: bytes, rule: QuorumRule, *, timeout_s: float
     ) -> BootstrapOutcome:
         """Found a polity whose voters live on `nodes`. Raises BadInput if the rule is unsafe for them."""
-        from polity_cli.consensus import bootstrap  # few processes found a polity
-
         deadline = self._begin(timeout_s)
-        begun = bootstrap.begin(nodes, polity, rule, now_s=self._clock(), draws=self.draws)
+        begun = bootstrap.start(nodes, polity, rule, now_s=self._clock(), rng=self.rng)
         try:
             outcome = self._run(
                 bootstrap,
@@ -161,8 +152,6 @@ def _decided_anyway(role: str, outcome: Outcome) -> str:
 
 def _changed_anyway(outcome: ReconfigurationOutcome) -> str:
     """The first words of TwoPolities' hint after a change of the electorate: its outcome."""
-    from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
-
     if outcome.verdict is ReconfigurationVerdict.CHANGED:
         return f"changed nevertheless in the polity that was asked: electorate {outcome.electorate.epoch}; "
     return warning(outcome.may_take_effect)

@@ -1,15 +1,10 @@
 """Keeps sessions for the next operations of a process, because opening one takes as long as a query."""
 
-from __future__ import annotations
-
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from time import monotonic
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from polity_cli.client.session import Session
+from polity_cli.client.session import Session
 
 KEPT_S = 10.0
 """What a session knows of its node and the electorate may be out of date later."""

@@ -1,29 +1,23 @@
 """Questions to the voters that change no role: the electorate, roles, their logs, leases, and who answers."""
 
-from __future__ import annotations
+from collections.abc import Callable, Collection, Iterator
+from typing import TypeVar
 
 from polity_cli.client.broadcast import Broadcaster, Got
-from polity_cli.consensus import history, survey, tally
+from polity_cli.consensus import history, listing, survey, tally
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.epochs import Learning
-from polity_cli.consensus.tenure import ELECTORATE, MAX_TERM
+from polity_cli.consensus.history import HistoryEntry
+from polity_cli.consensus.listing import Listing
+from polity_cli.consensus.survey import Head
+from polity_cli.consensus.tenure import ELECTORATE, MAX_TERM, Tenure
 from polity_cli.errors import NoQuorum
+from polity_cli.transport.port import Received
 from polity_cli.wire import codec, electorate_codec
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator
-    from typing import TypeVar
-
-    from polity_cli.consensus.electorate import Electorate
-    from polity_cli.consensus.history import HistoryEntry
-    from polity_cli.consensus.listing import Listing
-    from polity_cli.consensus.survey import Head
-    from polity_cli.consensus.tenure import Tenure
-    from polity_cli.transport.port import Heard
-
-    R = TypeVar("R", m.RoleList, m.RegisterList, m.TenureList, m.Lease, m.State)
+R = TypeVar("R", m.RoleList, m.RegisterList, m.TenureList, m.Lease, m.State)
 
 NOBODY_ANSWERED = "no voter of this cluster answered"
 _MOST_ASKS = 6
@@ -52,7 +46,7 @@ class Queries(Broadcaster):
             # Voters that Serf shows alive may only be slow.
             return asks >= 3 and (bool(unfounded) or not voters)
 
-        for first in self._answers(m.Fetch(self.draws.id(), b"", 0), deadline, is_over):
+        for first in self._answers(m.Fetch(self.rng.id(), b"", 0), deadline, is_over):
             match first.reply:
                 case m.Page(polity=m.NO_POLITY):
                     unfounded.add(first.node)
@@ -80,7 +74,7 @@ class Queries(Broadcaster):
         """Return the record with this digest; None if no node sends it in time."""
         deadline = self._begin(timeout_s)
         unreadable: set[str] = set()
-        for first in self._answers(m.Fetch(self.draws.id(), digest, 0), deadline, lambda asks: asks >= 3):
+        for first in self._answers(m.Fetch(self.rng.id(), digest, 0), deadline, lambda asks: asks >= 3):
             match first.reply:
                 case m.Page(digest=found, pages=pages) if found == digest and pages:
                     record = self._complete(first, deadline, unreadable)
@@ -157,8 +151,6 @@ class Queries(Broadcaster):
 
         A voter that is new or was away knows few roles, and so it answers first.
         """
-        from polity_cli.consensus import listing  # most commands are about one role
-
         electorate = self.electorate
         assert electorate is not None
         page = listing.read(answers, electorate, most_unsettled=_FEW_UNSETTLED)
@@ -225,10 +217,10 @@ class Queries(Broadcaster):
         if the voter does not answer.
         """
         deadline = self._begin(timeout_s)
-        query = m.AskEnd(self.draws.id(), node, role)
-        for heard in self._answers(query, deadline, lambda asks: asks >= 2):
-            if heard.node == node and isinstance(heard.reply, m.RunEnd):
-                return heard.reply.term if heard.reply.polity == polity else 0
+        query = m.AskEnd(self.rng.id(), node, role)
+        for received in self._answers(query, deadline, lambda asks: asks >= 2):
+            if received.node == node and isinstance(received.reply, m.RunEnd):
+                return received.reply.term if received.reply.polity == polity else 0
         return None
 
     def renew(
@@ -262,14 +254,14 @@ class Queries(Broadcaster):
         def is_over(asks: int) -> bool:
             return asks >= (survey.QUICK_ASKS if present.keys() >= set(awaited) else _MOST_ASKS)
 
-        for node, reply in self._answers(m.Fetch(self.draws.id(), b"", 0), deadline, is_over):
+        for node, reply in self._answers(m.Fetch(self.rng.id(), b"", 0), deadline, is_over):
             if isinstance(reply, m.Page):
                 present[node] = reply
             if enough({*present, *self.rollbacks.found}):
                 break
         return present
 
-    def _answers(self, query: m.Query, deadline: float, is_over: Callable[[int], bool]) -> Iterator[Heard]:
+    def _answers(self, query: m.Query, deadline: float, is_over: Callable[[int], bool]) -> Iterator[Received]:
         """Send a query, repeat it while voters are silent, and yield the answers until the deadline.
 
         `is_over` gets the number of times the query was sent, and may end this before it is sent again.
@@ -284,15 +276,15 @@ class Queries(Broadcaster):
                 self._ask(query, again=asks > 0)
                 asks += 1
                 ask_at = now_s + self._ask_again_s() * survey.wait_factor(asks)
-            heard = self._listen(min(ask_at, deadline))
-            if heard is not None and heard.reply.attempt == query.attempt:
-                self._watch(Got(heard.node, heard.reply, True))
-                if heard.node not in answered:  # others may answer soon
-                    answered.add(heard.node)
+            received = self._listen(min(ask_at, deadline))
+            if received is not None and received.reply.attempt == query.attempt:
+                self._watch(Got(received.node, received.reply, True))
+                if received.node not in answered:  # others may answer soon
+                    answered.add(received.node)
                     ask_at = max(ask_at, self._clock() + self._ask_again_s())
-                yield heard
+                yield received
 
-    def _complete(self, first: Heard, deadline: float, unreadable: set[str]) -> Electorate | None:
+    def _complete(self, first: Received, deadline: float, unreadable: set[str]) -> Electorate | None:
         """Fetch the other pages of the record of which `first` is the first page, from any node.
 
         None if a page does not arrive or the record cannot be read. In the latter case the nodes that sent
@@ -305,7 +297,7 @@ class Queries(Broadcaster):
         try:
             learned = learning.take(page, electorate_codec)
             while isinstance(learned, Learning) and learned.pages:
-                learning = learned._replace(attempt=self.draws.id())
+                learning = learned._replace(attempt=self.rng.id())
                 for other, reply in self._answers(learning.message, deadline, lambda asks: asks >= 3):
                     learned = None if other in unreadable else learning.take(reply, electorate_codec)
                     if learned is not None:
@@ -334,13 +326,13 @@ class Queries(Broadcaster):
         """
         assert self.electorate is not None
         alive = self._alive(self.electorate.voters)
-        begun = survey.begin(
+        begun = survey.start(
             ask,
             kind,
             self.electorate,
             alive=alive,
             now_s=self._clock(),
-            draws=self.draws,
+            rng=self.rng,
             pace=self._pace(),
         )
         ended = self._run(survey, begun, deadline, polity=self.electorate.polity, adjust=self._paced)

@@ -11,14 +11,15 @@ first one. It does no harm if some nodes refuse it and others do not: each elect
 exactly the typed name.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Collection
 from contextlib import suppress
+from typing import TypeVar
 
 from polity_cli.client.broadcast import deadline_of, left
 from polity_cli.client.explain import error_of, shell_word
 from polity_cli.client.local import current_form, only_look_alike
 from polity_cli.client.node import DEFAULT_TIMEOUT_S, LocalNode
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.names import (
     composed,
     forms_of,
@@ -29,18 +30,10 @@ from polity_cli.consensus.names import (
     starts_of,
 )
 from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict
-from polity_cli.consensus.tenure import check_role, check_visible
+from polity_cli.consensus.tenure import Tenure, check_role, check_visible
 from polity_cli.errors import BadInput, LedgerError, NoQuorum
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
-    from typing import TypeVar
-
-    from polity_cli.consensus.electorate import Electorate
-    from polity_cli.consensus.tenure import Tenure
-
-    T = TypeVar("T")
+T = TypeVar("T")
 
 
 _LIST_S = 2.0
@@ -56,12 +49,12 @@ class RoleNames(LocalNode):
             lambda electorate, left_s: self.operations.list_roles(electorate, timeout_s=left_s), timeout_s
         )
 
-    def tenure_of(self, name: str, *, timeout_s: float = DEFAULT_TIMEOUT_S, patient: bool = False) -> Tenure:
+    def tenure_of(self, name: str, *, timeout_s: float = DEFAULT_TIMEOUT_S, retry: bool = False) -> Tenure:
         """Return the tenure of a role that the voters have listed under exactly this name.
 
         Raises the errors of a query.
         """
-        order = Order(Purpose.QUERY, name, self.node, self.operations.draws.id(), patient=patient)
+        order = Order(Purpose.QUERY, name, self.node, self.operations.rng.id(), retry=retry)
         return self._query(
             lambda electorate, left_s: answered(
                 name, self.operations.run(order, electorate, local=None, timeout_s=left_s), electorate

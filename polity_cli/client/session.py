@@ -4,29 +4,24 @@ A session finds out what an operation needs, which is the electorate and what th
 remembers, and runs it to its outcome. The library's `Polity` adds futures, and the commands add exit codes.
 """
 
-from __future__ import annotations
+from collections.abc import Callable, Collection
 
 from polity_cli.client.broadcast import deadline_of, left
 from polity_cli.client.node import DEFAULT_TIMEOUT_S
 from polity_cli.client.role_names import RoleNames, answered
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.history import HistoryEntry
+from polity_cli.consensus.messages import Lease, Register
 from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict
 from polity_cli.consensus.slot import NO_SLOT, check_slot
 from polity_cli.consensus.tenure import (
     MAX_NODE_BYTES,
+    Tenure,
     check_name,
     forgetting_claim,
     usable_reason,
 )
 from polity_cli.errors import BadInput
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
-
-    from polity_cli.consensus.electorate import Electorate
-    from polity_cli.consensus.history import HistoryEntry
-    from polity_cli.consensus.messages import Lease, Register
-    from polity_cli.consensus.tenure import Tenure
 
 TENURES = 20
 """The default length of a role's log."""
@@ -48,7 +43,7 @@ class Session(RoleNames):
         role: str,
         *,
         timeout_s: float = DEFAULT_TIMEOUT_S,
-        patient: bool = False,
+        retry: bool = False,
         quorum_func: Callable[[int], int] | None = None,
         slot: str = NO_SLOT,
         spares_slot: bool = False,
@@ -67,8 +62,8 @@ class Session(RoleNames):
             Purpose.ELECT,
             role,
             self.node,
-            self.operations.draws.id(),
-            patient=patient,
+            self.operations.rng.id(),
+            retry=retry,
             slot=slot,
             spares_slot=spares_slot,
             reason=reason,
@@ -92,7 +87,7 @@ class Session(RoleNames):
         holder: str | None = None,
         term: int | None = None,
         timeout_s: float = DEFAULT_TIMEOUT_S,
-        patient: bool = False,
+        retry: bool = False,
         released: bool = False,
         spares_slot: bool = False,
         final: bool = False,
@@ -109,10 +104,10 @@ class Session(RoleNames):
             Purpose.RECALL,
             role,
             self.node,
-            self.operations.draws.id(),
+            self.operations.rng.id(),
             holder=holder,
             term=term,
-            patient=patient,
+            retry=retry,
             released=released,
             spares_slot=spares_slot,
             final=final,
@@ -128,7 +123,7 @@ class Session(RoleNames):
         holder: str | None = None,
         term: int | None = None,
         timeout_s: float = DEFAULT_TIMEOUT_S,
-        patient: bool = False,
+        retry: bool = False,
         anew: bool = False,
         reason: str = "",
     ) -> Outcome:
@@ -149,10 +144,10 @@ class Session(RoleNames):
             Purpose.TRANSFER,
             role,
             self.node,
-            self.operations.draws.id(),
+            self.operations.rng.id(),
             holder=holder,
             term=term,
-            patient=patient,
+            retry=retry,
             to=to,
             anew=anew,
             reason=reason,
@@ -160,30 +155,30 @@ class Session(RoleNames):
         return self._run(order, timeout_s)
 
     def forget(
-        self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S, patient: bool = False, reason: str = ""
+        self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S, retry: bool = False, reason: str = ""
     ) -> Outcome:
         """Remove a vacant `role` from the lists. If the name comes back, its terms continue above these.
 
         The verdict is FORGOTTEN, VACANT (there is no such role), GUARD (a node holds it), NO_QUORUM or
         UNKNOWN.
         """
-        claim = forgetting_claim(self.operations.draws.id())
-        order = Order(Purpose.FORGET, role, self.node, claim, patient=patient, reason=reason or "forgotten")
+        claim = forgetting_claim(self.operations.rng.id())
+        order = Order(Purpose.FORGET, role, self.node, claim, retry=retry, reason=reason or "forgotten")
         return self._run(order, timeout_s)
 
-    def who(self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S, patient: bool = False) -> Outcome:
+    def who(self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S, retry: bool = False) -> Outcome:
         """Find out the tenure of `role` from a quorum. The verdict is ANSWER or NO_QUORUM."""
-        order = Order(Purpose.QUERY, role, self.node, self.operations.draws.id(), patient=patient)
+        order = Order(Purpose.QUERY, role, self.node, self.operations.rng.id(), retry=retry)
         return self._run(order, timeout_s)
 
     def who_is_meant(
-        self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S, patient: bool = False
+        self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S, retry: bool = False
     ) -> tuple[str, Outcome]:
         """Like `who`, for the role that a person means; return also the name that the voters know."""
         deadline = deadline_of(timeout_s)
         return self.on_meant_role(
             self.name_of(role, timeout_s=timeout_s),
-            lambda name: self.who(name, timeout_s=left(deadline), patient=patient),
+            lambda name: self.who(name, timeout_s=left(deadline), retry=retry),
             timeout_s=timeout_s,
         )
 
@@ -192,7 +187,7 @@ class Session(RoleNames):
         roles: Collection[str] | None = None,
         *,
         timeout_s: float = DEFAULT_TIMEOUT_S,
-        patient: bool = False,
+        retry: bool = False,
     ) -> dict[str, Tenure]:
         """Return the current tenures of these roles, or of every role, in byte order.
 
@@ -211,14 +206,14 @@ class Session(RoleNames):
         if roles is None:
             found, names = ({}, self.roles(timeout_s=left(deadline))) if listed is None else listed
             for name in names:
-                found[name] = self.tenure_of(name, timeout_s=left(deadline), patient=patient)
+                found[name] = self.tenure_of(name, timeout_s=left(deadline), retry=retry)
         for role in roles or ():
             # Other names may mean a role that is listed in another form.
             tenure = listed[0].get(role) if listed and role.isascii() else None
             if tenure is not None and not tenure.is_unused:
                 found[role] = tenure
                 continue
-            name, outcome = self.who_is_meant(role, timeout_s=left(deadline), patient=patient)
+            name, outcome = self.who_is_meant(role, timeout_s=left(deadline), retry=retry)
             found[name] = answered(name, outcome, self.electorate())
         return dict(sorted(found.items(), key=lambda item: item[0].encode()))
 

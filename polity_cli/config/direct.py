@@ -5,15 +5,16 @@ listen = ":7374"      # or "10.0.0.1:7374", if not at the address that Serf anno
 enabled = false       # everything travels by Serf
 """
 
-from __future__ import annotations
+from typing import NamedTuple
 
+from polity_cli.config.file import check_keys, mistake
 from polity_cli.errors import BadInput
-from polity_cli.record import Record
+from polity_cli.serf.connection import parse_address
 
 DEFAULT_PORT = 7374
 
 
-class DirectSettings(Record):
+class DirectSettings(NamedTuple):
     """Without a host, the agent listens at the address that Serf announces for this node."""
 
     enabled: bool = True
@@ -23,8 +24,6 @@ class DirectSettings(Record):
 
 def direct_settings(table: dict[str, object], path: str) -> DirectSettings:
     """Return the settings in the table [direct] of a file. Raises BadConfiguration."""
-    from polity_cli.config.file import check_keys, mistake
-
     hint = f'[direct] has two settings: listen = ":{DEFAULT_PORT}" and enabled = false'
     check_keys(path, "direct", table, ("listen", "enabled"), hint)
     enabled = table.get("enabled", True)
@@ -35,9 +34,6 @@ def direct_settings(table: dict[str, object], path: str) -> DirectSettings:
 
 
 def _address(listen: object, path: str) -> tuple[str, int]:
-    from polity_cli.config.file import mistake
-    from polity_cli.serf.connection import parse_address
-
     text = str(listen) if type(listen) in (int, str) else ""
     try:
         if text.startswith(":") or text.isdigit():

@@ -1,6 +1,6 @@
 """Durations in settings and options: a number of seconds, or a text such as `30s`, `5m`, `1h 30m`."""
 
-from __future__ import annotations
+import re
 
 from polity_cli.errors import BadConfiguration
 
@@ -27,7 +27,6 @@ def seconds(value: object) -> float:
             return number
     except ValueError:
         pass
-    import re  # slow to import, so only for a text with units
 
     part_of = re.compile(r"(\d+(?:\.\d+)?) *([a-z]+) *")
     total, end = 0.0, 0

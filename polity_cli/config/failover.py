@@ -1,13 +1,12 @@
 """The tables [roles.NAME] of the configuration file: what this node does if a role's holder is gone."""
 
-from __future__ import annotations
+from typing import NamedTuple
 
 from polity_cli.config.duration import seconds_in
 from polity_cli.config.file import mistake, place
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import BadConfiguration, BadInput
-from polity_cli.record import Record
 
 DEFAULT_DELAY_S = 60.0
 """Longer than a command of `polity run` with default bounds runs on after its node has lost the quorum."""
@@ -25,7 +24,7 @@ _DURATIONS = {"takeover_delay": 0, "only_if_timeout": 1e-3}
 """The least value of each duration, in seconds."""
 
 
-class FailoverPolicy(Record):
+class FailoverPolicy(NamedTuple):
     """One table [roles.ROLE]. The names of the other fields are its keys."""
 
     role: str

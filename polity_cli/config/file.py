@@ -4,19 +4,15 @@ Files may be in UTF-8 or UTF-16, with a byte-order mark, and with the line ends 
 line. Only processes that read such a file import this module.
 """
 
-from __future__ import annotations
-
 import os
 import re
+import tomllib
+from collections.abc import Collection, Iterable
 
 from polity_cli.config.paths import in_home, is_in_use
 from polity_cli.consensus.names import invisible_in
 from polity_cli.errors import BadConfiguration
 from polity_cli.system.text import decoded
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
 
 _MISTAKES = (
     (re.compile("^```"), "remove the lines with ```, which mark code in a text"),
@@ -47,8 +43,6 @@ def read_text(path: str) -> str:
 
 def read_toml(path: str) -> dict[str, object]:
     """Return the values in a TOML file. Raises BadConfiguration."""
-    import tomllib  # takes half a megabyte, and long-running processes import this module without need
-
     try:
         text = read_text(path)
     except OSError as error:

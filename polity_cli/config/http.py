@@ -4,24 +4,22 @@
 listen = "127.0.0.1:7380"      # "0.0.0.0:7380" and "[::]:7380" mean all addresses
 """
 
-from __future__ import annotations
+from typing import NamedTuple
 
+from polity_cli.config.file import check_keys, mistake
 from polity_cli.errors import BadInput
-from polity_cli.record import Record
+from polity_cli.serf.connection import parse_address
 
 DEFAULT_PORT = 7380
 
 
-class HttpSettings(Record):
+class HttpSettings(NamedTuple):
     host: str
     port: int = DEFAULT_PORT
 
 
 def http_settings(table: dict[str, object], path: str) -> HttpSettings:
     """Return the settings in the table [http] of a file. Raises BadConfiguration."""
-    from polity_cli.config.file import check_keys, mistake
-    from polity_cli.serf.connection import parse_address
-
     hint = f'[http] has one setting: listen = "127.0.0.1:{DEFAULT_PORT}"'
     check_keys(path, "http", table, ("listen",), hint)
     listen = table.get("listen", "")

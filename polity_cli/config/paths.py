@@ -1,10 +1,26 @@
-"""Paths in settings, as people write them."""
+"""The paths of a node's files, and paths in settings as people write them."""
 
-from __future__ import annotations
-
+import hashlib
 import os
+import pwd
 
 _HOMES = "$HOME", "${HOME}"
+_FILE_NAME_BYTES = frozenset(b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.")
+_MAX_FILE_NAME = 200
+
+
+def file_of(state_dir: str, namespace: str, node: str, kind: str) -> str:
+    """Return the path of a node's file of this kind. Nodes and namespaces can share a state directory."""
+    name = f"{escaped(namespace)}@{escaped(node)}"
+    if len(name) > _MAX_FILE_NAME:
+        name = f"{name[:_MAX_FILE_NAME]}~{hashlib.sha256(name.encode()).hexdigest()[:16]}"
+    return os.path.join(state_dir, f"{name}.{kind}")
+
+
+def escaped(text: str) -> str:
+    """Return the text as part of a file name."""
+    raw = text.encode("utf-8", "surrogateescape")
+    return "".join(chr(b) if b in _FILE_NAME_BYTES else f"%{b:02x}" for b in raw)
 
 
 def expanded(path: str) -> str:
@@ -31,8 +47,6 @@ def in_home(path: str) -> str:
     first, slash, rest = path.partition("/")
     path = f"~{slash}{rest}" if first in _HOMES else path
     if os.environ.get("HOME") == "" and path.partition("/")[0] == "~":
-        import pwd
-
         try:
             path = f"~{pwd.getpwuid(os.getuid()).pw_name}{path[1:]}"
         except KeyError:

@@ -1,22 +1,16 @@
 """The shell command with which Serf starts `polity-hook` as its event handler."""
 
-from __future__ import annotations
-
 import os
+import shlex
+import shutil
 import sys
 
-from polity_cli.config.settings import DEFAULT_RPC_ADDR
+from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings
 from polity_cli.errors import BadConfiguration
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.config.settings import Settings
 
 
 def hook_path() -> str | None:
     """The absolute path of polity-hook: beside this interpreter, else the first in the PATH, else None."""
-    import shutil  # an agent loads this module, and needs none of shutil's memory
-
     beside = os.path.join(os.path.dirname(os.path.abspath(sys.executable)), "polity-hook")
     found = beside if os.access(beside, os.X_OK) else shutil.which("polity-hook")
     return None if found is None else os.path.abspath(found)
@@ -29,8 +23,6 @@ def handler_command(settings: Settings) -> str:
     both the hook need not read the configuration file for each query. The others are for the processes that
     the hook starts, which talk to the agent. Raises BadConfiguration if polity-hook is not installed.
     """
-    import shlex
-
     path = hook_path()
     if path is None:
         raise BadConfiguration(

@@ -4,23 +4,19 @@ The hook reads its settings for each query, so this module imports little. It pa
 only if the environment lacks a setting, and with the standard library.
 """
 
-from __future__ import annotations
-
 import os
+from collections.abc import Mapping
+from typing import Any, NamedTuple
 
+from polity_cli.config.direct import DirectSettings, direct_settings
+from polity_cli.config.duration import seconds_in
+from polity_cli.config.failover import FailoverPolicy, failover_policies
+from polity_cli.config.file import mistake, path_in, place, read_text, read_toml
+from polity_cli.config.http import HttpSettings, http_settings
 from polity_cli.config.paths import expanded, in_home
+from polity_cli.config.watch import WatchSettings, watch_settings
+from polity_cli.consensus.names import as_seen, composed
 from polity_cli.errors import BadConfiguration, BadInput
-from polity_cli.record import Record
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from typing import Any
-
-    from polity_cli.config.direct import DirectSettings
-    from polity_cli.config.failover import FailoverPolicy
-    from polity_cli.config.http import HttpSettings
-    from polity_cli.config.watch import WatchSettings
 
 DEFAULT_RPC_ADDR = "127.0.0.1:7373"
 DEFAULT_NAMESPACE = "polity"
@@ -40,7 +36,7 @@ _NO_HOME = "/nonexistent"
 _NAMESPACE_LETTERS = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.")
 
 
-class ReconcileSettings(Record):
+class ReconcileSettings(NamedTuple):
     """How `membership/reconcile.py` keeps the electorate in line with the cluster, in seconds.
 
     With `tend_every_s` 0 it does not. With `strike_failed_after_s` None failed nodes stay enrolled.
@@ -51,7 +47,7 @@ class ReconcileSettings(Record):
     strike_failed_after_s: float | None = None
 
 
-class Settings(Record):
+class Settings(NamedTuple):
     """All settings. `rpc_auth` is the token for Serf's RPC, and `rpc_auth_file` the file that has it.
 
     `config` is the configuration file that was read, or None. `watch` is its table [watch], `roles` are its
@@ -73,15 +69,12 @@ class Settings(Record):
 
     def failover_of(self, role: str) -> FailoverPolicy | None:
         """Return the table [roles.ROLE], if there is one."""
-        from polity_cli.consensus.names import composed
-
         return next((policy for policy in self.roles if policy.role == composed(role)), None)
 
     def misspelt_table(self, role: str) -> str | None:
         """Return the role of a table if `role` has none, and differs only in case or invisible characters."""
         if not self.roles:
             return None
-        from polity_cli.consensus.names import as_seen
 
         alike = (policy.role for policy in self.roles if policy.role.lower() == as_seen(role).lower())
         return next(alike, None) if self.failover_of(role) is None else None
@@ -144,8 +137,6 @@ def has_roles(environ: Mapping[str, str] = os.environ) -> bool:
 
 def is_candidate(role: str, environ: Mapping[str, str] = os.environ) -> bool:
     """Return whether the table [roles.ROLE] makes this node a candidate; does not check the rest of it."""
-    from polity_cli.consensus.names import composed
-
     tables = _read_file(None, environ)[2].get("roles", {})
     return any(
         isinstance(table, dict) and table.get("candidate", True) is not False
@@ -168,8 +159,6 @@ def _check_namespace_in(path: str, name: str) -> None:
     try:
         check_namespace(name)
     except BadInput as error:
-        from polity_cli.config.file import mistake
-
         raise mistake(path, "namespace", str(error), error.hint) from None
 
 
@@ -230,7 +219,6 @@ def _read_file(
             return path, {}, {}
     except OSError:
         pass  # `read_toml` says what is wrong
-    from polity_cli.config.file import mistake, path_in, read_toml  # slow to import, so only if needed
 
     values = read_toml(path)
     tables: dict[str, dict[str, object]] = {}
@@ -278,13 +266,10 @@ def _reconcile_settings(table: dict[str, object], path: str, environ: Mapping[st
         values["tend_every_s"] = variable
     if not values:
         return ReconcileSettings()
-    from polity_cli.config.duration import seconds_in
 
     for key, value in values.items():
         source = "POLITY_TEND"
         if key != "tend_every_s" or not variable:
-            from polity_cli.config.file import place
-
             source = place(path, f"voters.{key}")
         values[key] = seconds_in(source, key, value)
     # In this table 0 means none.
@@ -300,20 +285,12 @@ def _settings_of(tables: dict[str, dict[str, object]], path: str) -> dict[str, A
     """
     found: dict[str, Any] = {}
     if "direct" in tables:
-        from polity_cli.config.direct import direct_settings
-
         found["direct"] = direct_settings(tables["direct"], path)
     if "http" in tables:
-        from polity_cli.config.http import http_settings
-
         found["http"] = http_settings(tables["http"], path)
     if "watch" in tables:
-        from polity_cli.config.watch import watch_settings
-
         found["watch"] = watch_settings(tables["watch"], path)
     if "roles" in tables:
-        from polity_cli.config.failover import failover_policies
-
         found["roles"] = failover_policies(tables["roles"], path)
     return found
 
@@ -324,7 +301,6 @@ def _token(option: str | None, path: str | None, environ: Mapping[str, str]) -> 
         return environ["SERF_RPC_AUTH"]
     if not path:
         return None
-    from polity_cli.config.file import read_text
 
     try:
         token = unquoted(read_text(path))

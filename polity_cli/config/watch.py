@@ -1,12 +1,15 @@
 """The settings of a watcher: the table [watch] in the configuration file, or options of `polity watch`."""
 
-from __future__ import annotations
+from typing import NamedTuple
+from urllib.parse import urlsplit
 
+from polity_cli.config.duration import seconds_in
+from polity_cli.config.file import check_keys, mistake, path_in, place
+from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import BadInput
-from polity_cli.record import Record
 
 
-class WatchSettings(Record):
+class WatchSettings(NamedTuple):
     """The names of the fields are the keys of the table. Without `roles` all roles are watched."""
 
     roles: tuple[str, ...] = ()
@@ -24,8 +27,6 @@ _SECONDS = ("exec_timeout_s", "webhook_timeout_s", "every_s")
 
 def check_url(url: str) -> str:
     """Return a valid webhook URL unchanged. Raises BadInput."""
-    from urllib.parse import urlsplit
-
     try:
         parts = urlsplit(url)
         is_valid = parts.scheme in ("http", "https") and bool(parts.hostname) and (parts.port or 1) > 0
@@ -45,9 +46,6 @@ def check_url(url: str) -> str:
 
 def watch_settings(table: dict[str, object], path: str) -> WatchSettings:
     """Return the settings in the table [watch] of a file. Raises BadConfiguration."""
-    from polity_cli.config.duration import seconds_in
-    from polity_cli.config.file import check_keys, mistake, path_in, place
-
     values = dict(table)
     known = ("roles", *_TEXTS, *_SECONDS)
     check_keys(path, "watch", table, known, f"known settings in [watch]: {', '.join(known)}")
@@ -69,7 +67,6 @@ def watch_settings(table: dict[str, object], path: str) -> WatchSettings:
     if ("webhook" in values) != ("secret_file" in values):
         what = "watch.webhook and watch.secret_file go together"
         raise mistake(path, "watch", what, "the secret signs the requests")
-    from polity_cli.consensus.tenure import check_role
 
     try:
         for role in roles:

@@ -28,10 +28,12 @@ decision, made before a polity exists. Each change of the electorate (`reconfigu
 Voters vote on roles only after they know that their polity is founded, and nobody can stand in a joint epoch.
 """
 
-from __future__ import annotations
+from collections.abc import Collection
+from typing import NamedTuple
 
 from polity_cli.consensus import horizon
 from polity_cli.consensus.ballot import ID_BYTES, MAX_JUMP, ZERO, Ballot
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import (
     BEHIND,
     FOUNDED,
@@ -52,16 +54,9 @@ from polity_cli.consensus.messages import (
     State,
 )
 from polity_cli.consensus.tenure import ELECTORATE, Tenure, is_joint_epoch
-from polity_cli.record import Record
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from polity_cli.consensus.electorate import Electorate
 
 
-class VoterIdentity(Record):
+class VoterIdentity(NamedTuple):
     """The id of a voter, and the record that it has entered. `polity` is empty before the founding.
 
     `serial` grows with each change of the ledger; see `rollback.py`.
@@ -74,7 +69,7 @@ class VoterIdentity(Record):
     serial: int = 0
 
 
-class Reaction(Record):
+class Reaction(NamedTuple):
     """The register to save, and the reply to send after that; None for an announcement.
 
     The reply has the old serial. Saving the register changes the serial, so the caller must update it.

@@ -6,9 +6,7 @@ as an attempt sends one value for each role, one value in each register. (Lampor
 the two kinds.)
 """
 
-from __future__ import annotations
-
-from polity_cli.record import Record
+from typing import NamedTuple
 
 CLASSIC = 0
 FAST = 1
@@ -30,7 +28,7 @@ also be accepted by a voter that missed it.
 """
 
 
-class Ballot(Record):
+class Ballot(NamedTuple):
     """`proposer` is the id of an attempt, and `kind` is CLASSIC or FAST."""
 
     round: int
@@ -42,12 +40,12 @@ class Ballot(Record):
         return self.kind == FAST
 
     @property
-    def fast(self) -> Ballot:
+    def fast(self) -> "Ballot":
         """The fast ballot right after this one."""
         return Ballot(self.round, self.proposer, FAST)
 
     @property
-    def classic(self) -> Ballot:
+    def classic(self) -> "Ballot":
         """The classic ballot right before this one."""
         return Ballot(self.round, self.proposer, CLASSIC)
 

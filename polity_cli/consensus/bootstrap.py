@@ -18,26 +18,19 @@ The value of the register is a tenure of term 1. Its holder is the digest of the
 is the polity's id. The record itself is sent separately, as it may not fit into one message.
 """
 
-from __future__ import annotations
-
+from collections.abc import Collection, Iterable
 from enum import Enum
+from typing import NamedTuple
 
 from polity_cli.consensus import epochs
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.electorate import Electorate, Enrolled, first_record
-from polity_cli.consensus.machine import Progress, Step
+from polity_cli.consensus.machine import Codec, Progress, Randomness, Step
 from polity_cli.consensus.operation import Pace
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.reconfiguration_state import ask_again_s
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
-from polity_cli.record import Record
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
-
-    from polity_cli.consensus.machine import Codec, Draws
 
 # Repeated waits grow up to this many times the first one.
 LONGEST_WAIT = 4
@@ -68,7 +61,7 @@ class BootstrapVerdict(Enum):
     UNKNOWN = "it may yet be founded"
 
 
-class BootstrapOutcome(Record):
+class BootstrapOutcome(NamedTuple):
     """What came of a founding that wanted the nodes `mine`.
 
     `record` is the record of the polity founded. If one was founded already, only its `digest` and `polity`
@@ -89,7 +82,7 @@ class BootstrapOutcome(Record):
         return self.verdict in (BootstrapVerdict.FOUNDED, BootstrapVerdict.UNKNOWN)
 
 
-class Bootstrap(Record):
+class Bootstrap(NamedTuple):
     """The state of a founding.
 
     `promises` has the state with which each node answered the roll call. `done_by` are the nodes that have
@@ -144,17 +137,17 @@ class Bootstrap(Record):
         return node in self.nodes and reply.attempt == self.attempt
 
 
-def begin(
-    nodes: Iterable[str], polity: bytes, rule: QuorumRule, *, now_s: float, draws: Draws
+def start(
+    nodes: Iterable[str], polity: bytes, rule: QuorumRule, *, now_s: float, rng: Randomness
 ) -> Step[Bootstrap]:
     """Start to found `polity` with the voters on `nodes`. Raises BadInput if the rule is unsafe for them."""
     names = tuple(sorted(set(nodes)))
     first_record(polity, [Enrolled(name.encode(), name) for name in names], rule)
-    return _roll_call(Bootstrap(names, polity, rule), now_s, draws)
+    return _roll_call(Bootstrap(names, polity, rule), now_s, rng)
 
 
-def hear(
-    state: Bootstrap, node: str, reply: m.Reply, now_s: float, draws: Draws, codec: Codec
+def on_reply(
+    state: Bootstrap, node: str, reply: m.Reply, now_s: float, rng: Randomness, codec: Codec
 ) -> Step[Bootstrap]:
     """Take the answer of a node. Ignores answers to other attempts, and nodes that are not to vote."""
     if (
@@ -169,7 +162,7 @@ def hear(
         return _done(state, BootstrapVerdict.CLONED, missing=(node,)) if not state.proposed else Step(state)
     if isinstance(reply, m.Refusal):
         if state.phase is BootstrapPhase.ENTER and reply.digest == state.digest:
-            return _answered(state, node, now_s, draws, codec)
+            return _answered(state, node, now_s, rng, codec)
         if reply.reason == m.FOUNDED:
             return _done(state, BootstrapVerdict.ALREADY, polity=reply.polity, digest=reply.digest)
         if reply.reason == m.NO_RECORD and state.phase is BootstrapPhase.ACCEPT:
@@ -180,26 +173,26 @@ def hear(
     if isinstance(reply, m.State):
         state = state._replace(highest_round=max(state.highest_round, reply.promised.round))
         if reply.promised > state.ballot and state.phase in (BootstrapPhase.ROLL_CALL, BootstrapPhase.ACCEPT):
-            return _yield(state, now_s, draws)
+            return _yield(state, now_s, rng)
     match state.phase, reply:
         case BootstrapPhase.ROLL_CALL, m.State(promised=promised) if promised == state.ballot:
             state = state._replace(promises=tuple(sorted({**dict(state.promises), node: reply}.items())))
-            return _answered(state, node, now_s, draws, codec)
+            return _answered(state, node, now_s, rng, codec)
         case BootstrapPhase.LEARN, m.Page():
             return _take_page(state, reply, now_s, codec)
         case BootstrapPhase.OFFER, m.Holding(complete=True):
-            return _answered(state, node, now_s, draws, codec)
+            return _answered(state, node, now_s, rng, codec)
         case BootstrapPhase.ACCEPT, m.State(accepted=accepted) if accepted == state.ballot:
-            return _answered(state, node, now_s, draws, codec)
+            return _answered(state, node, now_s, rng, codec)
         case BootstrapPhase.ENTER, m.Holding(digest=digest) if digest == state.digest:
-            return _answered(state, node, now_s, draws, codec)
+            return _answered(state, node, now_s, rng, codec)
     return Step(state)
 
 
 def wake(
     state: Bootstrap,
     now_s: float,
-    draws: Draws,
+    rng: Randomness,
     alive: Collection[bytes] | None = None,
     codec: Codec | None = None,
 ) -> Step[Bootstrap]:
@@ -207,7 +200,7 @@ def wake(
     if state.phase is BootstrapPhase.DONE:
         return Step(state)
     if state.phase is BootstrapPhase.YIELD:
-        return _roll_call(state, now_s, draws)
+        return _roll_call(state, now_s, rng)
     if state.phase is BootstrapPhase.ENTER and state.asks >= ENTER_ASKS:
         return _done(state, BootstrapVerdict.FOUNDED, record=state.record)
     # Wait longer each time, as slow voters only get slower by more questions. In ENTER that is not worth it:
@@ -259,8 +252,8 @@ def _enter(state: Bootstrap, phase: BootstrapPhase, now_s: float) -> Step[Bootst
     return Step(state, _messages(state))
 
 
-def _roll_call(state: Bootstrap, now_s: float, draws: Draws) -> Step[Bootstrap]:
-    attempt = draws.id()
+def _roll_call(state: Bootstrap, now_s: float, rng: Randomness) -> Step[Bootstrap]:
+    attempt = rng.id()
     number = state.highest_round + 1
     state = state._replace(
         attempt=attempt,
@@ -272,15 +265,15 @@ def _roll_call(state: Bootstrap, now_s: float, draws: Draws) -> Step[Bootstrap]:
     return _enter(state, BootstrapPhase.ROLL_CALL, now_s)
 
 
-def _yield(state: Bootstrap, now_s: float, draws: Draws) -> Step[Bootstrap]:
+def _yield(state: Bootstrap, now_s: float, rng: Randomness) -> Step[Bootstrap]:
     low, high = YIELD_S
     # Each roll call outbids the other nodes. Waiting longer each time lets one of them finish.
-    wait_s = (low + (high - low) * draws.jitter()) * min(2 ** (state.roll_calls - 1), LONGEST_YIELD)
+    wait_s = (low + (high - low) * rng.jitter()) * min(2 ** (state.roll_calls - 1), LONGEST_YIELD)
     wait_s *= state.wait_s / ask_again_s(len(state.nodes))  # slow voters make a founding take longer
     return Step(state._replace(phase=BootstrapPhase.YIELD, wake_at_s=now_s + wait_s))
 
 
-def _answered(state: Bootstrap, node: str, now_s: float, draws: Draws, codec: Codec) -> Step[Bootstrap]:
+def _answered(state: Bootstrap, node: str, now_s: float, rng: Randomness, codec: Codec) -> Step[Bootstrap]:
     """Count a node that has done what the phase asks for. When all have, begin the next phase."""
     state = state._replace(done_by=state.done_by | {node})
     if state.waiting_for:

@@ -17,19 +17,12 @@ the others are done. Voters of versions before these messages do not answer them
 every remaining role is carried over by itself.
 """
 
-from __future__ import annotations
-
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import tally
 from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.machine import Step
-from polity_cli.consensus.reconfiguration_state import Carry
+from polity_cli.consensus.machine import Randomness, Step
+from polity_cli.consensus.reconfiguration_state import Carry, Reconfiguration, Registers, Waiting
 from polity_cli.consensus.tenure import Tenure
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.consensus.machine import Draws
-    from polity_cli.consensus.reconfiguration_state import Reconfiguration, Registers, Waiting
 
 AT_ONCE = 1
 """The most messages under way at a time. Elections wait until voters have handled them, and a hook takes long
@@ -49,7 +42,7 @@ _REGISTER_BYTES = 90
 """What a role usually takes in an answer, without names and slots. In a message it takes less."""
 
 
-def begin(change: Reconfiguration, now_s: float, draws: Draws) -> Step[Reconfiguration]:
+def start(change: Reconfiguration, now_s: float, rng: Randomness) -> Step[Reconfiguration]:
     """Begin to carry over more roles, unless enough messages are under way."""
     if not change.roles and not change.carries:
         change = change._replace(roles=change.apart, apart=(), message_bytes=0)
@@ -60,14 +53,14 @@ def begin(change: Reconfiguration, now_s: float, draws: Draws) -> Step[Reconfigu
         if now_s < change.rests_until_s:
             carry = carry._replace(wake_at_s=change.rests_until_s)
         else:
-            carry = _prepare(change, carry, now_s, draws)
+            carry = _prepare(change, carry, now_s, rng)
             send += messages(change, carry)
         change = change._replace(roles=change.roles[len(some) :], carries=(*change.carries, carry))
     return Step(_with_alarm(change), tuple(send))
 
 
-def hear(
-    change: Reconfiguration, answer: m.State | m.RegisterList, now_s: float, draws: Draws
+def on_reply(
+    change: Reconfiguration, answer: m.State | m.RegisterList, now_s: float, rng: Randomness
 ) -> Step[Reconfiguration]:
     """Count the promises or acceptances in an answer, for each role."""
     before = next((carry for carry in change.carries if carry.attempt == answer.attempt), None)
@@ -93,10 +86,10 @@ def hear(
     decided = _decided(change, carry)
     if any(role not in decided and role not in outbid for role in carry.roles):
         return Step(change)
-    return _go_on(change, carry, decided, now_s, draws)
+    return _go_on(change, carry, decided, now_s, rng)
 
 
-def wake(change: Reconfiguration, now_s: float, draws: Draws) -> Step[Reconfiguration]:
+def wake(change: Reconfiguration, now_s: float, rng: Randomness) -> Step[Reconfiguration]:
     """Repeat messages that are due, and prepare again after the wait for another proposer."""
     send: list[m.Query] = []
     for carry in change.carries:
@@ -117,10 +110,10 @@ def wake(change: Reconfiguration, now_s: float, draws: Draws) -> Step[Reconfigur
             )
         if carry.asks >= ASKS and change.message_bytes and have_answered:
             # Some registers probably do not fit into the answers.
-            step = _go_on(change, carry, _decided(change, carry), now_s, draws)
+            step = _go_on(change, carry, _decided(change, carry), now_s, rng)
             change, more = step.state, step.send
         else:
-            again = _asked(change, carry, now_s) if carry.attempt else _prepare(change, carry, now_s, draws)
+            again = _asked(change, carry, now_s) if carry.attempt else _prepare(change, carry, now_s, rng)
             change, more = _put(change, carry, again), messages(change, again)
         send += more
     return Step(_with_alarm(change), tuple(send), again=True)
@@ -148,9 +141,9 @@ def messages(change: Reconfiguration, carry: Carry) -> tuple[m.Query, ...]:
     return tuple(m.PrepareMany(*head, ballot, roles[part]) for part in parts)
 
 
-def _prepare(change: Reconfiguration, carry: Carry, now_s: float, draws: Draws) -> Carry:
-    attempt = draws.id()
-    ballot = Ballot(max(carry.highest_round + 1, draws.round_floor()), attempt)
+def _prepare(change: Reconfiguration, carry: Carry, now_s: float, rng: Randomness) -> Carry:
+    attempt = rng.id()
+    ballot = Ballot(max(carry.highest_round + 1, rng.round_floor()), attempt)
     return _asked(change, Carry(carry.roles, ballot.round, attempt, ballot, begun_at_s=now_s), now_s)
 
 
@@ -173,11 +166,11 @@ def _decided(change: Reconfiguration, carry: Carry) -> frozenset[str]:
 
 
 def _go_on(
-    change: Reconfiguration, carry: Carry, decided: frozenset[str], now_s: float, draws: Draws
+    change: Reconfiguration, carry: Carry, decided: frozenset[str], now_s: float, rng: Randomness
 ) -> Step[Reconfiguration]:
     """Continue with the roles for which enough voters agree, and leave the others for later."""
     if not decided and not change.message_bytes:
-        wait_s = change.wait_s * (1 + draws.jitter())
+        wait_s = change.wait_s * (1 + rng.jitter())
         later = Carry(carry.roles, carry.highest_round, wake_at_s=now_s + wait_s)
         return Step(_with_alarm(_put(change, carry, later)))
     roles = tuple(role for role in carry.roles if role in decided)

@@ -1,7 +1,5 @@
 """Describes messages in one line, for logs and transcripts."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from polity_cli.consensus import messages as m

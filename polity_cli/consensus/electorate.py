@@ -9,24 +9,20 @@ Voters are known by their ids. The node names tell an operator where a voter is,
 of its disk on another node.
 """
 
-from __future__ import annotations
+from collections.abc import Collection
+from typing import NamedTuple
 
 from polity_cli.consensus.quorum import QuorumRule, classic_quorum, fast_quorum
-from polity_cli.record import Record
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection
 
 
-class Enrolled(Record):
+class Enrolled(NamedTuple):
     """A voter: its id, and the name of its Serf node."""
 
     voter: bytes
     node: str
 
 
-class Roll(Record):
+class Roll(NamedTuple):
     """A list of voters, sorted by id, and their quorum rule."""
 
     voters: tuple[Enrolled, ...]
@@ -56,7 +52,7 @@ class Roll(Record):
         return sum([e.voter in ids for e in self.voters])
 
 
-class Electorate(Record):
+class Electorate(NamedTuple):
     """`rolls` has one roll, or in a joint record the old and the new one."""
 
     polity: bytes
@@ -67,15 +63,15 @@ class Electorate(Record):
     def is_joint(self) -> bool:
         return len(self.rolls) > 1
 
-    def joint_with(self, roll: Roll) -> Electorate:
+    def joint_with(self, roll: Roll) -> "Electorate":
         """The record that follows this stable one when its voters are to become those of `roll`."""
         return Electorate(self.polity, self.epoch + 1, (self.current, roll))
 
-    def completed(self) -> Electorate:
+    def completed(self) -> "Electorate":
         """The record of the new voters alone, which is the only one that can follow this joint record."""
         return Electorate(self.polity, self.epoch + 1, self.rolls[1:])
 
-    def is_followed_by(self, record: Electorate) -> bool:
+    def is_followed_by(self, record: "Electorate") -> bool:
         """True if `record` can be the next one. Stable and joint records alternate."""
         if self.is_joint:
             return record == self.completed()

@@ -4,17 +4,16 @@ Other nodes may change the electorate first. So a wish names the voters to add a
 applied to the roll that is current when the change is made.
 """
 
-from __future__ import annotations
+from typing import NamedTuple
 
 from polity_cli.consensus.electorate import Enrolled, Roll
 from polity_cli.consensus.quorum import QuorumRule, classic_quorum
-from polity_cli.record import Record
 
 MOST_VOTERS = 100
 """The most voters. Further members with the voters' tag are enrolled when a voter is removed."""
 
 
-class Wish(Record):
+class Wish(NamedTuple):
     """Voters to `enrol`, nodes to `strike` off the roll, and perhaps another quorum rule.
 
     An enrolled voter replaces the one that its node had before.

@@ -9,49 +9,45 @@ Records travel in pages and are named by their digest. A record is offered as ch
 entered it, got it from such a node, or saw it chosen.
 """
 
-from __future__ import annotations
+from collections.abc import Callable
+from typing import NamedTuple, Protocol, Self, TypeVar
 
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.machine import Step
-from polity_cli.record import Record
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.machine import Codec, Randomness, Running, Step
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from typing import Protocol, Self, TypeVar
 
-    from polity_cli.consensus.electorate import Electorate
-    from polity_cli.consensus.machine import Codec, Draws, Running
+class MayOffer(Running, Protocol):
+    """The state of an operation that offers its record to voters that are behind."""
 
-    class MayOffer(Running, Protocol):
-        """The state of an operation that offers its record to voters that are behind."""
+    @property
+    def has_offered(self) -> bool: ...
+    def _replace(self, *, has_offered: bool = ...) -> Self: ...
 
-        @property
-        def has_offered(self) -> bool: ...
-        def _replace(self, *, has_offered: bool = ...) -> Self: ...
 
-    class MayLearn(MayOffer, Protocol):
-        """The state of an operation that also fetches a newer record, and goes on with that."""
+class MayLearn(MayOffer, Protocol):
+    """The state of an operation that also fetches a newer record, and goes on with that."""
 
-        @property
-        def electorate(self) -> Electorate: ...
-        @property
-        def attempt(self) -> bytes: ...
-        @property
-        def learning(self) -> Learning | None: ...
-        @property
-        def fetches(self) -> int: ...
-        def _replace(
-            self,
-            *,
-            has_offered: bool = ...,
-            learning: Learning | None = ...,
-            fetches: int = ...,
-            wake_at_s: float = ...,
-        ) -> Self: ...
+    @property
+    def electorate(self) -> Electorate: ...
+    @property
+    def attempt(self) -> bytes: ...
+    @property
+    def learning(self) -> "Learning | None": ...
+    @property
+    def fetches(self) -> int: ...
+    def _replace(
+        self,
+        *,
+        has_offered: bool = ...,
+        learning: "Learning | None" = ...,
+        fetches: int = ...,
+        wake_at_s: float = ...,
+    ) -> Self: ...
 
-    Offering = TypeVar("Offering", bound=MayOffer)
-    Asking = TypeVar("Asking", bound=MayLearn)
+
+Offering = TypeVar("Offering", bound=MayOffer)
+Asking = TypeVar("Asking", bound=MayLearn)
 
 FETCHES = 4
 """How many times a page of a newer record is requested before the operation continues without it."""
@@ -79,7 +75,7 @@ def delta(
     return None if data is None else m.Delta(attempt, codec.digest(old), codec.digest(new), data, chosen)
 
 
-class Learning(Record):
+class Learning(NamedTuple):
     """A record that is being fetched page by page, each page from the first voter that sends it."""
 
     attempt: bytes
@@ -91,7 +87,7 @@ class Learning(Record):
         """The request for the next page."""
         return m.Fetch(self.attempt, self.digest, len(self.pages))
 
-    def take(self, reply: m.Reply, codec: Codec) -> Learning | Electorate | None:
+    def take(self, reply: m.Reply, codec: Codec) -> "Learning | Electorate | None":
         """Add a page: returns the record if it is complete, and None if the reply is not the next page.
 
         If the pages do not match the digest, fetching begins anew. Raises ValueError if this version cannot
@@ -122,13 +118,13 @@ def offer_and_repeat(
     return Step(state._replace(has_offered=True), (*offered, *questions), again=True)
 
 
-def hear(
+def on_reply(
     state: Asking,
     node: str,
     reply: m.Reply,
     question: m.Query | None,
     enter: Callable[[Asking, Electorate], Step[Asking]],
-    draws: Draws,
+    rng: Randomness,
     codec: Codec,
 ) -> Step[Asking]:
     """Take a reply that shows a voter in another epoch, or a page of the record that is being fetched.
@@ -142,7 +138,7 @@ def hear(
             is_known = state.learning is not None and state.learning.digest == reply.digest
             if is_known or reply.epoch <= electorate.epoch:
                 return Step(state)
-            learning = Learning(draws.id(), reply.digest)
+            learning = Learning(rng.id(), reply.digest)
             return Step(state._replace(learning=learning), (learning.message,))
         case m.Refusal(attempt=state.attempt, reason=m.BEHIND | m.UNFOUNDED) if question is not None:
             if electorate.node_of(reply.voter) != node:

@@ -10,23 +10,17 @@ An entry is known to be chosen by an announcement, or because a later chosen ten
 The current tenure is known from a query.
 """
 
-from __future__ import annotations
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 from polity_cli.consensus.ballot import ID_BYTES
-from polity_cli.record import Record
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from polity_cli.consensus.tenure import Tenure
-
+from polity_cli.consensus.tenure import Tenure
 
 MAX_AT = 2**37
 """The latest time that can be saved, in the year 6325. A wrong clock may show anything."""
 
 
-class HistoryEntry(Record):
+class HistoryEntry(NamedTuple):
     """A tenure that a voter has seen. `at` is the time by its clock, in seconds since 1970.
 
     `slot` is empty unless the role was filled for it in this tenure. `reason` may be empty.

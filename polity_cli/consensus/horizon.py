@@ -40,8 +40,6 @@ the horizon, and the record may have been chosen without this horizon. So a read
 horizon for settled only if a quorum shows it as accepted (`tally.confirmed`).
 """
 
-from __future__ import annotations
-
 from polity_cli.consensus.ballot import ID_BYTES, ZERO, Ballot
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.tenure import VACANT, Tenure

@@ -7,20 +7,16 @@ carried over again if it has not changed since the last change of the electorate
 forgotten role: its old voters have promised more than they list (`horizon.py`), and the new ones may not.
 """
 
-from __future__ import annotations
+from collections.abc import Mapping
+from typing import NamedTuple
 
 from polity_cli.consensus import horizon, tally
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import BallotList, RoleBallots, RoleList
-from polity_cli.record import Record
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 
-class ListedRole(Record):
+class ListedRole(NamedTuple):
     """A role of which a voter has a trace.
 
     `promised` is the highest round that a voter has promised, and `settled` the ballot at which the role is
@@ -35,7 +31,7 @@ class ListedRole(Record):
     is_stray: bool = False
 
 
-class Page(Record):
+class Page(NamedTuple):
     """A page of the voters' lists, or several.
 
     The next page begins after the name `cut`, or there is none. `promised` is the least that one of

@@ -5,24 +5,18 @@ In the second case another voter, which was away, may still list a holder that w
 voters without a horizon count for roles that they do not list.
 """
 
-from __future__ import annotations
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple
 
 from polity_cli.consensus import tally
-from polity_cli.consensus.messages import Register
-from polity_cli.record import Record
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping, Sequence
-
-    from polity_cli.consensus.electorate import Electorate
-    from polity_cli.consensus.messages import RegisterList
-    from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.messages import Register, RegisterList
+from polity_cli.consensus.tenure import Tenure
 
 _UNKNOWN = Register()
 
 
-class Listing(Record):
+class Listing(NamedTuple):
     """The roles up to the name `cut`, or to the end. Each `unsettled` one needs a query of its own."""
 
     tenures: dict[str, Tenure]

@@ -6,25 +6,24 @@ durably holds *after* the query was handled. The `serial` of a reply grows with 
 `rollback.py`.
 """
 
-from __future__ import annotations
+from typing import NamedTuple
 
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.tenure import VACANT, Tenure
-from polity_cli.record import Record
 
 NO_POLITY = b""
 MAX_SERIAL = 2**63 - 2
 
 
-class Read(Record):
+class Read(NamedTuple):
     attempt: bytes
     polity: bytes
     epoch: int
     role: str
 
 
-class Prepare(Record):
+class Prepare(NamedTuple):
     attempt: bytes
     polity: bytes
     epoch: int
@@ -32,7 +31,7 @@ class Prepare(Record):
     ballot: Ballot
 
 
-class Accept(Record):
+class Accept(NamedTuple):
     attempt: bytes
     polity: bytes
     epoch: int
@@ -43,7 +42,7 @@ class Accept(Record):
     """Why, in words for people. It is kept with the tenure, and the rules do not use it."""
 
 
-class PrepareMany(Record):
+class PrepareMany(NamedTuple):
     """A prepare for each of these roles, at one ballot."""
 
     attempt: bytes
@@ -58,7 +57,7 @@ class PrepareMany(Record):
         return tuple(Prepare(*head, role, self.ballot) for role in self.roles)
 
 
-class AcceptMany(Record):
+class AcceptMany(NamedTuple):
     """An accept for each of these roles, at one ballot."""
 
     attempt: bytes
@@ -73,7 +72,7 @@ class AcceptMany(Record):
         return tuple(Accept(*head, role, self.ballot, tenure) for role, tenure in self.tenures)
 
 
-class Stand(Record):
+class Stand(NamedTuple):
     """Asks for a vote for `tenure` in the fast round after `base`, and for a promise of `ballot`.
 
     `vacancy` is the tenure that was accepted at `base`.
@@ -90,7 +89,7 @@ class Stand(Record):
     reason: str = ""
 
 
-class Announce(Record):
+class Announce(NamedTuple):
     """A user event, which says that `tenure` is chosen at `ballot`. It is sent only if that is certain."""
 
     polity: bytes
@@ -100,7 +99,7 @@ class Announce(Record):
     tenure: Tenure
 
 
-class Offer(Record):
+class Offer(NamedTuple):
     """A page of a record of the electorate. `chosen` is set only if the record is known to be chosen."""
 
     attempt: bytes
@@ -111,7 +110,7 @@ class Offer(Record):
     chosen: bool
 
 
-class Delta(Record):
+class Delta(NamedTuple):
     """A record as its difference from the one with the digest `base`; see `wire/electorate_delta.py`."""
 
     attempt: bytes
@@ -121,7 +120,7 @@ class Delta(Record):
     chosen: bool
 
 
-class Fetch(Record):
+class Fetch(NamedTuple):
     """Asks for a page of the record with this digest, or of the entered record if the digest is empty."""
 
     attempt: bytes
@@ -129,7 +128,7 @@ class Fetch(Record):
     page: int
 
 
-class ListRoles(Record):
+class ListRoles(NamedTuple):
     """Asks for the roles of which a voter has any trace, in order of name, beginning after `after`."""
 
     attempt: bytes
@@ -138,7 +137,7 @@ class ListRoles(Record):
     after: str
 
 
-class ListRegisters(Record):
+class ListRegisters(NamedTuple):
     """Asks for the registers of all roles after `after`, in byte order: as many as fit into the answer."""
 
     attempt: bytes
@@ -147,7 +146,7 @@ class ListRegisters(Record):
     after: str
 
 
-class ListBallots(Record):
+class ListBallots(NamedTuple):
     """Asks for the ballots of all roles after `after`, in byte order: as many as fit into the answer."""
 
     attempt: bytes
@@ -156,7 +155,7 @@ class ListBallots(Record):
     after: str
 
 
-class ListTenures(Record):
+class ListTenures(NamedTuple):
     """Asks for the tenures of a role that a voter has seen, newest first, with terms below `before`."""
 
     attempt: bytes
@@ -166,7 +165,7 @@ class ListTenures(Record):
     before: int
 
 
-class AskEnd(Record):
+class AskEnd(NamedTuple):
     """Asks the voter on `node` for the term in which a command for the role last ended there."""
 
     attempt: bytes
@@ -174,7 +173,7 @@ class AskEnd(Record):
     role: str
 
 
-class Renew(Record):
+class Renew(NamedTuple):
     """Asks for a lease: a command may run for the role on `node`, in `term`, for `lasts_s` from now on.
 
     With the electorate's register as the role, this covers all commands with leases of earlier epochs.
@@ -189,7 +188,7 @@ class Renew(Record):
     lasts_s: int
 
 
-class AskLease(Record):
+class AskLease(NamedTuple):
     """Asks for the latest lease of the role that a voter knows."""
 
     attempt: bytes
@@ -198,7 +197,7 @@ class AskLease(Record):
     role: str
 
 
-class Register(Record):
+class Register(NamedTuple):
     """What a voter remembers of a role. `promised` is never below `accepted`."""
 
     promised: Ballot = ZERO
@@ -208,7 +207,7 @@ class Register(Record):
     confirmed: Tenure = VACANT
 
 
-class Leased(Record):
+class Leased(NamedTuple):
     """The lease with the highest term that a voter knows for a role; `node` is None if there is none.
 
     It ends in `left_s`, and all leases of earlier epochs end in `older_s`, both in whole seconds, rounded up.
@@ -220,7 +219,7 @@ class Leased(Record):
     older_s: int = 0
 
 
-class State(Record):
+class State(NamedTuple):
     """The answer to read, prepare, accept and stand."""
 
     attempt: bytes
@@ -235,7 +234,7 @@ class State(Record):
     serial: int = 0
 
 
-class Refusal(Record):
+class Refusal(NamedTuple):
     """The voter refuses the query for one of the reasons below, and names the record that it has entered."""
 
     attempt: bytes
@@ -261,7 +260,7 @@ REASONS = {
 }
 
 
-class Page(Record):
+class Page(NamedTuple):
     """The answer to `Fetch`. `pages` is 0 if the voter does not hold the record."""
 
     attempt: bytes
@@ -275,7 +274,7 @@ class Page(Record):
     serial: int = 0
 
 
-class Holding(Record):
+class Holding(NamedTuple):
     """The answer to `Offer` and `Delta`: the entered record, and if the offered one is held completely."""
 
     attempt: bytes
@@ -287,7 +286,7 @@ class Holding(Record):
     serial: int = 0
 
 
-class RoleList(Record):
+class RoleList(NamedTuple):
     """The answer to `ListRoles`. With `more`, the list continues after its last name.
 
     All leases that the voter knows, of all roles, end within `leased_s`.
@@ -303,7 +302,7 @@ class RoleList(Record):
     serial: int = 0
 
 
-class RegisterList(Record):
+class RegisterList(NamedTuple):
     """The answer to `ListRegisters`, `PrepareMany` and `AcceptMany`.
 
     With `more`, there are further registers, which did not fit.
@@ -318,7 +317,7 @@ class RegisterList(Record):
     serial: int = 0
 
 
-class RoleBallots(Record):
+class RoleBallots(NamedTuple):
     """The newest ballots of a role in a voter's ledger.
 
     `forgotten` is the term of its vacancy if the role was forgotten, otherwise 0.
@@ -330,7 +329,7 @@ class RoleBallots(Record):
     forgotten: int = 0
 
 
-class BallotList(Record):
+class BallotList(NamedTuple):
     """The answer to `ListBallots`. With `more`, there are further roles, which did not fit.
 
     `promised` is what the voter has promised for the electorate. All leases that the voter knows end within
@@ -348,7 +347,7 @@ class BallotList(Record):
     serial: int = 0
 
 
-class TenureList(Record):
+class TenureList(NamedTuple):
     """The answer to `ListTenures`. With `more`, there are further ones with lower terms."""
 
     attempt: bytes
@@ -360,7 +359,7 @@ class TenureList(Record):
     serial: int = 0
 
 
-class RunEnd(Record):
+class RunEnd(NamedTuple):
     """The answer to `AskEnd`. The term is 0 if the voter knows of no command that ended there."""
 
     attempt: bytes
@@ -371,7 +370,7 @@ class RunEnd(Record):
     serial: int = 0
 
 
-class Lease(Record):
+class Lease(NamedTuple):
     """The answer to `Renew` and `AskLease`, with the fields of `Leased`."""
 
     attempt: bytes

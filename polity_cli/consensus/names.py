@@ -11,12 +11,8 @@ New names have no invisible characters. A role that has one is found by what peo
 in use under exactly that name (`client/role_names.py`).
 """
 
-from __future__ import annotations
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
-
+from collections.abc import Collection, Iterable
+from unicodedata import category, name, normalize
 
 _JOINERS = "\u200c\u200d"
 """They join letters in some scripts, and parts of emoji, but nothing in ASCII."""
@@ -31,7 +27,6 @@ def composed(name: str) -> str:
     """Return the name in its composed form."""
     if name.isascii():
         return name
-    from unicodedata import normalize
 
     return normalize("NFC", name)
 
@@ -45,8 +40,6 @@ def known_as(node: str, known: Collection[str]) -> str:
 def starts_of(name: str) -> list[str]:
     """Return up to two texts in ASCII. Each form of the name begins with one of them, and goes on beyond
     ASCII. A name in ASCII has no other form, and so none."""
-    from unicodedata import normalize
-
     name = composed(name)
     if name.isascii():
         return []
@@ -100,8 +93,6 @@ def look_alikes(name: str, stored: Iterable[str]) -> list[str]:
 
 def _typed_for(character: str, before: str) -> str | None:
     """Return what people type for an invisible or deceptive character, and None for every other one."""
-    from unicodedata import category
-
     if character in _HYPHENS:
         return "-"
     kind = category(character)
@@ -112,6 +103,4 @@ def _typed_for(character: str, before: str) -> str | None:
 
 def described(character: str) -> str:
     """Return a character's number and name, as `U+00AD (soft hyphen)`."""
-    from unicodedata import name
-
     return f"U+{ord(character):04X} ({name(character, 'unnamed').lower()})"

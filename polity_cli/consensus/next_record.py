@@ -3,36 +3,30 @@
 The register of the electorate decides this by classic ballots, once in each epoch.
 """
 
-from __future__ import annotations
-
 from polity_cli.consensus import epochs, horizon, tally
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.machine import Step
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.reconfiguration_state import Reconfiguration
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
 from polity_cli.consensus.reconfiguration_steps import back_off, end, enter, offer_pages
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.consensus.electorate import Electorate
-    from polity_cli.consensus.machine import Codec, Draws
-
-    Next = Step[Reconfiguration]
+Next = Step[Reconfiguration]
 
 
-def prepare(change: Reconfiguration, now_s: float, draws: Draws, codec: Codec) -> Next:
+def prepare(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
     """Begin a new attempt, at a ballot above all that are known."""
-    attempt = draws.id()
-    number = max(change.highest_round + 1, draws.round_floor())
+    attempt = rng.id()
+    number = max(change.highest_round + 1, rng.round_floor())
     change = change._replace(
         attempt=attempt, ballot=Ballot(number, attempt), highest_round=number, attempts=change.attempts + 1
     )
     return enter(change, Phase.PREPARE, now_s, codec)
 
 
-def take_state(change: Reconfiguration, state: m.State, now_s: float, draws: Draws, codec: Codec) -> Next:
+def take_state(change: Reconfiguration, state: m.State, now_s: float, rng: Randomness, codec: Codec) -> Next:
     """Take the register of the electorate that a voter shows."""
     if change.phase not in (Phase.READ, Phase.PREPARE, Phase.ACCEPT):
         return Step(change)
@@ -47,7 +41,7 @@ def take_state(change: Reconfiguration, state: m.State, now_s: float, draws: Dra
         if not change.electorate.is_quorum(change.done_by):
             return Step(change)
         is_begun = any(change.has_successor(state) for state in states.values())
-        return prepare(change, now_s, draws, codec) if is_begun else end(change, Verdict.NOTHING)
+        return prepare(change, now_s, rng, codec) if is_begun else end(change, Verdict.NOTHING)
     if change.phase is Phase.PREPARE:
         highest = max(it.confirmed_ballot for it in states.values())
         above = horizon.merged(change.horizon, highest)
@@ -63,13 +57,13 @@ def take_state(change: Reconfiguration, state: m.State, now_s: float, draws: Dra
     if change.electorate.is_quorum(change.done_by) and not change.unheard:
         if change.phase is Phase.ACCEPT:
             return enter(change, Phase.ENTER, now_s, codec)
-        return _recover(change, now_s, draws, codec)
+        return _recover(change, now_s, rng, codec)
     outbid = tally.select(states, lambda s: s.promised > change.ballot) - change.done_by
     others = frozenset(e.voter for e in change.electorate.voters) - outbid
-    return Step(change) if change.electorate.is_quorum(others) else back_off(change, now_s, draws)
+    return Step(change) if change.electorate.is_quorum(others) else back_off(change, now_s, rng)
 
 
-def _recover(change: Reconfiguration, now_s: float, draws: Draws, codec: Codec) -> Next:
+def _recover(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
     """Propose the record that one of the promising voters accepted last; if there is none, the wanted one."""
     accepted = [
         (state.accepted, state.tenure.holder)
@@ -86,22 +80,22 @@ def _recover(change: Reconfiguration, now_s: float, draws: Draws, codec: Codec) 
     known = dict(change.found).get(digest)
     if known is not None:
         return _propose(change, known, now_s, codec)
-    return enter(change._replace(learning=epochs.Learning(draws.id(), digest)), Phase.LEARN, now_s, codec)
+    return enter(change._replace(learning=epochs.Learning(rng.id(), digest)), Phase.LEARN, now_s, codec)
 
 
-def take_page(change: Reconfiguration, page: m.Page, now_s: float, draws: Draws, codec: Codec) -> Next:
+def take_page(change: Reconfiguration, page: m.Page, now_s: float, rng: Randomness, codec: Codec) -> Next:
     """Take a page of a record that a voter accepted earlier."""
     assert change.learning is not None
     try:
         learned = change.learning.take(page, codec)
     except ValueError:
-        return back_off(change, now_s, draws)
+        return back_off(change, now_s, rng)
     if learned is None:
         return Step(change)
     if isinstance(learned, epochs.Learning):
         return enter(change._replace(learning=learned), Phase.LEARN, now_s, codec)
     if not change.electorate.is_followed_by(learned):
-        return back_off(change, now_s, draws)
+        return back_off(change, now_s, rng)
     change = change._replace(found=(*change.found, (change.learning.digest, learned)), learning=None)
     return _propose(change, learned, now_s, codec)
 
@@ -113,7 +107,7 @@ def _propose(change: Reconfiguration, record: Electorate, now_s: float, codec: C
 
 
 def take_holding(
-    change: Reconfiguration, holding: m.Holding, now_s: float, draws: Draws, codec: Codec
+    change: Reconfiguration, holding: m.Holding, now_s: float, rng: Randomness, codec: Codec
 ) -> Next:
     """Count a voter that holds the record, and send the record to one that could not use the delta."""
     if not holding.complete:
@@ -125,5 +119,5 @@ def take_holding(
     if change.electorate.is_joint and change.horizon != ZERO:
         # Late answers to the prepare must not count: a voter may have stored the horizon before its upgrade,
         # and checks it only when it answers an accept.
-        change = change._replace(attempt=draws.id())
+        change = change._replace(attempt=rng.id())
     return enter(change, Phase.ACCEPT, now_s, codec)

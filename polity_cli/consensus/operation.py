@@ -1,8 +1,7 @@
 """An operation on a role: what is wanted, its state while it runs, and its outcome."""
 
-from __future__ import annotations
-
 from enum import Enum
+from typing import NamedTuple
 
 from polity_cli.consensus import epochs
 from polity_cli.consensus.ballot import ZERO, Ballot
@@ -12,7 +11,6 @@ from polity_cli.consensus.messages import Accept, Prepare, Read, Reply, RoleQuer
 from polity_cli.consensus.slot import NO_SLOT
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import VACANT, Tenure
-from polity_cli.record import Record
 
 
 class Purpose(Enum):
@@ -56,7 +54,7 @@ _LONGEST_ASK_AGAIN_S = 2.0
 _QUICK_ANSWER_S = 0.05
 
 
-class Pace(Record):
+class Pace(NamedTuple):
     """How long to wait, in seconds, and how often to ask.
 
     The defaults follow from Serf's gossip tick of 0.2 s.
@@ -73,7 +71,7 @@ class Pace(Record):
     asks: int = 4
     looks: int = 3
 
-    def for_answers_after(self, answer_s: float) -> Pace:
+    def for_answers_after(self, answer_s: float) -> "Pace":
         """The pace for voters that need `answer_s` to answer; 0 if that is not known.
 
         Each question costs a hook a process. Busy voters that are asked again too early only become busier.
@@ -89,7 +87,7 @@ class Pace(Record):
         )
 
 
-class Order(Record):
+class Order(NamedTuple):
     """What is wanted.
 
     `node` is the candidate, or the node that asks; `claim` is the id of the operation in all its attempts.
@@ -97,7 +95,7 @@ class Order(Record):
     a transfer; with `anew` a new term begins even if `to` already holds the role. `released` says that the
     holder itself recalls and that none of its commands run for the role any more. `final` makes a recall end
     all that its node asked for earlier, so that nothing of it can take effect later. `reason` is kept with
-    the tenure, for people. `at_least` asks for more votes than the electorate's rule does. `patient`
+    the tenure, for people. `at_least` asks for more votes than the electorate's rule does. `retry`
     operations keep asking while Serf shows too few voters alive.
 
     An election with a `slot` is won only if the slot comes after all that were used, and uses it, unless it
@@ -112,7 +110,7 @@ class Order(Record):
     holder: str | None = None
     term: int | None = None
     at_least: int = 0
-    patient: bool = False
+    retry: bool = False
     slot: str = NO_SLOT
     to: str = ""
     anew: bool = False
@@ -122,7 +120,7 @@ class Order(Record):
     spares_slot: bool = False
 
 
-class Outcome(Record):
+class Outcome(NamedTuple):
     """What is known at the end.
 
     `tenure` is None if no tenure is known. `yes` and `no` are voter ids. `required` is the number of votes
@@ -144,7 +142,7 @@ class Outcome(Record):
     may_take_effect: bool = False
 
 
-class Proposer(Record):
+class Proposer(NamedTuple):
     """The state of an operation on a role; see `proposer.py`.
 
     `alive` are the voters that Serf shows alive. `base` is the vacancy that the candidate stands on, `stood`

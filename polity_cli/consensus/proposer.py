@@ -22,34 +22,28 @@ The outcome is always true, because:
   (`enter_epoch`) and takes along neither ballots nor answers.
 """
 
-from __future__ import annotations
+from collections.abc import Collection
 
 from polity_cli.consensus import epochs, tally, verdicts
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.machine import Step
+from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.messages import Register, Reply, State
 from polity_cli.consensus.operation import Order, Outcome, Pace, Phase, Proposer, Purpose, Verdict
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import Tenure
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from polity_cli.consensus.machine import Codec, Draws
-
 _LONGEST_WAIT = 8
 
 
-def begin(
+def start(
     order: Order,
     electorate: Electorate,
     *,
     local: Register | None,
     alive: Collection[bytes] | None,
     now_s: float,
-    draws: Draws,
+    rng: Randomness,
     pace: Pace = Pace(),  # noqa: B008 - immutable
 ) -> Step[Proposer]:
     """Start an operation.
@@ -62,23 +56,23 @@ def begin(
     if local is not None:
         op = op._replace(highest_round=_highest_round(local))
     if not _is_quorum(op, op.alive):
-        return _look(op, now_s, draws)
+        return _look(op, now_s, rng)
     match order.purpose:
         case Purpose.ELECT:
             base = verdicts.local_vacancy(local)
             if base is None or base.tenure.has_had(order.slot):
-                return _look(op, now_s, draws)
-            return _prepare(op, now_s, draws) if electorate.is_joint else _stand(op, base, now_s, draws)
+                return _look(op, now_s, rng)
+            return _prepare(op, now_s, rng) if electorate.is_joint else _stand(op, base, now_s, rng)
         case Purpose.RECALL | Purpose.TRANSFER | Purpose.USE:
             doubtful = (
                 local is not None and not order.final and verdicts.verdict(op, local.tenure) is not None
             )
-            return _look(op, now_s, draws) if doubtful else _prepare(op, now_s, draws)
+            return _look(op, now_s, rng) if doubtful else _prepare(op, now_s, rng)
         case Purpose.QUERY | Purpose.FORGET:
-            return _look(op, now_s, draws)
+            return _look(op, now_s, rng)
 
 
-def enter_epoch(op: Proposer, electorate: Electorate, now_s: float, draws: Draws) -> Step[Proposer]:
+def enter_epoch(op: Proposer, electorate: Electorate, now_s: float, rng: Randomness) -> Step[Proposer]:
     """Continue in a newer electorate with a new attempt.
 
     The answers of the old epoch do not count any more. What was proposed there may still take effect, until
@@ -88,23 +82,25 @@ def enter_epoch(op: Proposer, electorate: Electorate, now_s: float, draws: Draws
     op = op._replace(
         electorate=electorate, alive=frozenset(e.voter for e in electorate.voters), pending=pending
     )
-    return _look(op, now_s, draws)
+    return _look(op, now_s, rng)
 
 
-def hear(op: Proposer, node: str, reply: Reply, now_s: float, draws: Draws, codec: Codec) -> Step[Proposer]:
+def on_reply(
+    op: Proposer, node: str, reply: Reply, now_s: float, rng: Randomness, codec: Codec
+) -> Step[Proposer]:
     """Take the answer of a node. A voter on another node than its own is ignored: that is a copied ledger."""
     if op.phase is Phase.DONE:
         return Step(op)
     if isinstance(reply, State):
         is_enrolled = op.electorate.node_of(reply.voter) == node
-        return hear_state(op, reply, now_s, draws) if is_enrolled else Step(op)
+        return hear_state(op, reply, now_s, rng) if is_enrolled else Step(op)
     question = None if op.phase is Phase.YIELD else op.message
-    return epochs.hear(
-        op, node, reply, question, lambda op, newer: enter_epoch(op, newer, now_s, draws), draws, codec
+    return epochs.on_reply(
+        op, node, reply, question, lambda op, newer: enter_epoch(op, newer, now_s, rng), rng, codec
     )
 
 
-def hear_state(op: Proposer, state: State, now_s: float, draws: Draws) -> Step[Proposer]:
+def hear_state(op: Proposer, state: State, now_s: float, rng: Randomness) -> Step[Proposer]:
     """Take the state of a voter. It is ignored if the voter is not enrolled or answers another attempt."""
     if (
         op.phase is Phase.DONE
@@ -125,13 +121,13 @@ def hear_state(op: Proposer, state: State, now_s: float, draws: Draws) -> Step[P
         op = op._replace(wake_at_s=max(op.wake_at_s, now_s + op.pace.ask_again_s))
     match op.phase:
         case Phase.LOOK:
-            return _after_look(op, now_s, draws)
+            return _after_look(op, now_s, rng)
         case Phase.STAND:
-            return _after_stand(op, now_s, draws)
+            return _after_stand(op, now_s, rng)
         case Phase.PREPARE:
-            return _after_prepare(op, now_s, draws)
+            return _after_prepare(op, now_s, rng)
         case Phase.ACCEPT:
-            return _after_accept(op, now_s, draws)
+            return _after_accept(op, now_s, rng)
         case _:  # YIELD: slow voters may still decide the ballot, unless the last phase was a LOOK
             decided = _decided(op) if op.ballot.proposer == op.attempt else None
             return Step(op) if decided is None else decided
@@ -140,7 +136,7 @@ def hear_state(op: Proposer, state: State, now_s: float, draws: Draws) -> Step[P
 def wake(
     op: Proposer,
     now_s: float,
-    draws: Draws,
+    rng: Randomness,
     alive: Collection[bytes] | None = None,
     codec: Codec | None = None,
 ) -> Step[Proposer]:
@@ -154,16 +150,16 @@ def wake(
     if alive is not None:
         op = op._replace(alive=frozenset(alive))
     if op.phase is Phase.YIELD:
-        return _look(op, now_s, draws)
+        return _look(op, now_s, rng)
     answered = _is_quorum(op, frozenset(dict(op.states)))
-    if not answered and op.asks >= 2 and not op.order.patient and not _is_quorum(op, op.alive):
+    if not answered and op.asks >= 2 and not op.order.retry and not _is_quorum(op, op.alive):
         return give_up(op)
     if op.phase is Phase.LOOK and answered:
-        return _not_settled(op, now_s, draws)
+        return _not_settled(op, now_s, rng)
     if op.phase is Phase.STAND and _is_quorum(op, tally.promises(dict(op.states), op.ballot)):
-        return _accept(op, now_s, draws)
+        return _accept(op, now_s, rng)
     if op.asks >= op.pace.asks and op.phase is not Phase.LOOK:
-        return _yield(op, now_s, draws)
+        return _yield(op, now_s, rng)
     op = op._replace(asks=op.asks + 1)
     op = op._replace(wake_at_s=now_s + op.pace.ask_again_s * _wait_factor(op))
     return Step(op, (op.message,), again=True)
@@ -192,13 +188,13 @@ def _wait_factor(op: Proposer) -> int:
     return max(1, min(max(op.attempts, op.asks - 1), _LONGEST_WAIT))
 
 
-def _look(op: Proposer, now_s: float, draws: Draws) -> Step[Proposer]:
-    return _enter(op._replace(attempt=draws.id()), Phase.LOOK, now_s)
+def _look(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
+    return _enter(op._replace(attempt=rng.id()), Phase.LOOK, now_s)
 
 
-def _new_ballot(op: Proposer, draws: Draws) -> Proposer:
-    attempt = draws.id()
-    number = max(op.highest_round + 1, draws.round_floor())
+def _new_ballot(op: Proposer, rng: Randomness) -> Proposer:
+    attempt = rng.id()
+    number = max(op.highest_round + 1, rng.round_floor())
     return op._replace(
         attempt=attempt,
         ballot=Ballot(number, attempt),
@@ -210,18 +206,18 @@ def _new_ballot(op: Proposer, draws: Draws) -> Proposer:
     )
 
 
-def _stand(op: Proposer, base: Chosen, now_s: float, draws: Draws) -> Step[Proposer]:
+def _stand(op: Proposer, base: Chosen, now_s: float, rng: Randomness) -> Step[Proposer]:
     tenure = verdicts.applied(op.order, base.tenure)
-    op = _new_ballot(op, draws)._replace(base=base, stood=tenure, proposal=tenure)
+    op = _new_ballot(op, rng)._replace(base=base, stood=tenure, proposal=tenure)
     return _enter(op, Phase.STAND, now_s)
 
 
-def _prepare(op: Proposer, now_s: float, draws: Draws) -> Step[Proposer]:
+def _prepare(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
     # This may outbid another proposer. Look at least twice before doing so again.
-    return _enter(_new_ballot(op, draws)._replace(unsettled=1), Phase.PREPARE, now_s)
+    return _enter(_new_ballot(op, rng)._replace(unsettled=1), Phase.PREPARE, now_s)
 
 
-def _accept(op: Proposer, now_s: float, draws: Draws) -> Step[Proposer]:
+def _accept(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
     current = tally.current_of(dict(op.states), op.electorate, op.ballot)
     verdict = verdicts.verdict(op, current)
     proposal = current
@@ -232,15 +228,15 @@ def _accept(op: Proposer, now_s: float, draws: Draws) -> Step[Proposer]:
     return _enter(op._replace(proposal=proposal, verdict=verdict), Phase.ACCEPT, now_s)
 
 
-def _yield(op: Proposer, now_s: float, draws: Draws) -> Step[Proposer]:
-    wait_s = op.pace.yield_min_s + (op.pace.yield_max_s - op.pace.yield_min_s) * draws.jitter()
+def _yield(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
+    wait_s = op.pace.yield_min_s + (op.pace.yield_max_s - op.pace.yield_min_s) * rng.jitter()
     op = op._replace(
         pending=verdicts.pending_terms(op), phase=Phase.YIELD, wake_at_s=now_s + wait_s * _wait_factor(op)
     )
     return Step(op)
 
 
-def _after_look(op: Proposer, now_s: float, draws: Draws) -> Step[Proposer]:
+def _after_look(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
     states = dict(op.states)
     answered = frozenset(states)
     if not _is_quorum(op, answered):
@@ -248,25 +244,25 @@ def _after_look(op: Proposer, now_s: float, draws: Draws) -> Step[Proposer]:
     chosen = tally.settled(states, op.electorate)
     if chosen is None:
         if answered >= op.alive:
-            return _not_settled(op, now_s, draws)
+            return _not_settled(op, now_s, rng)
         return Step(op._replace(wake_at_s=min(op.wake_at_s, now_s + op.pace.grace_s)))
     verdict = verdicts.verdict(op, chosen.tenure)
     if verdicts.has_lost_its_term(op, chosen.tenure):
         op = op._replace(pending=None)
     if op.order.final:
         # Only an ACCEPT at a ballot above all earlier ones ends earlier operations of this node.
-        return _prepare(op, now_s, draws)
+        return _prepare(op, now_s, rng)
     if verdict is None:
         if op.order.purpose is Purpose.ELECT and not op.attempts and not op.electorate.is_joint:
-            return _stand(op, chosen, now_s, draws)
-        return _prepare(op, now_s, draws)
+            return _stand(op, chosen, now_s, rng)
+        return _prepare(op, now_s, rng)
     is_own = verdict in verdicts.DONE.values() or verdict is Verdict.UNKNOWN
     may_report = is_own or op.pending in (None, (chosen.tenure.term, chosen.tenure.term))
     accepted_it = tally.select(states, lambda s: s.tenure == chosen.tenure)
     if verdict is Verdict.WON and len(accepted_it) < op.order.at_least:
         may_report = False  # chosen by the electorate's rule, but with fewer votes than this operation wants
     if not may_report:
-        return _prepare(op, now_s, draws)
+        return _prepare(op, now_s, rng)
     missed = any(s.confirmed_ballot < chosen.ballot for s in states.values())
     agree = tally.select(states, lambda s: s.accepted <= chosen.ballot)
     against = verdict in (Verdict.LOST, Verdict.VACANT, Verdict.GUARD, Verdict.TAKEN)
@@ -280,15 +276,15 @@ def _after_look(op: Proposer, now_s: float, draws: Draws) -> Step[Proposer]:
     )
 
 
-def _not_settled(op: Proposer, now_s: float, draws: Draws) -> Step[Proposer]:
+def _not_settled(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
     op = op._replace(unsettled=op.unsettled + 1)
     # To complete what is under way means to outbid its proposer, so give that one time first.
     if op.unsettled < op.pace.looks:
-        return _yield(op, now_s, draws)
-    return _prepare(op, now_s, draws)
+        return _yield(op, now_s, rng)
+    return _prepare(op, now_s, rng)
 
 
-def _after_stand(op: Proposer, now_s: float, draws: Draws) -> Step[Proposer]:
+def _after_stand(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
     if (decided := _decided(op)) is not None:
         return decided
     assert op.stood is not None
@@ -312,29 +308,29 @@ def _after_stand(op: Proposer, now_s: float, draws: Draws) -> Step[Proposer]:
     if _is_quorum(op, promised):
         # The missing votes may still make this or another candidate win: wait for them a little.
         if not op.electorate.is_fast_quorum(most | (silent & op.alive), at_least=op.order.at_least):
-            return _accept(op, now_s, draws)
+            return _accept(op, now_s, rng)
         return Step(op._replace(wake_at_s=min(op.wake_at_s, now_s + op.pace.grace_s)))
     reachable = (
         op.electorate.is_fast_quorum(most | silent),
         op.electorate.is_quorum(noes | silent),
         _is_quorum(op, promised | silent),
     )
-    return Step(op) if any(reachable) else _yield(op, now_s, draws)
+    return Step(op) if any(reachable) else _yield(op, now_s, rng)
 
 
-def _after_prepare(op: Proposer, now_s: float, draws: Draws) -> Step[Proposer]:
+def _after_prepare(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
     states = dict(op.states)
     if _is_quorum(op, tally.promises(states, op.ballot)):
-        return _accept(op, now_s, draws)
+        return _accept(op, now_s, rng)
     outbid = tally.select(states, lambda s: s.promised > op.ballot)
-    return _unless_outbid(op, outbid, now_s, draws)
+    return _unless_outbid(op, outbid, now_s, rng)
 
 
-def _after_accept(op: Proposer, now_s: float, draws: Draws) -> Step[Proposer]:
+def _after_accept(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
     if (decided := _decided(op)) is not None:
         return decided
     outbid = tally.select(dict(op.states), lambda s: s.accepted != op.ballot and s.promised > op.ballot)
-    return _unless_outbid(op, outbid, now_s, draws)
+    return _unless_outbid(op, outbid, now_s, rng)
 
 
 def _decided(op: Proposer) -> Step[Proposer] | None:
@@ -355,10 +351,10 @@ def _decided(op: Proposer) -> Step[Proposer] | None:
     return None
 
 
-def _unless_outbid(op: Proposer, outbid: frozenset[bytes], now_s: float, draws: Draws) -> Step[Proposer]:
+def _unless_outbid(op: Proposer, outbid: frozenset[bytes], now_s: float, rng: Randomness) -> Step[Proposer]:
     """Keep waiting while the voters that have not promised more can still be a quorum; else yield."""
     others = frozenset(e.voter for e in op.electorate.voters) - outbid
-    return Step(op) if _is_quorum(op, others) else _yield(op, now_s, draws)
+    return Step(op) if _is_quorum(op, others) else _yield(op, now_s, rng)
 
 
 def _is_quorum(op: Proposer, ids: Collection[bytes]) -> bool:

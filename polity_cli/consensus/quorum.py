@@ -5,15 +5,14 @@ two fast quorums share one: 2f + q > 2n (Lamport, Fast Paxos, 2006). A rule that
 The choice of f ensures the second.
 """
 
-from __future__ import annotations
+from typing import NamedTuple
 
 from polity_cli.errors import BadInput
-from polity_cli.record import Record
 
 _WHOLE = 1_000_000
 
 
-class QuorumRule(Record):
+class QuorumRule(NamedTuple):
     """A share of the voters and a minimum. The share is in millionths, so that all nodes round it alike."""
 
     millionths: int

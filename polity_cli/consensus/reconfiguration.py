@@ -44,13 +44,13 @@ Any node can do all of this, several can do it at once, and each may crash at an
 electorate shows the next node what to complete. Elections continue meanwhile.
 """
 
-from __future__ import annotations
+from collections.abc import Collection
 
 from polity_cli.consensus import carry_over, inventory, next_record
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Electorate, Roll
-from polity_cli.consensus.machine import Step
+from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.reconfiguration_state import Reconfiguration
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
@@ -63,13 +63,7 @@ from polity_cli.consensus.reconfiguration_steps import (
     offer_pages,
 )
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from polity_cli.consensus.machine import Codec, Draws
-
-    Next = Step[Reconfiguration]
+Next = Step[Reconfiguration]
 
 LONGEST_WAIT = 4
 """Repeated waits grow to so many times the first one."""
@@ -78,49 +72,47 @@ ENTER_ASKS = 3
 LIST_ASKS = 3
 
 
-def begin(
+def start(
     electorate: Electorate,
     target: Roll | None,
     *,
     node: str,
     alive: Collection[bytes] | None,
     now_s: float,
-    draws: Draws,
+    rng: Randomness,
     codec: Codec,
-    patient: bool = False,
+    retry: bool = False,
     message_bytes: int = 0,
 ) -> Next:
     """Start a change to `target`. A change that is already under way is finished first.
 
-    `alive` are the voters that Serf shows alive, or None if that is not known. With `patient` the operation
+    `alive` are the voters that Serf shows alive, or None if that is not known. With `retry` the operation
     keeps asking while they are too few. Messages about several roles have `message_bytes` at most; if that is
     0, there are none.
     """
     everyone = frozenset(e.voter for e in electorate.voters)
     alive = everyone if alive is None else frozenset(alive)
-    change = Reconfiguration(
-        electorate, target, draws.id(), node, alive, patient, message_bytes=message_bytes
-    )
+    change = Reconfiguration(electorate, target, rng.id(), node, alive, retry, message_bytes=message_bytes)
     if electorate.is_joint:
-        return _list(change, now_s, draws, codec)
+        return _list(change, now_s, rng, codec)
     if change.is_as_wanted:
         # This node may have missed a change, so ask the voters.
-        return enter(change._replace(attempt=draws.id()), Phase.READ, now_s, codec)
+        return enter(change._replace(attempt=rng.id()), Phase.READ, now_s, codec)
     ahead = change._replace(is_ahead=True)
     if change.has_room and ahead.deciding.is_quorum(alive & everyone):
-        return _list(ahead, now_s, draws, codec)
-    return next_record.prepare(change, now_s, draws, codec)
+        return _list(ahead, now_s, rng, codec)
+    return next_record.prepare(change, now_s, rng, codec)
 
 
-def hear(
-    change: Reconfiguration, node: str, reply: m.Reply, now_s: float, draws: Draws, codec: Codec
+def on_reply(
+    change: Reconfiguration, node: str, reply: m.Reply, now_s: float, rng: Randomness, codec: Codec
 ) -> Next:
     """Take the answer of a node. It is ignored if it is to another attempt, or from a voter that is enrolled
     with another node.
 
     While answers arrive, nothing is repeated: the other voters are probably busy.
     """
-    step = _hear(change, node, reply, now_s, draws, codec)
+    step = _hear(change, node, reply, now_s, rng, codec)
     is_waiting = step.state.phase is change.phase and change.phase not in (Phase.YIELD, Phase.DONE)
     is_resting = now_s < step.state.rests_until_s
     if not is_waiting or is_resting or not change.counts(node, reply):
@@ -130,47 +122,47 @@ def hear(
 
 
 def _hear(
-    change: Reconfiguration, node: str, reply: m.Reply, now_s: float, draws: Draws, codec: Codec
+    change: Reconfiguration, node: str, reply: m.Reply, now_s: float, rng: Randomness, codec: Codec
 ) -> Next:
     if isinstance(reply, m.Page) and change.phase is Phase.LEARN:
-        return next_record.take_page(change, reply, now_s, draws, codec)
+        return next_record.take_page(change, reply, now_s, rng, codec)
     if change.phase is Phase.DONE or not change.is_answered_by(reply):
         return Step(change)
     is_enrolled = change.electorate.node_of(reply.voter) == node
     match reply:
         case m.Refusal(reason=m.OLD_EPOCH):
             if change.phase is Phase.ENTER:
-                return _count_if_entered(change, node, reply, now_s, draws, codec)
+                return _count_if_entered(change, node, reply, now_s, rng, codec)
             return end(change, Verdict.OVERTAKEN) if reply.epoch > change.electorate.epoch else Step(change)
         case m.Refusal(reason=m.BEHIND | m.UNFOUNDED) if is_enrolled:
             return offer_missing(change, reply, codec)
         case m.Refusal(reason=m.NO_RECORD) if change.phase is Phase.ACCEPT:
             return offer_missing(change, reply, codec)
         case m.State() | m.RegisterList() if is_enrolled and change.phase is Phase.CARRY:
-            return _after_carry(carry_over.hear(change, reply, now_s, draws), now_s, draws, codec)
+            return _after_carry(carry_over.on_reply(change, reply, now_s, rng), now_s, rng, codec)
         case m.State() if is_enrolled and change.phase is Phase.PROMISE:
             change = change._replace(done_by=change.done_by | {reply.voter})
             is_promised = change.electorate.is_quorum(change.done_by)
-            return _list(change, now_s, draws, codec) if is_promised else Step(change)
+            return _list(change, now_s, rng, codec) if is_promised else Step(change)
         case m.State() if is_enrolled:
-            return next_record.take_state(change, reply, now_s, draws, codec)
+            return next_record.take_state(change, reply, now_s, rng, codec)
         case m.Holding() if is_enrolled and change.phase is Phase.OFFER:
-            return next_record.take_holding(change, reply, now_s, draws, codec)
+            return next_record.take_holding(change, reply, now_s, rng, codec)
         case m.Holding(complete=False) if change.phase is Phase.ENTER:
             return offer_pages(change, codec)
         case m.Holding() if change.phase is Phase.ENTER:
-            return _count_if_entered(change, node, reply, now_s, draws, codec)
+            return _count_if_entered(change, node, reply, now_s, rng, codec)
         case m.RoleList() | m.BallotList() if is_enrolled and change.phase is Phase.LIST:
-            return _take_list(change, reply, now_s, draws, codec)
+            return _take_list(change, reply, now_s, rng, codec)
         case m.Lease() if is_enrolled and change.phase is Phase.LEASE:
             change = change._replace(done_by=change.done_by | {reply.voter})
             is_known = change.electorate.is_quorum(change.done_by)
-            return next_record.prepare(change, now_s, draws, codec) if is_known else Step(change)
+            return next_record.prepare(change, now_s, rng, codec) if is_known else Step(change)
     return Step(change)
 
 
 def wake(
-    change: Reconfiguration, now_s: float, draws: Draws, alive: Collection[bytes] | None, codec: Codec
+    change: Reconfiguration, now_s: float, rng: Randomness, alive: Collection[bytes] | None, codec: Codec
 ) -> Next:
     """Ask again, continue with the answers so far, or begin a new attempt."""
     if change.phase is Phase.DONE:
@@ -180,20 +172,20 @@ def wake(
         # Voters refuse a higher horizon if somebody has asked for a forgotten role since it was listed. The
         # list of a voter that does not show its horizon is of no use.
         lists_again = change.raises_horizon or change.unheard
-        return (_list if lists_again else next_record.prepare)(change, now_s, draws, codec)
-    if not change.patient and change.asks >= ENTER_ASKS and not change.electorate.is_quorum(change.alive):
+        return (_list if lists_again else next_record.prepare)(change, now_s, rng, codec)
+    if not change.retry and change.asks >= ENTER_ASKS and not change.electorate.is_quorum(change.alive):
         return give_up(change)
     if (
         change.is_ahead
         and max([change.asks] if change.phase is Phase.LIST else [it.asks for it in change.carries])
         >= LIST_ASKS
     ):
-        return _end_ahead(change, now_s, draws, codec)  # not all of these voters answer
+        return _end_ahead(change, now_s, rng, codec)  # not all of these voters answer
     if change.phase is Phase.LIST and change.has_room and (page := _page(change)) is not None:
-        return _after_page(change, page, now_s, draws, codec)
+        return _after_page(change, page, now_s, rng, codec)
     if change.phase is Phase.CARRY:
-        step = carry_over.wake(change._replace(asks=change.asks + 1), now_s, draws)
-        return _after_carry(step, now_s, draws, codec)
+        step = carry_over.wake(change._replace(asks=change.asks + 1), now_s, rng)
+        return _after_carry(step, now_s, rng, codec)
     if (
         change.phase is Phase.LIST
         and change.message_bytes
@@ -201,15 +193,15 @@ def wake(
         and change.electorate.is_quorum(change.alive)
     ):
         # Too few voters know this question: the others are of an earlier version.
-        return _list(change._replace(message_bytes=0), now_s, draws, codec)
+        return _list(change._replace(message_bytes=0), now_s, rng, codec)
     if (
         change.phase is Phase.ENTER
         and change.asks >= ENTER_ASKS
         and change.successor.is_quorum(change.done_by)
     ):
-        return _entered(change, now_s, draws, codec)
+        return _entered(change, now_s, rng, codec)
     if change.phase in (Phase.PREPARE, Phase.LEARN, Phase.ACCEPT) and change.asks >= ASKS:
-        return back_off(change, now_s, draws)
+        return back_off(change, now_s, rng)
     change = change._replace(asks=change.asks + 1)
     # Wait longer each time, as slow voters only get slower by more questions. Do not wait longer for the last
     # voters to enter a record, as those are probably dead.
@@ -232,7 +224,7 @@ def give_up(change: Reconfiguration) -> Next:
 
 
 def _count_if_entered(
-    change: Reconfiguration, node: str, reply: m.Reply, now_s: float, draws: Draws, codec: Codec
+    change: Reconfiguration, node: str, reply: m.Reply, now_s: float, rng: Randomness, codec: Codec
 ) -> Next:
     """Count a voter if its answer shows that it has entered the record."""
     record = change.successor
@@ -244,33 +236,33 @@ def _count_if_entered(
     change = change._replace(done_by=change.done_by | {reply.voter})
     everybody = all(e.voter in change.done_by for e in record.voters)
     enough = record.is_quorum(change.done_by) if record.is_joint else everybody
-    return _entered(change, now_s, draws, codec) if enough else Step(change)
+    return _entered(change, now_s, rng, codec) if enough else Step(change)
 
 
-def _entered(change: Reconfiguration, now_s: float, draws: Draws, codec: Codec) -> Next:
+def _entered(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
     alive = frozenset(e.voter for e in change.successor.voters)  # until `wake` is told more
     change = change._replace(electorate=change.successor, record=None, attempts=0, alive=alive)
-    return _list(change, now_s, draws, codec) if change.electorate.is_joint else end(change, Verdict.CHANGED)
+    return _list(change, now_s, rng, codec) if change.electorate.is_joint else end(change, Verdict.CHANGED)
 
 
 # The roles.
 
 
-def _list(change: Reconfiguration, now_s: float, draws: Draws, codec: Codec, after: str = "") -> Next:
+def _list(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec, after: str = "") -> Next:
     if not after:
         change = change._replace(listed=inventory.EMPTY, leased_s=0, unheard=frozenset())
-    return enter(change._replace(attempt=draws.id(), after=after, lists=()), Phase.LIST, now_s, codec)
+    return enter(change._replace(attempt=rng.id(), after=after, lists=()), Phase.LIST, now_s, codec)
 
 
 def _take_list(
-    change: Reconfiguration, answer: m.RoleList | m.BallotList, now_s: float, draws: Draws, codec: Codec
+    change: Reconfiguration, answer: m.RoleList | m.BallotList, now_s: float, rng: Randomness, codec: Codec
 ) -> Next:
     lists = dict(change.lists) | {answer.voter: answer}
     change = change._replace(lists=tuple(sorted(lists.items())), done_by=frozenset(lists))
     # A role is settled only if enough voters say so. Without the last ones, thousands might be carried over.
     is_complete = change.alive <= change.done_by or not change.has_room
     page = _page(change) if is_complete else None
-    return Step(change) if page is None else _after_page(change, page, now_s, draws, codec)
+    return Step(change) if page is None else _after_page(change, page, now_s, rng, codec)
 
 
 def _page(change: Reconfiguration) -> inventory.Page | None:
@@ -278,7 +270,7 @@ def _page(change: Reconfiguration) -> inventory.Page | None:
 
 
 def _after_page(
-    change: Reconfiguration, page: inventory.Page, now_s: float, draws: Draws, codec: Codec
+    change: Reconfiguration, page: inventory.Page, now_s: float, rng: Randomness, codec: Codec
 ) -> Next:
     """Ask for the next page of the lists, or carry over the roles that need it."""
     lists = dict(change.lists)
@@ -294,7 +286,7 @@ def _after_page(
         old = {voter for voter in lists if change.electorate.current.node_of(voter)}
         change = change._replace(unheard=change.unheard | old)
     if page.cut is not None:
-        return _list(change, now_s, draws, codec, page.cut)
+        return _list(change, now_s, rng, codec, page.cut)
     listed, above = change.listed, change.horizon
     if change.is_ahead:
         listed = listed._replace(roles=tuple(it for it in listed.roles if not it.forgotten))
@@ -302,36 +294,36 @@ def _after_page(
         above, wanted = inventory.raised(listed, above), inventory.wanted(listed, above)
         # Ask once for each horizon, and for no round beyond those in use: a clock may have been far ahead.
         if above < wanted and change.promise.round < wanted.round <= change.highest_round:
-            attempt = draws.id()
+            attempt = rng.id()
             change = change._replace(attempt=attempt, promise=Ballot(wanted.round, attempt))
             return enter(change, Phase.PROMISE, now_s, codec)
     roles = inventory.to_carry(listed, above, change.highest_round)
     change = change._replace(roles=roles, listed=inventory.EMPTY, horizon=above)
-    return _carry_next(change, now_s, draws, codec)
+    return _carry_next(change, now_s, rng, codec)
 
 
-def _carry_next(change: Reconfiguration, now_s: float, draws: Draws, codec: Codec) -> Next:
+def _carry_next(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
     """Carry over more roles. When all are done, propose the next record."""
     if change.is_ahead and not (change.has_room and (change.roles or change.carries)):
-        return _end_ahead(change, now_s, draws, codec)
+        return _end_ahead(change, now_s, rng, codec)
     if not change.roles and not change.carries and not change.apart:
         if change.leased_s:
-            return enter(change._replace(attempt=draws.id()), Phase.LEASE, now_s, codec)
-        return next_record.prepare(change, now_s, draws, codec)
+            return enter(change._replace(attempt=rng.id()), Phase.LEASE, now_s, codec)
+        return next_record.prepare(change, now_s, rng, codec)
     if change.phase is not Phase.CARRY:
         change = change._replace(
             phase=Phase.CARRY, round_trips=change.round_trips + 1, asks=1, has_offered=False
         )
-    return carry_over.begin(change, now_s, draws)
+    return carry_over.start(change, now_s, rng)
 
 
-def _end_ahead(change: Reconfiguration, now_s: float, draws: Draws, codec: Codec) -> Next:
+def _end_ahead(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
     """Begin the joint epoch, in which the remaining roles are carried over."""
     change = change._replace(is_ahead=False, roles=(), carries=(), apart=())
-    return next_record.prepare(change, now_s, draws, codec)
+    return next_record.prepare(change, now_s, rng, codec)
 
 
-def _after_carry(step: Next, now_s: float, draws: Draws, codec: Codec) -> Next:
+def _after_carry(step: Next, now_s: float, rng: Randomness, codec: Codec) -> Next:
     """Send what the carries send, and that of the roles that follow."""
-    then = _carry_next(step.state, now_s, draws, codec)
+    then = _carry_next(step.state, now_s, rng, codec)
     return then._replace(send=(*step.send, *then.send), again=step.again)

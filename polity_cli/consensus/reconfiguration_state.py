@@ -1,8 +1,7 @@
 """A change of the electorate: its phases, its state while it runs, and its outcome."""
 
-from __future__ import annotations
-
 from enum import Enum
+from typing import NamedTuple
 
 from polity_cli.consensus import epochs, inventory
 from polity_cli.consensus import messages as m
@@ -11,13 +10,10 @@ from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
 from polity_cli.consensus.machine import Progress
 from polity_cli.consensus.operation import Pace
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.record import Record
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    Registers = dict[str, m.Register]
-    Waiting = tuple[tuple[int, str], ...]
-    """Roles that are not carried over yet, each behind the highest round that is known of it."""
+Registers = dict[str, m.Register]
+Waiting = tuple[tuple[int, str], ...]
+"""Roles that are not carried over yet, each behind the highest round that is known of it."""
 
 _ASK_AGAIN_S = 0.5
 _MANY = 50
@@ -62,7 +58,7 @@ class ReconfigurationVerdict(Enum):
     """The joint record may be chosen, or not."""
 
 
-class ReconfigurationOutcome(Record):
+class ReconfigurationOutcome(NamedTuple):
     """`electorate` is the newest record known to be chosen, and `carried` are the roles that were decided
     anew.
 
@@ -77,7 +73,7 @@ class ReconfigurationOutcome(Record):
     silent: tuple[str, ...] = ()
 
 
-class Carry(Record):
+class Carry(NamedTuple):
     """Roles that are carried over together, at one ballot.
 
     It first waits for promises, and when it has sent `tenures`, one for each role, for acceptances. `agreed`
@@ -98,7 +94,7 @@ class Carry(Record):
     wake_at_s: float = 0.0
 
 
-class Reconfiguration(Record):
+class Reconfiguration(NamedTuple):
     """The state of a change of the electorate; see `reconfiguration.py`.
 
     `electorate` is the record of the current epoch, and `target` the roll that is wanted. Without a target
@@ -120,7 +116,7 @@ class Reconfiguration(Record):
     claim: bytes
     node: str
     alive: frozenset[bytes]
-    patient: bool = False
+    retry: bool = False
     phase: ReconfigurationPhase = ReconfigurationPhase.PREPARE
     attempt: bytes = b""
     ballot: Ballot = ZERO

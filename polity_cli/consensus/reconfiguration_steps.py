@@ -1,18 +1,12 @@
 """The messages of each phase of a change of the electorate, and the steps between the phases."""
 
-from __future__ import annotations
-
 from polity_cli.consensus import carry_over, epochs, horizon
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.machine import Step
+from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.reconfiguration_state import Reconfiguration, ReconfigurationOutcome
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.consensus.machine import Codec, Draws
 
 _YIELD_S = (0.5, 2.0)
 _LONGEST_YIELD = 4
@@ -97,11 +91,11 @@ def offer_pages(change: Reconfiguration, codec: Codec) -> Step[Reconfiguration]:
     return epochs.offer_and_repeat(change, _pages(change, codec), ())
 
 
-def back_off(change: Reconfiguration, now_s: float, draws: Draws) -> Step[Reconfiguration]:
+def back_off(change: Reconfiguration, now_s: float, rng: Randomness) -> Step[Reconfiguration]:
     """Wait for another node that is changing the electorate."""
     low, high = _YIELD_S
     # Each PREPARE outbids the other nodes. Waiting longer each time lets one of them finish.
-    wait_s = (low + (high - low) * draws.jitter()) * min(2 ** (change.attempts - 1), _LONGEST_YIELD)
+    wait_s = (low + (high - low) * rng.jitter()) * min(2 ** (change.attempts - 1), _LONGEST_YIELD)
     return Step(change._replace(phase=Phase.YIELD, wake_at_s=now_s + wait_s))
 
 

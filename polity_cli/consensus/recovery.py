@@ -13,15 +13,11 @@ Two shortcuts look right and can elect two nodes if n >= 4: to take any of the v
 other voters did not vote.
 """
 
-from __future__ import annotations
+from collections.abc import Mapping
 
 from polity_cli.consensus.electorate import Roll
 from polity_cli.consensus.messages import Register, State
 from polity_cli.consensus.tenure import Tenure
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 
 def recover(promises: Mapping[bytes, State | Register], roll: Roll) -> Tenure:

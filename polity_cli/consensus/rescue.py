@@ -31,22 +31,17 @@ Ballots need no such care, as ballots of the old polity mean nothing in the new 
 so that they stay comparable.
 """
 
-from __future__ import annotations
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
 from polity_cli.consensus import horizon
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.electorate import Electorate, Enrolled, first_record
+from polity_cli.consensus.machine import Codec, Randomness
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.tenure import ELECTORATE, Tenure, forgetting_claim
-from polity_cli.record import Record
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from polity_cli.consensus.machine import Codec, Draws
 
 TERM_JUMP = 1_000_000
 """A role that changes hands every minute needs almost a year for this many terms."""
@@ -56,7 +51,7 @@ ACCEPTED = "accepted"
 PROMISED = "promised"
 
 
-class Rescue(Record):
+class Rescue(NamedTuple):
     """The content of the new ledger.
 
     `me` has entered `electorate`, whose bytes are `record`. `registers` has the register of each role, by
@@ -87,16 +82,16 @@ def rescue(
     *,
     also: Iterable[str] = (),
     jump: int = TERM_JUMP,
-    draws: Draws,
+    rng: Randomness,
     codec: Codec,
 ) -> Rescue:
     """The ledger of a new polity with the voter of `node` alone, and the roles in `registers` and `also`."""
-    voter, polity, claim, proposer = (draws.id() for _ in range(4))
+    voter, polity, claim, proposer = (rng.id() for _ in range(4))
     electorate = first_record(polity, [Enrolled(voter, node)], QuorumPercentage(0.5, 1))
     data = codec.encode_record(electorate)
     digest = codec.digest(data)
     rounds = [b.round for r in registers.values() for b in (r.promised, r.confirmed_ballot)]
-    ballot = Ballot(max(draws.round_floor(), *rounds, 0) + 1, proposer)
+    ballot = Ballot(max(rng.round_floor(), *rounds, 0) + 1, proposer)
     known = horizon.accepted(registers.get(ELECTORATE, Register()))
     roles = {role: horizon.applied(None, known, known) for role in also} | {
         role: register for role, register in registers.items() if role != ELECTORATE

@@ -28,41 +28,35 @@ one has promised meanwhile. The way out is a new ledger, which is another voter.
 A rollback is only detected if somebody had seen a higher serial.
 """
 
-from __future__ import annotations
+from collections.abc import Iterable, Iterator, Mapping
 
 from polity_cli.consensus import messages
-from polity_cli.consensus.messages import MAX_SERIAL, Refusal
+from polity_cli.consensus.messages import MAX_SERIAL, Refusal, Reply
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
-
-    from polity_cli.consensus.messages import Reply
-
-    Source = tuple[str, bytes]
-    """A node's name, and the id of the voter on it."""
+Source = tuple[str, bytes]
+"""A node's name, and the id of the voter on it."""
 
 ROLLED_BACK = MAX_SERIAL + 1
 """Saved in place of the serial of a voter that was rolled back. It is higher than every serial."""
 
-REMINDER_BYTES = 16
-NO_CHECK = b"no check".ljust(REMINDER_BYTES)
+SERIAL_ENTRY_BYTES = 16
+NO_CHECK = b"no check".ljust(SERIAL_ENTRY_BYTES)
 """Sent among the reminders, it keeps hooks from checking the electorate. Earlier versions ignore it there."""
 _TAG_BYTES = 8
 _PRIME = 2**61 - 1
 
 
-def reminder(source: Source, serial: int) -> bytes:
+def serial_entry(source: Source, serial: int) -> bytes:
     """The bytes that remind a voter of a serial that it has shown."""
-    return _tag(source) + serial.to_bytes(REMINDER_BYTES - _TAG_BYTES)
+    return _tag(source) + serial.to_bytes(SERIAL_ENTRY_BYTES - _TAG_BYTES)
 
 
-def reminded_of(source: Source, reminders: bytes) -> Iterator[int]:
-    """The serials in `reminders` that are meant for this voter."""
+def serials_for(source: Source, serial_entries: bytes) -> Iterator[int]:
+    """The serials in `serial_entries` that are meant for this voter."""
     tag = _tag(source)
-    for at in range(0, len(reminders), REMINDER_BYTES):
-        if reminders.startswith(tag, at):
-            yield int.from_bytes(reminders[at + _TAG_BYTES : at + REMINDER_BYTES])
+    for at in range(0, len(serial_entries), SERIAL_ENTRY_BYTES):
+        if serial_entries.startswith(tag, at):
+            yield int.from_bytes(serial_entries[at + _TAG_BYTES : at + SERIAL_ENTRY_BYTES])
 
 
 def _tag(source: Source) -> bytes:
@@ -112,9 +106,9 @@ class RollbackDetector:
         """True if this voter is known to be rolled back."""
         return self._known.get((node, voter), 0) == ROLLED_BACK
 
-    def reminders(self) -> list[bytes]:
+    def serial_entries(self) -> list[bytes]:
         """A reminder for each voter, of the highest serial that it has shown."""
-        return [reminder(s, serial) for s, serial in self._known.items() if 0 < serial < ROLLED_BACK]
+        return [serial_entry(s, serial) for s, serial in self._known.items() if 0 < serial < ROLLED_BACK]
 
     def new_serials(self) -> dict[Source, int]:
         """The serials that were not remembered before, to be saved."""

@@ -8,8 +8,7 @@ Slots are compared piece by piece, digits as numbers and everything else as text
 `2026-W48`, and `build-7` before `build-12`. A pre-release comes before its release: `v2.0.0-rc1`, `v2.0.0`.
 """
 
-from __future__ import annotations
-
+from polity_cli.consensus.names import described
 from polity_cli.errors import BadInput
 
 MAX_SLOT_BYTES = 32
@@ -27,8 +26,6 @@ _PRE_RELEASE, _END, _TEXT, _NUMBER = range(4)
 def check_slot(slot: str) -> str:
     """Return a usable slot unchanged; raises BadInput."""
     if not slot or len(slot) > MAX_SLOT_BYTES or not is_plain(slot):
-        from polity_cli.consensus.names import described
-
         # Some dashes, digits and blanks look like others.
         wrong = next((described(c) for c in slot if not c.isascii()), "")
         raise BadInput(

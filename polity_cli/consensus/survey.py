@@ -1,23 +1,17 @@
 """A question that a quorum of voters must answer, such as which roles they know. It changes no role."""
 
-from __future__ import annotations
+from collections.abc import Callable, Collection
+from typing import NamedTuple
 
 from polity_cli.consensus import epochs
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.electorate import Electorate, Enrolled
-from polity_cli.consensus.machine import Progress, Step
+from polity_cli.consensus.machine import Codec, Progress, Randomness, Step
 from polity_cli.consensus.operation import Pace
-from polity_cli.record import Record
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
-
-    from polity_cli.consensus.machine import Codec, Draws
-
-    Head = tuple[bytes, bytes, int]
-    """The first fields of a question: attempt, polity and epoch."""
-    Answer = m.RoleList | m.RegisterList | m.TenureList | m.Lease | m.State
+Head = tuple[bytes, bytes, int]
+"""The first fields of a question: attempt, polity and epoch."""
+Answer = m.RoleList | m.RegisterList | m.TenureList | m.Lease | m.State
 
 QUICK_ASKS = 4
 """This many questions make up for lost packets. Gossip also goes to dead nodes: with three of five nodes
@@ -25,7 +19,7 @@ dead, a living one missed 14 of 90 questions."""
 _LONGEST_WAIT = 8
 
 
-class SurveyOutcome(Record):
+class SurveyOutcome(NamedTuple):
     """The answers of a quorum; or fewer, and then the question has failed."""
 
     answers: tuple[Answer, ...]
@@ -33,7 +27,7 @@ class SurveyOutcome(Record):
     may_take_effect: bool = False
 
 
-class Survey(Record):
+class Survey(NamedTuple):
     """The state of a survey. `ask` makes the question from its first fields."""
 
     electorate: Electorate
@@ -70,25 +64,27 @@ class Survey(Record):
         return reply.attempt == self.attempt and self.electorate.node_of(reply.voter) == node
 
 
-def begin(
+def start(
     ask: Callable[[Head], m.Query],
     kind: type[Answer],
     electorate: Electorate,
     *,
     alive: Collection[bytes],
     now_s: float,
-    draws: Draws,
+    rng: Randomness,
     pace: Pace = Pace(),  # noqa: B008 - immutable
 ) -> Step[Survey]:
     """Ask all voters; `kind` is the type of their answers."""
-    return _enter_epoch(Survey(electorate, ask, kind, frozenset(alive), pace), electorate, now_s, draws)
+    return _enter_epoch(Survey(electorate, ask, kind, frozenset(alive), pace), electorate, now_s, rng)
 
 
-def hear(s: Survey, node: str, reply: m.Reply, now_s: float, draws: Draws, codec: Codec) -> Step[Survey]:
+def on_reply(
+    s: Survey, node: str, reply: m.Reply, now_s: float, rng: Randomness, codec: Codec
+) -> Step[Survey]:
     """Take the answer of a node."""
     if not isinstance(reply, s.kind):
-        return epochs.hear(
-            s, node, reply, s.question, lambda s, newer: _enter_epoch(s, newer, now_s, draws), draws, codec
+        return epochs.on_reply(
+            s, node, reply, s.question, lambda s, newer: _enter_epoch(s, newer, now_s, rng), rng, codec
         )
     if reply.attempt != s.attempt or s.electorate.node_of(reply.voter) != node:
         return Step(s)
@@ -101,7 +97,7 @@ def hear(s: Survey, node: str, reply: m.Reply, now_s: float, draws: Draws, codec
 
 
 def wake(
-    s: Survey, now_s: float, draws: Draws, alive: Collection[bytes] | None, codec: Codec | None = None
+    s: Survey, now_s: float, rng: Randomness, alive: Collection[bytes] | None, codec: Codec | None = None
 ) -> Step[Survey]:
     """Ask again, unless too few voters are alive."""
     s = s._replace(has_offered=False, alive=s.alive if alive is None else frozenset(alive))
@@ -126,8 +122,8 @@ def wait_factor(asks: int) -> int:
     return min(2 ** max(0, asks - QUICK_ASKS), _LONGEST_WAIT)
 
 
-def _enter_epoch(s: Survey, electorate: Electorate, now_s: float, draws: Draws) -> Step[Survey]:
-    return _ask(s._replace(electorate=electorate, attempt=draws.id(), answers=(), asks=0), now_s)
+def _enter_epoch(s: Survey, electorate: Electorate, now_s: float, rng: Randomness) -> Step[Survey]:
+    return _ask(s._replace(electorate=electorate, attempt=rng.id(), answers=(), asks=0), now_s)
 
 
 def _ask(s: Survey, now_s: float) -> Step[Survey]:

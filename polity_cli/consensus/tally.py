@@ -5,7 +5,8 @@ because of them. If nothing is certain it returns None or False. A voter without
 anything.
 """
 
-from __future__ import annotations
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 from polity_cli.consensus.acceptor import is_no
 from polity_cli.consensus.ballot import Ballot
@@ -14,16 +15,11 @@ from polity_cli.consensus.horizon import NO_CLAIM
 from polity_cli.consensus.messages import Accept, Prepare, Register, RoleList, RoleQuery, Stand, State
 from polity_cli.consensus.recovery import recover
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.record import Record
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
-
-    States = Mapping[bytes, State]
+States = Mapping[bytes, State]
 
 
-class Chosen(Record):
+class Chosen(NamedTuple):
     """A tenure that is known to be chosen, and its ballot."""
 
     ballot: Ballot

@@ -8,12 +8,12 @@ exists: it skips a term, as if there had been a recall and an election in one. A
 one too, as if it had been filled and emptied.
 """
 
-from __future__ import annotations
+from typing import NamedTuple
 
 from polity_cli.consensus.ballot import ID_BYTES
+from polity_cli.consensus.names import invisible_in
 from polity_cli.consensus.slot import NO_SLOT, is_after
 from polity_cli.errors import BadInput
-from polity_cli.record import Record
 
 MAX_ROLE_BYTES = 128
 MAX_NODE_BYTES = 128
@@ -27,7 +27,7 @@ FORGOTTEN = bytes(4)
 """The claims of vacancies that forgotten roles have begin with this."""
 
 
-class Tenure(Record):
+class Tenure(NamedTuple):
     """A period in which one node holds a role, or none does.
 
     `term` is the fencing token, `holder` a node name or None, and `claim` the id of the operation that made
@@ -61,25 +61,25 @@ class Tenure(Record):
         """True if no node has held the role since it was forgotten, or ever."""
         return self.is_forgotten or not self.term
 
-    def filled_by(self, node: str, claim: bytes, slot: str = NO_SLOT) -> Tenure:
+    def filled_by(self, node: str, claim: bytes, slot: str = NO_SLOT) -> "Tenure":
         """The next tenure, in which `node` holds the role, perhaps for a slot. This one must be a vacancy."""
         after = self.claim + self.after
         return Tenure(self.term + 1, node, claim, after, slot or self.slot, self.slot, self.released)
 
-    def emptied(self, claim: bytes, *, released: bool = False, spares_slot: bool = False) -> Tenure:
+    def emptied(self, claim: bytes, *, released: bool = False, spares_slot: bool = False) -> "Tenure":
         """The next tenure, a vacancy, perhaps as if this one had used no slot."""
         slot = self.after_slot if spares_slot else self.slot
         return Tenure(self.term + 1, None, claim, self.claim, slot, released=released)
 
-    def transferred(self, node: str, claim: bytes) -> Tenure:
+    def transferred(self, node: str, claim: bytes) -> "Tenure":
         """The tenure after the next, in which `node` holds the role. There is no vacancy in between."""
         return self.emptied(claim).filled_by(node, claim)
 
-    def forgotten(self, claim: bytes) -> Tenure:
+    def forgotten(self, claim: bytes) -> "Tenure":
         """The tenure after the next, a vacancy that says that the role is forgotten."""
         return Tenure(self.term + 2, None, claim, claim, self.slot, released=self.released)
 
-    def vacancy_before(self) -> Tenure:
+    def vacancy_before(self) -> "Tenure":
         """The vacancy that this tenure fills."""
         after = self.after[ID_BYTES:]
         return Tenure(self.term - 1, None, self.claim_before, after, self.after_slot, released=self.released)
@@ -130,8 +130,6 @@ def check_name(name: str, what: str, max_bytes: int) -> str:
             hint="letters, digits, punctuation and inner blanks are fine; new lines and tabs are not",
         )
     if name != name.strip():
-        from polity_cli.consensus.names import invisible_in
-
         which = invisible_in(name[0]) or invisible_in(name[-1])
         raise BadInput(
             f"the {what} begins or ends with a blank{f', {which}' if which else ''}: {name!r}",
@@ -147,8 +145,6 @@ def check_role(name: str) -> str:
 
 def check_visible(name: str, what: str) -> str:
     """Return a name without invisible characters unchanged; raises BadInput. Names in use may have some."""
-    from polity_cli.consensus.names import invisible_in
-
     invisible = invisible_in(name)
     if invisible is not None:
         raise BadInput(

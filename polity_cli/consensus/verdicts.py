@@ -7,8 +7,6 @@ outcome is unknown. The exception is a current tenure of the very next term, bec
 one before it.
 """
 
-from __future__ import annotations
-
 from polity_cli.consensus import tally
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.names import composed

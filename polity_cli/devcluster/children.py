@@ -18,8 +18,6 @@ Linux can also signal a child when its parent dies (PR_SET_PDEATHSIG). But it do
 started the child ends, and only the child itself gets the signal.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A local cluster: nodes with a folder each, on a loopback network of their own."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import secrets
@@ -74,7 +72,7 @@ class DevCluster:
         self._network: LoopbackNetwork | None = None
         self._children: Children | None = None
 
-    def __enter__(self) -> DevCluster:
+    def __enter__(self) -> "DevCluster":
         self.start()
         return self
 

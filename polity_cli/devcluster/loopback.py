@@ -11,8 +11,6 @@ Claims keep only clusters apart. Other programs may listen on a port on *all* ad
 by default, so the ports of a network are tried before it is used.
 """
 
-from __future__ import annotations
-
 import itertools
 import socket
 from collections.abc import Iterator

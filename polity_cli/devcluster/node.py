@@ -4,8 +4,6 @@ A node's folder has `serf.json`, `serf.snapshot`, `serf.log`, `voter.log` and `s
 directory. With the snapshot, Serf's logical clocks do not fall back when the agent restarts.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -43,7 +41,7 @@ class DevNode:
         folder: Path,
         settings: Settings,
         children: Children,
-        peers: Callable[[DevNode], Sequence[str]],
+        peers: "Callable[[DevNode], Sequence[str]]",
     ) -> None:
         self.name = name
         self.bind_addr = bind_addr

@@ -1,7 +1,5 @@
 """The settings of a local cluster, and the configuration and environment made from them."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

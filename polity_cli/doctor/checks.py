@@ -3,14 +3,14 @@
 A check is left out if it needs something that an earlier check found missing.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 
 from polity_cli.client.connect import connect_to_agent
 from polity_cli.client.local import known_roles, node_name, tenure_in
 from polity_cli.client.operations import OperationRunner
-from polity_cli.config.settings import namespace_words
+from polity_cli.config.paths import file_of
+from polity_cli.config.settings import Settings, namespace_words
 from polity_cli.doctor.direct import check_direct
 from polity_cli.doctor.electorate import check_electorate, check_holders
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
@@ -25,17 +25,10 @@ from polity_cli.doctor.node import (
 )
 from polity_cli.doctor.tables import check_roles, check_tables, check_voters_table
 from polity_cli.errors import BadConfiguration, BadInput, LedgerError, SerfError
+from polity_cli.serf.client import SerfClient
 from polity_cli.transport.direct import connect
 from polity_cli.transport.port import Node
 from polity_cli.transport.serf_queries import VOTER_TAG
-from polity_cli.voter.schema import file_of
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from polity_cli.config.settings import Settings
-    from polity_cli.serf.client import SerfClient
 
 
 def run_checks(load: Callable[[], Settings]) -> list[Finding]:

@@ -1,25 +1,19 @@
 """Checks which voters answer this node directly, and whether their Serf agents show this node alive."""
 
-from __future__ import annotations
-
 import os
+from collections.abc import Collection, Iterator, Mapping
 from time import monotonic, sleep
 
+from polity_cli.config.paths import file_of
+from polity_cli.config.settings import Settings
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.messages import Fetch
 from polity_cli.doctor.finding import OK, WARN, Finding
+from polity_cli.serf.client import SerfClient
 from polity_cli.transport.direct import AgentLink
 from polity_cli.transport.directory import ASK_STATUS
 from polity_cli.transport.endpoint import Endpoint, tag_name
-from polity_cli.voter.schema import file_of
 from polity_cli.wire import codec
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping
-
-    from polity_cli.config.settings import Settings
-    from polity_cli.serf.client import SerfClient
 
 _TIMEOUT_S = 2.0
 _ASK_AGAIN_S = 0.2

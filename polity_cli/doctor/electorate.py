@@ -1,28 +1,22 @@
 """Checks of the electorate: quorum, enrolment, copied and rolled back ledgers, and holders that are gone."""
 
-from __future__ import annotations
+from collections.abc import Iterator, Mapping, Sequence
 
 from polity_cli.client.broadcast import two_polities
 from polity_cli.client.explain import gone_word, recall_words
 from polity_cli.client.local import known_roles
+from polity_cli.client.operations import OperationRunner
 from polity_cli.client.queries import NOBODY_ANSWERED
-from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.messages import NO_POLITY, Page
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
 from polity_cli.errors import PolityError
 from polity_cli.membership.advice import way_to_spare
+from polity_cli.transport.port import Node
+from polity_cli.voter.ledger import Ledger
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
-
-    from polity_cli.client.operations import OperationRunner
-    from polity_cli.consensus.electorate import Electorate
-    from polity_cli.consensus.messages import Page
-    from polity_cli.transport.port import Node
-    from polity_cli.voter.ledger import Ledger
-
-    # The answer of each node's voter, by the node's name.
-    Present = dict[str, Page]
+# The answer of each node's voter, by the node's name.
+Present = dict[str, Page]
 
 _TIMEOUT_S = 5
 _JOIN = (

@@ -1,20 +1,16 @@
 """The result of a check of `polity doctor`."""
 
-from __future__ import annotations
+from collections.abc import Iterable
+from typing import NamedTuple
 
 from polity_cli.consensus.rollback import way_out
-from polity_cli.record import Record
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 OK = "ok"
 WARN = "warn"
 FAIL = "FAIL"
 
 
-class Finding(Record):
+class Finding(NamedTuple):
     """What a check found: `level` is ok, warn or FAIL; `advice` says what to do unless it is ok.
 
     The names of checks are part of the JSON that docs/json.md promises.

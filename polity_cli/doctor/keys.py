@@ -1,15 +1,10 @@
 """Checks whether a change of Serf's encryption key was left half done. Findings never include a key."""
 
-from __future__ import annotations
+from collections.abc import Iterator
 
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.errors import SerfRequestError, SerfTimeout
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from polity_cli.serf.client import SerfClient
+from polity_cli.serf.client import SerfClient
 
 _TIMEOUT_S = 1.0
 """Enough for 200 nodes. Serf itself would wait 3 s or more for a node that is silent."""

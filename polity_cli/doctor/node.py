@@ -1,32 +1,25 @@
 """Checks of this node: its state directory, its ledger, the hook, and whether its voter answers."""
 
-from __future__ import annotations
-
 import glob
 import os
+from collections.abc import Iterator
 from contextlib import closing, suppress
 from time import monotonic
 from urllib.parse import unquote
 
+from polity_cli.config.paths import file_of
 from polity_cli.config.serf_handler import hook_path
-from polity_cli.config.settings import namespace_words
+from polity_cli.config.settings import Settings, namespace_words
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.messages import NO_POLITY, ROLLED_BACK, Fetch, Page, Refusal
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
 from polity_cli.errors import LedgerError
 from polity_cli.membership.rescue import reports_on
+from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Done, Response
 from polity_cli.transport.direct import AgentLink
 from polity_cli.voter.ledger import Ledger, ledger_path
-from polity_cli.voter.schema import file_of
 from polity_cli.wire import codec
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from polity_cli.config.settings import Settings
-    from polity_cli.serf.client import SerfClient
 
 _VOTER_TIMEOUT_S = 2.0
 _BUSY_TIMEOUT_S = 8.0
@@ -97,7 +90,7 @@ def check_ledger(settings: Settings, node: str, votes: bool) -> Iterator[Finding
     """Whether the ledger is there and intact, and whether its polity came from a rescue."""
     path = ledger_path(settings.state_dir, settings.namespace, node)
     try:
-        ledger = Ledger.open(path, node, create=False)
+        ledger = Ledger.open_existing(path, node)
         if ledger is None:
             advice = "the voter creates it with its first answer" if votes else ""
             yield Finding("ledger", WARN if votes else OK, f"there is none yet at {path}", advice)
@@ -238,7 +231,7 @@ def _check_answer(settings: Settings, node: str, payload: bytes, took_ms: float)
 def own_ledger(settings: Settings, node: str) -> Ledger | None:
     """This node's ledger; None if there is none that can be read."""
     try:
-        return Ledger.open(ledger_path(settings.state_dir, settings.namespace, node), node, create=False)
+        return Ledger.open_existing(ledger_path(settings.state_dir, settings.namespace, node), node)
     except LedgerError:
         return None
 
@@ -250,7 +243,7 @@ def other_voters(settings: Settings, node: str) -> dict[str, bytes]:
     for path in glob.glob(f"{glob.escape(start)}*{end}"):
         name = unquote(path[len(start) : -len(end)], errors="surrogateescape")
         with suppress(LedgerError):
-            ledger = None if name == node else Ledger.open(path, name, create=False)
+            ledger = None if name == node else Ledger.open_existing(path, name)
             if ledger is not None:
                 with closing(ledger):
                     found[name] = ledger.me().voter

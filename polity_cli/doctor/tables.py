@@ -1,23 +1,17 @@
 """Checks whether a program on this node uses the tables of the configuration file."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
+from collections.abc import Collection, Iterator
 
 from polity_cli.client.explain import shell_word
-from polity_cli.config.settings import namespace_words
+from polity_cli.config.paths import file_of
+from polity_cli.config.settings import ReconcileSettings, Settings, namespace_words
 from polity_cli.consensus.names import composed, invisible_in
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.errors import BadInput
 from polity_cli.system.locks import is_locked
-from polity_cli.voter.schema import file_of
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator
-
-    from polity_cli.config.settings import ReconcileSettings, Settings
+from polity_cli.watch.webhook import read_secrets
 
 
 def check_tables(settings: Settings, node: str, handlers: Collection[str]) -> Iterator[Finding]:
@@ -29,8 +23,6 @@ def check_tables(settings: Settings, node: str, handlers: Collection[str]) -> It
         return not has_hook or is_locked(file_of(settings.state_dir, settings.namespace, node, kind))
 
     if settings.watch is not None and settings.watch.secret_file is not None:
-        from polity_cli.watch.webhook import read_secrets
-
         try:
             read_secrets(settings.watch.secret_file)
         except BadInput as error:

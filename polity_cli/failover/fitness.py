@@ -1,17 +1,12 @@
 """The health check `only_if`: a command that decides whether this node may take a role."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess
 from contextlib import suppress
 from time import monotonic
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.config.failover import FailoverPolicy
-
+from polity_cli.config.failover import FailoverPolicy
 
 _KILL_WAIT_S = 0.5
 

@@ -4,11 +4,12 @@ It does what is due now, or when a running `takeover_delay` is over, and ends. S
 handlers about a second late, so a take-over begins a second later than with `polity agent`.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 
+from polity_cli.config.settings import load
+from polity_cli.failover.service import FailoverService
+from polity_cli.system.signals import StopSignal
 from polity_cli.voter.hook_log import log
 
 
@@ -25,9 +26,6 @@ def main() -> None:
 def manage_roles(state_dir: str, namespace: str, event: str) -> int:
     """Run the failover service until the roles are settled; return the exit code."""
     # Imported here so that a failed import is logged, as in the middle of an upgrade.
-    from polity_cli.config.settings import load
-    from polity_cli.failover.service import FailoverService
-    from polity_cli.system.signals import StopSignal
 
     if not os.path.isdir(state_dir):
         return 0  # the node was removed, and another cluster's agent may use its address by now

@@ -10,35 +10,28 @@ kept in memory only, so a restarted manager waits for the whole delay again, whi
 with a clock that includes the machine's sleep, so that observations from before a sleep count as old.
 """
 
-from __future__ import annotations
-
 import re
+from collections.abc import Callable
 from contextlib import suppress
 
 from polity_cli.client.explain import error_of
 from polity_cli.client.local import stored_name
 from polity_cli.client.session import Session
+from polity_cli.config.failover import FailoverPolicy
+from polity_cli.config.settings import Settings
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY
-from polity_cli.consensus.operation import Purpose, Verdict
+from polity_cli.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, SerfError
 from polity_cli.failover import policy as rules
+from polity_cli.failover.fitness import FitnessCheck
 from polity_cli.failover.policy import Action, Observation, RoleView, State
 from polity_cli.failover.schedule import QuerySchedule
+from polity_cli.serf.client import SerfClient
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import should_log
 from polity_cli.wire import electorate_codec
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from polity_cli.config.failover import FailoverPolicy
-    from polity_cli.config.settings import Settings
-    from polity_cli.consensus.electorate import Electorate
-    from polity_cli.consensus.operation import Outcome
-    from polity_cli.consensus.tenure import Tenure
-    from polity_cli.failover.fitness import FitnessCheck
-    from polity_cli.serf.client import SerfClient
 
 _POLL_S = 0.25
 _CHECK_POLL_S = 0.05
@@ -241,7 +234,6 @@ class FailoverManager:
         if not policy.only_if:
             return True
         # Imported only where a role has such a command: without one, a take-over should not wait for it.
-        from polity_cli.failover.fitness import FitnessCheck
 
         check = self._checks.get(role)
         if check is None:

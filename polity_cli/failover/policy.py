@@ -16,17 +16,12 @@ Candidates take turns (`turn_delay_s`). A node whose turn has come learns from i
 node is already acting, and gives that node time to finish.
 """
 
-from __future__ import annotations
-
+from collections.abc import Collection
 from enum import Enum
+from typing import NamedTuple
 
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.record import Record
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection
 
 VACANCY_DELAY_S = 2.0
 UNLISTED_DELAY_S = 10.0
@@ -58,7 +53,7 @@ class Action(Enum):
     ELECT = "stand for the vacant role"
 
 
-class Observation(Record):
+class Observation(NamedTuple):
     """What a node sees of a role at one moment: its newest tenure, and Serf's status of the holder's node.
 
     `status` is None if Serf does not list that node. `register` is what the node's own voter has recorded of
@@ -72,7 +67,7 @@ class Observation(Record):
     previous_holder: str | None = None
 
 
-class RoleView(Record):
+class RoleView(NamedTuple):
     """What a node has observed of a role over time.
 
     `since_s` is when the role entered its state, `observed_s` the last observation, `attempt_s` the last sign

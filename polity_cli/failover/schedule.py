@@ -5,13 +5,8 @@ all voters, so each node asks more rarely the more nodes and roles there are: a 
 flood.
 """
 
-from __future__ import annotations
-
 import os
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection
+from collections.abc import Collection
 
 DEFAULT_INTERVAL_S = 20.0
 _PER_ROLE_S = 2.0

@@ -3,24 +3,17 @@
 A lock file in the state directory makes sure that only one process of a node does so at a time.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable
 from contextlib import closing
 from enum import Enum
 
 from polity_cli.client.connect import connect_to_agent
 from polity_cli.client.local import node_name
+from polity_cli.config.settings import Settings
 from polity_cli.errors import NotFounded, PolityError, SerfAuthError, SerfTimeout, SerfUnreachable
 from polity_cli.failover.manager import FailoverManager
 from polity_cli.system.log import should_log
-from polity_cli.voter.run_locks import lock_failover
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from polity_cli.config.settings import Settings
-    from polity_cli.voter.run_locks import RunLock
+from polity_cli.voter.run_locks import RunLock, lock_failover
 
 _RETRY_S = 2.0
 """The pause after an error, or when another process has the lock."""

@@ -18,24 +18,19 @@ The guard guarantees this, even if any process is killed or the power fails:
 2. Two commands never run at once, whatever their terms.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal
+from collections.abc import Callable, Sequence
 from time import monotonic
+from typing import NamedTuple
 
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import MAX_TERM, check_role, check_visible
 from polity_cli.errors import BadInput, GuardBusy, GuardError, TermRefused
 from polity_cli.fencing import state_file
 from polity_cli.fencing.state_file import GuardState
-from polity_cli.record import Record
 from polity_cli.system import files, locks, processes
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
 
 _LEAST_WAIT_S = 0.2
 """With --wait 0 too, wait until `polity guard --show` has unlocked FILE.running again."""
@@ -58,7 +53,7 @@ _RUNNING_BYTES = 64
 """The fixed length of FILE.running. So a new content needs no room on the disk."""
 
 
-class Running(Record):
+class Running(NamedTuple):
     """The term and the process ID of the running command, each None if unknown."""
 
     term: int | None = None

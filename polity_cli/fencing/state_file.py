@@ -9,17 +9,15 @@ The last line is the CRC-32 of the lines above it. The file is always replaced a
 lock. Writers must hold FILE.lock (`guard.py`).
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat
 from binascii import crc32
 from contextlib import suppress
+from typing import NamedTuple
 
 from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.errors import GuardError
-from polity_cli.record import Record
 from polity_cli.system import files
 from polity_cli.system.text import decoded
 
@@ -29,7 +27,7 @@ _MAX_BYTES = 1024
 """More than a file with the longest role takes."""
 
 
-class GuardState(Record):
+class GuardState(NamedTuple):
     """The highest term that the guard has seen. The role is None until a caller names it."""
 
     term: int

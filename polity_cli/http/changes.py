@@ -5,27 +5,18 @@ reading it costs the other voters nothing. They are asked only about roles whose
 missed, or has no reason for although it is recent: a few roles each time, the others later.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterator, Mapping, Sequence
 from heapq import nlargest
 from itertools import islice
 from time import monotonic, time
+from typing import NamedTuple
 
-from polity_cli.consensus.history import merged
-from polity_cli.consensus.tenure import MAX_TERM
+from polity_cli.client.session import Session
+from polity_cli.consensus.history import HistoryEntry, merged
+from polity_cli.consensus.tenure import MAX_TERM, Tenure
 from polity_cli.errors import NoQuorum
-from polity_cli.record import Record
-from polity_cli.run.slots import slot_runs
+from polity_cli.run.slots import SlotRun, slot_runs
 from polity_cli.system.clock import utc
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
-
-    from polity_cli.client.session import Session
-    from polity_cli.consensus.history import HistoryEntry
-    from polity_cli.consensus.tenure import Tenure
-    from polity_cli.run.slots import SlotRun
 
 MAX_CHANGES = 20
 CHANGES_OF_ROLE = 5
@@ -44,7 +35,7 @@ _BRIEF_S = 60
 """A vacancy that ends so soon belongs to the change after it: somebody took the role from a dead holder."""
 
 
-class Change(Record):
+class Change(NamedTuple):
     """A role that changed hands. `at` is in seconds since 1970, and `previous_holder` None if not known."""
 
     role: str

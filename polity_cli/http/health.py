@@ -1,7 +1,5 @@
 """`GET /health`: 200 if this node's voter can answer; `GET /ready`: 200 if a quorum of voters does."""
 
-from __future__ import annotations
-
 import json
 import os
 from functools import partial
@@ -9,14 +7,11 @@ from functools import partial
 from polity_cli.errors import LedgerError
 from polity_cli.http.future import Future, complete
 from polity_cli.http.holding import VALID_S
+from polity_cli.http.role_reader import RoleReader
 from polity_cli.http.server import Response
 from polity_cli.system.clock import boottime_s
 from polity_cli.transport.worker import Worker
 from polity_cli.voter.ledger import Ledger
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.http.role_reader import RoleReader
 
 _VALID_S = 1.0
 _HANGS_S = 2.0
@@ -77,7 +72,7 @@ def answer(error: str) -> Response:
 
 def _check(path: str, node: str) -> Response:
     try:
-        ledger = Ledger.open(path, node, create=False)
+        ledger = Ledger.open_existing(path, node)
         if ledger is None:
             return answer(f"the ledger {path} is missing")
         try:

@@ -10,20 +10,16 @@ the nodes must run at most a tenth too fast or too slow, which is also the most 
 it corrects them (adjtimex(2)).
 """
 
-from __future__ import annotations
+from typing import NamedTuple
 
-from polity_cli.record import Record
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.tenure import Tenure
 
 VALID_S = 2.0
 WAIT_S = 2.5
 """More than VALID_S by the ratio of the fastest clock and the slowest, 1.1 / 0.9."""
 
 
-class Known(Record):
+class Known(NamedTuple):
     """The newest tenure of a role that a quorum reported, by a reading that began at `begun_s`.
 
     `free_s` is the end of the first reading that showed the end of all earlier holders.

@@ -4,19 +4,14 @@ Otherwise a holder would wait again, and load balancers would take its service a
 good for one start of the machine, since `boottime_s` begins anew with the next. Without it the holder waits.
 """
 
-from __future__ import annotations
-
 import json
+from collections.abc import Mapping
 from contextlib import suppress
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.http.holding import Known
 from polity_cli.system.clock import boot_id
 from polity_cli.system.files import replace
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 
 class Memory:

@@ -4,31 +4,25 @@ Samples show only what a quorum has just confirmed. The library is imported when
 it takes memory that few agents need.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from bisect import bisect_left
+from collections.abc import Iterable, Iterator
 from datetime import datetime
 from functools import partial
 from itertools import islice
 from time import monotonic
+from typing import Any
 
+from prometheus_client.core import GaugeMetricFamily, Metric
+
+from polity_cli.config.paths import file_of
+from polity_cli.config.settings import Settings
+from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.errors import BadConfiguration, LedgerError
 from polity_cli.version import __version__
 from polity_cli.voter.ledger import Ledger, ledger_path
-from polity_cli.voter.schema import file_of
 from polity_cli.watch.outbox import pending_changes
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-    from typing import Any
-
-    from prometheus_client.core import GaugeMetricFamily, Metric
-
-    from polity_cli.config.settings import Settings
-    from polity_cli.consensus.operation import Purpose, Verdict
 
 _MAX_ROLES = 1000
 """Programs may invent a role each day, and Prometheus keeps each name for long."""
@@ -122,7 +116,7 @@ class Metrics:
         """Whether SQLite finds no fault in the ledger. Reading a large one takes time, so ask rarely."""
         if self._checked_at_s is None or monotonic() - self._checked_at_s > _CHECK_EVERY_S:
             try:
-                ledger = Ledger.open(path, node, create=False)
+                ledger = Ledger.open_existing(path, node)
                 self._is_healthy = ledger is not None and not ledger.check()
                 if ledger is not None:
                     ledger.close()

@@ -1,10 +1,7 @@
 """Reads an HTTP request, as far as a server needs it whose answers depend on the path alone."""
 
-from __future__ import annotations
-
+from typing import NamedTuple
 from urllib.parse import unquote_to_bytes, urlsplit
-
-from polity_cli.record import Record
 
 METHODS = ("GET", "HEAD", "OPTIONS")
 
@@ -17,7 +14,7 @@ class BadRequest(Exception):
         self.status = status
 
 
-class Request(Record):
+class Request(NamedTuple):
     """`path` is as sent, without the query. `folder` is its beginning, such as `/role/`, and `name` the rest,
     decoded."""
 

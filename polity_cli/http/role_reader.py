@@ -4,31 +4,24 @@ A role is read when somebody asks for it, and at most once a second however many
 nothing more than that, and an agent that nobody asks costs nothing at all.
 """
 
-from __future__ import annotations
-
 import threading
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from time import monotonic
 
 from polity_cli.client.connect import open_session
 from polity_cli.client.local import current_form, only_look_alike
+from polity_cli.client.session import Session
+from polity_cli.config.paths import file_of
+from polity_cli.config.settings import Settings
 from polity_cli.consensus.names import forms_of
-from polity_cli.consensus.tenure import VACANT
+from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import BadInput, LedgerError, NoQuorum
 from polity_cli.http.future import Future
 from polity_cli.http.holding import Known, updated
 from polity_cli.http.memory import Memory
 from polity_cli.system.clock import boottime_s, utc
-from polity_cli.system.log import should_log
-from polity_cli.voter.schema import file_of
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
-
-    from polity_cli.client.session import Session
-    from polity_cli.config.settings import Settings
-    from polity_cli.consensus.tenure import Tenure
+from polity_cli.system.log import logger, should_log
 
 _TIMEOUT_S = 1.5
 """An answer that takes longer is hardly worth anything to a load balancer."""
@@ -62,13 +55,12 @@ class RoleReader:
     `failed_s`.
     """
 
-    def __init__(self, settings: Settings, log: Callable[[str], None]) -> None:
+    def __init__(self, settings: Settings) -> None:
         self.known: dict[str, Known] = {}
         self.dates: dict[str, tuple[int, str | None]] = {}
         self.read_s = self.failed_s = float("-inf")
         self.problem = ""
         self._settings = settings
-        self._log = log
         self._failures = 0
         self._no_list_until_s = 0.0
         self._memory: Memory | None = None
@@ -137,7 +129,7 @@ class RoleReader:
     def _read(self, session: Session, batch: _Batch) -> None:
         self._read_tenures(session, batch.roles)
         if self._failures:
-            self._log("the voters answer again, and HTTP with them")
+            logger.warning("the voters answer again, and HTTP with them")
         self._failures, self.problem, self.failed_s = 0, "", float("-inf")
         while len(self.known) > _MAX_KNOWN:
             oldest = min(self.known, key=lambda role: self.known[role].begun_s)
@@ -189,7 +181,7 @@ class RoleReader:
         self.failed_s = boottime_s()
         self._failures += 1
         if should_log(self._failures):
-            self._log(f"HTTP clients cannot be told who holds a role: {self.problem}")
+            logger.warning(f"HTTP clients cannot be told who holds a role: {self.problem}")
 
 
 def _tenure(session: Session, role: str, timeout_s: float = _TIMEOUT_S) -> Tenure:

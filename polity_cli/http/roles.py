@@ -1,23 +1,16 @@
 """`GET /role/NAME`: 200 on the node that holds a role, 503 on every other."""
 
-from __future__ import annotations
-
 import json
 
 from polity_cli.consensus.names import composed
-from polity_cli.consensus.tenure import check_role
+from polity_cli.consensus.tenure import Tenure, check_role
 from polity_cli.errors import BadInput
 from polity_cli.http.future import Future
-from polity_cli.http.holding import VALID_S, holds, is_valid
+from polity_cli.http.holding import VALID_S, Known, holds, is_valid
 from polity_cli.http.request import BadRequest
+from polity_cli.http.role_reader import RoleReader
 from polity_cli.http.server import REPEAT_S, Response
 from polity_cli.system.clock import boottime_s
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.consensus.tenure import Tenure
-    from polity_cli.http.holding import Known
-    from polity_cli.http.role_reader import RoleReader
 
 _REFRESH_S = 0.75
 """A reading of this age is still good, but a new one begins."""

@@ -1,7 +1,7 @@
 """A small HTTP server in a thread of its own, which only answers GET, HEAD and OPTIONS.
 
     routes = {"/health": health, "/role/": role}     # each a function (str) -> Response
-    server = Server("127.0.0.1", 7380, routes, log)
+    server = Server("127.0.0.1", 7380, routes)
     threading.Thread(target=server.run).start()
     server.stop()
 
@@ -22,29 +22,21 @@ Load balancers ask the same again and again, each time by a new connection. Thre
   that have come meanwhile.
 """
 
-from __future__ import annotations
-
 import select
 import socket
 import threading
 import time
+from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import closing, suppress
 from http import HTTPStatus
+from typing import NamedTuple
 
-from polity_cli.c_modules import CSocket
 from polity_cli.http.future import Future
-from polity_cli.http.request import METHODS, BadRequest, parse
-from polity_cli.record import Record
+from polity_cli.http.request import METHODS, BadRequest, Request, parse
 from polity_cli.system.clock import boottime_s
-from polity_cli.system.log import should_log
+from polity_cli.system.log import logger, should_log
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterator, Mapping
-
-    from polity_cli.http.request import Request
-
-    Route = Callable[[str], "Response | Future[Response]"]
+Route = Callable[[str], "Response | Future[Response]"]
 
 REPEAT_S = 0.1
 """A response may be sent for so long after the function has returned it."""
@@ -69,7 +61,7 @@ _SAVED_S = 0.1
 """How much rest an idle server saves up. It answers the next clients without a rest until that is used."""
 
 
-class Response(Record):
+class Response(NamedTuple):
     """`headers` are added to those that every response has."""
 
     status: int
@@ -78,10 +70,10 @@ class Response(Record):
     headers: tuple[tuple[str, str], ...] = ()
 
 
-class _Client(Record):
+class _Client(NamedTuple):
     """`talk` yields what it has to wait for: an event of epoll, or a response."""
 
-    connection: CSocket
+    connection: socket.socket
     talk: Iterator[int | Future[Response]]
     begun_s: float
 
@@ -94,11 +86,9 @@ class Server:
         host: str,
         port: int,
         routes: Mapping[str, Route],
-        log: Callable[[str], None],
     ) -> None:
         self._address = (host, port)
         self._routes = routes
-        self._log = log
         self._errors = 0
         self._stopping = threading.Event()
         self._poll = select.epoll()
@@ -119,18 +109,20 @@ class Server:
                     failures += 1
                     if should_log(failures):
                         place = _place(*self._address)
-                        self._log(f"cannot answer HTTP at {place}, trying again: {error.strerror or error}")
+                        logger.warning(
+                            f"cannot answer HTTP at {place}, trying again: {error.strerror or error}"
+                        )
                     self._stopping.wait(_RETRY_S)
                     continue
                 with closing(listener):
-                    self._log(f"answering HTTP at http://{_place(*listener.getsockname()[:2])}/")
+                    logger.warning(f"answering HTTP at http://{_place(*listener.getsockname()[:2])}/")
                     self._serve(listener)
 
     def stop(self) -> None:
         """End all connections within a second. Does not wait for that."""
         self._stopping.set()
 
-    def _serve(self, listener: CSocket) -> None:
+    def _serve(self, listener: socket.socket) -> None:
         self._poll.register(listener, select.EPOLLIN)
         rests_until_s, used_s = 0.0, time.thread_time()
         while not self._stopping.is_set():
@@ -153,13 +145,13 @@ class Server:
         while self._waiting:
             self._end(self._oldest())
 
-    def _accept(self, listener: CSocket) -> None:
+    def _accept(self, listener: socket.socket) -> None:
         """Take the clients that have come. Most of them get their response at once."""
         for _ in range(_MAX_WAITING):
             try:
                 # `accept` makes two enums for each client, in a tenth of the time of a check.
                 file, _ = listener._accept()  # type: ignore[attr-defined]
-                connection = CSocket(listener.family, listener.type, 0, file)
+                connection = socket.socket(listener.family, listener.type, 0, file)
             except BlockingIOError:
                 return
             except OSError:
@@ -169,7 +161,7 @@ class Server:
             if head is not None:
                 self._go_on(_Client(connection, self._talk(connection, head), time.monotonic()))
 
-    def _repeat(self, connection: CSocket) -> bytes | None:
+    def _repeat(self, connection: socket.socket) -> bytes | None:
         """Answer a client if another one has just asked the same. Otherwise return what it has sent."""
         try:
             head = connection.recv(_MAX_HEAD, socket.MSG_DONTWAIT)
@@ -215,7 +207,7 @@ class Server:
         self._waiting.pop(client.connection.fileno(), None)
         client.connection.close()
 
-    def _talk(self, connection: CSocket, head: bytes) -> Iterator[int | Future[Response]]:
+    def _talk(self, connection: socket.socket, head: bytes) -> Iterator[int | Future[Response]]:
         """Take a request that begins with `head`, and answer it."""
         while b"\r\n\r\n" not in head and len(head) <= _MAX_HEAD:
             try:
@@ -257,7 +249,7 @@ class Server:
         except Exception as error:  # noqa: BLE001 - a bug in one answer must not end the others
             self._errors += 1
             if should_log(self._errors):
-                self._log(f"cannot answer {head[:80]!r}: {type(error).__name__}: {error}")
+                logger.warning(f"cannot answer {head[:80]!r}: {type(error).__name__}: {error}")
             return _encoded(Response(500, body=b"polity has failed; its log says why\n"), method)
 
     def _keep(self, head: bytes, answer: bytes, called_s: float) -> None:
@@ -276,12 +268,12 @@ class Server:
         raise BadRequest(404, "there is nothing here")
 
 
-def _listen(host: str, port: int) -> CSocket:
+def _listen(host: str, port: int) -> socket.socket:
     """Listen at an address. Raises OSError."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     both = host == "::" and socket.has_dualstack_ipv6()
     server = socket.create_server((host, port), family=family, backlog=_MAX_WAITING, dualstack_ipv6=both)
-    listener = CSocket(family, socket.SOCK_STREAM, 0, server.detach())
+    listener = socket.socket(family, socket.SOCK_STREAM, 0, server.detach())
     listener.setblocking(False)
     # The kernel reports a client once it has sent something, so most requests are there at once.
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 1)

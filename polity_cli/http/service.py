@@ -1,11 +1,11 @@
 """What `polity agent` does with the table [http]: each path, and the function that answers it."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from contextlib import closing, suppress
 
+from polity_cli.config.paths import file_of
+from polity_cli.config.settings import Settings
 from polity_cli.consensus.messages import Announce
 from polity_cli.consensus.names import composed
 from polity_cli.errors import LedgerError
@@ -15,32 +15,24 @@ from polity_cli.http.metrics import Durations
 from polity_cli.http.role_reader import RoleReader
 from polity_cli.http.roles import Roles
 from polity_cli.http.server import Server
-from polity_cli.serf.types import UserEvent
+from polity_cli.serf.types import Event, UserEvent
+from polity_cli.system.log import logger
 from polity_cli.transport.listener import listen_locally
 from polity_cli.transport.outcomes import reports
 from polity_cli.voter.ledger import Ledger
-from polity_cli.voter.schema import file_of
 from polity_cli.wire import codec
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from polity_cli.config.settings import Settings
-    from polity_cli.serf.types import Event
 
 
 class HttpService:
     """Call `run` in a thread of its own, and the other methods in any other."""
 
-    def __init__(self, settings: Settings, log: Callable[[str], None]) -> None:
+    def __init__(self, settings: Settings) -> None:
         assert settings.http is not None
         self._namespace = settings.namespace
         self._state_dir = settings.state_dir
-        self._log = log
         self._durations = Durations()
         self._counting: threading.Thread | None = None
-        self._reader = RoleReader(settings, log)
+        self._reader = RoleReader(settings)
         self._roles = Roles(self._reader)
         self._health = Health()
         routes = web.routes(settings, self._durations) | {
@@ -48,7 +40,7 @@ class HttpService:
             "/health": self._health.answer,
             "/ready": Readiness(self._reader).answer,
         }
-        self._server = Server(settings.http.host, settings.http.port, routes, log)
+        self._server = Server(settings.http.host, settings.http.port, routes)
 
     def run(self) -> None:
         threading.Thread(target=self._reader.run, name="http-reader", daemon=True).start()
@@ -77,13 +69,12 @@ class HttpService:
                 for report in reports(receiver):
                     self._durations.add(*report)
         except OSError as error:
-            self._log(f"the metrics count no operations, because the socket {path} fails: {error}")
+            logger.warning(f"the metrics count no operations, because the socket {path} fails: {error}")
 
     def _read_held(self, node: str, path: str) -> None:
         """Have the roles of this node read before a client asks, since a new holder waits from then on."""
         with suppress(LedgerError):
             ledger = Ledger.open(path, node)
-            assert ledger is not None
             with closing(ledger):
                 registers = ledger.registers(limit=-1)
             held = {composed(role) for role, known in registers if role and known.tenure.holder == node}

@@ -4,29 +4,22 @@ The voters are asked only when a client asks. One answer serves all clients for 
 matter how many browsers show the page.
 """
 
-from __future__ import annotations
-
 import json
 import threading
+from collections.abc import Mapping
 from time import monotonic, thread_time, time
+from typing import NamedTuple
 
 from polity_cli.client.connect import open_session
 from polity_cli.client.local import known_roles, tenure_in
+from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
+from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, PolityError, TwoPolities
 from polity_cli.http.changes import Changes
 from polity_cli.membership.advice import summary
 from polity_cli.membership.voters import voter_list
-from polity_cli.record import Record
 from polity_cli.system.clock import utc
-from polity_cli.system.memory import return_memory
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from polity_cli.client.session import Session
-    from polity_cli.config.settings import Settings
-    from polity_cli.consensus.tenure import Tenure
 
 _FRESH_S = 2.0
 _STALE_S = 14.0
@@ -44,7 +37,7 @@ _ONCE_ROLES_S = 30.0
 _VOTERS_S = 2.0
 
 
-class View(Record):
+class View(NamedTuple):
     """What `GET /status` answers (docs/json.md), as an object and as JSON."""
 
     data: dict[str, object]
@@ -74,7 +67,6 @@ class Status:
                 self._view = View({}, b"")  # the old one goes first, as they are large with many roles
                 data = self._ask()
                 self._view = View(data, _as_json(data, self._roles))
-                return_memory()
                 before_s, self._took_s = self._took_s, thread_time() - begun_s
                 usual_s = min(before_s, self._took_s)  # a single look may have much to catch up on
                 pause_s = max(_FRESH_S, min(usual_s / _SHARE, _STALE_S), usual_s / _LARGEST_SHARE)

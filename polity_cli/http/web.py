@@ -1,21 +1,14 @@
 """The page that shows the cluster, and the data behind it: the files of `page/`, `/status` and `/metrics`."""
 
-from __future__ import annotations
-
 import os
 import threading
+from collections.abc import Callable
 
+from polity_cli.config.settings import Settings
 from polity_cli.http.future import Future, complete
 from polity_cli.http.metrics import Durations, Metrics
-from polity_cli.http.server import Response
+from polity_cli.http.server import Response, Route
 from polity_cli.http.status import Status
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from polity_cli.config.settings import Settings
-    from polity_cli.http.server import Route
 
 METRICS = "text/plain; version=0.0.4; charset=utf-8"
 _FILES = {

@@ -1,13 +1,8 @@
 """What the voters' state means: the answer of `polity voters`, with advice."""
 
-from __future__ import annotations
-
+from polity_cli.consensus.electorate import Electorate, Roll
 from polity_cli.consensus.rollback import way_out
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.consensus.electorate import Electorate, Roll
-    from polity_cli.membership.voters import VoterList
+from polity_cli.membership.voters import VoterList
 
 
 def summary(found: VoterList) -> dict[str, object]:

@@ -4,15 +4,10 @@ A node counts as left if a quorum saw it leave and not come back. Any two quorum
 quorum knows of each return that another quorum has seen.
 """
 
-from __future__ import annotations
-
+from polity_cli.client.session import Session
 from polity_cli.serf.types import Response
 from polity_cli.transport.serf_queries import RELAY_FACTOR
 from polity_cli.voter.departures import NO, YES, query_name
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.client.session import Session
 
 _TIMEOUTS_S = (1.0, 10.0)
 """Serf does not repeat a lost query, and hooks on a busy machine may need many seconds."""

@@ -6,30 +6,25 @@ the terms as fencing tokens remember them. Then the node's ledger is set aside a
 The new voter belongs to no polity, and the other polity enrols it like any new node.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from time import gmtime, strftime
+from typing import NamedTuple
 
 from polity_cli.client.broadcast import deadline_of, left
 from polity_cli.client.local import known_roles, tenure_in
+from polity_cli.client.session import Session
 from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import LedgerError, NoQuorum, Unfit
 from polity_cli.membership.rescue import reports_on
-from polity_cli.record import Record
 from polity_cli.system import files
 from polity_cli.voter.backup import replace_voter
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.client.session import Session
-    from polity_cli.consensus.tenure import Tenure
 
 _ROLL_CALL_S = 3.0
 
 
-class RoleState(Record):
+class RoleState(NamedTuple):
     """The latest known tenure of a role. `source` is "quorum" if it was decided now, else "ledger"."""
 
     role: str
@@ -37,7 +32,7 @@ class RoleState(Record):
     source: str
 
 
-class Inventory(Record):
+class Inventory(NamedTuple):
     """What a node gives up when it leaves its polity.
 
     `same` and `others` are the nodes that answered, of this polity and of another one.
@@ -50,7 +45,7 @@ class Inventory(Record):
     others: tuple[str, ...]
 
 
-class Kept(Record):
+class Kept(NamedTuple):
     """The files with the old ledger and with the list of its roles."""
 
     ledger: str

@@ -16,28 +16,25 @@ processes. Its modification time shows when the last check was. Serf forgets abs
 it restarts; then only the voters know who left (`departures.py`).
 """
 
-from __future__ import annotations
-
+import json
 import os
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from time import time
+from typing import NamedTuple
 
+from polity_cli.client.session import Session
+from polity_cli.config.paths import file_of
+from polity_cli.config.settings import ReconcileSettings
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.enrolment import MOST_VOTERS
 from polity_cli.errors import BadInput
+from polity_cli.membership import voters
 from polity_cli.membership.departures import has_left
-from polity_cli.record import Record
+from polity_cli.membership.voters import VoterList
+from polity_cli.system import locks
 from polity_cli.transport.port import Node
 from polity_cli.voter.departures import Departures
-from polity_cli.voter.schema import file_of
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable
-
-    from polity_cli.client.session import Session
-    from polity_cli.config.settings import ReconcileSettings
-    from polity_cli.consensus.electorate import Electorate
-    from polity_cli.membership.voters import VoterList
 
 _TIMEOUT_S = 120.0
 # One node at a time changes the electorate: each waits this long for every node whose turn is earlier.
@@ -50,7 +47,7 @@ _UNWATCHED_S = 300.0
 """After this long without a check, grace periods begin anew: the cluster may be starting node by node."""
 
 
-class Absences(Record):
+class Absences(NamedTuple):
     """Nodes that have left or failed: name, status, and when that was first seen, in Unix time."""
 
     seen: tuple[tuple[str, str, float], ...] = ()
@@ -59,13 +56,13 @@ class Absences(Record):
     def left(self) -> frozenset[str]:
         return frozenset(node for node, status, _ in self.seen if status == "left")
 
-    def after(self, pause_s: float) -> Absences:
+    def after(self, pause_s: float) -> "Absences":
         """The absences that still count if the last check was `pause_s` seconds ago."""
         if abs(pause_s) <= _UNWATCHED_S:
             return self
         return Absences(tuple(absence for absence in self.seen if absence[1] != "left"))
 
-    def look(self, nodes: Iterable[Node], now_s: float) -> Absences:
+    def look(self, nodes: Iterable[Node], now_s: float) -> "Absences":
         """The absences among these nodes, without the nodes that came back."""
         before = {(node, status): since for node, status, since in self.seen}
         gone = [(node.name, node.status) for node in nodes if node.status in ("left", "failed")]
@@ -131,8 +128,6 @@ def _wait_for_turn(
     session: Session, electorate: Electorate, gone: frozenset[str], wait: Callable[[float], bool]
 ) -> VoterList | None:
     """Let the nodes before this one make the change. Returns None if they do, or if none is needed."""
-    from polity_cli.membership import voters
-
     voter = b"" if session.ledger is None else session.ledger.me().voter
     while is_due(electorate, session.members(), session.node, voter, gone):
         if wait(_TURN_S * _turn(electorate, session) + _CHANGE_S * electorate.is_joint):
@@ -149,8 +144,6 @@ def _wait_for_turn(
 
 def _match(session: Session, found: VoterList, gone: frozenset[str], log: Callable[[str], None]) -> bool:
     """Change the electorate to match the cluster; True if it was changed."""
-    from polity_cli.membership import voters
-
     # If removing the absent nodes is not possible, the other changes may still be.
     for removed in (gone, frozenset()):
         wish = voters.wish_to_sync(session, found, gone=removed)
@@ -226,8 +219,6 @@ def reconcile_until_settled(
 
 def take_charge(session: Session, state_dir: str) -> int | None:
     """Lock the file by which the hook sees that a process keeps checking. None if another one has it."""
-    from polity_cli.system import locks
-
     path = file_of(state_dir, session.namespace, session.node, "reconciled")
     with suppress(OSError):
         return locks.acquire(path, _LOCK_TIMEOUT_S)
@@ -270,8 +261,6 @@ def _look(session: Session, voters: Collection[str], state_dir: str, now_s: floa
 
 
 def _read(path: str, now_s: float) -> Absences:
-    import json
-
     try:
         with open(path, encoding="utf-8") as file:
             seen = Absences(tuple((str(n), str(s), float(at)) for n, s, at in json.load(file)))
@@ -281,8 +270,6 @@ def _read(path: str, now_s: float) -> Absences:
 
 
 def _write(path: str, absences: Absences) -> None:
-    import json
-
     with suppress(OSError):
         with open(f"{path}.new", "w", encoding="utf-8") as file:
             json.dump(absences.seen, file)

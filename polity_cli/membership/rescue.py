@@ -16,39 +16,33 @@ other copy of a ledger, it may therefore be put back, which undoes the rescue. T
 node was enrolled since, and no resource has seen a term of the new polity.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import pwd
 import socket
+from collections.abc import Iterable
 from contextlib import closing, suppress
 from time import gmtime, strftime
+from typing import NamedTuple
 
-from polity_cli.client.broadcast import SystemDraws
+from polity_cli.client.broadcast import SystemRandomness
 from polity_cli.consensus import rescue as rules
+from polity_cli.consensus.acceptor import VoterIdentity
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.machine import Randomness
 from polity_cli.consensus.messages import NO_POLITY, Register
 from polity_cli.consensus.names import composed, forms_of
 from polity_cli.consensus.tenure import ELECTORATE, check_role
 from polity_cli.errors import BadInput, LedgerError, PolityError, Unfit
-from polity_cli.record import Record
 from polity_cli.system import files
 from polity_cli.voter.backup import copy_ledger, ledgers_in
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import electorate_codec
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from polity_cli.consensus.acceptor import VoterIdentity
-    from polity_cli.consensus.electorate import Electorate
-    from polity_cli.consensus.machine import Draws
-
 _STAMP = "%Y%m%dT%H%M%SZ"
 
 
-class Remembered(Record):
+class Remembered(NamedTuple):
     """The newest tenure of a role in a ledger.
 
     `known` is "confirmed", "accepted" or "promised". The ballots serve to compare ledgers.
@@ -62,7 +56,7 @@ class Remembered(Record):
     promised: str
 
 
-class Memory(Record):
+class Memory(NamedTuple):
     """The content of a ledger."""
 
     path: str
@@ -72,7 +66,7 @@ class Memory(Record):
     roles: tuple[Remembered, ...]
 
 
-class Rescued(Record):
+class Rescued(NamedTuple):
     """A ledger before and after a rescue.
 
     `kept` is the copy of the old one, `record` the file with the record.
@@ -121,7 +115,7 @@ def carry_out(
     *,
     also: Iterable[str] = (),
     jump: int = rules.TERM_JUMP,
-    draws: Draws | None = None,
+    rng: Randomness | None = None,
 ) -> Rescued:
     """Make the voter of this ledger the only voter of a new polity. Raises Unfit and BadInput."""
     also = [check_role(role) for role in also]
@@ -146,7 +140,7 @@ def carry_out(
             # A known role needs no second one beside it, under another form of its name.
             also=[composed(role) for role in also if not forms_of(role, registers)],
             jump=jump,
-            draws=draws or SystemDraws(),
+            rng=rng or SystemRandomness(),
             codec=electorate_codec,
         )
         mark = f"rescue-{strftime(_STAMP, now)}-{new.me.polity.hex()}"
@@ -192,7 +186,7 @@ def _missing(state_dir: str, namespace: str) -> Unfit:
 
 
 def _open(path: str, node: str) -> Ledger:
-    ledger = Ledger.open(path, node, create=False)
+    ledger = Ledger.open_existing(path, node)
     if ledger is None:
         folder, name = os.path.split(path)
         raise Unfit(

@@ -5,30 +5,23 @@ decides the change (`consensus/reconfiguration.py`). Other nodes may change the 
 change that is under way is completed first, and the wish is then applied to the new electorate.
 """
 
-from __future__ import annotations
+from collections.abc import Collection, Iterable
+from typing import NamedTuple
 
 from polity_cli.client.broadcast import deadline_of, left, two_polities
 from polity_cli.client.explain import blocked, change_in_doubt, error_of_change
+from polity_cli.client.session import Session
 from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
 from polity_cli.consensus.enrolment import Wish, wish_of
-from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.consensus.messages import NO_POLITY, Page
 from polity_cli.consensus.names import known_as
-from polity_cli.consensus.quorum import QuorumPercentage
+from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
 from polity_cli.consensus.rollback import way_out
 from polity_cli.errors import BadInput, Unfit
-from polity_cli.record import Record
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
-
-    from polity_cli.client.session import Session
-    from polity_cli.consensus.messages import Page
-    from polity_cli.consensus.quorum import QuorumRule
 
 
-class VoterStatus(Record):
+class VoterStatus(NamedTuple):
     """A node that is enrolled, or that answers as a voter without being enrolled. The voter's id is in hex.
 
     `status` is the node's status in Serf, or "unknown". `answers` is true if its voter answered just now.
@@ -46,7 +39,7 @@ class VoterStatus(Record):
     set_back: bool = False
 
 
-class VoterList(Record):
+class VoterList(NamedTuple):
     """The electorate and the state of its voters.
 
     `present` has the nodes that answered, with their voter ids.
@@ -66,7 +59,7 @@ class VoterList(Record):
         return min(roll.count(present) - roll.q for roll in self.electorate.rolls)
 
 
-class Plan(Record):
+class Plan(NamedTuple):
     """The effect of a wish: the current and the new roll, and how many voters of each answer now."""
 
     electorate: Electorate
@@ -86,7 +79,7 @@ class Plan(Record):
         return max(0, self.target.q - self.answer_after)
 
 
-class Changed(Record):
+class Changed(NamedTuple):
     """The electorate after a change, and the roles that were carried over to it."""
 
     electorate: Electorate
@@ -214,7 +207,7 @@ def carry_out(
     found: VoterList,
     *,
     timeout_s: float,
-    patient: bool = False,
+    retry: bool = False,
     may_block: bool = False,
 ) -> Changed:
     """Change the electorate, or complete a change that is under way; a quorum always confirms the result.
@@ -242,7 +235,7 @@ def carry_out(
                     continue
                 raise (change_in_doubt() if in_doubt else blocked(planned.answer_after, target.n, target.q))
         outcome = session.operations.change(
-            electorate, target, node=session.node, timeout_s=left(deadline), patient=patient
+            electorate, target, node=session.node, timeout_s=left(deadline), retry=retry
         )
         session.adopt(outcome.electorate)
         carried = outcome.carried or carried

@@ -1,23 +1,16 @@
 """The command of a run, and all processes that it has started, also in other groups and sessions."""
 
-from __future__ import annotations
-
 import os
+import signal
+from collections.abc import Iterable
 from contextlib import suppress
 from math import inf
 
-from polity_cli.c_modules import signal
+from polity_cli.run.parent_death import ParentDeathSignal
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
+from polity_cli.system.signals import STOP_SIGNALS
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from polity_cli.run.parent_death import ParentDeathSignal
-
-ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
-"""These signals ask a command to end."""
 KILL_TAKES_S = 1.0
 """A process that still runs this long after KILL belongs to another user, or hangs in a disk operation."""
 
@@ -64,7 +57,7 @@ class Command:
         if number == signal.SIGTERM:
             self._term_sent_s = boottime_s()
         is_allowed = processes.signal_group(self.pid, number)
-        if number in ENDING:
+        if number in STOP_SIGNALS:
             self.was_asked_to_end = True
             processes.signal_group(self.pid, signal.SIGCONT)  # a stopped process would not handle it
         return is_allowed

@@ -1,19 +1,13 @@
 """Asks a quorum again and again whether this node still holds the role."""
 
-from __future__ import annotations
-
 import os
 import threading
 from contextlib import suppress
 
+from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
-from polity_cli.run.held_role import LONGEST_ASK_S
+from polity_cli.run.held_role import LONGEST_ASK_S, HeldRole
 from polity_cli.system.clock import boottime_s
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.consensus.tenure import Tenure
-    from polity_cli.run.held_role import HeldRole
 
 _READ_LEDGER_S = 0.5
 ANSWERED = b"\0"

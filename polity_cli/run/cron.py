@@ -5,8 +5,6 @@ zone of cron. The slot is written in UTC, because the end of summer time repeats
 with the same line and the same time zone get the same slot, even if they start at different times.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from datetime import UTC, datetime, timedelta, tzinfo

@@ -37,20 +37,16 @@ unless the command of the tenure just before its own is known to have ended. The
 older command is not enough, because the remaining voters may not know of a later one.
 """
 
-from __future__ import annotations
+from typing import NamedTuple
 
-from polity_cli.record import Record
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.client.session import Session
-    from polity_cli.consensus.messages import Lease
-    from polity_cli.consensus.tenure import Tenure
+from polity_cli.client.session import Session
+from polity_cli.consensus.messages import Lease
+from polity_cli.consensus.tenure import Tenure
 
 _ASK_VOTER_S = 2.0
 
 
-class Wait(Record):
+class Wait(NamedTuple):
     """The longest time to wait, and the node and the term of the run that causes it, if known."""
 
     left_s: int = 0

@@ -5,34 +5,28 @@ term the node holds (`voter/run_locks.py`). If all processes that look after a j
 later run finds the role in that file and gives it back.
 """
 
-from __future__ import annotations
-
 import os
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
+from typing import NamedTuple
 
 from polity_cli.client.broadcast import deadline_of, left
 from polity_cli.client.connect import open_session
 from polity_cli.client.explain import error_of
+from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import BadConfiguration, NoQuorum, OutcomeUnknown, PolityError
-from polity_cli.record import Record
+from polity_cli.run.job import Job
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.run_locks import RunLock
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from polity_cli.client.session import Session
-    from polity_cli.config.settings import Settings
-    from polity_cli.consensus.electorate import Electorate
-    from polity_cli.consensus.tenure import Tenure
-    from polity_cli.run.job import Job
 
 LONGEST_ASK_S = 5.0
 
 
-class HeldRole(Record):
+class HeldRole(NamedTuple):
     """The role of a job in the tenure that its run began."""
 
     job: Job
@@ -166,7 +160,7 @@ class HeldRole(Record):
 
     def _own_ledger(self) -> Ledger | None:
         path = ledger_path(self.settings.state_dir, self.settings.namespace, self.node)
-        return Ledger.open(path, self.node, create=False) if os.path.exists(path) else None
+        return Ledger.open_existing(path, self.node) if os.path.exists(path) else None
 
 
 def check_given_back(session: Session, role: str, outcome: Outcome) -> None:

@@ -1,23 +1,17 @@
 """What a user asks of `polity run`, and the time limits that its command must keep."""
 
-from __future__ import annotations
-
 from math import ceil
+from typing import NamedTuple
 
+from polity_cli.config.failover import FailoverPolicy
 from polity_cli.consensus.slot import NO_SLOT
 from polity_cli.errors import BadInput
-from polity_cli.record import Record
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.config.failover import FailoverPolicy
-
 
 _CLOCKS_DIFFER = 1.1 / 0.9
 """Linux lets a clock run up to a tenth too fast or too slow while it is corrected (adjtimex(2))."""
 
 
-class Bounds(Record):
+class Bounds(NamedTuple):
     """Seconds between two confirmations of the role, without any confirmation, and from TERM to KILL."""
 
     check_s: float = 5.0
@@ -55,7 +49,7 @@ class Bounds(Record):
             )
 
 
-class Job(Record):
+class Job(NamedTuple):
     """A command to run while this node holds a role; with a `slot`, once in the cluster for that slot."""
 
     role: str

@@ -1,18 +1,14 @@
 """Starts the command of a run. If the process that started it is killed, the kernel kills the command too."""
 
-from __future__ import annotations
-
 import ctypes
 import os
+import signal
+from collections.abc import Collection, Sequence
+from typing import NoReturn
 
-from polity_cli.c_modules import signal
-from polity_cli.run.command import ENDING, Command
+from polity_cli.run.command import Command
 from polity_cli.run.parent_death import ParentDeathSignal
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
-    from typing import NoReturn
+from polity_cli.system.signals import STOP_SIGNALS
 
 _PR_SET_PDEATHSIG = 1
 
@@ -69,5 +65,5 @@ def restore_signals(ignored: Collection[int]) -> None:
 
     PIPE and XFSZ always get their default action: Python ignores both, and hides what they were before.
     """
-    for number in (*ENDING, signal.SIGCHLD, signal.SIGPIPE, signal.SIGXFSZ):
+    for number in (*STOP_SIGNALS, signal.SIGCHLD, signal.SIGPIPE, signal.SIGXFSZ):
         signal.signal(number, signal.SIG_IGN if number in ignored else signal.SIG_DFL)

@@ -1,28 +1,21 @@
 """Gives back the roles that killed runs on this node still hold, or may still win."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 
+from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
 from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import NoQuorum, NotFounded, OutcomeUnknown
 from polity_cli.run.held_role import LONGEST_ASK_S, check_given_back, in_one_polity
+from polity_cli.system.log import logger
 from polity_cli.system.processes import of_environment
-from polity_cli.voter.run_locks import orphans
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from polity_cli.client.session import Session
-    from polity_cli.config.settings import Settings
-    from polity_cli.voter.run_locks import RunLock
+from polity_cli.voter.run_locks import RunLock, orphans
 
 _REASON = "left held by an earlier run"
 
 
-def give_back(session: Session, settings: Settings, log: Callable[[str], None]) -> None:
+def give_back(session: Session, settings: Settings) -> None:
     """Give back the roles of all killed runs, for an agent or a hook. Raises PolityError."""
     for role, term, lock in orphans(settings.state_dir, settings.namespace, session.node):
         try:
@@ -32,7 +25,7 @@ def give_back(session: Session, settings: Settings, log: Callable[[str], None]) 
             continue  # it is tried again later
         lock.clear()
         if was_held:
-            log(f"gave {role} back, which an earlier run on {session.node} had left held")
+            logger.info(f"gave {role} back, which an earlier run on {session.node} had left held")
 
 
 def clear(session: Session, lock: RunLock, *, timeout_s: float) -> int:

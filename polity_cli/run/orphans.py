@@ -1,11 +1,9 @@
 """Finds and kills the processes of a command whose watchdog was killed."""
 
-from __future__ import annotations
-
 import os
+import signal
 from time import sleep
 
-from polity_cli.c_modules import signal
 from polity_cli.run.command import KILL_TAKES_S, reap
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s

@@ -1,13 +1,11 @@
 """Kills a process group as soon as the process that started it ends."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os
+import signal
+import socket
 import struct
-
-from polity_cli.c_modules import CSocket, signal, socket
 
 
 class ParentDeathSignal:
@@ -22,7 +20,7 @@ class ParentDeathSignal:
     """
 
     def __init__(self) -> None:
-        self._group_end: CSocket | None = None
+        self._group_end: socket.socket | None = None
         try:
             self._parent_end, self._group_end = socket.socketpair()
         except OSError as error:

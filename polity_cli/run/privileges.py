@@ -4,9 +4,9 @@ sudo(8) starts processes of root, which only root can kill. They could run on af
 another node already runs its command.
 """
 
-from __future__ import annotations
-
+import ctypes
 import os
+import shutil
 import stat
 from contextlib import suppress
 
@@ -23,8 +23,6 @@ def renounce(program: str) -> None:
     """
     if os.geteuid() == 0:
         return
-    import ctypes
-    import shutil
 
     if _gains_privileges(shutil.which(program) or os.devnull):
         raise BadInput(

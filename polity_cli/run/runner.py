@@ -11,31 +11,25 @@ It gets TERM first, and KILL `kill_grace_s` seconds later. So nothing of it runs
 watchdog keeps the deadline, because it can outlive this process (`watchdog.py`).
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import select
+import signal
+from collections.abc import Callable
 from contextlib import suppress
+from signal import Signals
+from typing import NamedTuple
 
-from polity_cli.c_modules import signal
+from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
-from polity_cli.record import Record
 from polity_cli.run.command import KILL_TAKES_S
 from polity_cli.run.confirmer import ANSWERED, Confirmer
+from polity_cli.run.held_role import HeldRole
 from polity_cli.run.orphans import Orphans
 from polity_cli.run.watchdog import cannot_end
+from polity_cli.run.watchdog_link import WatchdogLink
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
-from polity_cli.system.preload import load_all_soon
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from polity_cli.consensus.tenure import Tenure
-    from polity_cli.run.held_role import HeldRole
-    from polity_cli.run.watchdog_link import WatchdogLink
 
 _START_FAILURES = {errno.ENOENT: 127, errno.EAGAIN: 125, errno.ENOMEM: 125}
 _LOOK_S = 0.5
@@ -49,7 +43,7 @@ _SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal
 """These are passed on to the command."""
 
 
-class Ended(Record):
+class Ended(NamedTuple):
     """How a run ended. `code` is the command's exit code, or the one that env(1) would give in its place.
 
     `lost` says why the role was lost, and `unstarted` why the command was not started, each if that happened.
@@ -141,7 +135,6 @@ class Runner:
             if not self._confirmer.is_alive():  # short commands need none
                 with suppress(RuntimeError):  # this user may have no more threads now
                     self._confirmer.start()
-                    load_all_soon()
 
     def close(self) -> None:
         """Let the watchdog exit."""
@@ -168,8 +161,6 @@ class Runner:
                 self._lose("its last confirmation is too old", "The command was not started")
                 self._ended = Ended(122, self._lost, unstarted=self._lost)
             case "refused":
-                from signal import Signals
-
                 name = Signals(int(rest[0])).name
                 self._say(
                     f"cannot pass {name} on, because the command runs as another user. To end it: "

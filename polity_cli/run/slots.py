@@ -3,25 +3,20 @@
 The reason with which a role is given back says how the command has ended.
 """
 
-from __future__ import annotations
-
+from collections.abc import Sequence
 from contextlib import suppress
 from enum import Enum
 from time import time
+from typing import NamedTuple
 
 from polity_cli.client.explain import shell_word
+from polity_cli.client.session import Session
+from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.slot import NO_SLOT, is_after, order_of
 from polity_cli.errors import NoQuorum, SerfError, SlotTaken
-from polity_cli.record import Record
+from polity_cli.run.cron import latest_slots, time_of
 from polity_cli.run.held_role import LONGEST_ASK_S
 from polity_cli.system.clock import utc
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from polity_cli.client.session import Session
-    from polity_cli.consensus.history import HistoryEntry
 
 NOT_STARTED = "nothing was started"
 KILLED = "polity run was killed"
@@ -45,7 +40,7 @@ class Fate(Enum):
     """No command has begun."""
 
 
-class SlotRun(Record):
+class SlotRun(NamedTuple):
     """The command of a slot. The times are in seconds since 1970; None if they are not known."""
 
     slot: str
@@ -141,8 +136,6 @@ def not_run(session: Session, role: str, slot: str) -> SlotTaken | None:
 
 def _hours_since(slot: str) -> float:
     """The hours since the time of a cron line; 0 for other slots."""
-    from polity_cli.run.cron import time_of
-
     with suppress(ValueError):
         return (time() - time_of(slot).timestamp()) / 3600
     return 0.0
@@ -150,8 +143,6 @@ def _hours_since(slot: str) -> float:
 
 def due_slots(line: str, count: int) -> list[str]:
     """The latest slots of a cron line for which a command must have begun by now. Raises BadInput."""
-    from polity_cli.run.cron import latest_slots, time_of
-
     before_s = time() - _MAY_TAKE_S
     # A line has at most one slot a minute.
     slots = latest_slots(line, count + _MAY_TAKE_S // 60)

@@ -1,10 +1,8 @@
 """Does for the command what a shell does for its jobs: continues them, and lends them the terminal."""
 
-from __future__ import annotations
-
 import os
+import signal
 
-from polity_cli.c_modules import signal
 from polity_cli.system import processes
 
 

@@ -5,20 +5,15 @@ locks one byte of a common file: the byte's position is the time of its slot, in
 others by asking for locks from its own position on. The kernel ends a lock with its process.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os
 import struct
 
+from polity_cli.config.settings import Settings
 from polity_cli.consensus.names import composed
 from polity_cli.run.cron import slot_at, time_of
 from polity_cli.voter.run_locks import file_of_role
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.config.settings import Settings
 
 _FLOCK = "hhqqi4x"
 """`struct flock` of fcntl(2): the kind of lock, SEEK_SET, the first byte, how many, and a process."""

@@ -24,25 +24,20 @@ and then gives the role back. Before `go` it only exits, since it knows of no te
 killed, the kernel kills the command's process group (`parent_death.py`).
 """
 
-from __future__ import annotations
-
 import os
 import select
+import signal
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from math import ceil
+from typing import NamedTuple, NoReturn
 
-from polity_cli.c_modules import signal
-from polity_cli.record import Record
-from polity_cli.run.command import ENDING, KILL_TAKES_S, Command
+from polity_cli.run.command import KILL_TAKES_S, Command
 from polity_cli.run.launch import launch, restore_signals
 from polity_cli.run.terminal import continue_if_stopped, hand_terminal
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-    from typing import NoReturn
+from polity_cli.system.signals import STOP_SIGNALS
 
 _POLL_S = 0.05
 _CHECK_STOPPED_S = 0.5
@@ -53,7 +48,7 @@ _LINGER_S = 0.3
 """How long processes that outlive the command, such as a `tee`, may take to end by themselves."""
 
 
-class Duty(Record):
+class Duty(NamedTuple):
     """What a watchdog has to do."""
 
     role: str
@@ -76,9 +71,11 @@ def serve(duty: Duty, orders: int, events: int, mask: Collection[int] = ()) -> N
 
     `mask` are the signals that were blocked when polity was started.
     """
-    ignored = {number for number in (*ENDING, signal.SIGCHLD) if signal.getsignal(number) is signal.SIG_IGN}
+    ignored = {
+        number for number in (*STOP_SIGNALS, signal.SIGCHLD) if signal.getsignal(number) is signal.SIG_IGN
+    }
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if ignored, waitpid(2) would not return the exit status
-    for number in ENDING:
+    for number in STOP_SIGNALS:
         signal.signal(number, signal.SIG_IGN)
     signal.pthread_sigmask(signal.SIG_SETMASK, mask)
     os.environ.update(duty.environment)
@@ -137,7 +134,7 @@ class _Watchdog:
             for word, *rest in self._next_orders():
                 if word == "go":
                     self.term = os.environ["POLITY_TERM"] = rest[0]
-                elif word == "signal" and int(rest[0]) in ENDING:
+                elif word == "signal" and int(rest[0]) in STOP_SIGNALS:
                     cancelled_by = rest[0]
             if self._is_done or self.is_orphan:
                 return False

@@ -4,23 +4,17 @@ A run forks its watchdog as soon as it has the lock of its role. So the watchdog
 stands for the role, and learns the term with the order to start.
 """
 
-from __future__ import annotations
-
 import gc
 import os
+import signal
 import sys
+from collections.abc import Collection
 from contextlib import suppress
 
-from polity_cli.c_modules import signal
 from polity_cli.run import watchdog
+from polity_cli.run.job import Job
 from polity_cli.run.slots import KILLED
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from polity_cli.run.job import Job
-    from polity_cli.voter.run_locks import RunLock
+from polity_cli.voter.run_locks import RunLock
 
 
 class WatchdogLink:

@@ -6,11 +6,11 @@ sense is for the agent to say; its error text is raised. `connection.py` explain
 callers.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterable, Sequence
 from time import monotonic
+from typing import Any, TypeVar
 
-from polity_cli.errors import BadInput, SerfTimeout, SerfUnreachable
+from polity_cli.errors import BadInput, SerfError, SerfTimeout, SerfUnreachable
 from polity_cli.serf import types
 from polity_cli.serf.codec import (
     UINT64_MAX,
@@ -22,19 +22,10 @@ from polity_cli.serf.codec import (
     check_texts,
 )
 from polity_cli.serf.connection import Connection, parse_address
-from polity_cli.serf.streams import parse_nothing, refusal
-from polity_cli.serf.types import SerfKeyError
+from polity_cli.serf.streams import Stream, parse_nothing, refusal
+from polity_cli.serf.types import Coordinate, Event, KeyAnswer, Member, QueryRecord, SerfKeyError
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-    from typing import Any, TypeVar
-
-    from polity_cli.errors import SerfError
-    from polity_cli.serf.streams import Stream
-    from polity_cli.serf.types import Coordinate, Event, KeyAnswer, Member, QueryRecord
-
-    S = TypeVar("S", bound=Stream[Any])
+S = TypeVar("S", bound=Stream[Any])
 
 DEFAULT_ADDR = "127.0.0.1:7373"
 DEFAULT_BUFFER_RECORDS = 4096
@@ -84,7 +75,7 @@ class SerfClient:
         connect_timeout_s: float = 5.0,
         timeout_s: float = 10.0,
         buffer_records: int = DEFAULT_BUFFER_RECORDS,
-    ) -> SerfClient:
+    ) -> "SerfClient":
         """Connect within `connect_timeout_s`, handshake and token included, and return the client.
 
         `timeout_s` limits each later call, and `buffer_records` the unread records of a stream. The system
@@ -99,7 +90,7 @@ class SerfClient:
         )
         return client.__enter__()
 
-    def __enter__(self) -> SerfClient:
+    def __enter__(self) -> "SerfClient":
         if self._conn is None:
             deadline = monotonic() + self._connect_timeout_s
             self._conn = Connection(

@@ -9,15 +9,11 @@ Text is usually UTF-8, but Serf does not promise it. Other bytes are kept as sur
 unchanged.
 """
 
-from __future__ import annotations
+from collections.abc import Iterable, Iterator
 
 import msgpack
 
 from polity_cli.errors import BadInput, SerfProtocolError
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
 
 MAX_ANSWER_BYTES = 32 * 1024 * 1024
 """Enough for 50,000 members with full tags."""

@@ -19,13 +19,13 @@ It is lost after a request that could be sent only in part, at the end of the fi
 not Serf's RPC.
 """
 
-from __future__ import annotations
-
 import select
+import socket
 import threading
+from collections.abc import Callable, Sequence
 from time import monotonic
+from typing import Any, TypeVar
 
-from polity_cli.c_modules import socket
 from polity_cli.errors import (
     BadInput,
     SerfAuthError,
@@ -38,13 +38,8 @@ from polity_cli.errors import (
 from polity_cli.serf.codec import Decoder, check_text, encode, parse_header
 from polity_cli.serf.streams import Call, Stream, refusal
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-    from typing import Any, TypeVar
-
-    R = TypeVar("R")
-    S = TypeVar("S", bound=Stream[Any])
+R = TypeVar("R")
+S = TypeVar("S", bound=Stream[Any])
 
 _GOOD_ADDRESS = "an RPC address is HOST:PORT, such as 127.0.0.1:7373, [::1]:7373 or serf.example.org:7373"
 _NOT_SERF_HINT = (

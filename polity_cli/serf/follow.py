@@ -5,22 +5,15 @@ So the caller must also read the state that matters from time to time. For that 
 during silence.
 """
 
-from __future__ import annotations
+from collections.abc import Callable, Generator, Iterable
+from typing import NamedTuple
 
-from polity_cli.errors import SerfProtocolError, SerfTimeout, SerfUnreachable
-from polity_cli.record import Record
-from polity_cli.serf.types import StreamOverflow
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterable
-
-    from polity_cli.errors import SerfError
-    from polity_cli.serf.client import SerfClient
-    from polity_cli.serf.types import Event
+from polity_cli.errors import SerfError, SerfProtocolError, SerfTimeout, SerfUnreachable
+from polity_cli.serf.client import SerfClient
+from polity_cli.serf.types import Event, StreamOverflow
 
 
-class Change(Record):
+class Change(NamedTuple):
     """The connection was made or lost, or events were missed.
 
     If `connected` is false, `error` is the reason, and the next attempt follows in `retry_s` seconds. If it

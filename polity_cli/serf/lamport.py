@@ -4,8 +4,6 @@ Lamport times order the events that one agent has seen. They decrease when an ag
 events into a window, but must never decide who holds a role. Ballots and terms do that.
 """
 
-from __future__ import annotations
-
 
 class LamportWindow:
     """A closed interval of times, which is empty at first. Not thread-safe."""

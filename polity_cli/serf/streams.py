@@ -11,10 +11,11 @@ The connection gives each of them the headers and bodies with its `Seq`, in orde
 Errors that the agent sends before it looks at the command (`_BARE_ERRORS`) never have a body.
 """
 
-from __future__ import annotations
-
 from collections import deque
+from collections.abc import Callable
+from threading import Condition
 from time import monotonic
+from typing import Generic, Protocol, TypeVar
 
 from polity_cli.errors import (
     SerfAuthError,
@@ -25,35 +26,23 @@ from polity_cli.errors import (
 )
 from polity_cli.serf.types import Done, StreamClosed, StreamOverflow
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from threading import Condition
-    from typing import Generic, Protocol, TypeVar
+T = TypeVar("T")
 
-    T = TypeVar("T")
 
-    class Connection(Protocol):
-        """What a stream needs of its connection (`connection.py`)."""
+class Connection(Protocol):
+    """What a stream needs of its connection (`connection.py`)."""
 
-        lock: Condition
-        buffer_records: int
+    lock: Condition
+    buffer_records: int
 
-        @property
-        def closed(self) -> bool: ...
-        def read_until(self, ready: Callable[[], bool], deadline: float | None) -> None: ...
-        def call(self, command: str, request: object, parse: Callable[[object], None]) -> None: ...
-        def forget(self, seq: int) -> None: ...
-        def lost_error(self, command: str) -> SerfError: ...
-        def timed_out(self, command: str, timeout_s: float) -> SerfError: ...
+    @property
+    def closed(self) -> bool: ...
+    def read_until(self, ready: Callable[[], bool], deadline: float | None) -> None: ...
+    def call(self, command: str, request: object, parse: Callable[[object], None]) -> None: ...
+    def forget(self, seq: int) -> None: ...
+    def lost_error(self, command: str) -> SerfError: ...
+    def timed_out(self, command: str, timeout_s: float) -> SerfError: ...
 
-else:
-
-    class Generic:
-        def __class_getitem__(cls, item):
-            return cls
-
-    T = None
 
 KEY_COMMANDS = ("install-key", "use-key", "remove-key", "list-keys")
 _BODY_WITH_ERROR = ("join", *KEY_COMMANDS)
@@ -136,7 +125,7 @@ class Stream(Generic[T]):
             except SerfUnreachable:
                 return  # the stream has ended with the connection
 
-    def __iter__(self) -> Stream[T]:
+    def __iter__(self) -> "Stream[T]":
         return self
 
     def __next__(self) -> T:
@@ -149,7 +138,7 @@ class Stream(Generic[T]):
             raise self.conn.timed_out(self.command, self._silence_s or 0.0)
         return record
 
-    def __enter__(self) -> Stream[T]:
+    def __enter__(self) -> "Stream[T]":
         return self
 
     def __exit__(self, *exc: object) -> None:

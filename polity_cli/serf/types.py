@@ -6,20 +6,15 @@ become `b""`, `()` and `{}`. Agents that are older than msgpack's `bin` type sen
 become the same `bytes`. Commands and formats are described in Serf's docs/agent/rpc.
 """
 
-from __future__ import annotations
+import socket
+from typing import NamedTuple, TypeVar
 
-from polity_cli.c_modules import socket
 from polity_cli.errors import SerfError, SerfProtocolError, SerfRequestError
-from polity_cli.record import Record
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import TypeVar
-
-    T = TypeVar("T")
+T = TypeVar("T")
 
 
-class Member(Record):
+class Member(NamedTuple):
     """A node as an agent sees it. `status` is alive, leaving, left or failed, and `addr` an IP address."""
 
     name: str
@@ -35,21 +30,21 @@ class Member(Record):
     delegate_cur: int
 
 
-class MemberEvent(Record):
+class MemberEvent(NamedTuple):
     """A change of some members. `event` is member-join, -leave, -failed, -update or -reap."""
 
     event: str
     members: tuple[Member, ...]
 
 
-class UserEvent(Record):
+class UserEvent(NamedTuple):
     name: str
     ltime: int
     payload: bytes
     coalesce: bool
 
 
-class QueryEvent(Record):
+class QueryEvent(NamedTuple):
     """A query to answer with `respond`, on the same connection, for which alone `id` is valid."""
 
     id: int
@@ -58,22 +53,22 @@ class QueryEvent(Record):
     payload: bytes
 
 
-class Ack(Record):
+class Ack(NamedTuple):
     """`node` has received the query, which does not mean that it answers."""
 
     node: str
 
 
-class Response(Record):
+class Response(NamedTuple):
     node: str
     payload: bytes
 
 
-class Done(Record):
+class Done(NamedTuple):
     """The query's deadline has passed, so no answer follows. Some nodes may not have answered."""
 
 
-class KeyAnswer(Record):
+class KeyAnswer(NamedTuple):
     """The result of a key command. `messages` is by node, and `keys` counts the nodes that have a key."""
 
     messages: dict[str, str]
@@ -83,7 +78,7 @@ class KeyAnswer(Record):
     num_err: int
 
 
-class Coordinate(Record):
+class Coordinate(NamedTuple):
     """A node's network coordinate, in seconds (Serf's docs/internals/coordinates)."""
 
     vec: tuple[float, ...]

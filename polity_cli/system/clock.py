@@ -1,8 +1,10 @@
 """The clock for time limits and leases, which no change of the wall clock affects; times for JSON."""
 
-from __future__ import annotations
-
 import time
+from collections.abc import Callable
+from time import monotonic
+
+from polity_cli.errors import BadInput
 
 
 def boottime_s() -> float:
@@ -25,3 +27,22 @@ def boot_id() -> str:
 def utc(at: int) -> str:
     """A time in seconds since 1970, for JSON."""
     return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(at))
+
+
+class Deadline:
+    """The moment at which an operation gives up. All steps of the operation share one deadline."""
+
+    def __init__(self, timeout_s: float, clock: Callable[[], float] | None = None) -> None:
+        """Set the deadline `timeout_s` from now. Raises BadInput for 0 or less."""
+        if not timeout_s > 0:
+            raise BadInput(f"the time limit must be above 0 seconds, not {timeout_s:g}")
+        self._clock = clock or monotonic  # not a default argument, which the simulator could not replace
+        self.at_s = self._clock() + timeout_s
+
+    def left_s(self) -> float:
+        return max(0.0, self.at_s - self._clock())
+
+    def within(self, timeout_s: float) -> "Deadline":
+        """Return the deadline of a step that may take `timeout_s` at most."""
+        sooner = Deadline(timeout_s, self._clock)
+        return sooner if sooner.at_s < self.at_s else self

@@ -3,15 +3,10 @@
 Ledgers are written by SQLite instead; see `voter/database.py`.
 """
 
-from __future__ import annotations
-
 import os
 import stat
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 def create(path: str, data: bytes) -> None:

@@ -4,15 +4,10 @@ The kernel ends such a lock when the last descriptor of the opened file is close
 leaves no lock behind, and a child that inherits the descriptor keeps the file locked after its parent's end.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
+from collections.abc import Callable
 from time import monotonic, sleep
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 _POLL_S = (0.001, 0.05)
 """The first pause between two attempts, and the longest: each pause is twice the one before."""

@@ -1,8 +1,78 @@
-"""What services log: repeated messages rarely, and bugs always."""
+"""The logger of all of polity, and its output in the long-running processes."""
 
-from __future__ import annotations
-
+import logging
+import os
 import sys
+import syslog
+import threading
+from contextlib import suppress
+
+from polity_cli.errors import BadConfiguration
+
+logger = logging.getLogger("polity")
+
+SYSLOG_PRIORITIES = {
+    logging.DEBUG: syslog.LOG_DEBUG,
+    logging.INFO: syslog.LOG_INFO,
+    logging.WARNING: syslog.LOG_WARNING,
+    logging.ERROR: syslog.LOG_ERR,
+    logging.CRITICAL: syslog.LOG_CRIT,
+}
+_LEVELS = {
+    name: logging.getLevelNamesMapping()[name.upper()] for name in ("debug", "info", "warning", "error")
+}
+
+
+def occurrence(count: int) -> dict[str, int]:
+    """Return the `extra` for a message that may repeat endlessly, and now occurs for the `count`th time."""
+    return {"occurrence": count}
+
+
+def _thin_out_repeats(record: logging.LogRecord) -> bool:
+    """Pass the 1st, 2nd, 4th, 8th... occurrence of a repeating message, and all of them at level debug."""
+    count: int = getattr(record, "occurrence", 1)
+    return count.bit_count() == 1 or logger.isEnabledFor(logging.DEBUG)
+
+
+logger.addFilter(_thin_out_repeats)
+
+
+def log_to(handler: logging.Handler) -> None:
+    """Make `handler` the only output of the log, at the level that POLITY_LOG_LEVEL names."""
+    logger.handlers = [handler]
+    logger.propagate = False
+    name = os.environ.get("POLITY_LOG_LEVEL") or "info"
+    if name.lower() not in _LEVELS:
+        raise BadConfiguration(
+            f"POLITY_LOG_LEVEL is {name!r}, which is no level", hint=f"use one of {', '.join(_LEVELS)}"
+        )
+    logger.setLevel(_LEVELS[name.lower()])
+
+
+def log_to_stderr(program: str) -> None:
+    """Log to stderr, each line with the time and the name of the program."""
+    handler = logging.StreamHandler()
+    is_journal = stderr_is_journal()
+    formatter = JournalFormatter if is_journal else logging.Formatter
+    level = "" if is_journal else "%(levelname)s "
+    handler.setFormatter(formatter(f"%(asctime)s {level}{program}: %(message)s", "%Y-%m-%dT%H:%M:%S"))
+    log_to(handler)
+
+
+class JournalFormatter(logging.Formatter):
+    """Starts each line with the prefix that systemd strips and stores as the priority (sd-daemon(3))."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        prefix = f"<{SYSLOG_PRIORITIES[record.levelno]}>"
+        return "\n".join(prefix + line for line in super().format(record).split("\n"))
+
+
+def stderr_is_journal() -> bool:
+    """Return whether systemd has connected stderr to its journal (systemd.exec(5), JOURNAL_STREAM)."""
+    with suppress(OSError, AttributeError):  # stderr may be closed, or None
+        stderr = os.fstat(sys.stderr.fileno())
+        return os.environ.get("JOURNAL_STREAM") == f"{stderr.st_dev}:{stderr.st_ino}"
+    return False
 
 
 def should_log(count: int) -> bool:
@@ -12,6 +82,5 @@ def should_log(count: int) -> bool:
 
 def report_bug() -> None:
     """Report the error that is being handled as if it had ended this thread, which goes on."""
-    import threading
 
     threading.excepthook(threading.ExceptHookArgs([*sys.exc_info(), threading.current_thread()]))

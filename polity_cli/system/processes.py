@@ -1,17 +1,14 @@
 """Finds and signals processes by group, descent or environment, as /proc shows them."""
 
-from __future__ import annotations
-
+import ctypes
 import errno
 import os
+import pwd
 import stat
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 from polity_cli.errors import NotStarted
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
 
 _PR_SET_CHILD_SUBREAPER = 36
 _UNSEEN = (FileNotFoundError, ProcessLookupError, PermissionError)
@@ -20,8 +17,6 @@ _UNSEEN = (FileNotFoundError, ProcessLookupError, PermissionError)
 
 def adopt_orphans() -> None:
     """Make this process the new parent of descendants whose parent has ended."""
-    import ctypes
-
     ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 
 
@@ -129,8 +124,6 @@ def describe(pids: Iterable[int]) -> str:
 
 
 def _describe(pid: int) -> str:
-    import pwd
-
     name = user = ""
     with suppress(*_UNSEEN), open(f"/proc/{pid}/comm", encoding="utf-8", errors="replace") as file:
         name = f"{file.read().strip()} "

@@ -3,10 +3,10 @@
 Such a failure can happen anywhere, even during an import, and is no bug.
 """
 
-from __future__ import annotations
-
 import errno
 import os
+import sys
+import threading
 
 from polity_cli.errors import Unfit
 
@@ -53,9 +53,6 @@ def end_on_shortage() -> None:
 
     Without this, a service would go on without one of its parts.
     """
-    import sys
-    import threading
-
     otherwise = threading.excepthook
 
     def end(failed: threading.ExceptHookArgs) -> None:

@@ -1,27 +1,24 @@
 """Signals that ask a process to end, and waiting for them."""
 
-from __future__ import annotations
-
 import _thread
 import os
 import signal
 import threading
+from collections.abc import Callable
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-ENDING = (signal.SIGINT, signal.SIGTERM)
+STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
+"""The signals that ask a command to stop."""
+_SERVICE_STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 
-def on_ending(stop: Callable[[int], object]) -> None:
+def on_stop_signal(stop: Callable[[int], object]) -> None:
     """Call `stop` with the number of a signal that asks this process to end, in a thread of its own.
 
     Python runs signal handlers in the main thread, between any two instructions. If that thread waits for a
     `threading.Event`, it may be holding the event's lock, and a handler that sets the event would wait for
     ever.
     """
-    for number in ENDING:
+    for number in _SERVICE_STOP_SIGNALS:
         signal.signal(number, lambda number, _: _thread.start_new_thread(stop, (number,)) and None)
 
 
@@ -34,7 +31,7 @@ class StopSignal:
     def __init__(self) -> None:
         self.number = 0
         self._received = threading.Event()
-        on_ending(self._handle)
+        on_stop_signal(self._handle)
 
     def _handle(self, number: int) -> None:
         if self.number:

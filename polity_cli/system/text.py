@@ -1,7 +1,5 @@
 """The text of files, as people save them on Linux, Macs and Windows."""
 
-from __future__ import annotations
-
 RICH_TEXT = "it is Rich Text, not plain text"
 
 

@@ -6,30 +6,30 @@ follows at once if the agent can reach no majority, or none of the silent voters
 number of times, so it does not matter which answer arrives first.
 """
 
-from __future__ import annotations
-
 import select
+import socket
+from collections.abc import Callable
 from contextlib import closing, suppress
 from time import monotonic
 
 import msgpack
 
-from polity_cli.c_modules import socket
-from polity_cli.consensus.messages import AcceptMany, AskEnd, ListBallots, ListRegisters, PrepareMany
+from polity_cli.consensus.messages import (
+    AcceptMany,
+    Announce,
+    AskEnd,
+    ListBallots,
+    ListRegisters,
+    PrepareMany,
+    Query,
+)
+from polity_cli.serf.client import SerfClient
 from polity_cli.transport.endpoint import socket_address
-from polity_cli.transport.port import Heard
+from polity_cli.transport.port import Node, Received
 from polity_cli.transport.serf_queries import SerfNetwork
 from polity_cli.wire import codec
 from polity_cli.wire.fields import pack
 from polity_cli.wire.frames import MAX_BYTES, REPLY_BYTES, frame, take_frame
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from polity_cli.consensus.messages import Announce, Query
-    from polity_cli.serf.client import SerfClient
-    from polity_cli.transport.port import Node
 
 QUERY_AFTER_S = 0.02
 _MANY_QUERY_AFTER_S = 2.0
@@ -40,7 +40,7 @@ _SEND_TIMEOUT_S = 1.0
 _MEMBERS_S = 1.0
 
 
-def connect(serf: SerfClient, namespace: str, path: str) -> DirectNetwork | SerfNetwork:
+def connect(serf: SerfClient, namespace: str, path: str) -> "DirectNetwork | SerfNetwork":
     """The way to the voters: through this node's agent if it has a socket at `path`, and by Serf."""
     by_serf = SerfNetwork(serf, namespace)
     try:
@@ -168,19 +168,19 @@ class DirectNetwork:
         self._by_serf.close()
 
     @property
-    def reminders(self) -> Callable[[], list[bytes]]:
-        return self._by_serf.reminders
+    def serial_entries(self) -> Callable[[], list[bytes]]:
+        return self._by_serf.serial_entries
 
-    @reminders.setter
-    def reminders(self, reminders: Callable[[], list[bytes]]) -> None:
-        self._by_serf.reminders = reminders
+    @serial_entries.setter
+    def serial_entries(self, serial_entries: Callable[[], list[bytes]]) -> None:
+        self._by_serf.serial_entries = serial_entries
 
     def ask(self, message: Query, *, again: bool) -> None:
         if not self._link.is_open:
             self._ask_by_serf(message, again)
             return
         nodes = [message.node] if isinstance(message, AskEnd) else []
-        number = self._link.ask(codec.encode_reminding(message, self.reminders(), REPLY_BYTES), nodes)
+        number = self._link.ask(codec.encode_with_serials(message, self.serial_entries(), REPLY_BYTES), nodes)
         if not self.last_members:
             self.members()
         self._sent[number] = _Sent(message, again, set(nodes) or self._voters(), self._clock())
@@ -196,16 +196,16 @@ class DirectNetwork:
         with suppress(codec.TooLong):  # it is lost then, and operations expect that of messages
             self._by_serf.ask(message, again=again)
 
-    def listen(self, timeout_s: float) -> Heard | None:
+    def listen(self, timeout_s: float) -> Received | None:
         deadline_s = self._clock() + timeout_s
         while True:
-            heard = self._next_direct()
-            if heard is None and self._by_serf.is_asked:
-                heard = self._by_serf.listen(0)
+            received = self._next_direct()
+            if received is None and self._by_serf.is_asked:
+                received = self._by_serf.listen(0)
             self.undecodable += self._by_serf.undecodable
             self._by_serf.undecodable = 0
-            if heard is not None:
-                return heard  # it may make a query superfluous
+            if received is not None:
+                return received  # it may make a query superfluous
             now_s = self._clock()
             for sent in self._sent.values():
                 if now_s >= sent.query_at_s and not sent.is_queried:
@@ -225,7 +225,7 @@ class DirectNetwork:
             readable.register(self._link, select.POLLIN)
         readable.poll(max(0.0, until_s - self._clock()) * 1000 + 1)
 
-    def _next_direct(self) -> Heard | None:
+    def _next_direct(self) -> Received | None:
         while (found := self._link.next()) is not None:
             number, node, answer = found
             sent = self._sent.get(number)
@@ -239,9 +239,9 @@ class DirectNetwork:
             if sent is not None:
                 self._answered_after_s[node] = self._clock() - sent.at_s
             try:
-                heard = Heard(node, codec.decode_reply(answer, MAX_BYTES))
+                received = Received(node, codec.decode_reply(answer, MAX_BYTES))
                 self._reached.add(node)
-                return heard
+                return received
             except codec.Garbled:
                 self.undecodable += 1
         return None

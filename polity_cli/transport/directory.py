@@ -3,22 +3,16 @@
 The entry is a tag, which Serf drops when it restarts or reloads its configuration.
 """
 
-from __future__ import annotations
+from collections.abc import Callable, Mapping
+from typing import NamedTuple, TypeVar
 
 from polity_cli.errors import SerfError, SerfRequestError
-from polity_cli.record import Record
-from polity_cli.system.log import should_log
+from polity_cli.serf.client import SerfClient
+from polity_cli.system.log import logger, should_log
 from polity_cli.transport.endpoint import Endpoint, tag_name
 from polity_cli.transport.serf_queries import VOTER_TAG
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-    from typing import TypeVar
-
-    from polity_cli.serf.client import SerfClient
-
-    T = TypeVar("T")
+T = TypeVar("T")
 
 ASK_STATUS = b"status of "
 """The beginning of a message that asks another agent how its Serf shows a node; the node's name follows.
@@ -27,7 +21,7 @@ No message to a voter begins like this. Agents of earlier versions do not answer
 """
 
 
-class Seen(Record):
+class Seen(NamedTuple):
     """`address` is the address of this node, and `places` has those of the other agents that listen.
 
     `unlinked` are voters that have no agent, or one without direct connections.
@@ -44,13 +38,10 @@ class Directory:
     Every method may raise SerfError.
     """
 
-    def __init__(
-        self, connect: Callable[[], SerfClient], namespace: str, node: str, log: Callable[[str], None]
-    ) -> None:
+    def __init__(self, connect: Callable[[], SerfClient], namespace: str, node: str) -> None:
         self._connect = connect
         self._namespace = namespace
         self._node = node
-        self._log = log
         self._serf: SerfClient | None = None
         self._refusals = 0
 
@@ -100,7 +91,7 @@ class Directory:
         except SerfRequestError as error:  # for example if other tags leave no room for it
             self._refusals += 1
             if should_log(self._refusals):
-                self._log(f"other agents cannot find this one, as Serf refuses its tag {name}: {error}")
+                logger.warning(f"other agents cannot find this one, as Serf refuses its tag {name}: {error}")
 
     def _call(self, ask: Callable[[SerfClient], T]) -> T:
         self._serf = serf = self._serf or self._connect()

@@ -1,21 +1,15 @@
 """Where an agent can be reached: by other agents at a port, which a tag in Serf publishes, and by the
 processes of its own node at a unix socket."""
 
-from __future__ import annotations
-
 import os
+from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import NamedTuple
 
-from polity_cli.record import Record
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from polity_cli.serf.client import SerfClient
+from polity_cli.serf.client import SerfClient
 
 
-class Endpoint(Record):
+class Endpoint(NamedTuple):
     """How to reach an agent: the value of its tag. Without a host, use the address that Serf shows."""
 
     port: int
@@ -28,7 +22,7 @@ class Endpoint(Record):
         return f"{text}:{self.host}" if self.host else text
 
     @classmethod
-    def of(cls, tag: str) -> Endpoint | None:
+    def of(cls, tag: str) -> "Endpoint | None":
         """The endpoint in a tag; None if this version cannot read it."""
         port, token, fingerprint, host = (*tag.split(":", 3), "", "", "", "")[:4]
         good = port.isascii() and port.isdigit() and 0 < int(port) < 65536 and token and fingerprint

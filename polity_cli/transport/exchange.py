@@ -12,41 +12,34 @@ A message may get lost here, as in Serf. If a connection fails or its reader is 
 dropped. The process that asked sends them by Serf as well (see `direct.py`).
 """
 
-from __future__ import annotations
-
 import hmac
 import os
 import select
+from collections.abc import Callable, Generator, Mapping
 from contextlib import suppress
 from functools import partial
+from typing import Protocol
 
 import msgpack
 
 from polity_cli.errors import LedgerError, SerfError, Unfit
-from polity_cli.system.log import report_bug
+from polity_cli.serf.client import SerfClient
+from polity_cli.system.log import logger, report_bug
 from polity_cli.transport.direct import AgentLink
-from polity_cli.transport.directory import ASK_STATUS, Directory
+from polity_cli.transport.directory import ASK_STATUS, Directory, Seen
 from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.link import HELLO_TIMEOUT_S, Link, knock, prepare
 from polity_cli.transport.listener import EVERYWHERE, listen, listen_locally
-from polity_cli.transport.loop import Loop
+from polity_cli.transport.loop import Channel, Conversation, Loop
 from polity_cli.transport.tls import SECRET_BYTES, as_text, client_context, server_context
 from polity_cli.transport.worker import Worker
 from polity_cli.wire.codec import is_about_many
 from polity_cli.wire.fields import pack
 from polity_cli.wire.frames import REPLY_BYTES
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Mapping
-    from typing import Protocol
 
-    from polity_cli.serf.client import SerfClient
-    from polity_cli.transport.directory import Seen
-    from polity_cli.transport.loop import Channel, Conversation
-
-    class Voter(Protocol):
-        def answer(self, message: bytes, reply_bytes: int) -> bytes | None: ...
+class Voter(Protocol):
+    def answer(self, message: bytes, reply_bytes: int) -> bytes | None: ...
 
 
 _LOOK_EVERY_S = 5.0
@@ -73,7 +66,6 @@ class Exchange:
         open_voter: Callable[[], Voter],
         connect: Callable[[], SerfClient],
         listen_on: tuple[str, int],
-        log: Callable[[str], None],
     ) -> None:
         self._node = node
         self._path = path
@@ -81,10 +73,9 @@ class Exchange:
         self._patient_voter = _Voter(open_voter)
         self._patient_thread = Worker("exchange-many-roles")
         self._listen_on = listen_on
-        self._log = log
         self._token = as_text(os.urandom(SECRET_BYTES))
         self._client_context = client_context()
-        self._directory = Directory(connect, namespace, node, log)
+        self._directory = Directory(connect, namespace, node)
         self._directory_thread = Worker("exchange-directory")
         self._own: Endpoint | None = None
         self._address: str | None = None
@@ -106,10 +97,12 @@ class Exchange:
             self._loop.run()
         except (OSError, Unfit) as error:
             hint = f"; {error.hint}" if isinstance(error, Unfit) and error.hint else ""
-            self._log(f"no direct connections to other voters, so messages travel by Serf: {error}{hint}")
+            logger.warning(
+                f"no direct connections to other voters, so messages travel by Serf: {error}{hint}"
+            )
         except Exception:  # noqa: BLE001 - the agent can do without this
             report_bug()
-            self._log(
+            logger.warning(
                 "messages to other voters travel by Serf until this agent is restarted, because of a bug"
             )
         finally:
@@ -162,7 +155,7 @@ class Exchange:
         self._own = Endpoint(port, self._token, self._fingerprint, host if is_elsewhere else "")
         self._listener = self._loop.start(listener, self._accept(self._serve_agent))
         instead = "" if port == self._listen_on[1] else f" instead of {self._listen_on[1]}"
-        self._log(f"listening for other agents at {host}, TCP port {port}{instead}")
+        logger.warning(f"listening for other agents at {host}, TCP port {port}{instead}")
 
     def _set_links(self, places: Mapping[str, tuple[str, Endpoint]], unlinked: frozenset[str]) -> None:
         for node, link in list(self._links.items()):

@@ -1,20 +1,14 @@
 """The connection to another agent, and the messages on it."""
 
-from __future__ import annotations
-
 import socket
+import ssl
+from collections.abc import Callable, Generator
 from hashlib import sha256
 from time import monotonic
 
+from polity_cli.transport.endpoint import Endpoint
+from polity_cli.transport.loop import Channel, Loop
 from polity_cli.transport.tls import SECRET_BYTES, fingerprint
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    import ssl
-    from collections.abc import Callable, Generator
-
-    from polity_cli.transport.endpoint import Endpoint
-    from polity_cli.transport.loop import Channel, Loop
 
 HELLO_TIMEOUT_S = 5.0
 _IDLE_S = 600

@@ -1,7 +1,5 @@
 """Sockets at which an agent listens: for other agents, and for the processes of its node."""
 
-from __future__ import annotations
-
 import os
 import socket
 from contextlib import suppress

@@ -14,28 +14,23 @@ Each connection has a conversation: a generator that reads, and yields the event
 for. Anything may be sent meanwhile. `asyncio` does this too, but takes 4 MB of each agent.
 """
 
-from __future__ import annotations
-
 import select
 import socket
 import ssl
 from collections import deque
+from collections.abc import Callable, Generator
 from contextlib import suppress
 from functools import partial
 from heapq import heappop, heappush
 from itertools import count
 from time import monotonic
+from typing import TypeVar
 
 from polity_cli.system.log import report_bug
 from polity_cli.wire.frames import MAX_BYTES, frame, take_frame
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
-    from typing import TypeVar
-
-    T = TypeVar("T")
-    Conversation = Callable[["Channel"], Generator[int, None, None]]
+T = TypeVar("T")
+Conversation = Callable[["Channel"], Generator[int, None, None]]
 
 _MAX_UNSENT_BYTES = 4 << 20
 _SENT_BYTES = 16 << 10
@@ -93,17 +88,17 @@ class Loop:
 
     def start(
         self, connection: socket.socket, talk: Conversation, on_end: Callable[[], None] = lambda: None
-    ) -> Channel:
+    ) -> "Channel":
         """Begin a conversation soon. `on_end` is called when it is over."""
         channel = Channel(self, connection, talk, on_end)
         self._channels[channel.file] = channel
         self._poll.register(channel.file, channel.awaited)
         return channel
 
-    def watch(self, channel: Channel, events: int) -> None:
+    def watch(self, channel: "Channel", events: int) -> None:
         self._poll.modify(channel.file, events)
 
-    def forget(self, channel: Channel) -> None:
+    def forget(self, channel: "Channel") -> None:
         del self._channels[channel.file]
         with suppress(OSError):  # a TLS handshake that cannot begin closes it
             self._poll.unregister(channel.file)

@@ -4,20 +4,13 @@ Only an agent that answers HTTP has the socket for that. A report is one datagra
 can be sent at once: no operation waits for the metrics, or fails because of them.
 """
 
-from __future__ import annotations
-
+import socket
+from collections.abc import Iterator
 from contextlib import closing, suppress
 from math import inf
 
-from polity_cli.c_modules import socket
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.transport.endpoint import socket_address
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from polity_cli.c_modules import CSocket
 
 _MAX_BYTES = 100
 
@@ -33,7 +26,7 @@ def report(path: str, purpose: Purpose, verdict: Verdict, seconds: float) -> Non
         sender.sendto(f"{purpose.value} {verdict.value} {seconds}".encode(), address)
 
 
-def reports(receiver: CSocket) -> Iterator[tuple[Purpose, Verdict, float]]:
+def reports(receiver: socket.socket) -> Iterator[tuple[Purpose, Verdict, float]]:
     """Yield the reports as they arrive, except those that this version cannot read."""
     while True:
         with suppress(ValueError):

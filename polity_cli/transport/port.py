@@ -5,56 +5,51 @@ enough answers, and voters handle it any number of times. A transport may theref
 paths and return the answers of both.
 """
 
-from __future__ import annotations
+from typing import NamedTuple, Protocol
 
-from polity_cli.record import Record
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Protocol
-
-    from polity_cli.consensus.messages import Announce, Query, Reply
-
-    class Network(Protocol):
-        """Sends messages to the voters and receives their answers.
-
-        `undecodable` counts answers that could not be decoded.
-        """
-
-        undecodable: int
-
-        @property
-        def answer_s(self) -> float:
-            """How long voters currently take to answer, in seconds; 0 if not known yet."""
-
-        @property
-        def message_bytes(self) -> int:
-            """How long a message to all voters may be now."""
-
-        def ask(self, message: Query, *, again: bool) -> None:
-            """Send a message to all voters. `again` is True if it was sent before."""
-
-        def listen(self, timeout_s: float) -> Heard | None:
-            """Return the next answer to any message sent, or None after `timeout_s`."""
-
-        def forget(self) -> None:
-            """Expect no more answers to earlier messages: their operation has ended."""
-
-        def announce(self, news: Announce) -> None:
-            """Tell all voters of a chosen tenure. Nobody answers, and the message may get lost."""
-
-        def members(self) -> tuple[Node, ...]:
-            """Return the nodes that the failure detector knows. Their status may be wrong."""
+from polity_cli.consensus.messages import Announce, Query, Reply
 
 
-class Heard(Record):
+class Network(Protocol):
+    """Sends messages to the voters and receives their answers.
+
+    `undecodable` counts answers that could not be decoded.
+    """
+
+    undecodable: int
+
+    @property
+    def answer_s(self) -> float:
+        """How long voters currently take to answer, in seconds; 0 if not known yet."""
+
+    @property
+    def message_bytes(self) -> int:
+        """How long a message to all voters may be now."""
+
+    def ask(self, message: Query, *, again: bool) -> None:
+        """Send a message to all voters. `again` is True if it was sent before."""
+
+    def listen(self, timeout_s: float) -> "Received | None":
+        """Return the next answer to any message sent, or None after `timeout_s`."""
+
+    def forget(self) -> None:
+        """Expect no more answers to earlier messages: their operation has ended."""
+
+    def announce(self, news: Announce) -> None:
+        """Tell all voters of a chosen tenure. Nobody answers, and the message may get lost."""
+
+    def members(self) -> "tuple[Node, ...]":
+        """Return the nodes that the failure detector knows. Their status may be wrong."""
+
+
+class Received(NamedTuple):
     """An answer, and the node from which the transport received it."""
 
     node: str
     reply: Reply
 
 
-class Node(Record):
+class Node(NamedTuple):
     """A node as the failure detector knows it.
 
     `status` is Serf's word: alive, leaving, left or failed. `votes` is True if the node has the voters' tag.

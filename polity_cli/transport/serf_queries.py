@@ -5,26 +5,18 @@ can kill the agent when it disconnects (see `subscription.py`), and disconnectin
 command.
 """
 
-from __future__ import annotations
-
 import os
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
 from time import monotonic
 
-from polity_cli.consensus.messages import AskEnd, Stand
-from polity_cli.serf.types import Done, Response, StreamClosed, StreamOverflow
+from polity_cli.consensus.messages import Announce, AskEnd, Query, Stand
+from polity_cli.serf.client import SerfClient
+from polity_cli.serf.streams import Stream
+from polity_cli.serf.types import Done, QueryRecord, Response, StreamClosed, StreamOverflow
 from polity_cli.system import locks
-from polity_cli.transport.port import Heard, Node
+from polity_cli.transport.port import Node, Received
 from polity_cli.wire import codec
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator
-
-    from polity_cli.consensus.messages import Announce, Query
-    from polity_cli.serf.client import SerfClient
-    from polity_cli.serf.streams import Stream
-    from polity_cli.serf.types import QueryRecord
 
 VOTER_TAG = "voter"
 
@@ -50,13 +42,13 @@ _PAUSE_S = 1.0
 class SerfNetwork:
     """Implements `Network` with queries of the local agent. Not to be shared between threads.
 
-    `reminders` returns the reminders to add to each query; see `consensus/rollback.py`.
+    `serial_entries` returns the reminders to add to each query; see `consensus/rollback.py`.
     """
 
     def __init__(self, serf: SerfClient, namespace: str) -> None:
         self._serf = serf
         self._namespace = namespace
-        self.reminders: Callable[[], list[bytes]] = list
+        self.serial_entries: Callable[[], list[bytes]] = list
         self._sent_s: dict[Stream[QueryRecord], float] = {}
         """The queries that may still be answered, and when each was sent."""
         self._answered_after_s: dict[str, float] = {}
@@ -96,7 +88,7 @@ class SerfNetwork:
         answered. The candidate with the earliest tick then gets its own vote and those of all nodes that its
         first gossip message reaches.
         """
-        reminders = self.reminders()
+        serial_entries = self.serial_entries()
         self._own_vote = None
         if isinstance(message, Stand) and not again and message.tenure.holder is not None:
             candidate = message.tenure.holder
@@ -105,10 +97,10 @@ class SerfNetwork:
             room = codec.QUERY_BYTES - names
             has_voter = any(node.votes and node.status == "alive" for node in others)
             if has_voter and len(others) <= _MOST_OTHERS and len(codec.encode(message)) <= room:
-                data = codec.encode_reminding(message, reminders, room)
+                data = codec.encode_with_serials(message, serial_entries, room)
                 self._own_vote = self._query(data, nodes=[node.name for node in others]), candidate, data
                 return
-        data = codec.encode_reminding(message, reminders)
+        data = codec.encode_with_serials(message, serial_entries)
         only = [message.node] if isinstance(message, AskEnd) else []
         self._query(data, nodes=only, relay_factor=RELAY_FACTOR if again else 0)
 
@@ -141,7 +133,7 @@ class SerfNetwork:
             self._own_vote = None
             self._query(data, nodes=[candidate])
 
-    def listen(self, timeout_s: float) -> Heard | None:
+    def listen(self, timeout_s: float) -> Received | None:
         """Return the next answer to any query sent from here. Answers that cannot be decoded are counted."""
         deadline = self._resume() + timeout_s
         while True:
@@ -160,7 +152,7 @@ class SerfNetwork:
                     self._answered_after_s[record.node] = self._last_active_s - self._sent_s[ready]
                 self._ask_own_voter(ready)
                 try:
-                    return Heard(record.node, codec.decode_reply(record.payload))
+                    return Received(record.node, codec.decode_reply(record.payload))
                 except codec.Garbled:
                     self.undecodable += 1
             elif isinstance(record, Done):

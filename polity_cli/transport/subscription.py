@@ -21,28 +21,21 @@ A script that does not answer queries looks like no script at all. A client that
 safely.
 """
 
-from __future__ import annotations
-
 import os
+import threading
+from collections.abc import Callable
 from contextlib import closing
 from time import monotonic
+from typing import TypeGuard
 
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.messages import Fetch
 from polity_cli.errors import SerfProtocolError, SerfRequestError, SerfTimeout, SerfUnreachable
+from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change, follow
-from polity_cli.serf.types import QueryEvent
+from polity_cli.serf.streams import Stream
+from polity_cli.serf.types import Event, QueryEvent
 from polity_cli.wire import codec
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    import threading
-    from collections.abc import Callable
-    from typing import TypeGuard
-
-    from polity_cli.serf.client import SerfClient
-    from polity_cli.serf.streams import Stream
-    from polity_cli.serf.types import Event
 
 DISCONNECT_TIMEOUT_S = 10.0
 _HANGS_AFTER_S = 1.0
@@ -102,7 +95,7 @@ def subscribe(
                 continue  # `follow` notices, reports the error and connects again
 
 
-def _begin_disconnect(client: SerfClient, namespace: str, *, votes: bool) -> SafeDisconnect | None:
+def _begin_disconnect(client: SerfClient, namespace: str, *, votes: bool) -> "SafeDisconnect | None":
     """Begin a safe disconnect. Returns None if the client may disconnect at any moment."""
     try:
         stats = client.stats(timeout_s=_HANGS_AFTER_S)

@@ -3,8 +3,6 @@
 No authority signs the certificate of an agent, and it names no host: others know it by its fingerprint.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import ssl

@@ -1,15 +1,10 @@
 """A thread for calls that may take long."""
 
-from __future__ import annotations
-
 import threading
+from collections.abc import Callable
 from queue import SimpleQueue
 
 from polity_cli.system.log import report_bug
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 
 class Worker:

@@ -6,8 +6,6 @@ durable, the ledger becomes that of a new voter in the same transaction. Process
 the new voter. A process that is killed in between leaves a copy and an unchanged ledger.
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from contextlib import closing
@@ -18,11 +16,8 @@ from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.errors import LedgerError
 from polity_cli.system import files
+from polity_cli.voter.ledger import Ledger
 from polity_cli.voter.schema import FAULTS, ledger_error
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.voter.ledger import Ledger
 
 _SUFFIX = ".ledger"
 

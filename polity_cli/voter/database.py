@@ -18,21 +18,17 @@ the ledger at the same time.
   a writer (sqlite.org/wal.html, "The WAL-Reset Bug").
 """
 
-from __future__ import annotations
-
 import os
-from _thread import allocate_lock  # `threading` would cost the hook a millisecond
+import sqlite3
+from _thread import (
+    LockType,
+    allocate_lock,  # `threading` would cost the hook a millisecond
+)
+from collections.abc import Sequence
+from typing import Any
 
+from polity_cli.errors import LedgerError
 from polity_cli.voter.schema import FAULTS, Damaged, ledger_error, roll_back, sync_folder
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    import sqlite3
-    from _thread import LockType
-    from collections.abc import Sequence
-    from typing import Any
-
-    from polity_cli.errors import LedgerError
 
 _MAX_LOG_BYTES = 64 * 4096
 """A longer log is moved into the file. Often the hook alone has the file open, and it reads the whole log."""

@@ -5,17 +5,12 @@ forgets absent nodes after a day and when it restarts, which may be before the n
 was down has missed who came back meanwhile, so only a quorum's records count (`membership/departures.py`).
 """
 
-from __future__ import annotations
-
 import os
+from collections.abc import Iterable
 from contextlib import suppress
 
+from polity_cli.config.paths import file_of
 from polity_cli.system import files
-from polity_cli.voter.schema import file_of
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 YES, NO = b"yes", b"no"
 _STATUS_AFTER = {"member-join": "alive", "member-failed": "failed", "member-leave": "left"}

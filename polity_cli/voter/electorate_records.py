@@ -1,16 +1,11 @@
 """Handles the messages that offer a voter an electorate record, or fetch one from it."""
 
-from __future__ import annotations
-
 from polity_cli.consensus import acceptor, horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.voter.ledger import Ledger, Transaction
 from polity_cli.wire import codec, electorate_codec, electorate_delta
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.voter.ledger import Ledger, Transaction
 
 
 def handle(ledger: Ledger, message: m.Offer | m.Delta | m.Fetch) -> m.Reply:

@@ -1,20 +1,14 @@
 """Answers the events that a long-running process receives from the Serf agent over RPC."""
 
-from __future__ import annotations
+from collections.abc import Callable
 
 from polity_cli.errors import LedgerError, SerfRequestError, SerfTimeout
-from polity_cli.serf.types import QueryEvent, UserEvent
-from polity_cli.system.log import should_log
+from polity_cli.serf.types import Event, QueryEvent, UserEvent
+from polity_cli.system.log import logger, should_log
 from polity_cli.voter.departures import Departures, query_name
 from polity_cli.voter.handler import answer
+from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import codec
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from polity_cli.serf.types import Event
-    from polity_cli.voter.ledger import Ledger
 
 _LATE = ("response already sent", "past the deadline", "No pending queries matching ID")
 """Serf's words for a reply that nobody needs: the hook was faster, or the query is over."""
@@ -23,13 +17,10 @@ _LATE = ("response already sent", "past the deadline", "No pending queries match
 class Voter:
     """Answers events from one ledger, and counts them: `answered`, `garbled` and `failed`."""
 
-    def __init__(
-        self, ledger: Ledger, namespace: str, log: Callable[[str], None], departures: Departures | None = None
-    ) -> None:
+    def __init__(self, ledger: Ledger, namespace: str, departures: Departures | None = None) -> None:
         self._ledger = ledger
         self._namespace = namespace
         self._departures = departures
-        self._log = log
         self.answered = 0
         self.garbled = 0
         self.failed = 0
@@ -52,10 +43,10 @@ class Voter:
             respond(event.id, reply)
             self.answered += 1
         except SerfTimeout as error:
-            self._log(f"{error}")
+            logger.warning(f"{error}")
         except SerfRequestError as error:
             if not any(words in str(error) for words in _LATE):
-                self._log(f"serf refused an answer: {error}")
+                logger.warning(f"serf refused an answer: {error}")
 
     def answer(self, message: bytes, reply_bytes: int = codec.RESPONSE_BYTES) -> bytes | None:
         """The answer to a message. None if it needs none, is malformed, or the ledger fails."""
@@ -64,9 +55,9 @@ class Voter:
         except codec.Garbled as error:
             self.garbled += 1
             if should_log(self.garbled):
-                self._log(f"ignored a malformed message ({self.garbled} so far): {error}")
+                logger.warning(f"ignored a malformed message ({self.garbled} so far): {error}")
         except LedgerError as error:
             self.failed += 1
             if should_log(self.failed):
-                self._log(f"did not answer a message ({self.failed} so far): {error}. {error.hint}")
+                logger.warning(f"did not answer a message ({self.failed} so far): {error}. {error.hint}")
         return None

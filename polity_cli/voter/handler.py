@@ -5,18 +5,14 @@ the commit fails, there is no reply. The hook, the agent, the library and the si
 other code of a voter changes its ledger and replies.
 """
 
-from __future__ import annotations
-
 from polity_cli.consensus import acceptor, history, horizon
 from polity_cli.consensus import messages as m
+from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.voter import electorate_records
+from polity_cli.voter.ledger import Ledger
+from polity_cli.voter.registers import Snapshot
 from polity_cli.wire import codec
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.consensus.acceptor import VoterIdentity
-    from polity_cli.voter.ledger import Ledger
-    from polity_cli.voter.registers import Snapshot
 
 _ROLES_PER_REPLY = 64
 _ROLE_LIST_HEAD_BYTES = 64
@@ -36,14 +32,14 @@ def answer(ledger: Ledger, data: bytes, reply_bytes: int = codec.RESPONSE_BYTES)
     Raises Garbled for bytes that are not a message; the ledger is not touched then. Raises LedgerError if the
     ledger fails; then nothing may be sent.
     """
-    return respond(ledger, *codec.decode_reminding(data, 2 * reply_bytes), reply_bytes)
+    return respond(ledger, *codec.decode_with_serials(data, 2 * reply_bytes), reply_bytes)
 
 
 def respond(
-    ledger: Ledger, message: m.Message, reminders: bytes, reply_bytes: int = codec.RESPONSE_BYTES
+    ledger: Ledger, message: m.Message, serial_entries: bytes, reply_bytes: int = codec.RESPONSE_BYTES
 ) -> bytes | None:
     """Handle a decoded message with its reminders; see `answer`."""
-    if ledger.is_rolled_back(reminders):
+    if ledger.is_rolled_back(serial_entries):
         reply = _abstain(ledger, message)
     elif isinstance(message, m.ListRegisters):
         return _list_registers(ledger, message, reply_bytes)
@@ -60,8 +56,6 @@ def handle(ledger: Ledger, message: m.Message) -> m.Reply | None:
     """Handle one message. What the reply says is durable when this returns."""
     match message:
         case m.Offer() | m.Delta() | m.Fetch():
-            from polity_cli.voter import electorate_records  # the hook imports only what most messages need
-
             return electorate_records.handle(ledger, message)
         case m.ListRoles():
             return _list_roles(ledger, message)
@@ -82,8 +76,6 @@ def handle(ledger: Ledger, message: m.Message) -> m.Reply | None:
             with ledger.transaction(message.role) as transaction:
                 held = transaction.held
                 if isinstance(message, m.Accept) and message.role == ELECTORATE:
-                    from polity_cli.voter import electorate_records
-
                     held = electorate_records.acceptable(ledger, transaction, message)
                 step = acceptor.receive(
                     transaction.me, transaction.register, message, held, transaction.promised

@@ -1,8 +1,8 @@
 """The log of the hook and of its failover process: a file, or syslog."""
 
-from __future__ import annotations
-
 import os
+import syslog
+import time
 
 
 def log(text: str, *, is_error: bool = True) -> None:
@@ -13,13 +13,9 @@ def log(text: str, *, is_error: bool = True) -> None:
     try:
         path = os.environ.get("POLITY_HOOK_LOG")
         if path:
-            import time
-
             with open(path, "a", encoding="utf-8", errors="replace") as file:
                 file.write(f"{time.strftime('%Y-%m-%dT%H:%M:%S%z')} polity-hook: {text}\n")
         else:
-            import syslog
-
             syslog.openlog("polity-hook", 0, syslog.LOG_DAEMON)
             syslog.syslog(syslog.LOG_ERR if is_error else syslog.LOG_NOTICE, text)
     except Exception:  # noqa: BLE001 - there is nowhere left to report it

@@ -5,16 +5,10 @@ reboot, or on another machine to which the ledger was moved, its age is unknown.
 is first read.
 """
 
-from __future__ import annotations
-
-from polity_cli.consensus.messages import Leased
+from polity_cli.consensus.messages import Leased, Renew
 from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.system.clock import boot_id, boottime_s
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.consensus.messages import Renew
-    from polity_cli.voter.database import LedgerDb
+from polity_cli.voter.database import LedgerDb
 
 # A node that released a role has stated that no command runs for it any more.
 _SELECT_RELEASED = """

@@ -13,27 +13,24 @@ back as a new voter, and never votes in place of the old one. The file of anothe
 schema are refused. Nothing here repairs a damaged file or replaces it.
 """
 
-from __future__ import annotations
-
 import os
+from collections.abc import Callable, Collection, Mapping
+from types import TracebackType
+from typing import Self
 
 from polity_cli.consensus import horizon
 from polity_cli.consensus.acceptor import VoterIdentity, on_entering
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.messages import NO_POLITY, Leased, Register
-from polity_cli.consensus.rollback import ROLLED_BACK, reminded_of
+from polity_cli.consensus.history import HistoryEntry
+from polity_cli.consensus.messages import NO_POLITY, Leased, Register, Renew, RoleBallots
+from polity_cli.consensus.rollback import ROLLED_BACK, serials_for
 from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.voter import leases, pages
 from polity_cli.voter import registers as table
 from polity_cli.voter.database import LedgerDb
+from polity_cli.voter.pages import save_page
 from polity_cli.voter.schema import SCHEMA_VERSION, ledger_path, open_file
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Mapping
-    from types import TracebackType
-
-    from polity_cli.consensus.history import HistoryEntry
-    from polity_cli.consensus.messages import Renew, RoleBallots
+from polity_cli.wire import electorate_codec
 
 __all__ = ["BUSY_TIMEOUT_S", "SCHEMA_VERSION", "Ledger", "Transaction", "ledger_path"]
 
@@ -85,16 +82,25 @@ class Ledger:
         """What `change_registers` saved last: the next message is often about the same roles."""
 
     @classmethod
-    def open(
-        cls, path: str, node: str, *, create: bool = True, busy_timeout_s: float = BUSY_TIMEOUT_S
-    ) -> Ledger | None:
+    def open(cls, path: str, node: str, *, busy_timeout_s: float = BUSY_TIMEOUT_S) -> Self:
         """Open the ledger of `node`, and create it first if it does not exist.
 
-        With `create` false, return None if it does not exist. Raises LedgerError if the file is damaged, not
-        writable, on a full disk, of a newer schema, of another node, or locked for longer than
-        `busy_timeout_s`.
+        Raises LedgerError if the file is damaged, not writable, on a full disk, of a newer schema, of another
+        node, or locked for longer than `busy_timeout_s`.
         """
-        connection = open_file(path, node, create=create, busy_timeout_s=busy_timeout_s)
+        connection = open_file(path, node, create=True, busy_timeout_s=busy_timeout_s)
+        assert connection is not None
+        return cls(LedgerDb(path, connection, busy_timeout_s))
+
+    @classmethod
+    def open_existing(
+        cls, path: str, node: str, *, busy_timeout_s: float = BUSY_TIMEOUT_S, one_thread: bool = True
+    ) -> Self | None:
+        """Like `open`, but return None if the ledger does not exist.
+
+        Without `one_thread`, several threads may use the ledger, one after the other.
+        """
+        connection = open_file(path, node, create=False, busy_timeout_s=busy_timeout_s, one_thread=one_thread)
         return None if connection is None else cls(LedgerDb(path, connection, busy_timeout_s))
 
     def close(self) -> None:
@@ -148,7 +154,7 @@ class Ledger:
         """Return whether the voter has promised this ballot for a role, and accepted something below it."""
         return table.has_between(self._db, ballot)
 
-    def transaction(self, role: str) -> Transaction:
+    def transaction(self, role: str) -> "Transaction":
         """Hold the write lock, and the register of a role, for a `with` block.
 
         Changes are durable when the block has ended. If the block raises, nothing has changed.
@@ -181,8 +187,6 @@ class Ledger:
 
     def record(self, digest: bytes) -> bytes | None:
         """Return the encoded electorate record with this digest, or None unless all its pages are here."""
-        from polity_cli.voter import pages  # most messages are about roles
-
         return pages.load(self._db, digest)
 
     def known_serials(self) -> dict[tuple[str, bytes], int]:
@@ -224,31 +228,25 @@ class Ledger:
 
         It is durable when this returns. No vote depends on it, so the serial stays the same.
         """
-        from polity_cli.voter import leases  # few messages are about leases
-
         leases.give(self._db, query)
 
     def lease(self, role: str) -> Leased:
         """Return the latest known lease of `role`."""
-        from polity_cli.voter import leases
-
         return leases.latest(self._db, role)
 
     def leased_s(self) -> int:
         """Return the seconds until all leases are over, except leases of roles that were released since."""
-        from polity_cli.voter import leases
-
         return leases.longest_s(self._db)
 
-    def is_rolled_back(self, reminders: bytes) -> bool:
-        """Return whether `reminders`, now or earlier, have proved that this ledger was rolled back."""
+    def is_rolled_back(self, serial_entries: bytes) -> bool:
+        """Return whether `serial_entries`, now or earlier, have proved that this ledger was rolled back."""
         rows = self._db.execute(_SELECT_OWN_SERIAL)
         if not rows:
             return False  # the ledger is damaged, which the next read reports
         node, voter, newest, seen = rows[0]
         if seen == ROLLED_BACK:
             return True
-        for serial in reminded_of((node, voter), reminders):
+        for serial in serials_for((node, voter), serial_entries):
             if serial != newest and self._db.execute(_IS_UNKNOWN_SERIAL, (serial,) * 3):
                 self.remember({(node, voter): ROLLED_BACK})
                 return True
@@ -293,7 +291,7 @@ class Transaction:
         self.held: frozenset[bytes] = frozenset()
         self.promised = ZERO
 
-    def __enter__(self) -> Transaction:
+    def __enter__(self) -> "Transaction":
         self._db.begin()
         try:
             self.me, self.register, self.promised = _view(self._db, self._role)
@@ -343,9 +341,6 @@ class Transaction:
 
         The serials of other voters stay, because they are true whichever voter this is.
         """
-        from polity_cli.voter import leases
-        from polity_cli.wire import electorate_codec
-
         leases.anonymize(self._db)  # before the registers go: they tell which roles were released
         self._db.execute("DELETE FROM register")
         self._db.execute("DELETE FROM page")
@@ -366,8 +361,6 @@ class Transaction:
 
     def save_page(self, digest: bytes, page: int, pages: int, data: bytes) -> bool:
         """Save a page of an electorate record, and return whether the record is complete."""
-        from polity_cli.voter.pages import save_page
-
         if not save_page(self._db, digest, page, pages, data):
             return False
         self.held |= {digest}

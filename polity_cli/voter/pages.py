@@ -1,12 +1,7 @@
 """The electorate records in a voter's ledger, as rows of its table `page`: a voter receives them in pages."""
 
-from __future__ import annotations
-
+from polity_cli.voter.database import LedgerDb
 from polity_cli.wire import electorate_codec
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.voter.database import LedgerDb
 
 
 def load(db: LedgerDb, digest: bytes) -> bytes | None:

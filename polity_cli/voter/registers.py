@@ -1,24 +1,17 @@
 """The registers of the roles in a voter's ledger, as rows of its table `register`, and their histories."""
 
-from __future__ import annotations
-
+from collections.abc import Collection, Mapping
 from time import time
+from typing import Any, NamedTuple
 
 from polity_cli.consensus import horizon
+from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import FAST, Ballot
 from polity_cli.consensus.history import HistoryEntry, entry_of
 from polity_cli.consensus.messages import Register, RoleBallots
 from polity_cli.consensus.tenure import ELECTORATE, FORGOTTEN, Tenure
-from polity_cli.record import Record, make
+from polity_cli.voter.database import LedgerDb
 from polity_cli.voter.schema import HORIZON_FUNCTION
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping
-    from typing import Any
-
-    from polity_cli.consensus.acceptor import VoterIdentity
-    from polity_cli.voter.database import LedgerDb
 
 _TYPES = (
     *(str, int, bytes, int, int, bytes, int),
@@ -73,7 +66,7 @@ WHERE role = ? AND term < ? ORDER BY term DESC, claim LIMIT ?
 _HISTORY_TYPES = (int, str, bytes, bytes, str, int, int, str)
 
 
-class Snapshot(Record):
+class Snapshot(NamedTuple):
     """Some registers, and what is promised for the electorate.
 
     They are up to date as long as `me` is the same, because each change of the ledger increases its serial.
@@ -88,11 +81,11 @@ def of_row(db: LedgerDb, row: tuple[Any, ...]) -> Register:
     """Return the register in a row. Raises LedgerError if no voter can have saved it."""
     db.expect(row, _TYPES)
     register = Register(
-        make(Ballot, row[1:4]),
-        make(Ballot, row[4:7]),
-        make(Tenure, (*row[7:11], row[18], row[19], bool(row[22]))),
-        make(Ballot, row[11:14]),
-        make(Tenure, (*row[14:18], row[20], row[21], bool(row[23]))),
+        Ballot._make(row[1:4]),
+        Ballot._make(row[4:7]),
+        Tenure._make((*row[7:11], row[18], row[19], bool(row[22]))),
+        Ballot._make(row[11:14]),
+        Tenure._make((*row[14:18], row[20], row[21], bool(row[23]))),
     )
     if register.promised < register.accepted:
         raise db.damaged(f"the role {row[0]!r} has an accepted ballot above the promised one")
@@ -185,7 +178,7 @@ def ballots_after(db: LedgerDb, role: str, limit: int) -> list[RoleBallots]:
     found = []
     for row in db.execute(_SELECT_BALLOTS, (role, limit), (*_TYPES[:8], str, bytes)):
         forgotten = row[7] if row[8] is None and Tenure(row[7], row[8], row[9]).is_forgotten else 0
-        found.append(RoleBallots(row[0], make(Ballot, row[1:4]), make(Ballot, row[4:7]), forgotten))
+        found.append(RoleBallots(row[0], Ballot._make(row[1:4]), Ballot._make(row[4:7]), forgotten))
     return found
 
 

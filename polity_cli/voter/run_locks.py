@@ -5,19 +5,18 @@ what it holds. The kernel ends the lock with the last process that has it, but t
 unlocked file with content shows a role that was left behind: this node holds it, and no run is alive.
 """
 
-from __future__ import annotations
-
+import errno
+import hashlib
+import json
 import os
-import sys
+import socket
+from collections.abc import Iterator
 from contextlib import closing, suppress
+from time import time
 
+from polity_cli.config.paths import file_of
 from polity_cli.errors import BadConfiguration
 from polity_cli.system import locks
-from polity_cli.voter.schema import file_of
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 _RETRY_S = 30.0
 """A role that was left behind is given back at most this often."""
@@ -66,7 +65,6 @@ class RunLock:
         data = os.pread(self.fd, 4096, 0)
         if not data:
             return None
-        import json
 
         with suppress(ValueError, KeyError, TypeError):
             found = json.loads(data)
@@ -118,8 +116,6 @@ def has_runner(namespace: str, node: str, role: str, *, agent: str) -> bool:
 
     False if that cannot be determined.
     """
-    from polity_cli.c_modules import socket
-
     with suppress(OSError), closing(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)) as visitor:
         visitor.connect(_runner_socket(namespace, node, role, agent))
         return True
@@ -136,12 +132,7 @@ def _runner_socket(namespace: str, node: str, role: str, agent: str) -> str:
 
 
 def _sha256(text: str) -> str:
-    try:
-        # Python's `random` does this too: hashlib loads OpenSSL, which takes as long as an election.
-        sha256 = __import__("_sha2" if sys.version_info >= (3, 12) else "_sha256").sha256
-    except ImportError:
-        from hashlib import sha256
-    return str(sha256(text.encode()).hexdigest())
+    return hashlib.sha256(text.encode()).hexdigest()
 
 
 def _bind(name: str) -> int | None:
@@ -150,10 +141,6 @@ def _bind(name: str) -> int | None:
     Raises BlockingIOError if another process has it. Returns None where such sockets are not allowed, as in
     some services.
     """
-    import errno
-
-    from polity_cli.c_modules import socket
-
     try:
         place = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     except OSError:
@@ -207,8 +194,6 @@ def paths(state_dir: str, namespace: str, node: str) -> list[str]:
 
 def is_left_behind(path: str) -> bool:
     """Whether a killed run has left a role behind, unless this was found in the last 30 seconds."""
-    from time import time
-
     try:
         known = os.stat(path)
     except OSError:

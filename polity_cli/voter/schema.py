@@ -4,17 +4,17 @@ The first process that opens the ledger creates it, in one transaction under the
 has either no voter id or its final one. Nothing here repairs or replaces a damaged file.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import sqlite3
 from time import monotonic, sleep
 
+from polity_cli.config.paths import escaped, file_of
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
 from polity_cli.errors import BadInput, LedgerError, Unfit
+from polity_cli.system.shortage import shortage
 
 SCHEMA_VERSION = 6
 
@@ -90,9 +90,6 @@ CREATE TABLE lease (
     "ALTER TABLE lease ADD COLUMN boot TEXT NOT NULL DEFAULT '';",
 )
 
-_FILE_NAME_BYTES = frozenset(b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.")
-_MAX_FILE_NAME = 200
-
 
 class Damaged(sqlite3.DatabaseError):
     """SQLite can read the file, but it is not a ledger."""
@@ -114,21 +111,6 @@ _HEADER_BYTES = 100
 def ledger_path(state_dir: str, namespace: str, node: str) -> str:
     """Return the path of a node's ledger."""
     return file_of(state_dir, namespace, node, "ledger")
-
-
-def file_of(state_dir: str, namespace: str, node: str, kind: str) -> str:
-    """Return the path of a node's file of this kind. Nodes and namespaces can share a state directory."""
-    name = f"{_file_name(namespace)}@{_file_name(node)}"
-    if len(name) > _MAX_FILE_NAME:
-        import hashlib  # slow to import, and only needed for long names outside ASCII
-
-        name = f"{name[:_MAX_FILE_NAME]}~{hashlib.sha256(name.encode()).hexdigest()[:16]}"
-    return os.path.join(state_dir, f"{name}.{kind}")
-
-
-def _file_name(text: str) -> str:
-    raw = text.encode("utf-8", "surrogateescape")
-    return "".join(chr(b) if b in _FILE_NAME_BYTES else f"%{b:02x}" for b in raw)
 
 
 def open_file(
@@ -217,7 +199,7 @@ def _prepare(db: sqlite3.Connection, path: str, node: str, busy_timeout_s: float
 
 def _former_name(path: str, node: str, former: str) -> str:
     """The name that the file at `path` had when its node was called `former`."""
-    return os.path.basename(path).replace(f"@{_file_name(node)}.", f"@{_file_name(former)}.")
+    return os.path.basename(path).replace(f"@{escaped(node)}.", f"@{escaped(former)}.")
 
 
 def _use_log(db: sqlite3.Connection, path: str, busy_timeout_s: float) -> None:
@@ -337,8 +319,6 @@ def ledger_error(error: Exception, path: str) -> LedgerError:
 
 def _lack(error: Exception, name: str) -> Unfit | None:
     """What the process lacks to use a ledger. SQLite does not say so if it is the number of open files."""
-    from polity_cli.system.shortage import shortage
-
     if name == "SQLITE_NOMEM":
         return shortage(MemoryError())
     if name.startswith("SQLITE_CANTOPEN"):

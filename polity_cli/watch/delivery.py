@@ -6,23 +6,16 @@ roles do not, unless the receiver asks for a pause. Each sink has its own worker
 wait for each other.
 """
 
-from __future__ import annotations
-
 import os
 import threading
+from collections.abc import Callable
 from time import monotonic
+from typing import NamedTuple
 
 from polity_cli.errors import PolityError
-from polity_cli.record import Record
 from polity_cli.system.log import should_log
-from polity_cli.watch.sinks import DeliveryFailed, DeliveryStopped, SinkClosed
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from polity_cli.watch.outbox import Outbox, RoleChange
-    from polity_cli.watch.sinks import Sink
+from polity_cli.watch.outbox import Outbox, RoleChange
+from polity_cli.watch.sinks import DeliveryFailed, DeliveryStopped, Sink, SinkClosed
 
 FIRST_RETRY_S = 1.0
 LONGEST_RETRY_S = 300.0
@@ -30,7 +23,7 @@ LONGEST_PAUSE_S = 86_400.0
 """The longest pause that a receiver can ask for."""
 
 
-class _Retry(Record):
+class _Retry(NamedTuple):
     """How often the delivery of a role's next change has failed, and when to try it again."""
 
     failures: int

@@ -11,20 +11,15 @@ Terms belong to one polity. If the watcher meets another one, after a rescue or 
 terms that it delivered before.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import threading
+from collections.abc import Collection, Iterable, Mapping
+from typing import NamedTuple
 
 from polity_cli.consensus.names import as_seen, composed
 from polity_cli.errors import BadConfiguration, Busy
-from polity_cli.record import Record
 from polity_cli.system import files, locks
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping
 
 MAX_PENDING = 1000
 """Beyond this, a sink's oldest changes are dropped if a newer one of the same role is pending."""
@@ -32,7 +27,7 @@ MAX_PENDING = 1000
 _VERSION = 1
 
 
-class RoleChange(Record):
+class RoleChange(NamedTuple):
     """A role has moved to a newer term. `seen` is the time of day in UTC, `node` the watcher's node.
 
     `previous_term` is the last term reported to the sink before, or 0. Terms in between are not known.
@@ -60,7 +55,7 @@ class RoleChange(Record):
         }
 
 
-class _SinkState(Record):
+class _SinkState(NamedTuple):
     """The newest delivered term of each role, and the changes to deliver, in order.
 
     If the sink `knows_all` roles, one that is missing here is new, and is reported from its first term on.

@@ -7,34 +7,27 @@ reported. The poller also asks without an event every now and then, so a lost ev
 the role moved on by several terms since the last answer, the voters' history has the terms in between.
 """
 
-from __future__ import annotations
-
 import threading
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
 from time import monotonic
+from typing import NamedTuple
 
 from polity_cli.client.connect import open_session
+from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
+from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import Announce
 from polity_cli.consensus.names import as_seen, composed
 from polity_cli.errors import BadConfiguration, NoQuorum, NotFounded, PolityError
-from polity_cli.record import Record
-from polity_cli.serf.types import UserEvent
+from polity_cli.serf.types import Event, UserEvent
 from polity_cli.system.log import should_log
+from polity_cli.watch.outbox import Outbox
 from polity_cli.wire import codec
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator
-
-    from polity_cli.client.session import Session
-    from polity_cli.config.settings import Settings
-    from polity_cli.consensus.history import HistoryEntry
-    from polity_cli.serf.types import Event
-    from polity_cli.watch.outbox import Outbox
-
-    LastTerm = Callable[[str, str], int | None]
-    Ask = Callable[[frozenset[str] | None, LastTerm], Iterable["Reading"]]
+LastTerm = Callable[[str, str], int | None]
+Ask = Callable[[frozenset[str] | None, LastTerm], Iterable["Reading"]]
 
 _MIN_PAUSE_S = 0.2
 _MAX_NAMES = 1000
@@ -46,7 +39,7 @@ _HISTORY_TIMEOUT_S = 60.0
 """The history comes in pages of a dozen tenures, and each page takes a round of gossip."""
 
 
-class Reading(Record):
+class Reading(NamedTuple):
     """A tenure that a quorum reported; with the role "" the polity has no roles.
 
     `is_past` marks a tenure that was over before this answer.

@@ -4,8 +4,6 @@ A worker delivers one change at a time by calling `deliver`. That returns after 
 DeliveryFailed if the change has to be delivered again, and DeliveryStopped if the watcher ended meanwhile.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os
@@ -14,21 +12,18 @@ import signal
 import subprocess
 import sys
 import threading
+from collections.abc import Callable
 from time import monotonic, sleep
+from typing import Protocol
 
 from polity_cli.system import locks, processes
+from polity_cli.watch.outbox import RoleChange
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from typing import Protocol
 
-    from polity_cli.watch.outbox import RoleChange
+class Sink(Protocol):
+    name: str
 
-    class Sink(Protocol):
-        name: str
-
-        def deliver(self, change: RoleChange) -> None: ...
+    def deliver(self, change: RoleChange) -> None: ...
 
 
 _STOP_CHECK_S = 0.2

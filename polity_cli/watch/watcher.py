@@ -4,31 +4,24 @@
 only speed a watcher up. Without them, the next regular poll finds the change.
 """
 
-from __future__ import annotations
-
 import os
 import threading
+from collections.abc import Callable, Mapping
 from time import monotonic
 
 from polity_cli.client.connect import connect_to_agent
 from polity_cli.client.local import node_name
+from polity_cli.config.paths import file_of
+from polity_cli.config.settings import Settings
+from polity_cli.config.watch import WatchSettings
 from polity_cli.errors import PolityError
+from polity_cli.serf.follow import Change
 from polity_cli.transport.subscription import subscribe
-from polity_cli.voter.schema import file_of
 from polity_cli.watch.delivery import FIRST_RETRY_S, LONGEST_RETRY_S, DeliveryWorker
 from polity_cli.watch.outbox import Outbox
-from polity_cli.watch.poller import Poller, WakeUp, ask_quorum
-from polity_cli.watch.sinks import CommandSink, LineSink, SinkClosed
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-
-    from polity_cli.config.settings import Settings
-    from polity_cli.config.watch import WatchSettings
-    from polity_cli.serf.follow import Change
-    from polity_cli.watch.poller import Ask
-    from polity_cli.watch.sinks import Sink
+from polity_cli.watch.poller import Ask, Poller, WakeUp, ask_quorum
+from polity_cli.watch.sinks import CommandSink, LineSink, Sink, SinkClosed
+from polity_cli.watch.webhook import WebhookSink
 
 _TICK_S = 0.5
 _FAILURE_CHECK_S = 1.0
@@ -209,7 +202,5 @@ def _sinks(
             )
         )
     if plan.webhook is not None and plan.secret_file is not None:
-        from polity_cli.watch.webhook import WebhookSink
-
         sinks.append(WebhookSink(plan.webhook, plan.secret_file, timeout_s=plan.webhook_timeout_s, stop=stop))
     return sinks

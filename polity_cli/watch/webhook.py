@@ -9,21 +9,22 @@ Only a 2xx answer confirms the delivery. Redirections are not followed, because 
 that the user did not name. `requests` is imported only if there is a webhook.
 """
 
-from __future__ import annotations
-
+import hashlib
+import hmac
 import json
 import threading
+from collections.abc import Callable
+from email.utils import parsedate_to_datetime
 from time import monotonic, time
+from typing import NamedTuple
+from urllib.parse import quote, urlsplit
 
+from polity_cli.config.settings import unquoted
 from polity_cli.errors import BadInput, Unfit
-from polity_cli.record import Record
+from polity_cli.system.text import RICH_TEXT, decoded
+from polity_cli.version import __version__
+from polity_cli.watch.outbox import RoleChange
 from polity_cli.watch.sinks import DeliveryFailed, DeliveryStopped
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from polity_cli.watch.outbox import RoleChange
 
 CONNECT_TIMEOUT_S = 5.0
 MIN_SECRET_BYTES = 16
@@ -39,9 +40,6 @@ def read_secrets(path: str) -> tuple[bytes, ...]:
     If the file has quotes, a byte-order mark or UTF-16, its exact bytes follow as a second secret, because a
     receiver with a copy of the file may use those.
     """
-    from polity_cli.config.settings import unquoted
-    from polity_cli.system.text import RICH_TEXT, decoded
-
     try:
         with open(path, "rb") as file:
             data = file.read()
@@ -67,23 +65,16 @@ def read_secrets(path: str) -> tuple[bytes, ...]:
 
 def idempotency_key(change: RoleChange) -> str:
     """Return the key of a tenure, which is the same from every node."""
-    from urllib.parse import quote
-
     return f"{change.polity}/{quote(change.role, safe='')}/{change.term}"
 
 
 def sign(secret: bytes, timestamp: str, body: bytes) -> str:
     """Return the signature's header. It covers the time too, so that an old request cannot be replayed."""
-    import hashlib
-    import hmac
-
     return "sha256=" + hmac.new(secret, timestamp.encode() + b"." + body, hashlib.sha256).hexdigest()
 
 
 def retry_after_s(header: str, now_s: float) -> float:
     """Return the seconds that a header `Retry-After` asks for, as a number or a date; 0 if it has neither."""
-    from email.utils import parsedate_to_datetime
-
     if header.isascii() and header.isdigit():
         return float(header)
     try:
@@ -92,7 +83,7 @@ def retry_after_s(header: str, now_s: float) -> float:
         return 0.0
 
 
-class _Answer(Record):
+class _Answer(NamedTuple):
     """The status code of a response, and for how long the receiver wants no other request."""
 
     code: int
@@ -185,8 +176,6 @@ class WebhookSink:
         return answer
 
     def _post_signed(self, change: RoleChange, secret: bytes) -> _Answer:
-        from polity_cli.version import __version__
-
         body, timestamp = json.dumps(change.data()).encode("ascii"), str(int(self._now_s()))
         try:
             # A new connection each time: changes are rare, so a kept one would be closed by the next change.
@@ -214,8 +203,6 @@ class WebhookSink:
 
     def _host(self) -> str:
         """Return the host for error messages; the rest of the URL may contain a secret."""
-        from urllib.parse import urlsplit
-
         return urlsplit(self._url).hostname or "the webhook"
 
 

@@ -9,22 +9,17 @@ which names count. In the worst case, with a namespace of 32 bytes, a filter by 
 bytes, there are 677 left for a query, 658 for a relayed response, and 448 for a user event.
 """
 
-from __future__ import annotations
+from collections.abc import Callable, Sequence
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import FAST, ID_BYTES, MAX_ROUND, Ballot
 from polity_cli.consensus.history import MAX_AT, HistoryEntry
-from polity_cli.consensus.rollback import NO_CHECK, REMINDER_BYTES
+from polity_cli.consensus.rollback import NO_CHECK, SERIAL_ENTRY_BYTES
 from polity_cli.consensus.slot import MAX_SLOT_BYTES, NO_SLOT, is_plain
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, MAX_REASON_BYTES, MAX_ROLE_BYTES, MAX_TERM, Tenure
-from polity_cli.record import make
 from polity_cli.wire.fields import FutureVersion as FutureVersion
 from polity_cli.wire.fields import Garbled as Garbled
 from polity_cli.wire.fields import array, check_version, each, pack, sized, split, text, unpack, whole
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
 
 VERSION = 4
 QUERY_BYTES = 670
@@ -102,7 +97,7 @@ def _ballot(value: object) -> Ballot:
         and type(value[2]) is int
         and 0 <= value[2] <= FAST
     ):
-        return make(Ballot, value)
+        return Ballot._make(value)
     number, proposer, kind = array(value, 3)
     return Ballot(whole(number, MAX_ROUND), _id_or_none(proposer), whole(kind, FAST))
 
@@ -121,7 +116,7 @@ def _tenure(value: object) -> Tenure:
         and value[4] == value[5] == NO_SLOT
         and type(value[6]) is bool
     ):
-        return make(Tenure, value)
+        return Tenure._make(value)
     term, holder, claim, after, slot, after_slot, released = array(value, 7)
     return Tenure(
         whole(term, MAX_TERM),
@@ -266,13 +261,13 @@ _ATTEMPT_AT = 5
 
 
 def encode(
-    message: m.Message | m.Reply, reminders: Sequence[bytes] = (), *, most: int | None = None
+    message: m.Message | m.Reply, serial_entries: Sequence[bytes] = (), *, most: int | None = None
 ) -> bytes:
-    """Encode a message or a reply. Only queries can have `reminders`.
+    """Encode a message or a reply. Only queries can have `serial_entries`.
 
     Raises TooLong if the result has more than `most` bytes, by default what Serf can carry.
     """
-    more = [b"".join(reminders)] if reminders else []
+    more = [b"".join(serial_entries)] if serial_entries else []
     if isinstance(message, m.RegisterList):
         packed = [_pack_register(role, register) for role, register in message.registers]
         message = message._replace(registers=packed)  # type: ignore[arg-type]
@@ -288,7 +283,7 @@ def encode(
     return data
 
 
-def encode_reminding(query: m.Query, reminders: Sequence[bytes], most: int = QUERY_BYTES) -> bytes:
+def encode_with_serials(query: m.Query, serial_entries: Sequence[bytes], most: int = QUERY_BYTES) -> bytes:
     """Encode a query with as many reminders as fit into `most` bytes.
 
     Each attempt begins with a different reminder, so that each of them gets its turn. NO_CHECK always
@@ -296,11 +291,13 @@ def encode_reminding(query: m.Query, reminders: Sequence[bytes], most: int = QUE
     """
     data = encode(query, most=max(most, QUERY_BYTES))
     # msgpack puts a header of three bytes before them.
-    room = min((most - len(data) - 3) // REMINDER_BYTES, len(reminders))
+    room = min((most - len(data) - 3) // SERIAL_ENTRY_BYTES, len(serial_entries))
     if room <= 0:
         return data
-    first = query.attempt[0] % len(reminders)
-    in_turn = sorted([*reminders[first:], *reminders[:first]], key=lambda reminder: reminder != NO_CHECK)
+    first = query.attempt[0] % len(serial_entries)
+    in_turn = sorted(
+        [*serial_entries[first:], *serial_entries[:first]], key=lambda serial_entry: serial_entry != NO_CHECK
+    )
     return encode(query, in_turn[:room], most=most)
 
 
@@ -316,15 +313,15 @@ def is_about_many(data: bytes) -> bool:
 
 def decode_message(data: bytes) -> m.Message:
     """Decode a query or an announcement; raises Garbled."""
-    return decode_reminding(data)[0]
+    return decode_with_serials(data)[0]
 
 
-def decode_reminding(data: bytes, most: int = 2 * RESPONSE_BYTES) -> tuple[m.Message, bytes]:
+def decode_with_serials(data: bytes, most: int = 2 * RESPONSE_BYTES) -> tuple[m.Message, bytes]:
     """Decode a query or an announcement of up to `most` bytes, with its reminders. Raises Garbled."""
-    kind, message, reminders = _decode(data, most)
+    kind, message, serial_entries = _decode(data, most)
     if kind >= _FIRST_REPLY:
         raise Garbled("a reply came where a query was expected")
-    return message, reminders  # type: ignore[return-value]
+    return message, serial_entries  # type: ignore[return-value]
 
 
 def decode_reply(data: bytes, most: int = 2 * RESPONSE_BYTES) -> m.Reply:
@@ -344,15 +341,15 @@ def _decode(data: bytes, most: int) -> tuple[int, object, bytes]:
     if type(kind) is not int or kind not in _SHAPES:
         raise Garbled("a message of a kind unknown here")
     shape, checks = _SHAPES[kind]
-    reminders = b""
+    serial_entries = b""
     if len(values) == len(checks) + 1 and kind < _FIRST_REPLY:
-        reminders = _reminders(values.pop())
+        serial_entries = _reminders(values.pop())
     if len(values) != len(checks):
         raise Garbled(f"{shape.__name__} has {len(checks)} fields, not {len(values)}")
-    return kind, shape(*[check(value) for check, value in zip(checks, values, strict=True)]), reminders
+    return kind, shape(*[check(value) for check, value in zip(checks, values, strict=True)]), serial_entries
 
 
 def _reminders(value: object) -> bytes:
-    if type(value) is not bytes or not value or len(value) % REMINDER_BYTES:
-        raise Garbled(f"{REMINDER_BYTES} bytes for each of some reminders were expected")
+    if type(value) is not bytes or not value or len(value) % SERIAL_ENTRY_BYTES:
+        raise Garbled(f"{SERIAL_ENTRY_BYTES} bytes for each of some reminders were expected")
     return value

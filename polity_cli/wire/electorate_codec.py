@@ -1,14 +1,14 @@
 """Encodes records of the electorate, computes their digests, and splits them into pages."""
 
-from __future__ import annotations
+import hashlib
 
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
 from polity_cli.consensus.quorum import QuorumRule, classic_quorum
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, is_joint_epoch
 from polity_cli.errors import BadInput
-from polity_cli.record import make
 from polity_cli.wire import codec
+from polity_cli.wire.electorate_delta import delta_of
 from polity_cli.wire.fields import Garbled, array, check_version, pack, sized, text, unpack, whole
 
 RECORD_VERSION = 1
@@ -50,7 +50,7 @@ def _roll(value: object) -> Roll:
     enrolled = []
     for entry in array(voters):
         voter, node = array(entry, 2)
-        enrolled.append(make(Enrolled, (sized(voter, ID_BYTES), text(node, 1, MAX_NODE_BYTES))))
+        enrolled.append(Enrolled._make((sized(voter, ID_BYTES), text(node, 1, MAX_NODE_BYTES))))
     if (
         not enrolled
         or len(enrolled) > MAX_VOTERS
@@ -67,15 +67,11 @@ def _roll(value: object) -> Roll:
 
 def digest(record: bytes) -> bytes:
     """The digest that names an encoded record: the first 16 bytes of its SHA-256."""
-    import hashlib  # takes a millisecond, and an election does not need it
-
     return hashlib.sha256(record).digest()[: codec.DIGEST_BYTES]
 
 
 def delta(base: bytes, record: bytes) -> bytes | None:
     """The difference of an encoded record from another one; None if it does not fit into a message."""
-    from polity_cli.wire.electorate_delta import delta_of
-
     data = delta_of(base, record)
     return data if len(data) <= codec.PAGE_BYTES else None
 

@@ -5,8 +5,6 @@ twice. A delta is a msgpack array of pieces: bytes to add, and pairs `[at, lengt
 record. The result is checked by its digest, so a delta need not be trusted.
 """
 
-from __future__ import annotations
-
 import msgpack
 
 from polity_cli.wire.codec import MAX_PAGES, PAGE_BYTES, Garbled

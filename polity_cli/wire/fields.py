@@ -1,18 +1,13 @@
 """Checks the fields of what arrives as msgpack. Everything here raises `Garbled` for a wrong one."""
 
-from __future__ import annotations
-
 from _thread import _local  # `threading` would cost the hook a millisecond
 from collections import deque
+from collections.abc import Callable
+from typing import Any, TypeVar
 
 import msgpack
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from typing import Any, TypeVar
-
-    T = TypeVar("T")
+T = TypeVar("T")
 
 # msgpack allocates as many items as an array announces, at each of up to 1,024 levels, before it reads them.
 # Valid messages have at most 302 items, which is a response full of the shortest role names.

@@ -1,7 +1,5 @@
 """Messages on a byte stream: each has its length and a number in front, which the answer repeats."""
 
-from __future__ import annotations
-
 import struct
 
 HEAD = struct.Struct(">II")

@@ -20,7 +20,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from polity_cli.client.broadcast import SystemDraws
+from polity_cli.client.broadcast import SystemRandomness
 from polity_cli.client.session import Session
 from polity_cli.consensus.messages import Announce, Fetch, Read, Register
 from polity_cli.consensus.operation import Outcome, Verdict
@@ -161,7 +161,7 @@ def ledgers(cluster: DevCluster) -> list[Register]:
     """The register of the role in each voter's ledger."""
     found: list[Register] = []
     for node in cluster.running:
-        ledger = Ledger.open(ledger_path(str(node.state_dir), "polity", node.name), node.name, create=False)
+        ledger = Ledger.open_existing(ledger_path(str(node.state_dir), "polity", node.name), node.name)
         assert ledger is not None
         found.append(ledger.register(ROLE))
         ledger.close()
@@ -326,11 +326,11 @@ def measure_agent(report: Report, cluster: DevCluster, rounds: int) -> None:
     idle = (cpu_s(pid) - used) / (time.monotonic() - started) * 100
     report.at_most("polity agent: CPU when idle", idle, 0.5, "%")
     count = 10_000 if rounds > 15 else 1_000
-    draws = SystemDraws()
+    rng = SystemRandomness()
     with node.serf() as serf:
         for _ in range(count):
             query = serf.query(
-                "polity", codec.encode(Fetch(draws.id(), b"", 0)), filter_nodes=[node.name], timeout_s=1
+                "polity", codec.encode(Fetch(rng.id(), b"", 0)), filter_nodes=[node.name], timeout_s=1
             )
             assert query.next(5) is not None
             query.stop()

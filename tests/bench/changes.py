@@ -78,7 +78,7 @@ def costs(roles, voters):
         cluster.add(nodes[-1], Ledger.open(f"{folder}/{nodes[-1]}", nodes[-1]))
         target = Wish(enrol=(Enrolled(cluster.ledger(nodes[-1]).me().voter, nodes[-1]),)).applied_to
         change_s, changed = timed(
-            operations.change, record, target(record.current), node="n1", timeout_s=600, patient=True
+            operations.change, record, target(record.current), node="n1", timeout_s=600, retry=True
         )
         assert (changed.verdict, len(changed.carried)) == (ReconfigurationVerdict.CHANGED, roles)
         elections = [timed(elect, cluster, changed.electorate, role=f"new {n}") for n in range(20)]

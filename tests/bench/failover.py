@@ -27,12 +27,9 @@ from polity_cli.devcluster import Voters, wait_for
 from polity_cli.failover.policy import SETTLE_S
 from polity_cli.serf.client import SerfClient
 from polity_cli.voter.ledger import Ledger, ledger_path
+from tests.bench.__main__ import Report
 from tests.netns.cluster import NetCluster, NetNode
 from tests.netns.namespace import obstacle
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from tests.bench.__main__ import Report
 
 ROLE = "primary"
 SIZE = 5
@@ -64,7 +61,7 @@ def watched(nodes: list[NetNode]) -> Iterator[list[Machine]]:
         machines = []
         for node in nodes:
             path = ledger_path(str(node.state_dir), "polity", node.name)
-            ledger = Ledger.open(path, node.name, create=False)
+            ledger = Ledger.open_existing(path, node.name)
             assert ledger is not None
             stack.callback(ledger.close)
             machines.append(Machine(node, stack.enter_context(node.serf()), ledger))

@@ -75,7 +75,7 @@ def _election_s(cluster, candidates, role, after_s):
             )
         wait_for_moment(cluster["n1"], after_s)
         begun_s = time.perf_counter()
-        verdicts = list(pool.map(lambda session: session.elect(role, patient=True).verdict, sessions))
+        verdicts = list(pool.map(lambda session: session.elect(role, retry=True).verdict, sessions))
         took_s = time.perf_counter() - begun_s
     assert (verdicts.count(Verdict.WON), verdicts.count(Verdict.LOST)) == (1, len(candidates) - 1), verdicts
     return took_s

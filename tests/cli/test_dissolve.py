@@ -78,7 +78,7 @@ def test_dissolving_a_polity_lists_its_roles_and_frees_its_voters(cluster: Clust
         assert [(r["role"], r["holder"], r["term"]) for r in done.data["roles"]] == [("leader", "right3", 3)]
         listed = json.loads(Path(done.data["list"]).read_text())
         assert (listed["polity"], listed["roles"]) == (ids[right], done.data["roles"])
-        kept = Ledger.open(done.data["ledger"], node.name, create=False)
+        kept = Ledger.open_existing(done.data["ledger"], node.name)
         assert kept is not None
         with closing(kept):
             assert kept.me().polity.hex() == ids[right]

@@ -26,7 +26,6 @@ def cluster(simulated, monkeypatch):
     made.keep_time_of(command, run_acquire, run_waiting)
     for method in ("listen", "note_requests"):  # they would take the signals of the tests
         monkeypatch.setattr(Interruption, method, lambda *_: None)
-    monkeypatch.setattr(run_waiting, "load_all", lambda: None)
     return made
 
 

@@ -9,7 +9,7 @@ from math import inf
 import pytest
 
 from polity_cli.client import broadcast
-from polity_cli.client.broadcast import Got, Sent, SystemDraws, Waiting, two_polities
+from polity_cli.client.broadcast import Got, Sent, SystemRandomness, Waiting, two_polities
 from polity_cli.client.operations import OperationRunner
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import MAX_TIME_ROUND
@@ -18,7 +18,7 @@ from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.rollback import ROLLED_BACK, RollbackDetector
 from polity_cli.errors import BadInput, NoQuorum, OutcomeUnknown, SerfUnreachable, TwoPolities
-from polity_cli.transport.port import Heard
+from polity_cli.transport.port import Received
 from tests.simulator.calls import TIMEOUT_S, elect, holds, operations, recall, run, who
 from tests.simulator.cluster import ROUND_TRIP_S, Cluster, founded, node_names, unreliable
 from tests.simulator.electorates import POLITY, ROLE
@@ -91,7 +91,7 @@ def test_other_polities_can_be_ignored() -> None:
     cluster, record = meeting()
     it = cluster.operations()
     it.passes_over_others = True
-    order = Order(Purpose.QUERY, ROLE, "n1", cluster.draws.id())
+    order = Order(Purpose.QUERY, ROLE, "n1", cluster.rng.id())
     assert it.run(order, record, local=None, timeout_s=TIMEOUT_S).verdict is Verdict.ANSWER
     assert it.list_roles(record, timeout_s=TIMEOUT_S) == ()
     assert {node for node, polity in it.polities.items() if polity == b"polity-2"} == {"m1", "m2", "m3"}
@@ -164,7 +164,7 @@ def test_a_rolled_back_voter_cannot_help_to_elect_a_second_holder(
     snapshot = deepcopy(cluster.ledger("n2"))
     assert holds(elect(cluster, record)) == ("n1", 1)
     first = cluster.operations()
-    question = Order(Purpose.QUERY, ROLE, "n3", cluster.draws.id())
+    question = Order(Purpose.QUERY, ROLE, "n3", cluster.rng.id())
     assert holds(first.run(question, record, local=None, timeout_s=TIMEOUT_S)) == ("n1", 1)
 
     cluster.add("n2", snapshot)
@@ -174,7 +174,7 @@ def test_a_rolled_back_voter_cannot_help_to_elect_a_second_holder(
         monkeypatch.setattr(RollbackDetector, "has", lambda *_: False)
     told: Told = []
     second = operations(cluster, told=told, remembered=remembered_by(first))
-    order = Order(Purpose.ELECT, ROLE, "n3", cluster.draws.id())
+    order = Order(Purpose.ELECT, ROLE, "n3", cluster.rng.id())
     outcome = second.run(order, record, local=None, timeout_s=TIMEOUT_S)
     if planted:
         assert holds(outcome) == ("n3", 1), "two holders of one term"
@@ -189,11 +189,11 @@ def test_a_rollback_during_an_operation_is_noticed_with_the_next_question() -> N
     cluster, record = founded(3)
     snapshot = deepcopy(cluster.ledger("n2"))
     runner = cluster.operations()
-    order = Order(Purpose.ELECT, ROLE, "n1", cluster.draws.id())
+    order = Order(Purpose.ELECT, ROLE, "n1", cluster.rng.id())
     runner.run(order, record, local=None, timeout_s=TIMEOUT_S)
     assert not runner.rollbacks.found
     cluster.add("n2", snapshot)
-    runner.run(order._replace(claim=cluster.draws.id()), record, local=None, timeout_s=TIMEOUT_S)
+    runner.run(order._replace(claim=cluster.rng.id()), record, local=None, timeout_s=TIMEOUT_S)
     assert set(runner.rollbacks.found) == {"n2"}
 
 
@@ -203,7 +203,7 @@ def test_nobody_waits_for_a_rolled_back_voter() -> None:
     voter = cluster.ledger("n2").me().voter
     runner = operations(cluster, remembered={("n2", voter): ROLLED_BACK})
     outcome = runner.run(
-        Order(Purpose.QUERY, ROLE, "n1", cluster.draws.id()), record, local=None, timeout_s=TIMEOUT_S
+        Order(Purpose.QUERY, ROLE, "n1", cluster.rng.id()), record, local=None, timeout_s=TIMEOUT_S
     )
     assert outcome.verdict is Verdict.NO_QUORUM
     assert cluster.now_s < TIMEOUT_S / 2
@@ -231,7 +231,7 @@ def test_no_sound_voter_is_refused_on_an_unreliable_network(seed: int) -> None:
         node = f"n{number % 3 + 1}"
         runner = operations(cluster, remembered=remembered)
         purpose = (Purpose.ELECT, Purpose.RECALL, Purpose.QUERY)[number % 3]
-        order = Order(purpose, ROLE, node, cluster.draws.id())
+        order = Order(purpose, ROLE, node, cluster.rng.id())
         runner.run(order, record, local=cluster.ledger(node).register(ROLE), timeout_s=5)
         assert not runner.rollbacks.found
         remembered = remembered_by(runner, remembered)
@@ -246,11 +246,11 @@ def test_no_sound_voter_is_refused_on_an_unreliable_network(seed: int) -> None:
 
 @pytest.mark.parametrize("timeout_s", [0.05, 1.0, 7.3])
 @pytest.mark.parametrize("purpose", Purpose)
-@pytest.mark.parametrize("patient", [False, True])
-def test_the_time_limit_holds_if_no_voter_answers(purpose: Purpose, timeout_s: float, patient: bool) -> None:
+@pytest.mark.parametrize("retry", [False, True])
+def test_the_time_limit_holds_if_no_voter_answers(purpose: Purpose, timeout_s: float, retry: bool) -> None:
     cluster, record = founded(5)
     cluster.down.update(node_names(5))
-    outcome = run(cluster, record, purpose, timeout_s=timeout_s, patient=patient)
+    outcome = run(cluster, record, purpose, timeout_s=timeout_s, retry=retry)
     assert outcome.verdict is Verdict.NO_QUORUM
     assert not outcome.may_take_effect
     assert cluster.now_s <= timeout_s + SLACK_S
@@ -262,7 +262,7 @@ def test_an_operation_ends_early_if_too_few_voters_are_alive_unless_patient() ->
     elect(cluster, record)
     assert cluster.now_s < 2.0
     began_s = cluster.now_s
-    elect(cluster, record, patient=True, timeout_s=8.0)
+    elect(cluster, record, retry=True, timeout_s=8.0)
     assert cluster.now_s - began_s == pytest.approx(8.0, abs=SLACK_S)
 
 
@@ -275,7 +275,7 @@ def test_a_patient_operation_succeeds_when_voters_return() -> None:
             cluster.heal()
 
     cluster.on_ask = come_back
-    assert elect(cluster, record, patient=True).verdict is Verdict.WON
+    assert elect(cluster, record, retry=True).verdict is Verdict.WON
 
 
 def go_silent_at(cluster: Cluster, kind: type[m.Query]) -> None:
@@ -361,7 +361,7 @@ def test_an_outcome_is_reported_even_if_the_agent_fails_right_after_it() -> None
     cluster, record = founded(3)
     listen = cluster.network.listen
 
-    def fail_after_the_vote(timeout_s: float) -> Heard | None:
+    def fail_after_the_vote(timeout_s: float) -> Received | None:
         if cluster.news:
             raise SerfUnreachable("the agent is gone")
         return listen(timeout_s)
@@ -407,7 +407,7 @@ def test_rounds_grow_with_the_clock_up_to_what_voters_accept(
     says_s: float, floor: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(broadcast, "time", lambda: says_s)
-    assert SystemDraws().round_floor() == floor
+    assert SystemRandomness().round_floor() == floor
 
 
 def test_a_clock_in_the_next_century_does_not_block_a_role(monkeypatch):
@@ -417,8 +417,8 @@ def test_a_clock_in_the_next_century_does_not_block_a_role(monkeypatch):
     def decide(purpose, says_s, *down):
         monkeypatch.setattr(broadcast, "time", lambda: says_s)
         cluster.down = set(down)
-        runner = OperationRunner(cluster.network, clock=cluster.clock, draws=SystemDraws())
-        order = Order(purpose, ROLE, "n1", runner.draws.id())
+        runner = OperationRunner(cluster.network, clock=cluster.clock, rng=SystemRandomness())
+        order = Order(purpose, ROLE, "n1", runner.rng.id())
         return runner.run(order, record, local=m.Register(), timeout_s=TIMEOUT_S).verdict
 
     assert decide(Purpose.ELECT, 1e18, "n4", "n5") is Verdict.WON

@@ -59,7 +59,6 @@ def test_a_damaged_ledger_leaks_no_descriptors(
     """A long-running process tries to open it every few seconds."""
     path = Path(ledger_path(str(tmp_path), "polity", "n1"))
     ledger = Ledger.open(str(path), "n1")
-    assert ledger is not None
     ledger.close()
 
     def broken(self: Ledger) -> Any:

@@ -215,7 +215,7 @@ def test_an_operation_in_an_old_epoch_learns_the_new_record_and_continues(purpos
     cluster.enter(newer)
     it = cluster.operations()
     outcome = it.run(
-        Order(purpose, ROLE, "n1", cluster.draws.id()), record, local=m.Register(), timeout_s=TIMEOUT_S
+        Order(purpose, ROLE, "n1", cluster.rng.id()), record, local=m.Register(), timeout_s=TIMEOUT_S
     )
     assert outcome.verdict is {
         Purpose.ELECT: Verdict.WON,
@@ -265,7 +265,7 @@ def test_the_required_votes_are_computed_again_in_a_newer_epoch() -> None:
     grown = cluster.record_of()._replace(epoch=3)
     cluster.enter(grown)
     cluster.kill("n4", "n5")
-    order = Order(Purpose.ELECT, ROLE, "n1", cluster.draws.id(), at_least=3, patient=True)
+    order = Order(Purpose.ELECT, ROLE, "n1", cluster.rng.id(), at_least=3, retry=True)
     all_of_them = cluster.operations().run(
         order, old, local=None, timeout_s=5.0, at_least_of=lambda record: record.current.n
     )

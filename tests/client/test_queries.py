@@ -264,12 +264,12 @@ def test_a_late_answer_counts_only_from_its_own_node(senders):
 @pytest.mark.parametrize("forgotten", [ROLES[:1], ROLES[:4]], ids=["one", "several"])
 def test_a_voter_that_was_away_brings_back_no_holder_of_a_forgotten_role(forgotten):
     cluster, record = founded(5)
-    draws, runner = cluster.draws, cluster.operations()
-    draws.round_floor = count(1, 10).__next__
+    rng, runner = cluster.rng, cluster.operations()
+    rng.round_floor = count(1, 10).__next__
 
     def run(purpose, *roles):
         for role in roles:
-            claim = forgetting_claim(draws.id()) if purpose is Purpose.FORGET else draws.id()
+            claim = forgetting_claim(rng.id()) if purpose is Purpose.FORGET else rng.id()
             runner.run(Order(purpose, role, "n1", claim), record, local=None, timeout_s=15)
 
     run(Purpose.ELECT, *forgotten, "web")

@@ -115,7 +115,7 @@ def ledger_files(node: DevNode) -> list[Path]:
 
 def register_of(node: DevNode, role: str) -> Register:
     """The register that a node's voter has saved for a role."""
-    ledger = Ledger.open(str(ledger_of(node)), node.name, create=False)
+    ledger = Ledger.open_existing(str(ledger_of(node)), node.name)
     assert ledger is not None, f"{node.name} has no ledger"
     with closing(ledger):
         return ledger.register(role)

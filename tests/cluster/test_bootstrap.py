@@ -17,7 +17,7 @@ USAGE = 2
 
 def recorded_electorate(node: DevNode) -> tuple[str, int, str]:
     """Polity, epoch and digest of the electorate that a node's voter has recorded."""
-    ledger = Ledger.open(str(ledger_of(node)), node.name, create=False)
+    ledger = Ledger.open_existing(str(ledger_of(node)), node.name)
     if ledger is None:
         return "", 0, ""
     with closing(ledger):

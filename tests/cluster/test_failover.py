@@ -86,8 +86,8 @@ def test_agents_take_over_the_configured_roles(cluster: ClusterFactory, tmp_path
         old = runs.enter_context(running(n1, "job", *bounds, "--", *clock(started)))
         pid_in(started)
         words = ("--", "/bin/sh", "-c", "echo $POLITY_TERM")
-        patient = ("--check", "0.3", "--grace", "4", "--kill-grace", "0.5")
-        waiting = runs.enter_context(running(n2, "job", "--wait", *patient, *words))
+        retry = ("--check", "0.3", "--grace", "4", "--kill-grace", "0.5")
+        waiting = runs.enter_context(running(n2, "job", "--wait", *retry, *words))
         assert waiting.stderr is not None
         while "n1 holds job (term 1)" not in (line := waiting.stderr.readline()):
             assert line, "it ended without standing by"

@@ -46,7 +46,7 @@ def known(b: Ballot, tenure: Tenure) -> Register:
     return Register(b, b, tenure, b, tenure)
 
 
-class Draws:
+class Randomness:
     """Ids in ascending order, and a fixed jitter."""
 
     def __init__(self, floor: int) -> None:
@@ -80,7 +80,7 @@ class Candidate:
         holder: str | None = None,
         term: int | None = None,
         at_least: int = 0,
-        patient: bool = False,
+        retry: bool = False,
         floor: int = 0,
         slot: str = "",
         to: str = "",
@@ -88,20 +88,20 @@ class Candidate:
         reason: str = "",
         spares_slot: bool = False,
     ) -> None:
-        self.draws = Draws(floor)
+        self.rng = Randomness(floor)
         self.now_s = 100.0
         self.sent: list[Any] = []
         self.electorate = electorate or first_record(POLITY, voters(*range(n)), QuorumPercentage(share, 1))
-        order = Order(purpose, ROLE, "n0", MINE, holder, term, at_least, patient, slot, to)
+        order = Order(purpose, ROLE, "n0", MINE, holder, term, at_least, retry, slot, to)
         order = order._replace(anew=anew, reason=reason, spares_slot=spares_slot)
         self._take(
-            proposer.begin(
+            proposer.start(
                 order,
                 self.electorate,
                 local=local,
                 alive=None if alive is None else ids(*alive),
                 now_s=self.now_s,
-                draws=self.draws,
+                rng=self.rng,
                 pace=pace,
             )
         )
@@ -114,19 +114,19 @@ class Candidate:
         return State(self.c.attempt, b"voter%03d" % voter, POLITY, self.electorate.epoch, *register)
 
     def hear_state(self, state: State) -> None:
-        self._take(proposer.hear_state(self.c, state, self.now_s, self.draws))
+        self._take(proposer.hear_state(self.c, state, self.now_s, self.rng))
 
-    def hear(self, voter: int, register: Register) -> None:
+    def on_reply(self, voter: int, register: Register) -> None:
         self.hear_state(self.answer(voter, register))
 
     def hear_all(self, *registers: Register) -> None:
         for voter, register in enumerate(registers):
-            self.hear(voter, register)
+            self.on_reply(voter, register)
 
     def wake(self, alive: Collection[int] | None = None) -> None:
         self.now_s = max(self.now_s, self.c.wake_at_s)
         living = None if alive is None else ids(*alive)
-        self._take(proposer.wake(self.c, self.now_s, self.draws, living))
+        self._take(proposer.wake(self.c, self.now_s, self.rng, living))
 
     def give_up(self) -> None:
         self._take(proposer.give_up(self.c))
@@ -162,7 +162,7 @@ class Candidate:
     def settle(self, b: Ballot, tenure: Tenure) -> None:
         """Three voters' answers to a look, all alike."""
         for voter in range(self.electorate.current.q):
-            self.hear(voter, accepted(b, tenure))
+            self.on_reply(voter, accepted(b, tenure))
 
 
 def standing(**options: object) -> Candidate:
@@ -175,7 +175,7 @@ def standing(**options: object) -> Candidate:
 def yielded_after_a_stand(n: int = 3) -> Candidate:
     """A candidate whose stand in term 1 got one vote and may still take effect."""
     c = standing(n=n)
-    c.hear(0, c.voted())
+    c.on_reply(0, c.voted())
     while not c.is_in(Phase.YIELD):
         c.wake()
     assert c.c.pending == (1, 1)

@@ -283,7 +283,7 @@ DRAWS = Seeded(7)
 
 
 def begun(size: int = 3) -> Bootstrap:
-    return bootstrap.begin(node_names(size), MINE, ONE_IS_ENOUGH, now_s=0.0, draws=DRAWS).state
+    return bootstrap.start(node_names(size), MINE, ONE_IS_ENOUGH, now_s=0.0, rng=DRAWS).state
 
 
 def promise(f: Bootstrap, number: int, promised: Ballot | None = None) -> m.State:
@@ -302,35 +302,35 @@ def promise(f: Bootstrap, number: int, promised: Ballot | None = None) -> m.Stat
     )
 
 
-def hear(f: Bootstrap, number: int, reply: m.Reply) -> Step[Bootstrap]:
-    return bootstrap.hear(f, f"n{number}", reply, 0.1, DRAWS, electorate_codec)
+def on_reply(f: Bootstrap, number: int, reply: m.Reply) -> Step[Bootstrap]:
+    return bootstrap.on_reply(f, f"n{number}", reply, 0.1, DRAWS, electorate_codec)
 
 
 def test_the_record_is_offered_after_the_last_promise() -> None:
     f = begun()
     for number in (1, 2, 2, 1):
-        move = hear(f, number, promise(f, number))
+        move = on_reply(f, number, promise(f, number))
         f = move.state
         assert (f.phase, move.send) == (Phase.ROLL_CALL, ())
-    move = hear(f, 3, promise(f, 3))
+    move = on_reply(f, 3, promise(f, 3))
     assert move.state.phase is Phase.OFFER
     assert [type(message) for message in move.send] == [m.Offer]
 
 
 def test_answers_to_other_attempts_and_of_other_nodes_are_ignored() -> None:
     f = begun()
-    assert hear(f, 1, promise(f, 1)._replace(attempt=b"another!")).state is f
-    assert hear(f, 9, promise(f, 9)).state is f
-    assert hear(f, 1, promise(f, 1, Ballot(0, b""))).state.done_by == frozenset(), (
+    assert on_reply(f, 1, promise(f, 1)._replace(attempt=b"another!")).state is f
+    assert on_reply(f, 9, promise(f, 9)).state is f
+    assert on_reply(f, 1, promise(f, 1, Ballot(0, b""))).state.done_by == frozenset(), (
         "a lower promise does not count"
     )
-    assert hear(f, 1, m.Holding(f.attempt, voter_id(1), b"", 0, b"", True)).state.done_by == frozenset()
+    assert on_reply(f, 1, m.Holding(f.attempt, voter_id(1), b"", 0, b"", True)).state.done_by == frozenset()
 
 
 def test_busy_voters_are_not_asked_again_while_answers_still_arrive() -> None:
     f = begun()
     late_s = f.wake_at_s - 0.01
-    late = bootstrap.hear(f, "n1", promise(f, 1), late_s, DRAWS, electorate_codec).state
+    late = bootstrap.on_reply(f, "n1", promise(f, 1), late_s, DRAWS, electorate_codec).state
     assert late.wake_at_s == late_s + f.wait_s > f.wake_at_s
     slow = f._replace(pace=Pace().for_answers_after(2.0))
     assert slow.wait_s > 2 * f.wait_s
@@ -339,11 +339,11 @@ def test_busy_voters_are_not_asked_again_while_answers_still_arrive() -> None:
 def test_a_founding_yields_to_a_higher_promise_and_then_tries_again() -> None:
     f = begun()
     high = Ballot(41, b"somebody")
-    yielded = hear(f, 1, promise(f, 1, high)).state
+    yielded = on_reply(f, 1, promise(f, 1, high)).state
     assert yielded.phase is Phase.YIELD
     low_s, high_s = bootstrap.YIELD_S
     assert 0.1 + low_s <= yielded.wake_at_s <= 0.1 + high_s
-    assert hear(yielded, 2, promise(yielded, 2)).state is yielded
+    assert on_reply(yielded, 2, promise(yielded, 2)).state is yielded
     move = bootstrap.wake(yielded, yielded.wake_at_s, DRAWS)
     assert move.state.phase is Phase.ROLL_CALL
     assert move.state.ballot > high
@@ -355,7 +355,7 @@ def test_many_nodes_are_asked_less_often() -> None:
     """Without this, a founding with a hundred real voters on two busy cores took more than a minute."""
 
     def third_ask_s(nodes: int) -> float:
-        f = bootstrap.begin(node_names(nodes), MINE, SimpleMajority, now_s=0.0, draws=DRAWS).state
+        f = bootstrap.start(node_names(nodes), MINE, SimpleMajority, now_s=0.0, rng=DRAWS).state
         second = bootstrap.wake(f, f.wake_at_s, DRAWS).state
         return second.wake_at_s
 
@@ -365,11 +365,11 @@ def test_many_nodes_are_asked_less_often() -> None:
 def test_a_voter_that_has_lost_the_record_gets_it_again() -> None:
     f = begun()
     for number in (1, 2, 3):
-        f = hear(f, number, promise(f, number)).state
+        f = on_reply(f, number, promise(f, number)).state
     for number in (1, 2, 3):
-        f = hear(f, number, m.Holding(f.attempt, voter_id(number), b"", 0, b"", True)).state
+        f = on_reply(f, number, m.Holding(f.attempt, voter_id(number), b"", 0, b"", True)).state
     assert f.phase is Phase.ACCEPT
-    move = hear(f, 2, m.Refusal(f.attempt, voter_id(2), b"", 0, b"", m.NO_RECORD))
+    move = on_reply(f, 2, m.Refusal(f.attempt, voter_id(2), b"", 0, b"", m.NO_RECORD))
     assert move.state.phase is Phase.OFFER
     assert move.state.waiting_for == ("n1", "n2", "n3")
 
@@ -378,7 +378,7 @@ def test_a_finished_founding_ignores_all_events() -> None:
     over = bootstrap.give_up(begun()).state
     assert over.outcome is not None
     assert over.outcome.verdict is Verdict.MISSING
-    assert hear(over, 1, promise(over, 1)) == Step(over)
+    assert on_reply(over, 1, promise(over, 1)) == Step(over)
     assert bootstrap.wake(over, 9.0, DRAWS) == Step(over)
     assert bootstrap.give_up(over) == Step(over)
 
@@ -395,7 +395,7 @@ class Race:
 
     def __init__(self, seed: int, plans: list[list[str]]) -> None:
         self.random = random.Random(seed)
-        self.draws = Seeded(seed)
+        self.rng = Seeded(seed)
         names = sorted({name for plan in plans for name in plan})
         self.voters = {name: MemoryLedger(voter_id(at)) for at, name in enumerate(names, 1)}
         self.node_of = {ledger.me().voter: name for name, ledger in self.voters.items()}
@@ -410,7 +410,7 @@ class Race:
         for at, plan in enumerate(plans):
             self.founders.append(begun())
             polity = at.to_bytes(8, "big")
-            self.move(at, bootstrap.begin(plan, polity, ONE_IS_ENOUGH, now_s=0.0, draws=self.draws))
+            self.move(at, bootstrap.start(plan, polity, ONE_IS_ENOUGH, now_s=0.0, rng=self.rng))
 
     def move(self, at: int, move: Step[Bootstrap]) -> None:
         self.founders[at] = move.state
@@ -437,11 +437,11 @@ class Race:
             else:
                 f = self.founders[at]
                 reply_ = codec.decode_reply(data)
-                self.move(at, bootstrap.hear(f, node, reply_, self.now_s, self.draws, electorate_codec))
+                self.move(at, bootstrap.on_reply(f, node, reply_, self.now_s, self.rng, electorate_codec))
         else:
             at = self.random.randrange(len(self.founders))
             self.now_s = max(self.now_s, self.founders[at].wake_at_s)
-            self.move(at, bootstrap.wake(self.founders[at], self.now_s, self.draws))
+            self.move(at, bootstrap.wake(self.founders[at], self.now_s, self.rng))
 
     def note(self, node: str) -> None:
         """Write down what a voter has accepted, and judge."""

@@ -63,7 +63,7 @@ def test_an_operation_goes_on_only_with_a_newer_record_of_its_polity(polity, epo
     record, entered = Electorate(polity, epoch, (roll(1, 2, 3),)), []
     (page,) = pages_of(record)
     op = standing().c._replace(learning=epochs.Learning(page.attempt, page.digest))
-    epochs.hear(
+    epochs.on_reply(
         op, "n9", page, op.message, lambda _, newer: entered.append(newer), Seeded(1), electorate_codec
     )
     assert entered == [record] * enters

@@ -28,7 +28,7 @@ def clock(monkeypatch):
 
 
 def forget(cluster, record, role=ROLE, node="n1"):
-    order = Order(Purpose.FORGET, role, node, forgetting_claim(cluster.draws.id()))
+    order = Order(Purpose.FORGET, role, node, forgetting_claim(cluster.rng.id()))
     return cluster.operations().run(order, record, local=None, timeout_s=20.0)
 
 
@@ -81,7 +81,7 @@ def test_the_first_election_of_a_new_name_after_a_change_takes_two_round_trips()
     used(cluster, record)
     forget(cluster, record)
     record = alter(cluster, record, roll(1, 2, 3, 4)).electorate
-    order = Order(Purpose.ELECT, "new", "n1", cluster.draws.id())
+    order = Order(Purpose.ELECT, "new", "n1", cluster.rng.id())
     won = cluster.operations().run(order, record, local=cluster.ledger("n1").register("new"), timeout_s=20.0)
     assert (won.verdict, won.round_trips, holds(won)) == (Verdict.WON, 2, ("n1", 7))
 

@@ -17,16 +17,16 @@ RECORD = founding_record(THREE)
 NODES = ("n0", "n1", "n2")
 ALIVE = frozenset(map(voter_id, range(3)))
 BEGIN = {
-    proposer: lambda **when: proposer.begin(
+    proposer: lambda **when: proposer.start(
         Order(Purpose.RECALL, ROLE, "n0", b"claim--1"), RECORD, local=None, alive=ALIVE, **when
     ),
-    survey: lambda **when: survey.begin(
+    survey: lambda **when: survey.start(
         lambda head: m.ListRoles(*head, ""), m.RoleList, RECORD, alive=ALIVE, **when
     ),
-    reconfiguration: lambda **when: reconfiguration.begin(
+    reconfiguration: lambda **when: reconfiguration.start(
         RECORD, FIVE.roll, node="n0", alive=ALIVE, codec=electorate_codec, **when
     ),
-    bootstrap: lambda **when: bootstrap.begin(NODES, POLITY, THREE.rule, **when),
+    bootstrap: lambda **when: bootstrap.start(NODES, POLITY, THREE.rule, **when),
 }
 
 
@@ -37,7 +37,7 @@ def machine(request):
 
 @pytest.fixture
 def first(machine):
-    return BEGIN[machine](now_s=100.0, draws=Seeded(1))
+    return BEGIN[machine](now_s=100.0, rng=Seeded(1))
 
 
 def test_without_answers_the_same_messages_are_repeated_later(machine, first):
@@ -58,7 +58,7 @@ def test_the_progress_counts_a_voter_once_and_only_for_its_own_node_and_attempt(
         ("n0", reply),
         ("n0", reply),
     ):
-        state = machine.hear(state, node, heard, 100.1, Seeded(2), electorate_codec).state
+        state = machine.on_reply(state, node, heard, 100.1, Seeded(2), electorate_codec).state
         silent.append((state.progress.have, state.progress.silent))
     assert silent == [(0, NODES)] * 2 + [(1, NODES[1:])] * 2
     assert (state.counts("n0", reply), state.counts("copy", reply)) == (True, False)

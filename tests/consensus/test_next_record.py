@@ -53,8 +53,8 @@ def test_two_changes_at_once_happen_one_after_the_other(seed: int) -> None:
     cluster.faults = unreliable(0.1, 0.1, 0.2, 0.5)
     ask(cluster, record, Purpose.ELECT, "n1")
     targets = [roll(1, 2, 3, 4), roll(4, 5, 6)]
-    begun = reconfiguration.begin(
-        record, targets[1], node="n2", alive=None, now_s=0.0, draws=Seeded(99), codec=electorate_codec
+    begun = reconfiguration.start(
+        record, targets[1], node="n2", alive=None, now_s=0.0, rng=Seeded(99), codec=electorate_codec
     )
     stray = begun.send  # the prepare of another node, which arrives again and again
     asked = 0

@@ -95,8 +95,8 @@ def test_a_ballot_is_above_every_known_round() -> None:
     c = Candidate(local=Register(B4, B1, EMPTIED))
     assert c.ballot.round == 5
     other = Candidate()
-    other.hear(0, Register(Ballot(9, b"x"), B1, EMPTIED))
-    other.hear(1, Register(B1, B1, EMPTIED, Ballot(1, b"a"), VACANT))
+    other.on_reply(0, Register(Ballot(9, b"x"), B1, EMPTIED))
+    other.on_reply(1, Register(B1, B1, EMPTIED, Ballot(1, b"a"), VACANT))
     assert other.is_in(Phase.STAND)
     assert other.ballot.round == 10
 
@@ -117,7 +117,7 @@ def test_a_fast_quorum_of_votes_wins_in_one_round_trip() -> None:
     c = standing()
     c.hear_all(c.voted(), c.voted())
     assert c.is_in(Phase.STAND)
-    c.hear(2, c.voted())
+    c.on_reply(2, c.voted())
     assert c.verdict is Verdict.WON
     assert c.outcome.tenure == VACANT.filled_by("n0", MINE)
     assert c.outcome.chosen == Chosen(ZERO.fast, c.outcome.tenure)
@@ -140,8 +140,8 @@ def test_the_own_tenure_at_a_classic_ballot_is_no_vote() -> None:
 
 def test_a_stand_that_cannot_win_fast_any_more_sends_its_accept_at_once() -> None:
     c = standing()
-    c.hear(0, c.voted())
-    c.hear(1, Register(c.ballot, ZERO.fast, OTHERS))
+    c.on_reply(0, c.voted())
+    c.on_reply(1, Register(c.ballot, ZERO.fast, OTHERS))
     assert c.is_in(Phase.ACCEPT)
     assert isinstance(c.last, Accept)
     assert c.last.ballot == c.ballot
@@ -163,11 +163,11 @@ def test_a_tenure_that_may_be_chosen_is_completed_and_the_election_lost() -> Non
 
 def test_a_fast_quorum_for_another_candidate_ends_the_election() -> None:
     c = standing(n=5)
-    c.hear(4, c.voted())
+    c.on_reply(4, c.voted())
     for voter in range(3):
-        c.hear(voter, Register(c.ballot, ZERO.fast, OTHERS))
+        c.on_reply(voter, Register(c.ballot, ZERO.fast, OTHERS))
         assert c.is_in(Phase.STAND)
-    c.hear(3, Register(Ballot(7, b"x"), ZERO.fast, OTHERS))
+    c.on_reply(3, Register(Ballot(7, b"x"), ZERO.fast, OTHERS))
     assert (c.verdict, c.outcome.tenure, c.outcome.no) == (Verdict.LOST, OTHERS, ids(0, 1, 2, 3))
     assert not c.outcome.may_take_effect
 
@@ -201,7 +201,7 @@ def test_a_quorum_of_noes_ends_the_election_without_an_accept() -> None:
     older, newer = known(B1, OTHERS), known(B3, THIRD)
     c.hear_all(older, older)
     assert c.is_in(Phase.STAND)
-    c.hear(2, newer)
+    c.on_reply(2, newer)
     assert c.verdict is Verdict.LOST
     assert c.outcome.tenure == THIRD
     assert c.outcome.no == ids(0, 1, 2)
@@ -232,18 +232,18 @@ def test_a_stand_without_any_possible_quorum_yields() -> None:
 
 def test_a_stand_yields_if_all_voters_have_promised_more() -> None:
     c = standing()
-    c.hear(0, Register(B4))
+    c.on_reply(0, Register(B4))
     assert c.is_in(Phase.STAND)
-    c.hear(1, Register(B4))
+    c.on_reply(1, Register(B4))
     assert c.is_in(Phase.YIELD)
     assert c.c.pending == (1, 1)
 
 
 def test_a_stand_may_win_although_one_voter_has_promised_more() -> None:
     c = standing()
-    c.hear(0, Register(B4))
-    c.hear(1, c.voted())
-    c.hear(2, c.voted())
+    c.on_reply(0, Register(B4))
+    c.on_reply(1, c.voted())
+    c.on_reply(2, c.voted())
     assert c.is_in(Phase.ACCEPT)
 
 
@@ -253,14 +253,14 @@ def test_a_stand_may_win_although_one_voter_has_promised_more() -> None:
 def test_a_recall_applies_to_the_recovered_tenure() -> None:
     c = recalling()
     now = accepted(B1, OTHERS, c.ballot)
-    c.hear(0, now)
+    c.on_reply(0, now)
     assert c.is_in(Phase.PREPARE)
-    c.hear(1, now)
+    c.on_reply(1, now)
     assert isinstance(c.last, Accept)
     assert c.last.tenure == OTHERS.emptied(MINE)
-    c.hear(0, accepted(c.ballot, c.last.tenure))
+    c.on_reply(0, accepted(c.ballot, c.last.tenure))
     assert c.is_in(Phase.ACCEPT)
-    c.hear(1, accepted(c.ballot, c.last.tenure))
+    c.on_reply(1, accepted(c.ballot, c.last.tenure))
     assert c.verdict is Verdict.RECALLED
     assert (c.outcome.tenure, c.outcome.previous_holder) == (OTHERS.emptied(MINE), "n1")
     assert c.outcome.chosen == Chosen(c.ballot, OTHERS.emptied(MINE))
@@ -330,10 +330,10 @@ def test_every_outcome_goes_through_an_accept_of_the_result(
 
 def test_a_promise_of_a_higher_ballot_does_not_count() -> None:
     c = recalling()
-    c.hear(0, Register(Ballot(9, b"x"), B1, OTHERS))
-    c.hear(1, accepted(B1, OTHERS, c.ballot))
+    c.on_reply(0, Register(Ballot(9, b"x"), B1, OTHERS))
+    c.on_reply(1, accepted(B1, OTHERS, c.ballot))
     assert c.is_in(Phase.PREPARE)
-    c.hear(2, Register(Ballot(9, b"x"), B1, OTHERS))
+    c.on_reply(2, Register(Ballot(9, b"x"), B1, OTHERS))
     assert c.is_in(Phase.YIELD)
 
 
@@ -351,7 +351,7 @@ def test_promises_after_the_accept_change_nothing() -> None:
     now = accepted(B1, OTHERS, c.ballot)
     c.hear_all(now, now)
     sent = len(c.sent)
-    c.hear(2, accepted(B3, THIRD, c.ballot))
+    c.on_reply(2, accepted(B3, THIRD, c.ballot))
     assert len(c.sent) == sent
     assert c.c.proposal == OTHERS.emptied(MINE)
 
@@ -360,10 +360,10 @@ def test_an_outbid_accept_yields_and_stays_pending() -> None:
     c = recalling()
     now = accepted(B1, OTHERS, c.ballot)
     c.hear_all(now, now)
-    c.hear(0, accepted(c.ballot, OTHERS.emptied(MINE)))
-    c.hear(1, Register(Ballot(9, b"x"), B1, OTHERS))
+    c.on_reply(0, accepted(c.ballot, OTHERS.emptied(MINE)))
+    c.on_reply(1, Register(Ballot(9, b"x"), B1, OTHERS))
     assert c.is_in(Phase.ACCEPT)
-    c.hear(2, Register(Ballot(9, b"x"), B1, OTHERS))
+    c.on_reply(2, Register(Ballot(9, b"x"), B1, OTHERS))
     assert c.is_in(Phase.YIELD)
     assert c.c.pending == (2, 2)
 
@@ -381,10 +381,10 @@ def test_an_accepting_voter_that_promises_more_is_not_counted_as_outbid() -> Non
     c = recalling()
     now = accepted(B1, OTHERS, c.ballot)
     c.hear_all(now, now)
-    c.hear(0, accepted(c.ballot, OTHERS.emptied(MINE), Ballot(9, b"x")))
-    c.hear(1, Register(Ballot(9, b"x"), B1, OTHERS))
+    c.on_reply(0, accepted(c.ballot, OTHERS.emptied(MINE), Ballot(9, b"x")))
+    c.on_reply(1, Register(Ballot(9, b"x"), B1, OTHERS))
     assert c.is_in(Phase.ACCEPT)
-    c.hear(2, accepted(c.ballot, OTHERS.emptied(MINE)))
+    c.on_reply(2, accepted(c.ballot, OTHERS.emptied(MINE)))
     assert c.verdict is Verdict.RECALLED
 
 
@@ -393,15 +393,15 @@ def test_a_joint_electorate_needs_both_quorums() -> None:
     c = recalling(electorate=both)
     now = accepted(B1, OTHERS, c.ballot)
     for voter in (0, 1):
-        c.hear(voter, now)
+        c.on_reply(voter, now)
     assert c.is_in(Phase.PREPARE)
     for voter in (3, 4):
-        c.hear(voter, now)
+        c.on_reply(voter, now)
     assert c.is_in(Phase.ACCEPT)
     for voter in (0, 1, 3):
-        c.hear(voter, accepted(c.ballot, OTHERS.emptied(MINE)))
+        c.on_reply(voter, accepted(c.ballot, OTHERS.emptied(MINE)))
     assert c.is_in(Phase.ACCEPT)
-    c.hear(4, accepted(c.ballot, OTHERS.emptied(MINE)))
+    c.on_reply(4, accepted(c.ballot, OTHERS.emptied(MINE)))
     assert c.verdict is Verdict.RECALLED
 
 
@@ -419,9 +419,9 @@ def test_a_joint_electorate_needs_both_quorums() -> None:
 )
 def test_a_settled_tenure_can_be_the_outcome(purpose: Purpose, current: Tenure, verdict: Verdict) -> None:
     c = Candidate(purpose)
-    c.hear(0, accepted(B1, current))
+    c.on_reply(0, accepted(B1, current))
     assert c.is_in(Phase.LOOK)
-    c.hear(1, accepted(B1, current))
+    c.on_reply(1, accepted(B1, current))
     assert (c.verdict, c.outcome.tenure, c.outcome.round_trips) == (verdict, current, 1)
 
 
@@ -527,15 +527,15 @@ def test_answers_of_other_voters_epochs_and_attempts_are_ignored() -> None:
 def test_three_answers_of_one_voter_count_once() -> None:
     c = standing()
     for _ in range(3):
-        c.hear(0, c.voted())
+        c.on_reply(0, c.voted())
     assert c.is_in(Phase.STAND)
     assert len(c.c.states) == 1
 
 
 def test_the_later_state_of_a_voter_counts_in_any_order_of_arrival() -> None:
     c = standing()
-    c.hear(0, Register(Ballot(9, b"x"), ZERO, VACANT))
-    c.hear(0, Register(B1))
+    c.on_reply(0, Register(Ballot(9, b"x"), ZERO, VACANT))
+    c.on_reply(0, Register(B1))
     assert dict(c.c.states)[b"voter000"].promised == Ballot(9, b"x")
 
 
@@ -553,7 +553,7 @@ def test_answers_to_an_earlier_attempt_do_not_count_in_the_next() -> None:
 
 def test_late_votes_decide_a_stand_that_has_yielded() -> None:
     c = yielded_after_a_stand()
-    c.hear(1, c.promised())
+    c.on_reply(1, c.promised())
     assert c.is_in(Phase.YIELD)
     c.hear_all(*[c.voted()] * 3)
     assert (c.verdict, c.outcome.chosen) == (Verdict.WON, Chosen(c.c.base.ballot.fast, c.voted().tenure))
@@ -564,12 +564,12 @@ def test_late_acceptances_decide_what_has_yielded() -> None:
     c.hear_all(*[accepted(B1, OTHERS, c.ballot)] * 2)
     assert isinstance(c.last, Accept)
     done = accepted(c.ballot, c.last.tenure)
-    c.hear(0, done)
+    c.on_reply(0, done)
     while not c.is_in(Phase.YIELD):
         c.wake()
-    c.hear(1, accepted(B1, OTHERS, c.ballot))
+    c.on_reply(1, accepted(B1, OTHERS, c.ballot))
     assert c.is_in(Phase.YIELD)
-    c.hear(2, done)
+    c.on_reply(2, done)
     assert (c.verdict, c.outcome.yes) == (Verdict.RECALLED, ids(0, 2))
 
 
@@ -603,7 +603,7 @@ def test_no_message_is_repeated_while_voters_answer_one_by_one() -> None:
 
     def heard(voter: int, after_s: float) -> float:
         c.now_s = began_s + after_s
-        c.hear(voter, c.voted())
+        c.on_reply(voter, c.voted())
         return round(c.c.wake_at_s - began_s, 3)
 
     assert heard(0, 0.1) == 0.55
@@ -646,7 +646,7 @@ def test_a_look_repeats_its_message_until_the_time_limit() -> None:
 @pytest.mark.parametrize(("drawn", "wait_s"), [(0.0, PACE.yield_min_s), (1.0, PACE.yield_max_s)])
 def test_yielding_waits_for_a_random_time(drawn: float, wait_s: float) -> None:
     c = standing()
-    c.draws.drawn = drawn
+    c.rng.drawn = drawn
     c.hear_all(Register(B4), Register(B4))
     assert c.is_in(Phase.YIELD)
     assert c.c.wake_at_s == pytest.approx(c.now_s + wait_s)
@@ -687,7 +687,7 @@ def test_an_operation_ends_after_two_questions_if_too_few_voters_are_alive() -> 
 
 
 def test_a_patient_operation_keeps_asking() -> None:
-    c = Candidate(local=FRESH, alive=[0], patient=True)
+    c = Candidate(local=FRESH, alive=[0], retry=True)
     for _ in range(10):
         c.wake([0])
     assert c.is_in(Phase.LOOK)
@@ -746,7 +746,7 @@ def test_a_second_attempt_prepares_with_the_same_claim() -> None:
 def pending_in_term_three() -> Candidate:
     """A candidate that stood on the vacancy of term 2, which only its own ledger showed."""
     c = Candidate(local=accepted(B2, EMPTIED))
-    c.hear(0, c.voted())
+    c.on_reply(0, c.voted())
     while not c.is_in(Phase.YIELD):
         c.wake()
     assert c.c.pending == (3, 3)
@@ -809,7 +809,7 @@ def test_a_fast_win_needs_the_requested_votes() -> None:
     c = standing(n=5, at_least=5)
     c.hear_all(*[c.voted()] * 4)
     assert not c.is_in(Phase.DONE)
-    c.hear(4, c.voted())
+    c.on_reply(4, c.voted())
     assert c.verdict is Verdict.WON
     assert c.outcome.required == 5
 
@@ -818,17 +818,17 @@ def test_an_accept_needs_the_requested_votes() -> None:
     c = recalling(n=5, at_least=4)
     c.hear_all(*[accepted(B1, OTHERS, c.ballot)] * 3)
     assert c.is_in(Phase.PREPARE)
-    c.hear(3, accepted(B1, OTHERS, c.ballot))
+    c.on_reply(3, accepted(B1, OTHERS, c.ballot))
     vacancy = accepted(c.ballot, OTHERS.emptied(MINE))
     c.hear_all(vacancy, vacancy, vacancy)
     assert c.is_in(Phase.ACCEPT)
-    c.hear(3, vacancy)
+    c.on_reply(3, vacancy)
     assert c.verdict is Verdict.RECALLED
 
 
 def test_the_requested_votes_never_lower_the_quorum() -> None:
     c = standing(at_least=1)
-    c.hear(0, c.voted())
+    c.on_reply(0, c.voted())
     assert c.is_in(Phase.STAND)
 
 
@@ -849,7 +849,7 @@ def test_a_look_reports_no_win_with_fewer_than_the_requested_votes() -> None:
 def test_silent_voters_are_named_if_there_is_no_quorum(number: int) -> None:
     c = Candidate(Purpose.QUERY, n=4)
     for voter in range(number):
-        c.hear(voter, Register(B1, Ballot(1, b"%d" % voter), OTHERS))
+        c.on_reply(voter, Register(B1, Ballot(1, b"%d" % voter), OTHERS))
     c.give_up()
     assert c.outcome.silent == tuple(f"n{i}" for i in range(number, 4))
 

@@ -65,7 +65,7 @@ def test_the_old_voters_alone_cannot_decide_any_more() -> None:
     cluster, record = founded(3, 6)
     alter(cluster, record, roll(4, 5, 6))
     cluster.kill("n4", "n5", "n6")
-    order = Order(Purpose.ELECT, ROLE, "n1", cluster.draws.id())
+    order = Order(Purpose.ELECT, ROLE, "n1", cluster.rng.id())
     ended = cluster.operations().run(order, record, local=None, timeout_s=5.0)
     assert ended.verdict in (Ended.NO_QUORUM, Ended.UNKNOWN)
     assert all(cluster.ledger(n).me().epoch == 3 for n in ("n1", "n2", "n3"))
@@ -201,7 +201,7 @@ def test_without_a_quorum_of_the_new_voters_a_change_stays_joint_and_elections_s
     assert (outcome.verdict, outcome.electorate.is_joint) == (Verdict.UNFINISHED, True)
     assert set(outcome.silent) >= {"n5", "n6"}
     ended = cluster.operations().run(
-        Order(Purpose.ELECT, ROLE, "n1", cluster.draws.id()), record, local=None, timeout_s=5.0
+        Order(Purpose.ELECT, ROLE, "n1", cluster.rng.id()), record, local=None, timeout_s=5.0
     )
     assert ended.verdict in (Ended.NO_QUORUM, Ended.UNKNOWN)
     cluster.down.clear()

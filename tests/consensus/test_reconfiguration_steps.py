@@ -42,10 +42,8 @@ def test_voters_that_cannot_use_a_delta_get_the_pages_once() -> None:
 
 
 def test_the_wait_for_a_rival_doubles_up_to_a_limit():
-    draws = SimpleNamespace(jitter=lambda: 1.0)
-    waits = [
-        back_off(GROWING._replace(attempts=count), 100.0, draws).state.wake_at_s for count in range(1, 5)
-    ]
+    rng = SimpleNamespace(jitter=lambda: 1.0)
+    waits = [back_off(GROWING._replace(attempts=count), 100.0, rng).state.wake_at_s for count in range(1, 5)]
     assert waits == [102.0, 104.0, 108.0, 108.0]
 
 

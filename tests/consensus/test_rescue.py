@@ -26,7 +26,7 @@ def ballots(register: Register) -> tuple[Ballot, ...]:
 def test_roles_keep_their_newest_holder_in_a_higher_term_and_at_a_higher_ballot(
     registers: dict[str, Register], jump: int
 ) -> None:
-    new = rules.rescue(registers, "n1", jump=jump, draws=Seeded(1), codec=electorate_codec)
+    new = rules.rescue(registers, "n1", jump=jump, rng=Seeded(1), codec=electorate_codec)
     decided = dict(new.registers)
     assert set(decided) == {ELECTORATE, *registers}
     for role, old in registers.items():
@@ -91,7 +91,7 @@ def test_the_newest_tenure_has_the_highest_ballot_and_is_decided_only_if_confirm
 
 @given(st.dictionaries(some.roles, some.registers(), max_size=3), st.sampled_from((0, 1_790_000_000_000)))
 def test_new_voters_accept_the_ballots_of_a_rescued_polity(registers: dict[str, Register], now: int) -> None:
-    class Draws(Seeded):
+    class Randomness(Seeded):
         def round_floor(self) -> int:
             return now
 
@@ -103,7 +103,7 @@ def test_new_voters_accept_the_ballots_of_a_rescued_polity(registers: dict[str, 
         )
         for role, register in registers.items()
     }
-    new = rules.rescue(usual, "n1", draws=Draws(1), codec=electorate_codec)
+    new = rules.rescue(usual, "n1", rng=Randomness(1), codec=electorate_codec)
     fresh = new.me._replace(voter=b"newcomer")
     for role, register in new.registers:
         if role != ELECTORATE:
@@ -122,7 +122,7 @@ def test_the_terms_of_roles_that_were_forgotten_jump_too() -> None:
     registers["gone"] = Register(Ballot(8, b"p"), Ballot(8, b"p"), gone)
     new = dict(
         rules.rescue(
-            registers, "n1", also=["old"], jump=1000, draws=Seeded(1), codec=electorate_codec
+            registers, "n1", also=["old"], jump=1000, rng=Seeded(1), codec=electorate_codec
         ).registers
     )
     assert horizon.accepted(new[ELECTORATE]) == horizon.at(7, 1006)

@@ -6,7 +6,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.rollback import REMINDER_BYTES, ROLLED_BACK, RollbackDetector, reminded_of, way_out
+from polity_cli.consensus.rollback import (
+    ROLLED_BACK,
+    SERIAL_ENTRY_BYTES,
+    RollbackDetector,
+    serials_for,
+    way_out,
+)
 
 V1, V2 = b"voter--1", b"voter--2"
 FIRST, SECOND = b"question", b"another-"
@@ -140,12 +146,12 @@ def test_voters_are_reminded_only_of_their_own_highest_serials() -> None:
     detector.check("n1", reply(FIRST, V1, 8))
     detector.check("n3", reply(FIRST, V1, 2**62))
     detector.check("n4", reply(FIRST, V2, 0))
-    reminders = detector.reminders()
-    assert all(len(each) == REMINDER_BYTES for each in reminders)
-    joined = b"".join(reminders)
-    assert list(reminded_of(("n1", V1), joined)) == [8]
-    assert list(reminded_of(("n3", V1), joined)) == [2**62], "a copy on another node counts as another voter"
-    assert [list(reminded_of(source, joined)) for source in (("n2", V2), ("n4", V2), ("n1", V2))] == [
+    serial_entries = detector.serial_entries()
+    assert all(len(each) == SERIAL_ENTRY_BYTES for each in serial_entries)
+    joined = b"".join(serial_entries)
+    assert list(serials_for(("n1", V1), joined)) == [8]
+    assert list(serials_for(("n3", V1), joined)) == [2**62], "a copy on another node counts as another voter"
+    assert [list(serials_for(source, joined)) for source in (("n2", V2), ("n4", V2), ("n1", V2))] == [
         [],
         [],
         [],

@@ -27,35 +27,35 @@ class Asker:
     """A survey of roles, and the messages of its latest step."""
 
     def __init__(self, alive=EVERYBODY):
-        self.draws = Seeded(1)
+        self.rng = Seeded(1)
         self.take(
-            survey.begin(
+            survey.start(
                 lambda head: m.ListRoles(*head, ""),
                 m.RoleList,
                 RECORD,
                 alive=alive,
                 now_s=0.0,
-                draws=self.draws,
+                rng=self.rng,
             )
         )
 
     def take(self, step):
         self.s, self.sent = step.state, step.send
 
-    def hear(self, number, reply, node=None):
-        self.take(survey.hear(self.s, node or f"n{number}", reply, 0.1, self.draws, electorate_codec))
+    def on_reply(self, number, reply, node=None):
+        self.take(survey.on_reply(self.s, node or f"n{number}", reply, 0.1, self.rng, electorate_codec))
 
     def answer(self, number, node=None):
         head = (self.s.attempt, voter_id(number), POLITY, self.s.electorate.epoch)
-        self.hear(number, m.RoleList(*head, (f"role-{number}",), False), node)
+        self.on_reply(number, m.RoleList(*head, (f"role-{number}",), False), node)
 
     def refuse(self, number, reason, record):
         digest = electorate_codec.digest(electorate_codec.encode_record(record))
         head = (self.s.attempt, voter_id(number), POLITY, record.epoch)
-        self.hear(number, m.Refusal(*head, digest, reason))
+        self.on_reply(number, m.Refusal(*head, digest, reason))
 
     def wake(self, alive=EVERYBODY):
-        self.take(survey.wake(self.s, self.s.wake_at_s, self.draws, alive))
+        self.take(survey.wake(self.s, self.s.wake_at_s, self.rng, alive))
 
 
 def test_a_survey_ends_with_the_answers_of_a_quorum():
@@ -97,7 +97,7 @@ def test_a_survey_begins_anew_in_a_newer_epoch():
     (fetch,) = asker.sent
     data = electorate_codec.encode_record(JOINT)
     head = (fetch.attempt, voter_id(2), POLITY, JOINT.epoch)
-    asker.hear(2, m.Page(*head, fetch.digest, 0, 1, data))
+    asker.on_reply(2, m.Page(*head, fetch.digest, 0, 1, data))
     assert (asker.s.electorate, asker.s.answers) == (JOINT, ())
     for number in (1, 2):
         asker.answer(number)

@@ -87,11 +87,11 @@ def test_an_operation_that_ends_while_it_completes_another_cannot_take_effect() 
 
 def test_a_void_stand_is_not_pending() -> None:
     c = standing(share=1)
-    c.hear(0, Register(c.ballot, ZERO.fast, OTHERS))
+    c.on_reply(0, Register(c.ballot, ZERO.fast, OTHERS))
     c.give_up()
     assert c.verdict is Verdict.NO_QUORUM
     c = standing(share=1)
-    c.hear(0, c.voted())
+    c.on_reply(0, c.voted())
     c.give_up()
     assert c.verdict is Verdict.UNKNOWN
 
@@ -187,7 +187,7 @@ def test_a_held_role_is_reported_as_held_for_any_slot() -> None:
 )
 def test_a_slot_is_reported_as_taken_only_if_the_winner_is_known(vacancy: Tenure, verdict: Verdict) -> None:
     c = Candidate(slot="7", local=FRESH)
-    c.hear(0, accepted(ZERO.fast, VACANT.filled_by("n0", MINE, "7"), c.c.ballot))
+    c.on_reply(0, accepted(ZERO.fast, VACANT.filled_by("n0", MINE, "7"), c.c.ballot))
     for _ in range(PACE.asks):
         c.wake()
     assert c.is_in(Phase.YIELD)

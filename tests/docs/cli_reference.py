@@ -8,15 +8,12 @@ from __future__ import annotations
 import inspect
 import re
 import textwrap
+from collections.abc import Iterator
+from typing import NamedTuple
 
 import click
 
 from polity_cli.cli.group import cli
-from polity_cli.record import Record
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 # An option that so many commands share is described once.
 _COMMON = 3
@@ -67,7 +64,7 @@ _PAGES = {
 }
 
 
-class Row(Record):
+class Row(NamedTuple):
     """An option: how it is written, and its help text."""
 
     option: str

@@ -11,13 +11,13 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable
 from pathlib import Path
+from typing import NamedTuple
 
 from polity_cli.cli.options import EXIT_CODES
-from polity_cli.record import Record
 from tests.docs.cli_reference import fill
 
 
-class Key(Record):
+class Key(NamedTuple):
     """A key of an answer. Scripts may rely on `fixed` ones; others may still change."""
 
     name: str

@@ -84,14 +84,14 @@ class Holder:
         self._psql.stdin.write(f"{sql}\n\\echo .\n")
         self._psql.stdin.flush()
 
-    def hear(self) -> list[str]:
+    def on_reply(self) -> list[str]:
         """The rows and errors of the last `say`."""
         assert self._psql.stdout is not None
         return [line.rstrip("\n") for line in iter(self._psql.stdout.readline, ".\n")]
 
     def ask(self, sql: str) -> list[str]:
         self.say(sql)
-        return self.hear()
+        return self.on_reply()
 
 
 @pytest.mark.parametrize("isolation", ["read committed", "repeatable read", "serializable"])
@@ -105,7 +105,7 @@ def test_a_replaced_holder_waits_for_the_new_one_and_then_writes_nothing(server:
         waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock';"
         wait_for(lambda: anybody.ask(waiting) == ["1"], 30, "the old holder to wait")
         assert new.ask("INSERT INTO backups VALUES ('db2', :term); COMMIT;") == []
-        heard = old.hear()
+        heard = old.on_reply()
         if isolation != "read committed":
             assert "could not serialize access" in heard[0]
             heard = old.ask(f"ROLLBACK; {begin} {SHOW_TERM}")

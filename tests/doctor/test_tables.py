@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from polity_cli.config.failover import FailoverPolicy
+from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings, load
 from polity_cli.doctor.finding import OK, WARN
 from polity_cli.doctor.tables import check_roles, check_tables, check_voters_table
 from polity_cli.voter.run_locks import lock_failover
-from polity_cli.voter.schema import file_of
 from polity_cli.watch.outbox import Outbox
 
 HOOK = ("query:polity", "user:polity")

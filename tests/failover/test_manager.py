@@ -143,7 +143,7 @@ def test_after_a_sleep_serf_s_list_is_not_trusted_until_it_has_been_synchronized
 
 def test_a_node_does_not_disturb_the_attempt_of_another(with_job):
     cluster = with_job(20.0)
-    ballot = Ballot(cluster.draws.round_floor(), b"n3 tries")
+    ballot = Ballot(cluster.rng.round_floor(), b"n3 tries")
     of_n3 = m.Prepare(b"n3 tries", cluster.record.polity, 1, "job", ballot)
     cluster.at(20.0, cluster.send_query, "n2", of_n3)
     cluster.at(22.0, give, cluster, None, "n3")

@@ -12,10 +12,10 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from polity_cli.config import settings
+from polity_cli.config.paths import file_of
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.http.metrics import Durations, Metrics
 from polity_cli.voter.ledger import Ledger, ledger_path
-from polity_cli.voter.schema import file_of
 from polity_cli.watch.outbox import Outbox
 from tests.http.statuses import AT, STATUS
 from tests.support.needs import demand

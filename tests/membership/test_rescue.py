@@ -130,7 +130,7 @@ def test_restoring_the_kept_ledger_undoes_a_rescue(five: Five) -> None:
     done = rescue.carry_out(five.path, "n1")
     five.ledger("n1").close()
     os.replace(done.kept, five.path)
-    again = Ledger.open(five.path, "n1", create=False)
+    again = Ledger.open_existing(five.path, "n1")
     assert again is not None
     five.add("n1", again)
     five.kill("n4", "n5")
@@ -149,7 +149,7 @@ def test_the_old_ledger_and_a_record_of_the_rescue_are_kept(five: Five) -> None:
         Path(done.kept).name,
         Path(done.record).name,
     ]
-    kept = Ledger.open(done.kept, "n1", create=False)
+    kept = Ledger.open_existing(done.kept, "n1")
     assert kept is not None
     with closing(kept):
         assert kept.me() == me
@@ -220,7 +220,6 @@ def test_missing_empty_and_foreign_ledgers_are_refused(tmp_path: Path) -> None:
     with pytest.raises(Unfit, match="n1 has no ledger"):
         rescue.carry_out(path, "n1")
     made = Ledger.open(path, "n1")
-    assert made is not None
     made.close()
     with pytest.raises(Unfit, match="belongs to no polity"):
         rescue.carry_out(path, "n1")
@@ -253,14 +252,12 @@ def test_with_several_ledgers_the_node_must_be_named(tmp_path: Path) -> None:
     long = "n" * 100 + "é" * 14
     for namespace, node in (("polity", long), ("polity-2", "n1")):
         made = Ledger.open(ledger_path(str(tmp_path), namespace, node), node)
-        assert made is not None
         made.close()
     assert rescue.find_ledger(str(tmp_path), "polity", None) == (
         long,
         ledger_path(str(tmp_path), "polity", long),
     )
     made = Ledger.open(ledger_path(str(tmp_path), "polity", "n2"), "n2")
-    assert made is not None
     made.close()
     with pytest.raises(BadInput, match="several nodes") as caught:
         rescue.find_ledger(str(tmp_path), "polity", None)

@@ -28,7 +28,7 @@ def operation_of(claim: bytes) -> int | None:
     return claim[1] if any(claim) else None
 
 
-class Draws:
+class Randomness:
     """Gives these ids in turn. The round of a ballot is its rank in the case's order of ballots."""
 
     def __init__(self, ids: Iterable[bytes], rank: int = 0) -> None:

@@ -30,7 +30,7 @@ from tests.simulation import scenarios
 from tests.simulator.memory_ledger import MemoryTransaction
 
 if TYPE_CHECKING:
-    from polity_cli.consensus.machine import Draws
+    from polity_cli.consensus.machine import Randomness
 
 Patch = pytest.MonkeyPatch
 
@@ -75,8 +75,8 @@ def a_late_copy_of_the_base_undoes_a_vote(patch: Patch) -> None:
     patch.setattr(acceptor, "_refusal", lambda *_: 0)
     shipped = proposer._stand
 
-    def stand(c: Proposer, base: Chosen, now_s: float, draws: Draws) -> Step[Proposer]:
-        step = shipped(c, base, now_s, draws)
+    def stand(c: Proposer, base: Chosen, now_s: float, rng: Randomness) -> Step[Proposer]:
+        step = shipped(c, base, now_s, rng)
         if c.order.node != "n0" or not isinstance(step.send[0], Stand):
             return step
         low = Ballot(0, step.state.attempt)

@@ -35,7 +35,7 @@ from tests.simulator.memory_ledger import MemoryLedger, MemoryTransaction
 from tests.simulator.network import Seeded, SimNet
 
 if TYPE_CHECKING:
-    from polity_cli.consensus.machine import Codec, Draws
+    from polity_cli.consensus.machine import Codec, Randomness
 
 Patch = pytest.MonkeyPatch
 
@@ -44,9 +44,7 @@ Patch = pytest.MonkeyPatch
 
 
 def _open(folder: Path) -> Ledger:
-    ledger = Ledger.open(str(folder / "ledger"), "n0", busy_timeout_s=0.05)
-    assert ledger is not None
-    return ledger
+    return Ledger.open(str(folder / "ledger"), "n0", busy_timeout_s=0.05)
 
 
 def _prepare(round: int) -> m.Prepare:
@@ -105,9 +103,9 @@ def _elect_beside_a_voter_that_refuses(_: Path) -> None:
         net.add(f"n{number}", ledger)
         checker.check_all(f"n{number}")
     net.crash("n1")
-    draws = Seeded(1)
-    order = Order(Purpose.ELECT, ROLE, "n0", draws.id())
-    outcome = OperationRunner(net.port("n0"), clock=net.clock, draws=draws).run(
+    rng = Seeded(1)
+    order = Order(Purpose.ELECT, ROLE, "n0", rng.id())
+    outcome = OperationRunner(net.port("n0"), clock=net.clock, rng=rng).run(
         order, first, local=Register(), timeout_s=10
     )
     print(*checker.transcript, outcome.verdict, sep="\n")
@@ -261,10 +259,10 @@ def one_wrong_clock_uses_up_the_rounds(patch: Patch) -> None:
 @bug(Directed(_elect_beside_a_voter_that_refuses))
 def a_refusal_counts_as_agreement(patch: Patch) -> None:
     """Any answer of a voter counts as a promise or an acceptance."""
-    shipped = proposer.hear
+    shipped = proposer.on_reply
 
-    def hear(
-        c: Proposer, node: str, reply: m.Reply, now_s: float, draws: Draws, codec: Codec
+    def on_reply(
+        c: Proposer, node: str, reply: m.Reply, now_s: float, rng: Randomness, codec: Codec
     ) -> Step[Proposer]:
         if isinstance(reply, m.Refusal):
             accepted = (c.ballot, c.proposal) if c.phase is Phase.ACCEPT else (ZERO, VACANT)
@@ -279,6 +277,6 @@ def a_refusal_counts_as_agreement(patch: Patch) -> None:
                 ZERO,
                 VACANT,
             )
-        return shipped(c, node, reply, now_s, draws, codec)
+        return shipped(c, node, reply, now_s, rng, codec)
 
-    patch.setattr(proposer, "hear", hear)
+    patch.setattr(proposer, "on_reply", on_reply)

@@ -18,7 +18,7 @@ from tests.planted_bugs.reconfiguration import a_second_coordinator_trusts_the_f
 from tests.planted_bugs.registry import harmless
 
 if TYPE_CHECKING:
-    from polity_cli.consensus.machine import Codec, Draws
+    from polity_cli.consensus.machine import Codec, Randomness
 
 Patch = pytest.MonkeyPatch
 
@@ -37,13 +37,13 @@ def a_last_record_that_somebody_accepted_is_not_prepared_for_again(patch: Patch)
     a_second_coordinator_trusts_the_first(patch)
     shipped = next_record._recover
 
-    def recover(c: Reconfiguration, now_s: float, draws: Draws, codec: Codec) -> Step[Reconfiguration]:
+    def recover(c: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Step[Reconfiguration]:
         promised = [state for voter, state in c.states if voter in c.done_by]
         is_known = any(state.tenure.term == c.electorate.epoch + 1 for state in promised)
         has_listed = c.after or c.lists
         if c.electorate.is_joint and not is_known and not has_listed:
-            return reconfiguration._list(c, now_s, draws, codec)
-        return shipped(c, now_s, draws, codec)
+            return reconfiguration._list(c, now_s, rng, codec)
+        return shipped(c, now_s, rng, codec)
 
     patch.setattr(next_record, "_recover", recover)
 
@@ -54,21 +54,21 @@ def the_last_record_is_chosen_by_the_new_voters_alone(patch: Patch) -> None:
     shipped = next_record.take_state
 
     def take_state(
-        c: Reconfiguration, state: m.State, now_s: float, draws: Draws, codec: Codec
+        c: Reconfiguration, state: m.State, now_s: float, rng: Randomness, codec: Codec
     ) -> Step[Reconfiguration]:
         if not c.electorate.is_joint:
-            return shipped(c, state, now_s, draws, codec)
+            return shipped(c, state, now_s, rng, codec)
         alone = c.electorate._replace(rolls=c.electorate.rolls[1:])
-        step = shipped(c._replace(electorate=alone), state, now_s, draws, codec)
+        step = shipped(c._replace(electorate=alone), state, now_s, rng, codec)
         return step._replace(state=step.state._replace(electorate=c.electorate))
 
     patch.setattr(next_record, "take_state", take_state)
     recover = next_record._recover
 
-    def whole(c: Reconfiguration, now_s: float, draws: Draws, codec: Codec) -> Step[Reconfiguration]:
+    def whole(c: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Step[Reconfiguration]:
         if not c.electorate.is_joint and c.electorate.epoch % 2 == 0:
             return next_record._propose(c, c.electorate._replace(epoch=c.electorate.epoch + 1), now_s, codec)
-        return recover(c, now_s, draws, codec)
+        return recover(c, now_s, rng, codec)
 
     patch.setattr(next_record, "_recover", whole)
 
@@ -78,9 +78,9 @@ def a_ballot_goes_on_in_the_next_epoch(patch: Patch) -> None:
     """A role for which there are only promises is carried over at a ballot above them."""
     shipped = proposer.enter_epoch
 
-    def enter_epoch(c: Proposer, electorate: Electorate, now_s: float, draws: Draws) -> Step[Proposer]:
+    def enter_epoch(c: Proposer, electorate: Electorate, now_s: float, rng: Randomness) -> Step[Proposer]:
         if c.phase not in (operation.Phase.PREPARE, operation.Phase.ACCEPT):
-            return shipped(c, electorate, now_s, draws)
+            return shipped(c, electorate, now_s, rng)
         c = c._replace(electorate=electorate, alive=frozenset(e.voter for e in electorate.voters))
         return proposer._enter(c, c.phase, now_s)
 

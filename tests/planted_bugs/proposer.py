@@ -31,7 +31,7 @@ from tests.planted_bugs.registry import bug
 from tests.simulation import scenarios
 
 if TYPE_CHECKING:
-    from polity_cli.consensus.machine import Draws
+    from polity_cli.consensus.machine import Randomness
 
 Patch = pytest.MonkeyPatch
 
@@ -40,13 +40,13 @@ Patch = pytest.MonkeyPatch
 def one_no_suffices(patch: Patch) -> None:
     shipped = proposer._after_stand
 
-    def after_stand(c: Proposer, now_s: float, draws: Draws) -> Step[Proposer]:
+    def after_stand(c: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
         states = dict(c.states)
         for no in tally.noes(states, c.base.ballot, c.ballot):
             verdict = verdicts.verdict(c, states[no].confirmed)
             assert verdict is not None
             return proposer._done(c, verdict, states[no].confirmed)
-        return shipped(c, now_s, draws)
+        return shipped(c, now_s, rng)
 
     patch.setattr(proposer, "_after_stand", after_stand)
 
@@ -55,14 +55,14 @@ def one_no_suffices(patch: Patch) -> None:
 def a_classic_quorum_of_votes_elects_another(patch: Patch) -> None:
     shipped = proposer._after_stand
 
-    def after_stand(c: Proposer, now_s: float, draws: Draws) -> Step[Proposer]:
+    def after_stand(c: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
         states = dict(c.states)
         most = tally.most_votes(states, c.base.ballot)
         if c.electorate.is_quorum(most) and states[min(most)].tenure != c.stood:
             verdict = verdicts.verdict(c, states[min(most)].tenure)
             assert verdict is not None
             return proposer._done(c, verdict, states[min(most)].tenure)
-        return shipped(c, now_s, draws)
+        return shipped(c, now_s, rng)
 
     patch.setattr(proposer, "_after_stand", after_stand)
 
@@ -86,8 +86,8 @@ def a_no_that_names_the_candidate_is_a_loss(patch: Patch) -> None:
 def a_result_is_reported_before_the_accept_quorum(patch: Patch) -> None:
     shipped = proposer._accept
 
-    def accept(c: Proposer, now_s: float, draws: Draws) -> Step[Proposer]:
-        step = shipped(c, now_s, draws)
+    def accept(c: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
+        step = shipped(c, now_s, rng)
         if step.state.verdict in (Verdict.WON, Verdict.RECALLED, Verdict.UNKNOWN):
             return step
         assert step.state.verdict is not None
@@ -102,7 +102,7 @@ def a_result_is_reported_before_the_accept_quorum(patch: Patch) -> None:
     Directed(scenarios.h5_the_local_ledger_is_only_a_hint),
 )
 def a_result_is_reported_from_the_local_ledger(patch: Patch) -> None:
-    shipped = proposer.begin
+    shipped = proposer.start
 
     def begin(order: operation.Order, electorate: Electorate, **rest: Any) -> Step[Proposer]:
         step = shipped(order, electorate, **rest)
@@ -112,7 +112,7 @@ def a_result_is_reported_from_the_local_ledger(patch: Patch) -> None:
             return proposer._done(step.state, verdict, local.confirmed)
         return step
 
-    patch.setattr(proposer, "begin", begin)
+    patch.setattr(proposer, "start", begin)
 
 
 @bug(
@@ -122,14 +122,14 @@ def a_result_is_reported_from_the_local_ledger(patch: Patch) -> None:
 def a_look_ignores_that_a_proposal_is_pending(patch: Patch) -> None:
     shipped = proposer._after_look
 
-    def after_look(c: Proposer, now_s: float, draws: Draws) -> Step[Proposer]:
+    def after_look(c: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
         states = dict(c.states)
         chosen = tally.settled(states, c.electorate)
         if chosen is not None and c.electorate.is_quorum(frozenset(states)):
             verdict = verdicts.verdict(c, chosen.tenure)
             if verdict is not None:
                 return proposer._done(c, verdict, chosen.tenure)
-        return shipped(c, now_s, draws)
+        return shipped(c, now_s, rng)
 
     patch.setattr(proposer, "_after_look", after_look)
 
@@ -139,8 +139,8 @@ def an_accepted_tenure_is_announced_as_chosen(patch: Patch) -> None:
     """A look that ends an operation announces the tenure at the highest ballot that it saw, chosen or not."""
     shipped = proposer._after_look
 
-    def after_look(c: Proposer, now_s: float, draws: Draws) -> Step[Proposer]:
-        step = shipped(c, now_s, draws)
+    def after_look(c: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
+        step = shipped(c, now_s, rng)
         outcome = step.state.outcome
         if outcome is None:
             return step
@@ -157,11 +157,11 @@ def a_candidate_never_prepares(patch: Patch) -> None:
     shipped = proposer.wake
 
     def wake(
-        c: Proposer, now_s: float, draws: Draws, alive: Collection[bytes] | None = None, codec: Any = None
+        c: Proposer, now_s: float, rng: Randomness, alive: Collection[bytes] | None = None, codec: Any = None
     ) -> Step[Proposer]:
         if c.phase is Phase.YIELD and c.stood is not None:
-            return proposer._stand(c, c.base, now_s, draws)
-        return shipped(c, now_s, draws, alive, codec)
+            return proposer._stand(c, c.base, now_s, rng)
+        return shipped(c, now_s, rng, alive, codec)
 
     patch.setattr(proposer, "wake", wake)
 
@@ -174,9 +174,9 @@ def a_candidate_never_prepares(patch: Patch) -> None:
 def each_attempt_has_a_new_claim(patch: Patch) -> None:
     shipped = proposer._new_ballot
 
-    def new_ballot(c: Proposer, draws: Draws) -> Proposer:
-        c = shipped(c, draws)
-        return c._replace(order=c.order._replace(claim=draws.id())) if c.attempts > 1 else c
+    def new_ballot(c: Proposer, rng: Randomness) -> Proposer:
+        c = shipped(c, rng)
+        return c._replace(order=c.order._replace(claim=rng.id())) if c.attempts > 1 else c
 
     patch.setattr(proposer, "_new_ballot", new_ballot)
 
@@ -235,8 +235,8 @@ def the_lowest_pending_term_is_ones_own_whatever_its_claim_is(patch: Patch) -> N
 def a_pending_proposal_is_forgotten_in_a_look(patch: Patch) -> None:
     shipped = proposer._after_look
 
-    def after_look(c: Proposer, now_s: float, draws: Draws) -> Step[Proposer]:
-        step = shipped(c._replace(pending=None), now_s, draws)
+    def after_look(c: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
+        step = shipped(c._replace(pending=None), now_s, rng)
         return Step(step.state._replace(pending=c.pending), step.send)
 
     patch.setattr(proposer, "_after_look", after_look)
@@ -294,8 +294,8 @@ def ballots_are_named_after_the_node(patch: Patch) -> None:
     """The proposer id of a ballot is the node's name, so two operations of one node share ballots."""
     shipped = proposer._new_ballot
 
-    def new_ballot(c: Proposer, draws: Draws) -> Proposer:
-        c = shipped(c, draws)
+    def new_ballot(c: Proposer, rng: Randomness) -> Proposer:
+        c = shipped(c, rng)
         return c._replace(ballot=c.ballot._replace(proposer=c.order.node.encode().ljust(ID_BYTES, b"-")))
 
     patch.setattr(proposer, "_new_ballot", new_ballot)

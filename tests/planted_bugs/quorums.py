@@ -32,7 +32,7 @@ from tests.planted_bugs.registry import bug, harmless
 from tests.simulation import scenarios
 
 if TYPE_CHECKING:
-    from polity_cli.consensus.machine import Draws
+    from polity_cli.consensus.machine import Randomness
 
 Patch = pytest.MonkeyPatch
 
@@ -46,24 +46,24 @@ def fast_quorum_is_the_classic_one(patch: Patch) -> None:
 def a_voter_counts_twice(patch: Patch) -> None:
     shipped = proposer.hear_state
 
-    def hear(c: Proposer, state: State, now_s: float, draws: Draws) -> Step[Proposer]:
+    def on_reply(c: Proposer, state: State, now_s: float, rng: Randomness) -> Step[Proposer]:
         heard = dict(c.states)
         silent = [e.voter for e in c.electorate.voters if e.voter not in heard]
         if state.voter in heard and silent:
             state = state._replace(voter=silent[0])
-        return shipped(c, state, now_s, draws)
+        return shipped(c, state, now_s, rng)
 
-    patch.setattr(proposer, "hear_state", hear)
+    patch.setattr(proposer, "hear_state", on_reply)
 
 
 @bug(Directed(scenarios.replies_to_others_do_not_count))
 def replies_of_other_attempts_count(patch: Patch) -> None:
     shipped = proposer.hear_state
 
-    def hear(c: Proposer, state: State, now_s: float, draws: Draws) -> Step[Proposer]:
-        return shipped(c, state._replace(attempt=c.attempt), now_s, draws)
+    def on_reply(c: Proposer, state: State, now_s: float, rng: Randomness) -> Step[Proposer]:
+        return shipped(c, state._replace(attempt=c.attempt), now_s, rng)
 
-    patch.setattr(proposer, "hear_state", hear)
+    patch.setattr(proposer, "hear_state", on_reply)
 
 
 @bug(
@@ -207,11 +207,11 @@ def two_answers_of_a_voter_count_as_two_voters(patch: Patch) -> None:
     """A voter answers twice if both ways reach it, or a copy does; in between it may have promised more."""
     shipped = proposer.hear_state
 
-    def hear_state(c: Proposer, state: State, now_s: float, draws: Draws) -> Step[Proposer]:
+    def hear_state(c: Proposer, state: State, now_s: float, rng: Randomness) -> Step[Proposer]:
         heard = dict(c.states)
         silent = [e.voter for e in c.voters if e.voter not in heard]
         if silent and heard.get(state.voter, state) != state:
             state = state._replace(voter=silent[0])
-        return shipped(c, state, now_s, draws)
+        return shipped(c, state, now_s, rng)
 
     patch.setattr(proposer, "hear_state", hear_state)

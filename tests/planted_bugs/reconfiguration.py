@@ -43,7 +43,7 @@ from tests.simulator import memory_ledger
 from tests.simulator.memory_ledger import MemoryLedger, MemoryTransaction
 
 if TYPE_CHECKING:
-    from polity_cli.consensus.machine import Codec, Draws
+    from polity_cli.consensus.machine import Codec, Randomness
     from polity_cli.voter.ledger import Ledger
 
 Patch = pytest.MonkeyPatch
@@ -79,10 +79,10 @@ def a_record_is_entered_when_it_is_accepted(patch: Patch) -> None:
 def the_first_accepted_record_is_taken_and_not_the_highest(patch: Patch) -> None:
     shipped = next_record._recover
 
-    def recover(c: Reconfiguration, now_s: float, draws: Draws, codec: Codec) -> Step[Reconfiguration]:
+    def recover(c: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Step[Reconfiguration]:
         _, *others = [voter for voter, state in c.states if c.has_successor(state)] or [b""]
         states = tuple((voter, state) for voter, state in c.states if voter not in others)
-        return shipped(c._replace(states=states), now_s, draws, codec)
+        return shipped(c._replace(states=states), now_s, rng, codec)
 
     patch.setattr(next_record, "_recover", recover)
 
@@ -211,14 +211,14 @@ def nodes_stand_in_a_joint_epoch(patch: Patch) -> None:
         "is_fast_quorum",
         lambda self, ids, at_least=0: self.goal.count(ids) >= max(self.goal.f, at_least),
     )
-    begin, enter_epoch = proposer.begin, proposer.enter_epoch
+    begin, enter_epoch = proposer.start, proposer.enter_epoch
     patch.setattr(
-        proposer, "begin", lambda order, electorate, **rest: begin(order, _Open(*electorate), **rest)
+        proposer, "start", lambda order, electorate, **rest: begin(order, _Open(*electorate), **rest)
     )
     patch.setattr(
         proposer,
         "enter_epoch",
-        lambda c, electorate, now_s, draws: enter_epoch(c, _Open(*electorate), now_s, draws),
+        lambda c, electorate, now_s, rng: enter_epoch(c, _Open(*electorate), now_s, rng),
     )
 
 
@@ -251,8 +251,8 @@ def new_voters_are_not_heard_in_a_joint_epoch(patch: Patch) -> None:
 def nothing_is_carried_over(patch: Patch) -> None:
     shipped = reconfiguration._carry_next
 
-    def carry_next(c: Reconfiguration, now_s: float, draws: Draws, codec: Codec) -> Step[Reconfiguration]:
-        return shipped(c._replace(roles=()), now_s, draws, codec)
+    def carry_next(c: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Step[Reconfiguration]:
+        return shipped(c._replace(roles=()), now_s, rng, codec)
 
     patch.setattr(reconfiguration, "_carry_next", carry_next)
 
@@ -324,15 +324,15 @@ def the_new_voters_list_the_roles(patch: Patch) -> None:
     right: dict[int, Electorate] = {}
 
     def take_list(
-        c: Reconfiguration, answer: m.BallotList, now_s: float, draws: Draws, codec: Codec
+        c: Reconfiguration, answer: m.BallotList, now_s: float, rng: Randomness, codec: Codec
     ) -> Step[Reconfiguration]:
         right[c.electorate.epoch] = c.electorate
         new = c.electorate._replace(rolls=(c.electorate.goal,) * 2)
-        step = shipped_list(c._replace(electorate=new), answer, now_s, draws, codec)
+        step = shipped_list(c._replace(electorate=new), answer, now_s, rng, codec)
         return step._replace(state=step.state._replace(electorate=c.electorate))
 
-    def carry_next(c: Reconfiguration, now_s: float, draws: Draws, codec: Codec) -> Step[Reconfiguration]:
-        return shipped_carry(c._replace(electorate=right[c.electorate.epoch]), now_s, draws, codec)
+    def carry_next(c: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Step[Reconfiguration]:
+        return shipped_carry(c._replace(electorate=right[c.electorate.epoch]), now_s, rng, codec)
 
     patch.setattr(reconfiguration, "_take_list", take_list)
     patch.setattr(reconfiguration, "_carry_next", carry_next)
@@ -341,12 +341,18 @@ def the_new_voters_list_the_roles(patch: Patch) -> None:
 @bug(ModelCheck(STANDS["1-3"], "S1"), RandomSchedules("1-3", 200))
 def a_second_coordinator_trusts_the_first(patch: Patch) -> None:
     """A coordinator that begins in a joint epoch assumes that all roles are carried over."""
-    shipped = reconfiguration.begin
+    shipped = reconfiguration.start
 
     def begin(
-        electorate: Electorate, target: Roll | None, *, now_s: float, draws: Draws, codec: Codec, **rest: Any
+        electorate: Electorate,
+        target: Roll | None,
+        *,
+        now_s: float,
+        rng: Randomness,
+        codec: Codec,
+        **rest: Any,
     ) -> Step[Reconfiguration]:
-        step = shipped(electorate, target, now_s=now_s, draws=draws, codec=codec, **rest)
-        return next_record.prepare(step.state, now_s, draws, codec) if electorate.is_joint else step
+        step = shipped(electorate, target, now_s=now_s, rng=rng, codec=codec, **rest)
+        return next_record.prepare(step.state, now_s, rng, codec) if electorate.is_joint else step
 
-    patch.setattr(reconfiguration, "begin", begin)
+    patch.setattr(reconfiguration, "start", begin)

@@ -39,9 +39,9 @@ def at_a_quick_pace_a_quorum_of_votes_wins(patch):
 def an_agent_does_not_save_an_acceptance(patch):
     shipped = handler.respond
 
-    def respond(ledger, message, reminders, reply_bytes):
+    def respond(ledger, message, serial_entries, reply_bytes):
         before = dict(ledger._registers)
-        reply = shipped(ledger, message, reminders, reply_bytes)
+        reply = shipped(ledger, message, serial_entries, reply_bytes)
         if isinstance(message, m.Accept) and reply_bytes > codec.RESPONSE_BYTES:
             ledger._registers = before
         return reply

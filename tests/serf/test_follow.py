@@ -62,10 +62,10 @@ def test_follow_waits_longer_after_each_failure():
     def refuse():
         raise SerfUnreachable("refused")
 
-    draws = iter([0.0, 0.5, 0.999, 0.0, 0.0, 0.0, 0.0])
+    rng = iter([0.0, 0.5, 0.999, 0.0, 0.0, 0.0, 0.0])
     wait = Clock(pauses=6)
     options = {"first_retry_s": 0.1, "longest_retry_s": 1.0}
-    assert list(follow(refuse, wait=wait, draw=lambda: next(draws), **options)) == []
+    assert list(follow(refuse, wait=wait, draw=lambda: next(rng), **options)) == []
     assert wait.pauses == pytest.approx([0.1, 0.15, 0.2002, 0.8, 1.0, 1.0, 1.0])
 
 

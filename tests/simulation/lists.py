@@ -11,13 +11,13 @@ from tests.judges.operation import Violation
 
 if TYPE_CHECKING:
     from polity_cli.consensus.electorate import Electorate
-    from polity_cli.consensus.machine import Draws
+    from polity_cli.consensus.machine import Randomness
     from tests.simulation.checker import Checker
 
 PATIENCE_S = 1.5
 
 
-def list_roles(checker: Checker, home: str, known: Electorate, draws: Draws) -> None:
+def list_roles(checker: Checker, home: str, known: Electorate, rng: Randomness) -> None:
     """List all roles from the node `home`, while all else goes on. Raises Violation for an untrue list.
 
     Each role must be shown with a tenure that was the newest chosen one at some instant since the list began.
@@ -28,7 +28,7 @@ def list_roles(checker: Checker, home: str, known: Electorate, draws: Draws) -> 
     checker.say(lambda: f"{home}: lists all roles")
     port = net.port(home)
     try:
-        found = Queries(port, clock=net.clock, draws=draws).list_holders(known, timeout_s=PATIENCE_S)
+        found = Queries(port, clock=net.clock, rng=rng).list_holders(known, timeout_s=PATIENCE_S)
     except NoQuorum:
         found = None
     finally:

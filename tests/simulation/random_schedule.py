@@ -132,8 +132,8 @@ class RandomSchedule:
         for it in plan.lists:  # the shipped client waits for its answers, so lists come one after the other
             self.net.run(it.at_s)
             if self.operations:  # else there is nothing to list
-                draws = Seeded(self.plan.seed * 64 + it.number)
-                lists.list_roles(self.checker, f"n{it.home}", self.record_known_to(it.home), draws)
+                rng = Seeded(self.plan.seed * 64 + it.number)
+                lists.list_roles(self.checker, f"n{it.home}", self.record_known_to(it.home), rng)
         self.net.run(FAULTS_WITH_CHANGES_S if self.has_changes else FAULTS_S)
         self.events = hits(plan.faults) + self.checker.events
         if plan.quiet is not None:
@@ -157,9 +157,9 @@ class RandomSchedule:
         hint = planned.home if planned.hint is None else planned.hint
         local = self.net.ledger(f"n{hint}").view(planned.role)[1] if hint < self.node_count else None
         alive = None if planned.alive is None else frozenset(voter_id(i) for i in planned.alive)
-        draws = self._draws(planned.number, planned.home)
+        rng = self._draws(planned.number, planned.home)
         node = f"n{planned.home}"
-        claim = draws.id()
+        claim = rng.id()
         if planned.purpose is Purpose.FORGET:
             claim = forgetting_claim(claim)
         if won is not None:
@@ -182,7 +182,7 @@ class RandomSchedule:
             self._first if planned.stale else self.record_known_to(planned.home),
             name=planned.name,
             home=node,
-            draws=draws,
+            rng=rng,
             rate=planned.rate,
             limit_s=planned.limit_s,
             dies_after=planned.dies_after,
@@ -215,14 +215,14 @@ class RandomSchedule:
             None if planned.target is None else self.electorates[planned.target].roll,
             name=planned.name,
             home=f"n{planned.home}",
-            draws=self._draws(planned.number, planned.home),
+            rng=self._draws(planned.number, planned.home),
             rate=planned.rate,
             limit_s=planned.limit_s,
             dies_after=planned.dies_after,
             on_step=self.checker.change_moved,
         )
         self.checker.change_began(op)
-        op.begin(patient=True)
+        op.begin(retry=True)
         return op
 
     def _draws(self, number: int, home: int) -> Seeded:

@@ -154,11 +154,11 @@ class Script:
             claim = FORGOTTEN + claim[: len(FORGOTTEN)]
         op = SimOperation(
             self.net,
-            Order(purpose, role, f"n{home}", claim, holder, term, patient=True),
+            Order(purpose, role, f"n{home}", claim, holder, term, retry=True),
             entered or self.first,
             name=f"{purpose.value[0].upper()}{len(self.checker.operations)}",
             home=f"n{home}",
-            draws=self._draws,
+            rng=self._draws,
             on_step=self.checker.moved,
         )
         self.checker.began(op)
@@ -178,11 +178,11 @@ class Script:
             None if known else self.electorates[target].roll,
             name=f"C{len(self.checker.changes)}",
             home=f"n{home}",
-            draws=self._draws,
+            rng=self._draws,
             on_step=self.checker.change_moved,
         )
         self.checker.change_began(op)
-        op.begin(patient=True)
+        op.begin(retry=True)
         return op
 
     def set_clocks(self, floor: int) -> None:

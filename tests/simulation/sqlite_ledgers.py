@@ -35,6 +35,5 @@ class SqliteLedgers:
 
     def _ledger(self, path: Path) -> Ledger:
         ledger = Ledger.open(str(path), path.stem)
-        assert ledger is not None
         self._open.append(ledger)
         return ledger

@@ -24,11 +24,11 @@ def operations(cluster, *, told=None, stop_at_s=float("inf"), **options):
 def run(cluster, record, purpose, node="n1", role=ROLE, *, timeout_s=TIMEOUT_S, hint=False, by=None, **order):
     """Run an operation on a role, `by` this runner. With `hint` it gets the register of the node's voter."""
     local = cluster.ledger(node).register(role) if hint else None
-    order = Order(purpose, role, node, cluster.draws.id(), **order)
+    order = Order(purpose, role, node, cluster.rng.id(), **order)
     return (by or cluster.operations()).run(order, record, local=local, timeout_s=timeout_s)
 
 
-ask = partial(run, patient=True, timeout_s=PATIENT_S)
+ask = partial(run, retry=True, timeout_s=PATIENT_S)
 
 
 def elect(cluster, record, node="n1", **options):
@@ -45,7 +45,7 @@ def who(cluster, record, node="n1", **options):
 
 def alter(cluster, record, target, *, node="n1", timeout_s=PATIENT_S):
     """Change the electorate to the roll `target`, or finish the change under way."""
-    return cluster.operations().change(record, target, node=node, timeout_s=timeout_s, patient=True)
+    return cluster.operations().change(record, target, node=node, timeout_s=timeout_s, retry=True)
 
 
 def holds(outcome):

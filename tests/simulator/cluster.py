@@ -43,7 +43,7 @@ class Cluster(SimNet):
         super().__init__(self._answer_that_fits, seed=seed)
         for number, node in enumerate(node_names(nodes) if isinstance(nodes, int) else nodes, 1):
             self.add(node, MemoryLedger(voter_id(number), lambda: self.now_s))  # a copy keeps the clock
-        self.draws = Seeded(seed)
+        self.rng = Seeded(seed)
         self.network = ClusterPort(self, "")
         self.message_bytes, self.answer_s = codec.QUERY_BYTES, 0.0
         self.sent, self.news = [], []
@@ -97,7 +97,7 @@ class Cluster(SimNet):
         return record
 
     def operations(self, **options):
-        return OperationRunner(self.network, clock=self.clock, draws=self.draws, **options)
+        return OperationRunner(self.network, clock=self.clock, rng=self.rng, **options)
 
     def send_query(self, node, message):
         """Send a message to one voter, as a late copy or a rival would arrive."""

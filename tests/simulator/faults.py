@@ -13,9 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
 from enum import Enum
 from random import Random
-from typing import Protocol
-
-from polity_cli.record import Record
+from typing import NamedTuple, Protocol
 
 
 class Way(Enum):
@@ -31,7 +29,7 @@ class Route(Enum):
     DIRECT = "directly"
 
 
-class Parcel(Record):
+class Parcel(NamedTuple):
     """Bytes under way between two nodes.
 
     `number` counts the messages of the `caller`, from 0. `serial` counts the parcels of the network; copies

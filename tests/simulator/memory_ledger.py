@@ -134,7 +134,7 @@ class MemoryLedger(Ledger):
         for source, serial in seen.items():
             self._serials[source] = max(serial, self._serials.get(source, serial))
 
-    def is_rolled_back(self, reminders):
+    def is_rolled_back(self, serial_entries):
         """Always false, because nothing can put an old copy in its place."""
         return False
 

@@ -7,25 +7,20 @@ can die after any step, and its clock may run faster or slower than others.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Collection
 from math import inf
 from typing import Any
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import proposer, reconfiguration
-from polity_cli.consensus.machine import Step
+from polity_cli.consensus.electorate import Electorate, Roll
+from polity_cli.consensus.machine import Randomness, Step
 from polity_cli.consensus.operation import Order, Pace, Proposer
 from polity_cli.consensus.reconfiguration_state import Reconfiguration
 from polity_cli.wire import electorate_codec
 from tests.simulator.faults import Parcel
 from tests.simulator.network import SimNet
 from tests.simulator.ports import EventPort, Later
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
-
-    from polity_cli.consensus.electorate import Electorate, Roll
-    from polity_cli.consensus.machine import Draws
 
 
 class SimProcess:
@@ -49,7 +44,7 @@ class SimProcess:
         *,
         name: str,
         home: str,
-        draws: Draws,
+        rng: Randomness,
         rate: float = 1.0,
         limit_s: float | None = None,
         dies_after: int | None = None,
@@ -65,7 +60,7 @@ class SimProcess:
         self.started = 0
         self.ended: int | None = None
         self.stopped = False
-        self._draws = draws
+        self._draws = rng
         self._rate = rate
         self._limit_s = limit_s
         self._dies_after = dies_after
@@ -99,7 +94,9 @@ class SimProcess:
                 heard = self.network.listen(inf)
                 assert heard is not None
                 self.net.observer.heard(self, *heard)
-                self._take(self.machine.hear(self.state, *heard, self._now_s, self._draws, electorate_codec))
+                self._take(
+                    self.machine.on_reply(self.state, *heard, self._now_s, self._draws, electorate_codec)
+                )
         except Later as later:
             if later.until_s < self._listens_at_s:
                 self._listens_at_s = later.until_s
@@ -183,16 +180,16 @@ class SimOperation(SimProcess):
         alive: Collection[bytes] | None = None,
         pace: Pace = Pace(),  # noqa: B008 - immutable
     ) -> None:
-        """Start it now; see `proposer.begin`."""
+        """Start it now; see `proposer.start`."""
         self._pace = pace
         self._start()
-        begun = proposer.begin(
+        begun = proposer.start(
             self.order,
             self.electorate,
             local=local,
             alive=alive,
             now_s=self._now_s,
-            draws=self._draws,
+            rng=self._draws,
             pace=pace,
         )
         self._take(begun)
@@ -220,18 +217,18 @@ class SimChange(SimProcess):
         super().__init__(net, electorate, state, home=home, **rest)
         self.target = target
 
-    def begin(self, *, alive: Collection[bytes] | None = None, patient: bool = False) -> None:
-        """Start it now; see `reconfiguration.begin`."""
+    def begin(self, *, alive: Collection[bytes] | None = None, retry: bool = False) -> None:
+        """Start it now; see `reconfiguration.start`."""
         self._start()
-        begun = reconfiguration.begin(
+        begun = reconfiguration.start(
             self.electorate,
             self.target,
             node=self.home,
             alive=alive,
             now_s=self._now_s,
-            draws=self._draws,
+            rng=self._draws,
             codec=electorate_codec,
-            patient=patient,
+            retry=retry,
             message_bytes=self.network.message_bytes,
         )
         self._take(begun)

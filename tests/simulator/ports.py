@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from polity_cli.transport.direct import DirectNetwork
-from polity_cli.transport.port import Heard, Node
+from polity_cli.transport.port import Node, Received
 from polity_cli.wire import codec
 from tests.simulator.faults import Caller, Parcel, Route, Way
 
@@ -27,7 +27,7 @@ class SimPort:
     is_active = True
     is_asked = True
     answer_s = 0.0
-    reminders = list
+    serial_entries = list
 
     def __init__(self, net: SimNet, home: str, caller: Caller | None = None) -> None:
         self.name = f"port of {home}"
@@ -63,13 +63,13 @@ class SimPort:
         )
         self._asked += 1
 
-    def listen(self, timeout_s: float) -> Heard | None:
+    def listen(self, timeout_s: float) -> Received | None:
         until_s = self._net.now_s + timeout_s
         while True:
             while self.inbox:
                 parcel = self.inbox.pop(0)
                 try:
-                    return Heard(parcel.source, codec.decode_reply(parcel.data, 2 * self.message_bytes))
+                    return Received(parcel.source, codec.decode_reply(parcel.data, 2 * self.message_bytes))
                 except codec.Garbled:
                     self.undecodable += 1
             if self._net.now_s >= until_s:

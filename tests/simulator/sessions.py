@@ -61,11 +61,11 @@ class SessionCluster(Cluster):
     def __init__(self, nodes, patch, folder):
         self.folder, self.done, self.serf_errors, self._patch = folder, [], [], patch
         super().__init__(nodes)
-        self.draws = Seeded(1, lambda: self.tick)  # rounds grow with time, as in real clusters
+        self.rng = Seeded(1, lambda: self.tick)  # rounds grow with time, as in real clusters
         patch.setattr(SerfClient, "connect", lambda addr, **_: _Agent(self, addr.partition(":")[0]))
         patch.setattr(node_module, "connect", lambda agent, *_: ClusterPort(self, agent.node))
         patch.setattr(node_module, "OperationRunner", lambda port, **rest: _Runner(self, port, **rest))
-        patch.setattr(node_module, "_open_ledger", lambda _, node: self.ledger(node))
+        patch.setattr(Ledger, "open_existing", lambda _, node, **__: self.ledger(node))
         patch.setattr(Ledger, "open", lambda _, node, **__: self.ledger(node))
         self.keep_time_of(broadcast)
 
@@ -115,7 +115,7 @@ class SessionCluster(Cluster):
 
 class _Runner(OperationRunner):
     def __init__(self, cluster, port, **options):
-        super().__init__(port, clock=cluster.clock, draws=cluster.draws, **options)
+        super().__init__(port, clock=cluster.clock, rng=cluster.rng, **options)
         self._cluster = cluster
 
     def run(self, order, electorate, *, timeout_s, **options):

@@ -89,14 +89,14 @@ def test_an_operation_dies_after_any_step(step):
 
 def test_a_faster_clock_ends_waits_earlier():
     net, electorate = network(Drop(1.0))
-    draws = Seeded(1)
+    rng = Seeded(1)
     fast = SimOperation(
         net,
-        Order(Purpose.QUERY, ROLE, "n3", draws.id()),
+        Order(Purpose.QUERY, ROLE, "n3", rng.id()),
         electorate,
         name="W",
         home="n3",
-        draws=draws,
+        rng=rng,
         rate=10.0,
         limit_s=5.0,
     )

@@ -42,7 +42,7 @@ def network(*faults: Fault, seed: int = 1, observer: Observer | None = None) -> 
 
 
 def operations(net: SimNet, node: str, seed: int = 1) -> OperationRunner:
-    return OperationRunner(net.port(node), clock=net.clock, draws=Seeded(seed))
+    return OperationRunner(net.port(node), clock=net.clock, rng=Seeded(seed))
 
 
 def run(
@@ -56,8 +56,8 @@ def run(
 def operation(
     net: SimNet, electorate: Electorate, name: str, home: str, *, seed: int, dies_after: int | None = None
 ) -> SimOperation:
-    draws = Seeded(seed)
-    order = Order(Purpose.ELECT, ROLE, home, draws.id())
+    rng = Seeded(seed)
+    order = Order(Purpose.ELECT, ROLE, home, rng.id())
     return SimOperation(
-        net, order, electorate, name=name, home=home, draws=draws, limit_s=20.0, dies_after=dies_after
+        net, order, electorate, name=name, home=home, rng=rng, limit_s=20.0, dies_after=dies_after
     )

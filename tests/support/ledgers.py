@@ -23,9 +23,7 @@ RECEIVE_TIMEOUT_S = 60.0
 
 
 def open_ledger(path: str | Path, node: str = NODE, *, busy_timeout_s: float = 5.0) -> Ledger:
-    ledger = Ledger.open(str(path), node, busy_timeout_s=busy_timeout_s)
-    assert ledger is not None
-    return ledger
+    return Ledger.open(str(path), node, busy_timeout_s=busy_timeout_s)
 
 
 def ballot(number: int) -> Ballot:

@@ -10,7 +10,7 @@ import threading
 
 import pytest
 
-from polity_cli.system.signals import ENDING, on_ending
+from polity_cli.system.signals import ENDING, on_stop_signal
 
 
 @pytest.mark.parametrize("number", ENDING)
@@ -22,7 +22,7 @@ def test_a_signal_can_set_the_event_that_the_main_thread_waits_for(number):
         stopped.set()
 
     before = {each: signal.getsignal(each) for each in ENDING}
-    on_ending(stop)
+    on_stop_signal(stop)
     try:
         # `wait` holds this lock for an instant. A handler that sets the event then would wait for ever.
         with getattr(stopped, "_cond"):  # noqa: B009

@@ -76,7 +76,6 @@ def agents(serf, tmp_path, *nodes, has_tag=True):
             open_voter=lambda node=node: Voter(node),
             connect=lambda node=node: serf.connect(node),
             listen_on=("127.0.0.1", 0),
-            log=print,
         )
         started[exchange] = threading.Thread(target=exchange.run)
         started[exchange].start()

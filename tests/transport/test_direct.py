@@ -13,7 +13,7 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.transport.direct import QUERY_AFTER_S, DirectNetwork, connect
-from polity_cli.transport.port import Heard, Node
+from polity_cli.transport.port import Node, Received
 from polity_cli.transport.serf_queries import SerfNetwork
 from polity_cli.wire import codec
 
@@ -42,7 +42,7 @@ class Link(Silent):
         self.answers = []
 
     def ask(self, data, nodes):
-        self.asked.append((codec.decode_reminding(data, len(data))[0], nodes))
+        self.asked.append((codec.decode_with_serials(data, len(data))[0], nodes))
         return len(self.asked)
 
     def next(self):
@@ -52,7 +52,7 @@ class Link(Silent):
 class Serf(Silent):
     is_asked = True
     answer_s = 0.1
-    reminders = list
+    serial_entries = list
     undecodable = 0
     message_bytes = codec.QUERY_BYTES
 
@@ -100,7 +100,7 @@ def test_an_answer_of_the_agent_is_heard_without_a_query(network, link, serf):
     assert link.asked == [(READ, [])]
     link.answers += [(1, node, codec.encode(answer(node))) for node in ("n1", "n2", "n3")]
     heard = [network.listen(1.0) for _ in range(3)]
-    assert heard == [Heard(node, answer(node)) for node in ("n1", "n2", "n3")]
+    assert heard == [Received(node, answer(node)) for node in ("n1", "n2", "n3")]
     assert 0 < network.answer_s < QUERY_AFTER_S
     assert network.listen(2 * QUERY_AFTER_S) is None
     assert serf.asked == []
@@ -111,7 +111,7 @@ def test_the_agent_answers_although_the_connection_to_serf_is_lost(network, link
     network.ask(READ, again=False)
     assert network.listen(0.01) is None
     link.answers += [(1, "n2", codec.encode(answer("n2")))]
-    assert network.listen(1.0) == Heard("n2", answer("n2"))
+    assert network.listen(1.0) == Received("n2", answer("n2"))
 
 
 def test_the_answer_time_is_that_of_serf_unless_most_voters_answer_directly(network, link):
@@ -140,7 +140,7 @@ def test_a_query_follows_if_a_voter_is_silent(network, link, serf):
     assert network.listen(2 * QUERY_AFTER_S) is None
     assert monotonic() - began >= QUERY_AFTER_S
     assert serf.asked == [(READ, False)]
-    serf.answers.append(Heard("n2", answer("n2")))
+    serf.answers.append(Received("n2", answer("n2")))
     assert network.listen(1.0).node == "n2"
 
 

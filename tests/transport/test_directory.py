@@ -51,7 +51,7 @@ def logged():
 
 
 def look(serf, logged, own=OWN):
-    return Directory(serf.connect, "polity", "n1", logged.append).look(own)
+    return Directory(serf.connect, "polity", "n1").look(own)
 
 
 def test_other_agents_are_found(logged):
@@ -88,7 +88,7 @@ def test_without_its_own_member_there_is_nothing_to_see(logged):
 def test_a_refused_tag_is_logged_once_and_does_not_hide_the_others(logged):
     serf = Serf(member("n1"), member("n2", endpoint=OTHER))
     serf.refusal = SerfRequestError("Encoded length of tags exceeds limit of 512 bytes")
-    directory = Directory(serf.connect, "polity", "n1", logged.append)
+    directory = Directory(serf.connect, "polity", "n1")
     for _ in range(3):
         assert directory.look(OWN).places == {"n2": ("10.0.0.2", OTHER)}
     assert len(logged) == 2, "the 1st and the 2nd time, not the 3rd"
@@ -98,7 +98,7 @@ def test_a_refused_tag_is_logged_once_and_does_not_hide_the_others(logged):
 def test_after_an_error_it_connects_again(logged):
     serf = Serf()
     serf.members_now = SerfUnreachable("gone")
-    directory = Directory(serf.connect, "polity", "n1", logged.append)
+    directory = Directory(serf.connect, "polity", "n1")
     for _ in range(2):
         with pytest.raises(SerfUnreachable):
             directory.look(OWN)

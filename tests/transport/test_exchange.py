@@ -247,7 +247,6 @@ def test_without_openssl_the_agent_says_what_to_install(tmp_path, monkeypatch):
         open_voter=lambda: Voter("n1"),
         connect=lambda: FakeSerf("n1").connect("n1"),
         listen_on=("127.0.0.1", 7374),
-        log=logged.append,
     )
     exchange.run()
     assert "messages travel by Serf" in logged[0]

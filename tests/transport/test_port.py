@@ -8,7 +8,7 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.transport.direct import DirectNetwork
-from polity_cli.transport.port import Heard, Node
+from polity_cli.transport.port import Node, Received
 from polity_cli.transport.serf_queries import SerfNetwork
 from polity_cli.wire import codec
 from tests.transport.serf_agent import POLITY, Agent
@@ -66,7 +66,7 @@ def test_an_answer_to_any_message_is_heard_once_with_its_node(network, cluster):
         network.ask(message, again=False)
     for message, node in ((SECOND, "n3"), (FIRST, "n2")):
         cluster.answer(message, node, codec.encode(reply_to(message)))
-        assert network.listen(0) == Heard(node, reply_to(message))
+        assert network.listen(0) == Received(node, reply_to(message))
         assert network.listen(0) is None
 
 

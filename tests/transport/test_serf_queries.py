@@ -8,10 +8,10 @@ import pytest
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.rollback import REMINDER_BYTES
+from polity_cli.consensus.rollback import SERIAL_ENTRY_BYTES
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.serf.types import Done
-from polity_cli.transport.port import Heard
+from polity_cli.transport.port import Received
 from polity_cli.transport.serf_queries import RELAY_FACTOR, SerfNetwork
 from polity_cli.wire import codec
 from tests.transport.serf_agent import ATTEMPT, POLITY, Agent, Asked
@@ -44,7 +44,7 @@ def test_a_stand_reaches_the_candidate_s_own_voter_after_another_one_has_answere
     agent.asked[0].answer("n2")
     for node in ("n3", "n2"):
         heard = network.listen(0)
-        assert isinstance(heard, Heard)
+        assert isinstance(heard, Received)
         assert heard.node == node
     assert asked_of(agent) == [("n2", "n3"), ("n1",)]
     assert agent.asked[1].payload == agent.asked[0].payload == codec.encode(STAND)
@@ -137,17 +137,17 @@ def test_a_candidate_that_is_the_only_voter_alive_does_not_wait_for_others() -> 
 
 def test_every_query_has_reminders() -> None:
     agent, network = network_of("n1", "n2", "n3")
-    kept = [bytes([at]) * REMINDER_BYTES for at in range(60)]
-    network.reminders = lambda: kept
+    kept = [bytes([at]) * SERIAL_ENTRY_BYTES for at in range(60)]
+    network.serial_entries = lambda: kept
     network.ask(STAND, again=False)
     agent.asked[0].answer("n2")
     network.listen(0)
     network.ask(PREPARE, again=False)
     assert asked_of(agent) == [("n2", "n3"), ("n1",), EVERYBODY]
     for query in agent.asked:
-        message, reminders = codec.decode_reminding(query.payload)
+        message, serial_entries = codec.decode_with_serials(query.payload)
         assert message in (STAND, PREPARE)
-        assert len(reminders) >= 20 * REMINDER_BYTES
+        assert len(serial_entries) >= 20 * SERIAL_ENTRY_BYTES
         names = sum(len(name) + 3 for name in query.nodes)
         assert len(query.payload) + names <= codec.QUERY_BYTES
 

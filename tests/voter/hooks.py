@@ -65,7 +65,7 @@ class HookNode:
         os.close(writing)
         try:
             hook = subprocess.Popen(
-                [sys.executable, "-m", "polity_cli.voter.hook"],
+                [sys.executable, "-m", "polity_cli.hook"],
                 stdin=reading,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
@@ -93,9 +93,7 @@ class HookNode:
         return self.log.read_text() if self.log.exists() else ""
 
     def ledger(self) -> Ledger:
-        ledger = Ledger.open(str(self.ledger_file), NODE)
-        assert ledger is not None
-        return ledger
+        return Ledger.open(str(self.ledger_file), NODE)
 
     def register(self, role: str = "leader") -> Register:
         with closing(self.ledger()) as ledger:

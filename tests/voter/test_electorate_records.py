@@ -32,7 +32,7 @@ from tests.voter.voters import (
 class OnlyReminded(Untouchable):
     """A ledger that may only be asked whether it was rolled back."""
 
-    def is_rolled_back(self, reminders):
+    def is_rolled_back(self, serial_entries):
         return False
 
 

@@ -37,8 +37,8 @@ from tests.voter.voters import (
     offer_all,
     offers,
     record,
-    reminders,
     renew,
+    serial_entries,
 )
 
 # Save, then speak
@@ -503,7 +503,7 @@ def test_a_voter_whose_ledger_was_rolled_back_refuses_everything(path):
     with ledger.transaction(ELECTORATE) as transaction:
         transaction.enter(transaction.me._replace(polity=POLITY, epoch=1, digest=DIGEST))
     question = m.Prepare(ATTEMPT, POLITY, 1, "leader", ballot(1))
-    above = reminders(ledger, ledger.me().serial + 1)
+    above = serial_entries(ledger, ledger.me().serial + 1)
     before = ledger.register("leader")
     me = ledger.me()
     for data in (

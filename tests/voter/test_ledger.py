@@ -18,7 +18,7 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.messages import NO_POLITY, Register
-from polity_cli.consensus.rollback import ROLLED_BACK, reminder
+from polity_cli.consensus.rollback import ROLLED_BACK, serial_entry
 from polity_cli.consensus.tenure import ELECTORATE, VACANT, Tenure
 from polity_cli.errors import LedgerError
 from polity_cli.voter import handler
@@ -46,7 +46,7 @@ from tests.voter.voters import (
     found,
     offer_all,
     offers,
-    reminders,
+    serial_entries,
 )
 
 # On disk and in memory
@@ -317,7 +317,7 @@ def test_a_reminder_of_a_known_serial_proves_nothing(path):
     for number in range(1, 50):
         promise(ledger, "leader", number)
         shown.append(ledger.me().serial)
-        assert not ledger.is_rolled_back(reminders(ledger, *shown[-30:]))
+        assert not ledger.is_rolled_back(serial_entries(ledger, *shown[-30:]))
     assert shown == sorted(set(shown))
     assert not ledger.is_rolled_back(b"")
 
@@ -326,29 +326,29 @@ def test_a_reminder_of_a_lost_serial_proves_a_rollback(path, tmp_path):
     ledger = open_ledger(path)
     promise(ledger, "leader", 1)
     old = copy_of(ledger, tmp_path / "old")
-    assert not old.is_rolled_back(reminders(old, ledger.me().serial))
+    assert not old.is_rolled_back(serial_entries(old, ledger.me().serial))
     promise(ledger, "leader", 2)
     lost = ledger.me().serial
     while old.me().serial <= lost:
         promise(old, "leader", old.register("leader").promised.round + 1)
-    assert old.is_rolled_back(reminders(old, lost))
+    assert old.is_rolled_back(serial_entries(old, lost))
     assert old.is_rolled_back(b""), "this is remembered"
     old.close()
     assert open_ledger(tmp_path / "old").is_rolled_back(b"")
-    assert not ledger.is_rolled_back(reminders(ledger, lost)), "the newer ledger is not affected"
+    assert not ledger.is_rolled_back(serial_entries(ledger, lost)), "the newer ledger is not affected"
 
 
 def test_a_reminder_of_a_higher_serial_proves_a_rollback(path):
     ledger = open_ledger(path)
     promise(ledger, "leader", 1)
-    assert ledger.is_rolled_back(reminders(ledger, ledger.me().serial, ledger.me().serial + 1))
+    assert ledger.is_rolled_back(serial_entries(ledger, ledger.me().serial, ledger.me().serial + 1))
 
 
 def test_reminders_for_other_voters_are_ignored(path):
     ledger = open_ledger(path)
     promise(ledger, "leader", 1)
-    assert not ledger.is_rolled_back(reminders(ledger, 2**60, node="node-2"))
-    assert not ledger.is_rolled_back(reminder((NODE, b"voter--9"), 2**60))
+    assert not ledger.is_rolled_back(serial_entries(ledger, 2**60, node="node-2"))
+    assert not ledger.is_rolled_back(serial_entry((NODE, b"voter--9"), 2**60))
 
 
 def test_a_reminder_older_than_the_kept_serials_proves_nothing(path, monkeypatch):
@@ -361,8 +361,8 @@ def test_a_reminder_older_than_the_kept_serials_proves_nothing(path, monkeypatch
     with contextlib.closing(sqlite3.connect(path)) as db:
         kept = [serial for (serial,) in db.execute("SELECT serial FROM past ORDER BY serial")]
     assert kept == [step * 64 for step in range(4, 9)]
-    assert not ledger.is_rolled_back(reminders(ledger, 64 * 3, 64 * 3 + 1, 64 * 4, 64 * 8))
-    assert ledger.is_rolled_back(reminders(ledger, 64 * 4 + 1))
+    assert not ledger.is_rolled_back(serial_entries(ledger, 64 * 3, 64 * 3 + 1, 64 * 4, 64 * 8))
+    assert ledger.is_rolled_back(serial_entries(ledger, 64 * 4 + 1))
 
 
 def test_deleting_old_serials_during_the_check_proves_nothing(path, monkeypatch):
@@ -370,7 +370,7 @@ def test_deleting_old_serials_during_the_check_proves_nothing(path, monkeypatch)
     for number in range(1, 9):
         promise(ledger, "leader", number)
         serials.append(ledger.me().serial)
-    reminded, execute = reminders(ledger, serials[3]), LedgerDb.execute
+    reminded, execute = serial_entries(ledger, serials[3]), LedgerDb.execute
 
     def execute_and_delete(db, sql, *more):
         """Delete old serials after each statement, as another process may do."""

@@ -127,10 +127,10 @@ def test_a_node_with_an_invalid_name_has_no_ledger(path, node):
 
 
 def test_a_ledger_is_created_only_on_request(path):
-    assert Ledger.open(path, NODE, create=False) is None
+    assert Ledger.open_existing(path, NODE) is None
     assert not os.path.exists(os.path.dirname(path))
     open_ledger(path).close()
-    ledger = Ledger.open(path, NODE, create=False)
+    ledger = Ledger.open_existing(path, NODE)
     assert ledger is not None
     ledger.close()
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
 from polity_cli.consensus.quorum import SimpleMajority
-from polity_cli.consensus.rollback import reminder
+from polity_cli.consensus.rollback import serial_entry
 from polity_cli.consensus.tenure import MAX_TERM, Tenure
 from polity_cli.voter import handler
 from polity_cli.wire import codec, electorate_codec
@@ -101,5 +101,5 @@ VACANCY = Tenure(2, None, b"claim--1")
 FILLED = VACANCY.filled_by("node-2", b"claim--2")
 
 
-def reminders(ledger, *serials, node=NODE):
-    return b"".join(reminder((node, ledger.me().voter), serial) for serial in serials)
+def serial_entries(ledger, *serials, node=NODE):
+    return b"".join(serial_entry((node, ledger.me().voter), serial) for serial in serials)

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import MAX_ROUND, Ballot
-from polity_cli.consensus.rollback import NO_CHECK, REMINDER_BYTES
+from polity_cli.consensus.rollback import NO_CHECK, SERIAL_ENTRY_BYTES
 from polity_cli.consensus.tenure import MAX_TERM, Tenure
 from polity_cli.wire import codec
 from tests.support import strategies as some
@@ -256,7 +256,7 @@ def test_a_field_too_many_or_too_few_is_garbled(kind: type) -> None:
 
 # Reminders
 
-REMINDERS = [bytes([at]) * REMINDER_BYTES for at in range(100)]
+REMINDERS = [bytes([at]) * SERIAL_ENTRY_BYTES for at in range(100)]
 
 
 @given(some.messages, st.integers(0, 100), st.integers(0, codec.QUERY_BYTES))
@@ -265,43 +265,53 @@ def test_a_query_carries_as_many_reminders_as_fit_and_is_the_same_query(
 ) -> None:
     if isinstance(message, m.Announce):
         return
-    data = codec.encode_reminding(message, REMINDERS[:count], most)
-    decoded, reminders = codec.decode_reminding(data)
+    data = codec.encode_with_serials(message, REMINDERS[:count], most)
+    decoded, serial_entries = codec.decode_with_serials(data)
     assert decoded == message
     assert codec.decode_message(data) == message
-    carried = [reminders[at : at + REMINDER_BYTES] for at in range(0, len(reminders), REMINDER_BYTES)]
+    carried = [
+        serial_entries[at : at + SERIAL_ENTRY_BYTES]
+        for at in range(0, len(serial_entries), SERIAL_ENTRY_BYTES)
+    ]
     assert len(set(carried)) == len(carried)
     assert set(carried) <= set(REMINDERS[:count])
     alone = len(codec.encode(message))
     assert len(data) <= max(most, alone)
     if len(carried) < count:
-        assert len(data) + REMINDER_BYTES > most - 3, "there was room for one more"
+        assert len(data) + SERIAL_ENTRY_BYTES > most - 3, "there was room for one more"
 
 
 def test_several_attempts_remind_every_voter() -> None:
     seen: set[bytes] = set()
     for attempt in range(256):
         query = m.Read(bytes([attempt]) * 8, ID, EPOCH, ROLE)
-        _, reminders = codec.decode_reminding(codec.encode_reminding(query, REMINDERS))
-        seen |= {reminders[at : at + REMINDER_BYTES] for at in range(0, len(reminders), REMINDER_BYTES)}
+        _, serial_entries = codec.decode_with_serials(codec.encode_with_serials(query, REMINDERS))
+        seen |= {
+            serial_entries[at : at + SERIAL_ENTRY_BYTES]
+            for at in range(0, len(serial_entries), SERIAL_ENTRY_BYTES)
+        }
     assert seen == set(REMINDERS)
 
 
 def test_no_check_is_sent_in_each_attempt_however_many_voters_there_are() -> None:
     for attempt in range(256):
         query = m.Read(bytes([attempt]) * 8, ID, EPOCH, ROLE)
-        assert NO_CHECK in codec.decode_reminding(codec.encode_reminding(query, [NO_CHECK, *REMINDERS]))[1]
+        assert (
+            NO_CHECK in codec.decode_with_serials(codec.encode_with_serials(query, [NO_CHECK, *REMINDERS]))[1]
+        )
 
 
-@pytest.mark.parametrize("reminders", [b"", b"x" * (REMINDER_BYTES + 1), "x" * REMINDER_BYTES, [], None, 16])
-def test_invalid_reminders_are_garbled(reminders: object) -> None:
+@pytest.mark.parametrize(
+    "serial_entries", [b"", b"x" * (SERIAL_ENTRY_BYTES + 1), "x" * SERIAL_ENTRY_BYTES, [], None, 16]
+)
+def test_invalid_reminders_are_garbled(serial_entries: object) -> None:
     query = m.Fetch(ID, DIGEST, 1)
     with pytest.raises(codec.Garbled):
-        codec.decode_message(packed(codec.VERSION, 7, *query, reminders))
+        codec.decode_message(packed(codec.VERSION, 7, *query, serial_entries))
 
 
 @pytest.mark.parametrize("kind", REPLY_KINDS)
 def test_a_reply_has_no_reminders(kind: type) -> None:
     fields = msgpack.unpackb(codec.encode(LARGEST[kind]))
     with pytest.raises(codec.Garbled, match="fields"):
-        codec.decode_reply(packed(*fields, b"x" * REMINDER_BYTES))
+        codec.decode_reply(packed(*fields, b"x" * SERIAL_ENTRY_BYTES))

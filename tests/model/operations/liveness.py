@@ -14,7 +14,7 @@ from polity_cli.consensus import proposer
 from polity_cli.consensus.machine import Step
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.operation import Order, Phase, Proposer, Purpose
-from tests.model.ids import Draws
+from tests.model.ids import Randomness
 from tests.model.operations.transitions import Transitions
 from tests.simulator.electorates import ROLE
 
@@ -42,16 +42,16 @@ def _run(rules: Transitions, live: tuple[Register, ...], purpose: Purpose, hint:
     order = Order(purpose, ROLE, "n7", bytes((0xC0, 0x7F)) + bytes(6))
     drawn = iter(range(256))
 
-    def draws() -> Draws:
-        return Draws(repeat(bytes((0, 0x7F, next(drawn))) + bytes(5)))
+    def rng() -> Randomness:
+        return Randomness(repeat(bytes((0, 0x7F, next(drawn))) + bytes(5)))
 
-    step = proposer.begin(
-        order, rules.electorate, local=hint, alive=None, now_s=0.0, draws=draws(), pace=rules.paces[0]
+    step = proposer.start(
+        order, rules.electorate, local=hint, alive=None, now_s=0.0, rng=rng(), pace=rules.paces[0]
     )
     while step.state.outcome is None and step.state.attempts <= MAX_ATTEMPTS:
         if next(drawn) > _MAX_DRAWS:
             break
-        step = _next(rules, step, registers, draws)
+        step = _next(rules, step, registers, rng)
     if step.state.outcome is not None:
         return ""
     ledgers = "; ".join(map(repr, live))
@@ -62,7 +62,7 @@ def _run(rules: Transitions, live: tuple[Register, ...], purpose: Purpose, hint:
 
 
 def _next(
-    rules: Transitions, step: Step[Proposer], registers: list[Register], draws: Callable[[], Draws]
+    rules: Transitions, step: Step[Proposer], registers: list[Register], rng: Callable[[], Randomness]
 ) -> Step[Proposer]:
     """What the operation does next: after an answer of one of these voters, or after its wait."""
     c = step.state
@@ -71,8 +71,8 @@ def _next(
             registers[i], reply = rules.handle(register, c.message)
             if reply is not None:
                 c = step.state
-                after = proposer.hear_state(c, reply._replace(voter=rules.voters[i]), 0.0, draws())
+                after = proposer.hear_state(c, reply._replace(voter=rules.voters[i]), 0.0, rng())
                 if after.send or after.state.phase is not c.phase:
                     return after
                 step = after
-    return proposer.wake(step.state, 0.0, draws())
+    return proposer.wake(step.state, 0.0, rng())

@@ -16,7 +16,7 @@ from polity_cli.consensus.operation import Phase, Proposer, Purpose, Verdict
 from tests.model.ids import Order
 from tests.model.interning import Interner
 from tests.model.operations.cases import Case
-from tests.model.operations.transitions import SOMEBODY, Action, Assumptions, Heard, Transitions
+from tests.model.operations.transitions import SOMEBODY, Action, Assumptions, Received, Transitions
 
 
 class _Listening(NamedTuple):
@@ -96,7 +96,7 @@ class Reactions(Transitions):
         known = self._after_hearing.get(key)
         if known is None:
             before = self._listening[now].proposer
-            step = self.hear(op, before, self._answers.items[answer]._replace(voter=self.voters[voter]))
+            step = self.on_reply(op, before, self._answers.items[answer]._replace(voter=self.voters[voter]))
             after = step.state
             known = (), None
             if after.phase is not before.phase or step.send:
@@ -128,13 +128,13 @@ class Reactions(Transitions):
             return now
         return tuple(sorted([(alike[i], answer) for i, answer in self._listening[now].heard]))
 
-    def _woken(self, op: int, c: Proposer, heard: Heard) -> list[Action]:
+    def _woken(self, op: int, c: Proposer, heard: Received) -> list[Action]:
         step = self._draw(op, c.attempts, lambda d: proposer.wake(c, 0.0, d))
         if step.state.phase is c.phase:
             return []  # it only asks again
         return self._actions(op, step, heard, "has waited long enough")
 
-    def _given_up(self, op: int, c: Proposer, heard: Heard) -> list[Action]:
+    def _given_up(self, op: int, c: Proposer, heard: Received) -> list[Action]:
         """Giving up with the verdict `unknown` is no more than dying, and left out."""
         never_asked = c.attempts == 0 or (c.attempts == 1 and c.phase is Phase.PREPARE)
         if c.order.purpose is Purpose.QUERY or (never_asked and self.assume.answers):

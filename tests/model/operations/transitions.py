@@ -1,7 +1,8 @@
 """One step of a voter or of an operation, computed by the shipped functions.
 
 Nothing here decides anything. A voter's step is `handler.answer` on a ledger in memory, wire format included.
-An operation's step is what `proposer.begin`, `hear`, `wake` and `give_up` make of answers. They are looked up
+An operation's step is what `proposer.start`, `on_reply`, `wake` and
+`give_up` make of answers. They are looked up
 in their modules at each call, so that a bug planted there is what gets explored. Each step is computed for
 each of the case's ways.
 
@@ -29,7 +30,7 @@ from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import ELECTORATE, VACANT
 from polity_cli.voter import handler
 from tests.model import ways
-from tests.model.ids import Draws, Order, claim_of
+from tests.model.ids import Order, Randomness, claim_of
 from tests.model.operations.cases import Case
 from tests.simulator.electorates import POLITY, ROLE, founding_record, majority_of, voter_id
 from tests.simulator.faults import Route
@@ -39,7 +40,7 @@ PACE = Pace(asks=1, looks=1)
 SOMEBODY = b"somebody"
 """The voter's id in answers, where it does not matter which voter gave them."""
 
-Heard = tuple[tuple[int, m.State], ...]
+Received = tuple[tuple[int, m.State], ...]
 """Answers, each with the number of its voter, in the order in which they were heard."""
 
 
@@ -66,7 +67,7 @@ class Action(NamedTuple):
     proposer: Proposer | None
     sent: m.Message | None
     outcome: Outcome | None
-    heard: Heard
+    heard: Received
     cause: str
 
 
@@ -166,12 +167,12 @@ class Transitions:
 
     def _beginning(
         self, op: int, local: Register | None, *, alive: tuple[bytes, ...] | None
-    ) -> Callable[[Draws], ProposerStep[Proposer]]:
+    ) -> Callable[[Randomness], ProposerStep[Proposer]]:
         spec = self.ops[op]
         claim = self.claim_of(op)
         wish = Wish(spec.purpose, ROLE, spec.node, claim, spec.holder, spec.term, slot=spec.slot, to=spec.to)
-        return lambda draws: proposer.begin(
-            wish, self.electorate, local=local, alive=alive, now_s=0.0, draws=draws, pace=PACE
+        return lambda rng: proposer.start(
+            wish, self.electorate, local=local, alive=alive, now_s=0.0, rng=rng, pace=PACE
         )
 
     # An operation goes on.
@@ -201,31 +202,31 @@ class Transitions:
         for i, voter in enumerate(self.voters):
             ballot, tenure = settled or (Ballot(0, bytes((i + 1,))), VACANT)
             head = (c.attempt, voter, POLITY, self.electorate.epoch)
-            step = self.hear(op, step.state, m.State(*head, ZERO, ballot, tenure, ZERO, VACANT))
+            step = self.on_reply(op, step.state, m.State(*head, ZERO, ballot, tenure, ZERO, VACANT))
             if step.state.phase is not Phase.LOOK:
                 return step
         unsettled = step.state
         return self._draw(op, c.attempts, lambda d: proposer.wake(unsettled, 0.0, d))
 
-    def hear(self, op: int, c: Proposer, state: m.State) -> ProposerStep[Proposer]:
+    def on_reply(self, op: int, c: Proposer, state: m.State) -> ProposerStep[Proposer]:
         return self._draw(op, c.attempts, lambda d: proposer.hear_state(c, state, 0.0, d))
 
     def _draw(
-        self, op: int, attempts: int, act: Callable[[Draws], ProposerStep[Proposer]]
+        self, op: int, attempts: int, act: Callable[[Randomness], ProposerStep[Proposer]]
     ) -> ProposerStep[Proposer]:
         """Act with the id of a look; if a ballot used that, act again with the id and rank of a ballot."""
         look = bytes((0xF0, op, attempts)) + bytes(5)
-        step = act(Draws(repeat(look)))
+        step = act(Randomness(repeat(look)))
         if step.state.ballot.proposer == look:
             rank = self._rank(op, attempts)
-            step = act(Draws(repeat(bytes((rank, op, attempts)) + bytes(5)), rank))
+            step = act(Randomness(repeat(bytes((rank, op, attempts)) + bytes(5)), rank))
         return step
 
     def _rank(self, op: int, attempts: int) -> int:
         """The round of an operation's next ballot."""
         return self._ranks.get((op, attempts), 0xBF)
 
-    def _actions(self, op: int, step: ProposerStep[Proposer], heard: Heard, cause: str) -> list[Action]:
+    def _actions(self, op: int, step: ProposerStep[Proposer], heard: Received, cause: str) -> list[Action]:
         """The actions that a step of the shipped code amounts to. A wait after yielding ends at once."""
         c = step.state
         if c.phase is Phase.YIELD:

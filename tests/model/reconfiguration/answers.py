@@ -13,7 +13,7 @@ from tests.model.interning import Interner
 from tests.model.reconfiguration.voters import Twice
 
 if TYPE_CHECKING:
-    from tests.model.reconfiguration.proposers import Action, Heard
+    from tests.model.reconfiguration.proposers import Action, Received
     from tests.model.reconfiguration.space import ReconfigurationSpace
     from tests.model.search import State
 
@@ -57,7 +57,7 @@ class Answers:
         for picks, key in self._choose(proposer, number, options, twins):
             yield _taken(options, picks), key
 
-    def heard(self, key: Key) -> Heard:
+    def heard(self, key: Key) -> Received:
         """These answers, from the first voters of each kind."""
         free = [first for first, _ in self._space.spans]
         heard = []
@@ -119,7 +119,7 @@ class Answers:
             machine = self._space.progress.items[number].machine
             assert machine is not None
             heard = self.heard(key)
-            action = self._space.proposers.hear(proposer, machine, heard) if heard else None
+            action = self._space.proposers.on_reply(proposer, machine, heard) if heard else None
             is_open = self._space.proposers.listen(proposer, machine, heard) is not None
             known = self._actions[proposer, number, key] = action, is_open
         return known

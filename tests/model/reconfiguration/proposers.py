@@ -27,8 +27,8 @@ from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.wire import electorate_codec
 from tests.model import ways
-from tests.model.ids import Draws, claim_of
 from tests.model.ids import Order as BallotOrder
+from tests.model.ids import Randomness, claim_of
 from tests.model.operations.transitions import without_counts
 from tests.model.reconfiguration import past
 from tests.model.reconfiguration.cases import Case, Coordinator
@@ -39,7 +39,7 @@ from tests.simulator.faults import Route
 Machine = Proposer | Reconfiguration
 _LISTED = ((b"", m.BallotList(b"", b"", b"", 0, (), False)),)
 """All that a coordinator needs to remember of lists of roles: that there were some."""
-Heard = tuple[tuple[int, m.Reply], ...]
+Received = tuple[tuple[int, m.Reply], ...]
 """Answers, each with the position of its voter."""
 
 
@@ -91,40 +91,40 @@ class Proposers:
     def begin(self, proposer: int, record: Electorate, hint: Register | None) -> Action | None:
         """The first action of a proposer. With `hint` as its local ledger, an operation must stand."""
         spec = self.case.proposers[proposer]
-        draws = self._draws(proposer, record.epoch, 0)
+        rng = self._draws(proposer, record.epoch, 0)
         if isinstance(spec, Coordinator):
             wanted = self.case.new if spec.ahead else spec.target
             target = majority_of(*wanted).roll if wanted else None
-            step = reconfiguration.begin(
+            step = reconfiguration.start(
                 record,
                 target,
                 node="n0",
                 alive=None,
                 now_s=0.0,
-                draws=draws,
+                rng=rng,
                 codec=electorate_codec,
                 message_bytes=ways.MESSAGE_BYTES[self.case.ways[0]],
             )
             return self._after_change(proposer, step.state)
         order = Order(spec.purpose, ROLE, f"n{spec.home}", claim_of(proposer))
         if hint is None:
-            look = proposer_rules.begin(order, record, local=None, alive=(), now_s=0.0, draws=draws)
-            return self._prepare(proposer, look.state, draws)
-        begun = proposer_rules.begin(order, record, local=hint, alive=None, now_s=0.0, draws=draws)
+            look = proposer_rules.start(order, record, local=None, alive=(), now_s=0.0, rng=rng)
+            return self._prepare(proposer, look.state, rng)
+        begun = proposer_rules.start(order, record, local=hint, alive=None, now_s=0.0, rng=rng)
         return self._after(proposer, begun.state) if begun.state.phase is Phase.STAND else None
 
     def enter_epoch(self, proposer: int, c: Proposer, record: Electorate) -> Action | None:
         """What an operation does once it learns of a newer electorate."""
-        draws = self._draws(proposer, record.epoch, 0)
-        entered = proposer_rules.enter_epoch(c, record, 0.0, draws).state
+        rng = self._draws(proposer, record.epoch, 0)
+        entered = proposer_rules.enter_epoch(c, record, 0.0, rng).state
         if entered.phase is not Phase.LOOK:
             return Action(self._asking(_reduced(entered)))
-        return self._prepare(proposer, entered, draws)
+        return self._prepare(proposer, entered, rng)
 
-    def _prepare(self, proposer: int, c: Proposer, draws: Draws) -> Action | None:
+    def _prepare(self, proposer: int, c: Proposer, rng: Randomness) -> Action | None:
         """What follows a look that settles nothing, or a vacancy."""
         c = c._replace(alive=frozenset(e.voter for e in c.electorate.voters))
-        return self._after(proposer, proposer_rules._prepare(c, 0.0, draws).state)
+        return self._after(proposer, proposer_rules._prepare(c, 0.0, rng).state)
 
     # What follows from answers.
 
@@ -133,7 +133,7 @@ class Proposers:
         assert progress.machine is not None
         return [progress._replace(machine=_adjusted(progress.machine, route)) for route in self.case.ways]
 
-    def hear(self, proposer: int, machine: Machine, heard: Heard) -> Action | None:
+    def on_reply(self, proposer: int, machine: Machine, heard: Received) -> Action | None:
         """What a proposer does on these answers, if the last one makes it act and none before that did."""
         for last in range(len(heard)):
             before = self.listen(proposer, machine, heard[:last] + heard[last + 1 :])
@@ -145,7 +145,7 @@ class Proposers:
                     return self._after(proposer, after)
         return None
 
-    def wait(self, proposer: int, c: Machine, heard: Heard) -> Action | None:
+    def wait(self, proposer: int, c: Machine, heard: Received) -> Action | None:
         """What a proposer does that heard these answers, and waited for more in vain."""
         if isinstance(c, Reconfiguration):
             return self._wake(proposer, c, heard)
@@ -154,24 +154,24 @@ class Proposers:
         before = self.listen(proposer, c, heard)
         if not isinstance(before, Proposer):
             return None
-        draws = self._draws(proposer, c.electorate.epoch, 8)
-        waited = proposer_rules.wake(before._replace(asks=99), 0.0, draws).state
+        rng = self._draws(proposer, c.electorate.epoch, 8)
+        waited = proposer_rules.wake(before._replace(asks=99), 0.0, rng).state
         return None if waited.phase is Phase.YIELD else self._after(proposer, waited)
 
-    def _wake(self, proposer: int, c: Reconfiguration, heard: Heard) -> Action | None:
+    def _wake(self, proposer: int, c: Reconfiguration, heard: Received) -> Action | None:
         """What a coordinator does after one wait, or else after many if the case has that."""
         before = self.listen(proposer, c, heard)
         if not isinstance(before, Reconfiguration) or c.phase not in (ChangePhase.LIST, ChangePhase.CARRY):
             return None
         for asks in (1, 99) if self.case.long_waits else (1,):
             late = before._replace(asks=asks, carries=tuple(it._replace(asks=asks) for it in before.carries))
-            draws = self._draws(proposer, c.electorate.epoch, 12 + _stage(c), _turn(c))
-            woken = reconfiguration.wake(late, 0.0, draws, None, electorate_codec).state
+            rng = self._draws(proposer, c.electorate.epoch, 12 + _stage(c), _turn(c))
+            woken = reconfiguration.wake(late, 0.0, rng, None, electorate_codec).state
             if _phases(woken) != _phases(c):
                 return self._after_change(proposer, woken)
         return None
 
-    def listen(self, proposer: int, machine: Machine, heard: Heard) -> Machine | None:
+    def listen(self, proposer: int, machine: Machine, heard: Received) -> Machine | None:
         """The proposer after these answers, if it still waits for more of them."""
         now = machine
         for position, reply in heard:
@@ -190,19 +190,19 @@ class Proposers:
 
     def _take(self, proposer: int, machine: Machine, position: int, reply: m.Reply) -> Machine:
         reply = reply._replace(voter=self.voters[position])
-        draws = self._draws(proposer, machine.electorate.epoch, 1 + _stage(machine), _turn(machine))
+        rng = self._draws(proposer, machine.electorate.epoch, 1 + _stage(machine), _turn(machine))
         if isinstance(machine, Proposer):
             assert isinstance(reply, m.State)
-            return proposer_rules.hear_state(machine, reply, 0.0, draws).state
+            return proposer_rules.hear_state(machine, reply, 0.0, rng).state
         node = machine.electorate.node_of(reply.voter)
-        return reconfiguration.hear(machine, node or "", reply, 0.0, draws, electorate_codec).state
+        return reconfiguration.on_reply(machine, node or "", reply, 0.0, rng, electorate_codec).state
 
     # What the shipped code's new state comes to.
 
-    def _draws(self, proposer: int, epoch: int, stage: int, turn: int = 0) -> Draws:
+    def _draws(self, proposer: int, epoch: int, stage: int, turn: int = 0) -> Randomness:
         """Ids that differ by proposer, epoch, turn and stage."""
         head = (FIRST_ID + proposer, 16 * epoch, turn, stage)
-        return Draws(
+        return Randomness(
             (bytes((*head, number)) + bytes(3) for number in count(1)), self._ranks.get((proposer, epoch), 99)
         )
 
@@ -242,9 +242,9 @@ class Proposers:
                     return Action(Progress(over=True), tuple(news))
             before = c
             for reply in self._agreements(c):
-                draws = self._draws(proposer, c.electorate.epoch, 4 + _stage(c))
+                rng = self._draws(proposer, c.electorate.epoch, 4 + _stage(c))
                 node = c.electorate.node_of(reply.voter) or (c.record and c.record.node_of(reply.voter)) or ""
-                c = reconfiguration.hear(c, node, reply, 0.0, draws, electorate_codec).state
+                c = reconfiguration.on_reply(c, node, reply, 0.0, rng, electorate_codec).state
                 if c.phase is not before.phase:
                     break
             else:

@@ -99,7 +99,7 @@ class Environment:
         patch.setattr(node_module, "OperationRunner", self._operation_runner)
         patch.setattr(node_module, "connect", lambda agent, *_: _Port(self, agent.node).network())
         patch.setattr(Ledger, "open", lambda path, *_, **__: self._ledgers[path])
-        patch.setattr(node_module, "_open_ledger", lambda path, _: self._ledgers[path])
+        patch.setattr(Ledger, "open_existing", lambda path, *_, **__: self._ledgers[path])
         patch.setattr(SerfClient, "connect", lambda addr, **_: _Agent(self, addr.partition(":")[0]))
         patch.setattr(Interruption, "listen", lambda *_, **__: None)
         patch.setattr(Interruption, "note_requests", lambda self: None)
@@ -167,8 +167,8 @@ class Environment:
         )
 
     def _operation_runner(self, port: _Port, **rest: Any) -> OperationRunner:
-        draws = Seeded(self.net.chance.getrandbits(64), self.net.clock)
-        return OperationRunner(port, clock=self.net.clock, draws=draws, **rest)
+        rng = Seeded(self.net.chance.getrandbits(64), self.net.clock)
+        return OperationRunner(port, clock=self.net.clock, rng=rng, **rest)
 
 
 class _Ledger(MemoryLedger):

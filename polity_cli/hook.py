@@ -10,14 +10,10 @@ node was killed and keeps the electorate in line with the cluster, and one that 
 come or go, or a role becomes vacant.
 """
 
-from __future__ import annotations
-
 import os
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from polity_cli.consensus.messages import Message
-    from polity_cli.voter.ledger import Ledger
+from polity_cli.consensus.messages import Message
+from polity_cli.voter.ledger import Ledger
 
 _NAME_BYTES = 128
 _RECONCILE_EVERY_S = 60.0
@@ -79,18 +75,17 @@ def _handle_event() -> bytes | None:
     from polity_cli.voter.ledger import Ledger, ledger_path
     from polity_cli.wire import codec
 
-    message, reminders = codec.decode_reminding(_read_stdin(2 * codec.QUERY_BYTES))
+    message, serial_entries = codec.decode_with_serials(_read_stdin(2 * codec.QUERY_BYTES))
     ledger = Ledger.open(ledger_path(state_dir, namespace, node), node)
-    assert ledger is not None
-    reply = respond(ledger, message, reminders)
+    reply = respond(ledger, message, serial_entries)
     if kind == "user" and _announces_vacancy(message, ledger):
         _start_failover(state_dir, namespace, kind)
-    if kind == "query" and _starts_check(message, reminders):
+    if kind == "query" and _starts_check(message, serial_entries):
         _start_reconciling(state_dir, namespace, node)
     return reply
 
 
-def _starts_check(message: Message, reminders: bytes) -> bool:
+def _starts_check(message: Message, serial_entries: bytes) -> bool:
     """Return whether a query starts a check of the electorate.
 
     Commands that change the electorate, and the check itself, prevent that by sending NO_CHECK. Their long
@@ -99,7 +94,9 @@ def _starts_check(message: Message, reminders: bytes) -> bool:
     from polity_cli.consensus.messages import AcceptMany, Delta, Offer, PrepareMany
     from polity_cli.consensus.rollback import NO_CHECK
 
-    return NO_CHECK not in reminders and not isinstance(message, Offer | Delta | PrepareMany | AcceptMany)
+    return NO_CHECK not in serial_entries and not isinstance(
+        message, Offer | Delta | PrepareMany | AcceptMany
+    )
 
 
 def _start_reconciling(state_dir: str, namespace: str, node: str) -> None:
@@ -111,7 +108,7 @@ def _start_reconciling(state_dir: str, namespace: str, node: str) -> None:
         return
     from time import time
 
-    from polity_cli.voter.schema import file_of
+    from polity_cli.config.paths import file_of
 
     path = file_of(state_dir, namespace, node, "reconciled")
     try:

@@ -15,6 +15,7 @@ from pathlib import Path
 import msgpack
 import pytest
 
+from polity_cli import hook
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import ZERO, Ballot
@@ -25,7 +26,6 @@ from polity_cli.consensus.rollback import NO_CHECK
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.devcluster import wait_for
 from polity_cli.system import locks
-from polity_cli.voter import hook
 from polity_cli.voter.handler import handle
 from polity_cli.voter.ledger import ledger_path
 from polity_cli.wire import codec, electorate_codec
@@ -355,12 +355,12 @@ def test_an_announced_vacancy_starts_the_failover_process_on_candidates(
 def test_a_command_starts_a_look_at_the_electorate_once_a_minute(
     founded: HookNode, monkeypatch: pytest.MonkeyPatch, spawned: list[tuple[str, ...]]
 ) -> None:
-    def ask(query: m.Query, tend: str | None = None, reminders: tuple[bytes, ...] = ()) -> int:
+    def ask(query: m.Query, tend: str | None = None, serial_entries: tuple[bytes, ...] = ()) -> int:
         spawned.clear()
         monkeypatch.delenv("POLITY_TEND", raising=False)
         for name, value in founded.env(POLITY_TEND=tend).items():
             monkeypatch.setenv(name, value)
-        monkeypatch.setattr(hook, "_read_stdin", lambda most: codec.encode(query, reminders))
+        monkeypatch.setattr(hook, "_read_stdin", lambda most: codec.encode(query, serial_entries))
         assert hook._handle_event()
         assert all(command[1:3] == ("voters", "tend") for command in spawned)
         return len(spawned)
@@ -368,7 +368,7 @@ def test_a_command_starts_a_look_at_the_electorate_once_a_minute(
     about_role = m.Read(ATTEMPT, POLITY, 1, "leader")
     assert ask(about_role, tend="0") == 0
     # The process that is started sends such messages itself.
-    assert ask(m.Fetch(ATTEMPT, b"", 0), reminders=(bytes(len(NO_CHECK)), NO_CHECK)) == 0
+    assert ask(m.Fetch(ATTEMPT, b"", 0), serial_entries=(bytes(len(NO_CHECK)), NO_CHECK)) == 0
     assert [ask(about_role), ask(about_role)] == [1, 0]
     file = founded.state_dir / "polity@n1.reconciled"
     os.utime(file, (0, 0))
