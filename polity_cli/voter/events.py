@@ -1,26 +1,35 @@
 """Answers the events that a long-running process receives from the Serf agent over RPC."""
 
+import logging
 from collections.abc import Callable
 
 from polity_cli.errors import LedgerError, SerfRequestError, SerfTimeout
 from polity_cli.serf.types import Event, QueryEvent, UserEvent
-from polity_cli.system.log import logger, should_log
+from polity_cli.system import log
 from polity_cli.voter.departures import Departures, query_name
 from polity_cli.voter.handler import answer
 from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import codec
 
-_LATE = ("response already sent", "past the deadline", "No pending queries matching ID")
-"""Serf's words for a reply that nobody needs: the hook was faster, or the query is over."""
+_LATE_REPLY_ERRORS = ("response already sent", "past the deadline", "No pending queries matching ID")
+"""Serf's errors for a reply that is no longer needed: the hook was faster, or the query has timed out."""
 
 
 class Voter:
-    """Answers events from one ledger, and counts them: `answered`, `garbled` and `failed`."""
+    """Answers events from one ledger, and counts them in `answered`, `garbled` and `failed`."""
 
-    def __init__(self, ledger: Ledger, namespace: str, departures: Departures | None = None) -> None:
+    def __init__(
+        self,
+        ledger: Ledger,
+        namespace: str,
+        departures: Departures | None = None,
+        *,
+        logger: logging.Logger = log.logger,
+    ) -> None:
         self._ledger = ledger
         self._namespace = namespace
         self._departures = departures
+        self._logger = logger
         self.answered = 0
         self.garbled = 0
         self.failed = 0
@@ -43,21 +52,27 @@ class Voter:
             respond(event.id, reply)
             self.answered += 1
         except SerfTimeout as error:
-            logger.warning(f"{error}")
+            self._logger.warning("%s", error)
         except SerfRequestError as error:
-            if not any(words in str(error) for words in _LATE):
-                logger.warning(f"serf refused an answer: {error}")
+            if not any(text in str(error) for text in _LATE_REPLY_ERRORS):
+                self._logger.warning("serf refused an answer: %s", error)
 
     def answer(self, message: bytes, reply_bytes: int = codec.RESPONSE_BYTES) -> bytes | None:
-        """The answer to a message. None if it needs none, is malformed, or the ledger fails."""
+        """Return the answer to a message; None if it needs no answer, is malformed, or the ledger fails."""
         try:
             return answer(self._ledger, message, reply_bytes)
         except codec.Garbled as error:
             self.garbled += 1
-            if should_log(self.garbled):
-                logger.warning(f"ignored a malformed message ({self.garbled} so far): {error}")
+            self._log_repeated(logging.WARNING, "ignored a malformed message", self.garbled, str(error))
         except LedgerError as error:
             self.failed += 1
-            if should_log(self.failed):
-                logger.warning(f"did not answer a message ({self.failed} so far): {error}. {error.hint}")
+            self._log_repeated(
+                logging.ERROR, "did not answer a message", self.failed, f"{error}. {error.hint}"
+            )
         return None
+
+    def _log_repeated(self, level: int, what: str, count: int, reason: str) -> None:
+        # The library may pass a program's own logger, which lacks the filter that thins out repeats.
+        extra = log.occurrence(count)
+        if log.logger.filter(logging.makeLogRecord(extra)):
+            self._logger.log(level, "%s (%d so far): %s", what, count, reason, extra=extra)

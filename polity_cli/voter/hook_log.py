@@ -1,22 +1,54 @@
 """The log of the hook and of its failover process: a file, or syslog."""
 
+import logging
 import os
 import syslog
-import time
+from contextlib import suppress
+
+from polity_cli.errors import BadConfiguration
+from polity_cli.system.log import SYSLOG_PRIORITIES, log_to, logger
+
+
+def log_as_hook() -> None:
+    """Send polity's log to the file that POLITY_HOOK_LOG names, or to syslog if it is unset.
+
+    Neither this function nor a later log call raises or prints anything.
+    """
+    path = os.environ.get("POLITY_HOOK_LOG")
+    try:
+        log_to(_FileHandler(path) if path else _SyslogHandler())
+    except BadConfiguration as error:  # a bad POLITY_LOG_LEVEL must not stop a hook
+        logger.setLevel(logging.INFO)
+        logger.warning("%s; %s", error, error.hint)
+
+
+class _FileHandler(logging.Handler):
+    """Opens the file for each line, so that the file can be rotated."""
+
+    def __init__(self, path: str) -> None:
+        super().__init__()
+        self._path = path
+        self.setFormatter(
+            logging.Formatter("%(asctime)s %(levelname)s polity-hook: %(message)s", "%Y-%m-%dT%H:%M:%S%z")
+        )
+
+    def emit(self, record: logging.LogRecord) -> None:
+        # There is nowhere left to report an error.
+        with suppress(Exception), open(self._path, "a", encoding="utf-8", errors="replace") as file:
+            file.write(f"{self.format(record)}\n")
+
+
+class _SyslogHandler(logging.Handler):
+    """Logs by syslog(3), which finds the daemon's socket by itself and does not fail if there is none."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        with suppress(Exception):  # there is nowhere left to report an error
+            text = self.format(record).encode(errors="replace").decode()  # a name may not be UTF-8
+            syslog.openlog("polity-hook", 0, syslog.LOG_DAEMON)
+            syslog.syslog(SYSLOG_PRIORITIES[record.levelno], text)
 
 
 def log(text: str, *, is_error: bool = True) -> None:
-    """Write to the file that POLITY_HOOK_LOG names, or to syslog without it; never raises.
-
-    The file is opened for each line, so that it can be rotated.
-    """
-    try:
-        path = os.environ.get("POLITY_HOOK_LOG")
-        if path:
-            with open(path, "a", encoding="utf-8", errors="replace") as file:
-                file.write(f"{time.strftime('%Y-%m-%dT%H:%M:%S%z')} polity-hook: {text}\n")
-        else:
-            syslog.openlog("polity-hook", 0, syslog.LOG_DAEMON)
-            syslog.syslog(syslog.LOG_ERR if is_error else syslog.LOG_NOTICE, text)
-    except Exception:  # noqa: BLE001 - there is nowhere left to report it
-        pass
+    """Write one line to the hook's log."""
+    log_as_hook()
+    logger.log(logging.ERROR if is_error else logging.INFO, "%s", text)

@@ -7,6 +7,7 @@ import pytest
 from tests.simulator.memory_ledger import MemoryLedger
 from tests.support.ledgers import open_ledger
 from tests.voter.hooks import node as node
+from tests.voter.hooks import restored_logger as restored_logger
 
 
 @pytest.fixture

@@ -14,6 +14,7 @@ import pytest
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.messages import Register
+from polity_cli.system.log import logger
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import codec
 
@@ -105,3 +106,12 @@ class HookNode:
 def node(tmp_path: Path) -> HookNode:
     """A state directory without a ledger yet."""
     return HookNode(tmp_path / "state", tmp_path / "hook.log")
+
+
+@pytest.fixture
+def restored_logger():
+    """Undo what `log_as_hook` does to polity's logger."""
+    handlers, propagate, level = logger.handlers, logger.propagate, logger.level
+    yield
+    logger.handlers, logger.propagate = handlers, propagate
+    logger.setLevel(level)

@@ -1,6 +1,6 @@
 """The voter of a long-running process: which events it answers, counts and logs."""
 
-from __future__ import annotations
+import logging
 
 import pytest
 
@@ -31,31 +31,34 @@ def replies(voter, *events):
     return sent
 
 
-def test_only_events_of_the_namespace_are_handled_and_only_queries_answered(ledger):
-    voter = Voter(ledger, "polity", pytest.fail)
+def test_only_events_of_the_namespace_are_handled_and_only_queries_answered(ledger, caplog):
+    voter = Voter(ledger, "polity")
     assert replies(voter, QUERY._replace(name="deploy"), MemberEvent("member-join", ())) == []
     assert ledger.roles() == []
     assert replies(voter, UserEvent("polity", 1, PREPARE, False)) == []
     assert ledger.roles() == ["leader"]
     assert replies(voter, QUERY) == [(7, ballot(5))]
-    assert voter.answered == 1
+    assert (voter.answered, caplog.messages) == (1, [])
 
 
-def test_malformed_messages_and_a_failing_ledger_are_counted_and_logged_ever_more_rarely(ledger):
-    logged = []
-    voter = Voter(ledger, "polity", logged.append)
+@pytest.mark.parametrize("name", ["polity", "a-program"])
+def test_malformed_messages_and_a_failing_ledger_are_counted_and_logged_ever_more_rarely(
+    ledger, caplog, name
+):
+    voter = Voter(ledger, "polity", logger=logging.getLogger(name))
     ledger.close()
     assert replies(voter, *[QUERY._replace(payload=b"nonsense")] * 3, *[QUERY] * 4) == []
     assert (voter.answered, voter.garbled, voter.failed) == (0, 3, 4)
-    assert [line.partition(" so far")[0] for line in logged] == [
-        *(f"ignored a malformed message ({count}" for count in (1, 2)),
-        *(f"did not answer a message ({count}" for count in (1, 2, 4)),
+    assert [
+        (source, level, text.partition(" so far")[0]) for source, level, text in caplog.record_tuples
+    ] == [
+        *((name, logging.WARNING, f"ignored a malformed message ({count}") for count in (1, 2)),
+        *((name, logging.ERROR, f"did not answer a message ({count}") for count in (1, 2, 4)),
     ]
 
 
-def test_a_reply_that_serf_does_not_take_is_logged_unless_it_is_only_late(ledger):
-    logged = []
-    voter = Voter(ledger, "polity", logged.append)
+def test_a_reply_that_serf_does_not_take_is_logged_unless_it_is_only_late(ledger, caplog):
+    voter = Voter(ledger, "polity")
 
     def refuse(error):
         def respond(*_):
@@ -69,4 +72,7 @@ def test_a_reply_that_serf_does_not_take_is_logged_unless_it_is_only_late(ledger
     refuse(SerfTimeout("no answer"))
     with pytest.raises(SerfUnreachable):  # the caller connects again
         refuse(SerfUnreachable("gone"))
-    assert (logged, voter.answered) == (["serf refused an answer: response exceeds limit", "no answer"], 0)
+    assert (caplog.messages, voter.answered) == (
+        ["serf refused an answer: response exceeds limit", "no answer"],
+        0,
+    )
