@@ -1,13 +1,13 @@
 """The table [direct] of the configuration file: where `polity agent` listens for other agents.
 
 [direct]
-listen = ":7374"      # or "10.0.0.1:7374", if not at the address that Serf announces
-enabled = false       # everything travels by Serf
+listen = ":7374"      # or "10.0.0.1:7374", to override the address that Serf announces
+enabled = false       # send all messages through Serf
 """
 
 from typing import NamedTuple
 
-from polity_cli.config.file import check_keys, mistake
+from polity_cli.config.file import check_keys, setting_error
 from polity_cli.errors import BadInput
 from polity_cli.serf.connection import parse_address
 
@@ -28,8 +28,8 @@ def direct_settings(table: dict[str, object], path: str) -> DirectSettings:
     check_keys(path, "direct", table, ("listen", "enabled"), hint)
     enabled = table.get("enabled", True)
     if not isinstance(enabled, bool):
-        what = f"direct.enabled must be true or false, not {enabled!r}"
-        raise mistake(path, "direct.enabled", what, "write enabled = false")
+        message = f"direct.enabled must be true or false, not {enabled!r}"
+        raise setting_error(path, "direct.enabled", message, "write enabled = false")
     return DirectSettings(enabled, *_address(table.get("listen", f":{DEFAULT_PORT}"), path))
 
 
@@ -40,7 +40,7 @@ def _address(listen: object, path: str) -> tuple[str, int]:
             return "", parse_address(f"any:{text.removeprefix(':')}")[1]
         return parse_address(text, DEFAULT_PORT)
     except BadInput:
-        raise mistake(
+        raise setting_error(
             path,
             "direct.listen",
             f"direct.listen must be an address with a port, not {listen!r}",

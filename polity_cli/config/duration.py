@@ -1,6 +1,8 @@
-"""Durations in settings and options: a number of seconds, or a text such as `30s`, `5m`, `1h 30m`."""
+"""Durations in settings and options: a number of seconds, or a string such as `30s`, `5m`, `1h 30m`."""
 
+import math
 import re
+from contextlib import suppress
 
 from polity_cli.errors import BadConfiguration
 
@@ -12,41 +14,34 @@ _SECONDS_IN = {
     86_400: "d day days",
 }
 _UNITS = {unit: seconds for seconds, units in _SECONDS_IN.items() for unit in units.split()}
+_PART = r"(\d+(?:\.\d+)?) *([a-z]+) *"
 
 
 def seconds(value: object) -> float:
     """Return a duration in seconds. Raises ValueError."""
-    if type(value) in (int, float):
-        return value  # type: ignore[return-value]
+    if type(value) is int or type(value) is float:  # not isinstance, which would accept a bool
+        return value
     if not isinstance(value, str):
         raise ValueError("not a duration")
     text = value.strip().lower()
-    try:
+    with suppress(ValueError):
         number = float(text)
-        if 0 <= number < float("inf") and text[0] != "-":
+        if math.isfinite(number) and not text.startswith("-"):
             return number
-    except ValueError:
-        pass
-
-    part_of = re.compile(r"(\d+(?:\.\d+)?) *([a-z]+) *")
-    total, end = 0.0, 0
-    while (part := part_of.match(text, end)) and part[2] in _UNITS:
-        total, end = total + float(part[1]) * _UNITS[part[2]], part.end()
-    if not text or end < len(text):
+    parts = re.findall(_PART, text)
+    if not re.fullmatch(f"(?:{_PART})+", text) or any(unit not in _UNITS for _, unit in parts):
         raise ValueError("not a duration")
-    return total
+    return sum(float(count) * _UNITS[unit] for count, unit in parts)
 
 
-def seconds_in(source: str, key: str, value: object, least: float = 0) -> float:
-    """Return the duration that a setting has. `source` is where it stands. Raises BadConfiguration."""
-    try:
-        found = seconds(value)
-        if least <= found < 1e9:
-            return found
-    except ValueError:
-        pass
-    above = " above 0" if least else ""
-    name = key.rpartition(".")[2]  # without the table, which is in the file already
+def duration_setting(source: str, key: str, value: object, minimum: float = 0) -> float:
+    """Return a setting's duration in seconds. `source` is its location. Raises BadConfiguration."""
+    with suppress(ValueError):
+        duration_s = seconds(value)
+        if minimum <= duration_s < 1e9:
+            return duration_s
+    above = " above 0" if minimum else ""
+    name = key.rpartition(".")[2]  # the file already has the header of the table
     raise BadConfiguration(
         f"in {source}, {key} must be a number of seconds{above}, not {value!r}",
         hint=f'write {name} = 60, or with a unit: {name} = "5m"',

@@ -1,18 +1,19 @@
 """The tables [roles.NAME] of the configuration file: what this node does if a role's holder is gone."""
 
+from collections import Counter
 from typing import NamedTuple
 
-from polity_cli.config.duration import seconds_in
-from polity_cli.config.file import mistake, place
+from polity_cli.config.duration import duration_setting
+from polity_cli.config.file import locate, setting_error
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import BadConfiguration, BadInput
 
 DEFAULT_DELAY_S = 60.0
-"""Longer than a command of `polity run` with default bounds runs on after its node has lost the quorum."""
+"""Longer than a `polity run` command with default limits keeps running after its node loses the quorum."""
 MAX_PRIORITY = 100
 
-_COMMAND = "a command, either a list of words or a text for /bin/sh"
+_COMMAND = "a command, either a list of words or a string for /bin/sh"
 # For each key: what its value must be, and an example.
 _KEYS = {
     "candidate": ("true or false", "candidate = true"),
@@ -21,7 +22,7 @@ _KEYS = {
     "only_if": (_COMMAND, 'only_if = ["/usr/local/bin/is-fit", "--now"]'),
 }
 _DURATIONS = {"takeover_delay": 0, "only_if_timeout": 1e-3}
-"""The least value of each duration, in seconds."""
+"""The minimum of each duration, in seconds."""
 
 
 class FailoverPolicy(NamedTuple):
@@ -38,13 +39,13 @@ class FailoverPolicy(NamedTuple):
 
 def failover_policies(tables: dict[str, object], path: str) -> tuple[FailoverPolicy, ...]:
     """Return the policy of each table, in the order of the file at `path`. Raises BadConfiguration."""
-    # Equal tables count as one: earlier versions needed one for each form of a name.
+    # Identical tables are merged: earlier versions needed a table for each Unicode form of a name.
     policies = tuple(dict.fromkeys(_policy(role, table, path) for role, table in tables.items()))
-    for at, policy in enumerate(policies):
-        if any(policy.role == other.role for other in policies[:at]):
+    for role, count in Counter(policy.role for policy in policies).items():
+        if count > 1:
             raise BadConfiguration(
-                f"in {path}, there are two tables [roles.{policy.role}]",
-                hint="their names look alike but are saved in two forms: remove one table",
+                f"in {path}, there are two tables [roles.{role}]",
+                hint="their names look alike but use different Unicode forms: remove one table",
             )
     return policies
 
@@ -54,10 +55,10 @@ def _policy(role: str, table: object, path: str) -> FailoverPolicy:
     try:
         check_role(role)
     except BadInput as error:
-        raise mistake(path, name, f"[{name}] is invalid: {error}", error.hint) from None
+        raise setting_error(path, name, f"[{name}] is invalid: {error}", error.hint) from None
     if not isinstance(table, dict):
         line = "[roles.NAME], with the role's name," if role in (*_KEYS, *_DURATIONS) else f"[{name}]"
-        raise mistake(path, name, f"{name} must be a table", f"write {line} on a line of its own")
+        raise setting_error(path, name, f"{name} must be a table", f"write {line} on a line of its own")
     values = dict(table)
     for key, value in table.items():
         setting = f"{name}.{key}"
@@ -65,16 +66,18 @@ def _policy(role: str, table: object, path: str) -> FailoverPolicy:
             hint = f"known settings in [roles.NAME]: {', '.join((*_KEYS, *_DURATIONS))}"
             if isinstance(value, dict):
                 hint = f'write [roles."{role}.{key}"] if that is the name of the role'
-            raise mistake(path, setting, f"there is an unknown setting {setting!r}", hint)
+            raise setting_error(path, setting, f"there is an unknown setting {setting!r}", hint)
         if key in _DURATIONS:
-            values[key] = seconds_in(place(path, setting), setting, value, _DURATIONS[key])
+            values[key] = duration_setting(locate(path, setting), setting, value, _DURATIONS[key])
         elif not _is_valid(key, value):
             expected, example = _KEYS[key]
-            raise mistake(path, setting, f"{setting} must be {expected}, not {value!r}", f"write {example}")
+            raise setting_error(
+                path, setting, f"{setting} must be {expected}, not {value!r}", f"write {example}"
+            )
     if "only_if" in values:
         command = values["only_if"]
         values["only_if"] = ("/bin/sh", "-c", command) if isinstance(command, str) else tuple(command)
-    # A node that is no candidate recalls a role only if its table says so.
+    # A node that is not a candidate recalls a role only if its table says so.
     values.setdefault("recall", values.get("candidate", True))
     return FailoverPolicy(composed(role))._replace(**values)
 

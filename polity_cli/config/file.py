@@ -1,22 +1,28 @@
-"""Reads the configuration file and the values in it, as people save and write them.
+"""Reads the configuration file, and reports each error with its line and a hint.
 
-Files may be in UTF-8 or UTF-16, with a byte-order mark, and with the line ends of any system. Errors name the
-line. Only processes that read such a file import this module.
+The file may be in UTF-8 or UTF-16, with or without a byte-order mark, and with any system's line endings.
 """
 
 import os
 import re
 import tomllib
 from collections.abc import Collection, Iterable
+from pathlib import Path
+from typing import NamedTuple
 
-from polity_cli.config.paths import in_home, is_in_use
+from polity_cli.config.paths import expand_home, is_in_use
 from polity_cli.consensus.names import invisible_in
 from polity_cli.errors import BadConfiguration
 from polity_cli.system.text import decoded
 
-_MISTAKES = (
-    (re.compile("^```"), "remove the lines with ```, which mark code in a text"),
-    (re.compile(r"^\s*(;|//)"), "begin a comment with #"),
+_KEYS = ("rpc_addr", "rpc_auth_file", "state_dir", "namespace")
+_TABLES = ("voters", "direct", "http", "watch", "roles")
+_VOTERS_KEYS = ("tend_every_s", "leave_grace_s", "strike_failed_after_s")
+
+# For a line that tomllib rejects, the first pattern that matches supplies the hint.
+_SYNTAX_HINTS = (
+    (re.compile("^```"), "remove the lines with ```, which mark a code block in Markdown"),
+    (re.compile(r"^\s*(;|//)"), "start a comment with #"),
     (
         re.compile("[\u2018-\u201e\u00ab\u00bb]|= *[`\u00b4]"),
         "the line has typographic quotes; write straight ones",
@@ -28,21 +34,52 @@ _MISTAKES = (
     (re.compile(r"""=\s*("[^"]*|'[^']*)$"""), "a quote is missing at the end"),
     (re.compile(r'=\s*"[^"]*\\'), "the line has a backslash: write a path with /"),
     (re.compile(r"=\s*\d+,\d"), "write a decimal point: 1.5"),
-    (re.compile(r"=\s*0\d"), "write the number without a zero before it"),
-    (re.compile(r"=\s*\[?\s*[A-Za-z/~]"), 'put texts in quotes: key = "text"'),
+    (re.compile(r"=\s*0\d"), "write the number without a leading zero"),
+    (re.compile(r"=\s*\[?\s*[A-Za-z/~]"), 'put strings in quotes: key = "text"'),
     (re.compile(r"=\s*\d+\s*[A-Za-z%]"), 'put a value with a unit in quotes: key = "5m"'),
 )
-_USUAL = 'write one setting a line: key = "text"'
+_DEFAULT_SYNTAX_HINT = 'write one setting per line: key = "text"'
+
+
+class ConfigFile(NamedTuple):
+    """The top-level settings of a configuration file, and its tables, whose values are not validated yet."""
+
+    values: dict[str, str]
+    tables: dict[str, dict[str, object]]
+
+
+def read_config(path: str) -> ConfigFile:
+    """Read the configuration file. An empty `path` means that there is no file. Raises BadConfiguration."""
+    document = _read_toml(path) if path else {}
+    tables: dict[str, dict[str, object]] = {}
+    for name in _TABLES:
+        if name not in document:
+            continue
+        table = document.pop(name)
+        if not isinstance(table, dict):
+            line = "[roles.NAME]" if name == "roles" else f"[{name}]"
+            raise setting_error(path, name, f"{name} must be a table", f"write {line} on a line of its own")
+        tables[name] = table
+    hint = (
+        f"known settings: {', '.join(_KEYS)}; in [voters]: {', '.join(_VOTERS_KEYS)}; "
+        "the tables [direct], [http], [watch] and [roles.NAME]"
+    )
+    check_keys(path, "", document, _KEYS, hint)
+    check_keys(path, "voters", tables.get("voters", {}), _VOTERS_KEYS, hint)
+    values: dict[str, str] = {}
+    for key, value in document.items():
+        if not isinstance(value, str) or not value:
+            raise setting_error(path, key, f"{key} must be a string", f'write {key} = "..."')
+        values[key] = resolve_path(path, value) if key in ("state_dir", "rpc_auth_file") else value
+    return ConfigFile(values, tables)
 
 
 def read_text(path: str) -> str:
     """Return the text of a file. Raises OSError, and UnicodeDecodeError for other encodings."""
-    with open(path, "rb") as file:
-        return decoded(file.read())
+    return decoded(Path(path).read_bytes())
 
 
-def read_toml(path: str) -> dict[str, object]:
-    """Return the values in a TOML file. Raises BadConfiguration."""
+def _read_toml(path: str) -> dict[str, object]:
     try:
         text = read_text(path)
     except OSError as error:
@@ -51,12 +88,14 @@ def read_toml(path: str) -> dict[str, object]:
             hint="check its permissions, or name another file with --config or POLITY_CONFIG",
         ) from error
     except UnicodeDecodeError as error:
+        if not re.sub(rb"#[^\r\n]*", b"", error.object).strip():
+            return {}  # a file with only comments may have any encoding
         line = error.object.count(b"\n", 0, error.start) + 1
         raise BadConfiguration(
             f"the configuration file {path} is not valid TOML: line {line} is not in UTF-8",
             hint="save the file as plain text, in UTF-8",
         ) from None
-    if not text and not os.path.isfile(path):
+    if not text and not os.path.isfile(path) and not os.path.samefile(path, os.devnull):
         raise BadConfiguration(
             f"the configuration {path} is empty: it may be a pipe that was read before",
             hint="save the configuration in a file",
@@ -69,16 +108,16 @@ def read_toml(path: str) -> dict[str, object]:
         reason = str(error).replace("at end of document", f"at the end of line {len(lines)}")
         raise BadConfiguration(
             f"the configuration file {path} is not valid TOML: {reason}",
-            hint="the same name is there twice: remove one"
+            hint="the same name appears twice: remove the duplicate"
             if "overwrite" in str(error) or "twice" in str(error)
-            else _hint(lines[int(found[1]) - 1] if found else lines[-1]),
+            else _syntax_hint(lines[int(found[1]) - 1] if found else lines[-1]),
         ) from None
 
 
-def place(path: str, key: str) -> str:
-    """Return where a setting stands, such as `/etc/polity/polity.toml, line 4`, or only the path.
+def locate(path: str, key: str) -> str:
+    """Return the location of a setting, such as `/etc/polity/polity.toml, line 4`, or else only the path.
 
-    `key` has the names of its tables before it: `roles.backup.priority`.
+    `key` is the full dotted name, such as `roles.backup.priority`.
     """
     if not os.path.isfile(path):
         return path  # a pipe can be read only once
@@ -98,31 +137,31 @@ def place(path: str, key: str) -> str:
     return path
 
 
-def mistake(path: str, key: str, what: str, hint: str) -> BadConfiguration:
-    """Return the error for a setting of the file at `path`; `key` is as for `place`."""
-    return BadConfiguration(f"in {place(path, key)}, {what}", hint=hint)
+def setting_error(path: str, key: str, message: str, hint: str) -> BadConfiguration:
+    """Return the error for an invalid setting in the file at `path`. `key` is the full dotted name."""
+    return BadConfiguration(f"in {locate(path, key)}, {message}", hint=hint)
 
 
 def check_keys(path: str, name: str, table: Iterable[str], known: Collection[str], hint: str) -> None:
-    """Raise BadConfiguration if the table [name] of the file at `path` has a key that is not `known`."""
+    """Raise BadConfiguration if the table [name] has an unknown key. An empty `name` is the top level."""
     for key in table:
         if key not in known:
-            setting = f"{name}.{key}"
-            raise mistake(path, setting, f"there is an unknown setting {setting!r}", hint)
+            setting = f"{name}.{key}" if name else key
+            raise setting_error(path, setting, f"there is an unknown setting {setting!r}", hint)
 
 
-def path_in(config: str, value: str) -> str:
-    """Return the path that a setting in the file `config` means, relative to that file. `~` is the home.
+def resolve_path(config: str, value: str) -> str:
+    """Resolve a path setting relative to the file `config`, after stripping whitespace and expanding `~`.
 
-    Whitespace around it does not count. Earlier versions looked for the exact name in the current folder. A
-    file or ledger that is only there stays in use.
+    Earlier versions resolved the literal value relative to the current directory. If a file or ledger exists
+    only at that old location, it stays in use.
     """
-    path = os.path.join(os.path.dirname(os.path.abspath(config)), in_home(value.strip()))
+    path = os.path.join(os.path.dirname(os.path.abspath(config)), expand_home(value.strip()))
     return value if is_in_use(value) and not is_in_use(path) else path
 
 
-def _hint(line: str) -> str:
+def _syntax_hint(line: str) -> str:
     invisible = invisible_in(line)
     if invisible is not None:
         return f"the line contains an invisible character, {invisible}: type it anew"
-    return next((hint for mistake, hint in _MISTAKES if mistake.search(line)), _USUAL)
+    return next((hint for pattern, hint in _SYNTAX_HINTS if pattern.search(line)), _DEFAULT_SYNTAX_HINT)

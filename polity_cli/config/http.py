@@ -1,4 +1,4 @@
-"""The table [http] of the configuration file: where `polity agent` answers HTTP. Without it, nowhere.
+"""The table [http] of the configuration file: where `polity agent` serves HTTP, which is off by default.
 
 [http]
 listen = "127.0.0.1:7380"      # "0.0.0.0:7380" and "[::]:7380" mean all addresses
@@ -6,7 +6,7 @@ listen = "127.0.0.1:7380"      # "0.0.0.0:7380" and "[::]:7380" mean all address
 
 from typing import NamedTuple
 
-from polity_cli.config.file import check_keys, mistake
+from polity_cli.config.file import check_keys, setting_error
 from polity_cli.errors import BadInput
 from polity_cli.serf.connection import parse_address
 
@@ -26,10 +26,10 @@ def http_settings(table: dict[str, object], path: str) -> HttpSettings:
     try:
         host, port = parse_address(listen if isinstance(listen, str) else "", DEFAULT_PORT)
         if host.isdigit() or host == "*":
-            raise BadInput("a port alone, or no address")
+            raise BadInput("the host is missing")
         return HttpSettings(host, port)
     except BadInput:
-        raise mistake(
+        raise setting_error(
             path,
             "http.listen" if "listen" in table else "http",
             f"http.listen must be an address with a port, not {listen!r}",

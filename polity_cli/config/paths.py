@@ -1,11 +1,11 @@
-"""The paths of a node's files, and paths in settings as people write them."""
+"""The paths of a node's files, and the expansion of `~` and `$HOME` in settings."""
 
 import hashlib
 import os
 import pwd
+import re
 
 _HOMES = "$HOME", "${HOME}"
-_FILE_NAME_BYTES = frozenset(b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.")
 _MAX_FILE_NAME = 200
 
 
@@ -18,22 +18,23 @@ def file_of(state_dir: str, namespace: str, node: str, kind: str) -> str:
 
 
 def escaped(text: str) -> str:
-    """Return the text as part of a file name."""
+    """Percent-encode text for use in a file name."""
+    # Not urllib's `quote`: existing files are named with lower-case hex digits, and with `~` encoded.
     raw = text.encode("utf-8", "surrogateescape")
-    return "".join(chr(b) if b in _FILE_NAME_BYTES else f"%{b:02x}" for b in raw)
+    return re.sub(rb"[^A-Za-z0-9_.-]", lambda match: b"%%%02x" % ord(match[0]), raw).decode()
 
 
 def expanded(path: str) -> str:
-    """Return a path with the home directory for `~` or `$HOME`.
+    """Expand a leading `~` or `$HOME`, unless the literal path is in use.
 
-    No shell expands them in `--state-dir=~/polity`, or in the variables of a service. An earlier version may
-    have made a file or a ledger in a folder that is really called `~`.
+    No shell expands them in `--state-dir=~/polity`, or in the environment of a service. Earlier versions did
+    not expand them either, so a file or a ledger may exist in a directory that is literally named `~`.
     """
-    return in_home(path) if path.startswith(("~", *_HOMES)) and not is_in_use(path) else path
+    return expand_home(path) if path.startswith(("~", *_HOMES)) and not is_in_use(path) else path
 
 
 def is_in_use(path: str) -> bool:
-    """Return whether there is a file, or a folder with a ledger."""
+    """Return whether the path is a file, or a directory that contains a ledger."""
     try:
         return any(name.endswith(".ledger") for name in os.listdir(path))
     except NotADirectoryError:
@@ -42,8 +43,8 @@ def is_in_use(path: str) -> bool:
         return False
 
 
-def in_home(path: str) -> str:
-    """Return a path with the home directory for `~` or `$HOME`. An empty HOME counts as unset."""
+def expand_home(path: str) -> str:
+    """Expand a leading `~` or `$HOME`. An empty HOME counts as unset."""
     first, slash, rest = path.partition("/")
     path = f"~{slash}{rest}" if first in _HOMES else path
     if os.environ.get("HOME") == "" and path.partition("/")[0] == "~":

@@ -10,18 +10,19 @@ from polity_cli.errors import BadConfiguration
 
 
 def hook_path() -> str | None:
-    """The absolute path of polity-hook: beside this interpreter, else the first in the PATH, else None."""
+    """Return the absolute path of polity-hook: next to this interpreter, else in the PATH, else None."""
     beside = os.path.join(os.path.dirname(os.path.abspath(sys.executable)), "polity-hook")
     found = beside if os.access(beside, os.X_OK) else shutil.which("polity-hook")
     return None if found is None else os.path.abspath(found)
 
 
 def handler_command(settings: Settings) -> str:
-    """The handler's shell command, with the settings that it cannot take from its environment.
+    """Return the handler's shell command, with the settings that the hook cannot inherit from Serf.
 
-    State directory and namespace are always included: the default directory depends on the user, and with
-    both the hook need not read the configuration file for each query. The others are for the processes that
-    the hook starts, which talk to the agent. Raises BadConfiguration if polity-hook is not installed.
+    The state directory and the namespace are always included: the default directory depends on the user, and
+    with both variables the hook need not read the configuration file for each query. The RPC settings are for
+    the processes that the hook starts, which connect to the Serf agent. Raises BadConfiguration if
+    polity-hook is not installed.
     """
     path = hook_path()
     if path is None:

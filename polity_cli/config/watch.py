@@ -3,8 +3,8 @@
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from polity_cli.config.duration import seconds_in
-from polity_cli.config.file import check_keys, mistake, path_in, place
+from polity_cli.config.duration import duration_setting
+from polity_cli.config.file import check_keys, locate, resolve_path, setting_error
 from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import BadInput
 
@@ -21,7 +21,7 @@ class WatchSettings(NamedTuple):
     every_s: float = 15.0
 
 
-_TEXTS = ("exec", "webhook", "secret_file")
+_STRINGS = ("exec", "webhook", "secret_file")
 _SECONDS = ("exec_timeout_s", "webhook_timeout_s", "every_s")
 
 
@@ -38,8 +38,8 @@ def check_url(url: str) -> str:
         )
     if parts.username is not None or parts.password is not None:
         raise BadInput(
-            "the webhook URL contains a user or a password, which every list of processes shows",
-            hint="remove it: the signature proves who sent a request",
+            "the webhook URL contains a user or a password, which other users can see in the process list",
+            hint="remove the user and password: the signature proves who sent a request",
         )
     return url
 
@@ -47,26 +47,26 @@ def check_url(url: str) -> str:
 def watch_settings(table: dict[str, object], path: str) -> WatchSettings:
     """Return the settings in the table [watch] of a file. Raises BadConfiguration."""
     values = dict(table)
-    known = ("roles", *_TEXTS, *_SECONDS)
+    known = ("roles", *_STRINGS, *_SECONDS)
     check_keys(path, "watch", table, known, f"known settings in [watch]: {', '.join(known)}")
     roles = values.get("roles", [])
     if not isinstance(roles, list) or not all(isinstance(role, str) for role in roles):
-        what = "watch.roles must be a list of texts"
-        raise mistake(path, "watch.roles", what, 'write roles = ["backup", "primary"]')
-    for key in _TEXTS:
+        message = "watch.roles must be a list of strings"
+        raise setting_error(path, "watch.roles", message, 'write roles = ["backup", "primary"]')
+    for key in _STRINGS:
         if key in values and (not isinstance(values[key], str) or not values[key]):
-            raise mistake(path, f"watch.{key}", f"watch.{key} must be a text", f'write {key} = "..."')
+            raise setting_error(path, f"watch.{key}", f"watch.{key} must be a string", f'write {key} = "..."')
     for key in _SECONDS:
         if key in values:
-            values[key] = seconds_in(place(path, f"watch.{key}"), f"watch.{key}", values[key], 1e-3)
+            values[key] = duration_setting(locate(path, f"watch.{key}"), f"watch.{key}", values[key], 1e-3)
     if "secret_file" in values:
-        values["secret_file"] = path_in(path, str(values["secret_file"]))
+        values["secret_file"] = resolve_path(path, str(values["secret_file"]))
     if not values.get("exec") and not values.get("webhook"):
-        what = "watch has neither exec nor webhook"
-        raise mistake(path, "watch", what, "add exec, or webhook and secret_file")
+        message = "watch has neither exec nor webhook"
+        raise setting_error(path, "watch", message, "add exec, or webhook and secret_file")
     if ("webhook" in values) != ("secret_file" in values):
-        what = "watch.webhook and watch.secret_file go together"
-        raise mistake(path, "watch", what, "the secret signs the requests")
+        message = "watch.webhook and watch.secret_file go together"
+        raise setting_error(path, "watch", message, "the secret signs the requests")
 
     try:
         for role in roles:
@@ -74,5 +74,5 @@ def watch_settings(table: dict[str, object], path: str) -> WatchSettings:
         if "webhook" in values:
             check_url(str(values["webhook"]))
     except BadInput as error:
-        raise mistake(path, "watch", f"[watch] is invalid: {error}", error.hint) from error
+        raise setting_error(path, "watch", f"[watch] is invalid: {error}", error.hint) from error
     return WatchSettings()._replace(**{**values, "roles": tuple(roles)})  # type: ignore[arg-type]

@@ -5,7 +5,7 @@ import os
 import pytest
 
 from polity_cli.config import settings
-from polity_cli.config.file import place, read_text
+from polity_cli.config.file import locate, read_text
 from polity_cli.errors import BadConfiguration
 from polity_cli.watch.webhook import read_secrets
 
@@ -81,7 +81,7 @@ def test_a_pipe_is_read_like_a_file_but_only_once():
     assert next(found) == "team"
     with pytest.raises(BadConfiguration, match="read before"):
         next(found)
-    with pytest.raises(BadConfiguration, match="namespace must be a text"):
+    with pytest.raises(BadConfiguration, match="namespace must be a string"):
         next(load("namespace = 3"))
 
 
@@ -104,6 +104,12 @@ def test_a_table_is_for_its_role_however_either_name_was_typed(tmp_path):
         assert settings.is_candidate(typed, {"POLITY_CONFIG": str(path)})
 
 
+def test_a_file_with_only_comments_may_have_any_encoding(tmp_path):
+    path = tmp_path / "polity.toml"
+    path.write_bytes("# café\r\n\n  # namespace = 'team'\n".encode("latin-1"))
+    assert settings.load(config=str(path), environ={}).namespace == "polity"
+
+
 def test_another_encoding_is_named_with_its_line(tmp_path):
     path = tmp_path / "polity.toml"
     path.write_bytes(TEXT.encode("latin-1"))
@@ -111,11 +117,11 @@ def test_another_encoding_is_named_with_its_line(tmp_path):
         settings.load(config=str(path), environ={})
 
 
-def test_the_place_of_a_setting_is_that_in_its_own_table(tmp_path):
+def test_a_setting_is_located_in_its_own_table(tmp_path):
     path = tmp_path / "polity.toml"
     path.write_text("a = 1\n[one]\na = 2\n[roles.'x y'] # table\na = 3\n")
-    assert [place(str(path), key)[-6:] for key in ("a", "one.a", "roles.x y", "roles.x y.a")] == [
+    assert [locate(str(path), key)[-6:] for key in ("a", "one.a", "roles.x y", "roles.x y.a")] == [
         f"line {number}" for number in (1, 3, 4, 5)
     ]
-    assert place(str(path), "b") == str(path)
+    assert locate(str(path), "b") == str(path)
     assert read_text(str(path)).endswith("a = 3\n")

@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from polity_cli.config import settings
+from polity_cli.config import environment, settings
 
 
 def test_paths_in_the_file_begin_at_the_home_or_beside_the_file(tmp_path, monkeypatch):
@@ -19,8 +19,8 @@ def test_paths_in_the_file_begin_at_the_home_or_beside_the_file(tmp_path, monkey
     config.write_text('state_dir = "~/polity"\nrpc_auth_file = "token"')
     loaded = settings.load(config="etc/polity.toml", environ={})
     assert (loaded.state_dir, loaded.rpc_auth) == ("/home/me/polity", "secret")
-    assert settings.load_for_voter({"POLITY_CONFIG": str(config)})[0] == "/home/me/polity"
-    assert settings.load_for_voter({"POLITY_STATE_DIR": "~/x", "POLITY_NAMESPACE": "a"})[0] == "/home/me/x"
+    assert environment.load_for_voter({"POLITY_CONFIG": str(config)})[0] == "/home/me/polity"
+    assert environment.load_for_voter({"POLITY_STATE_DIR": "~/x", "POLITY_NAMESPACE": "a"})[0] == "/home/me/x"
     for written in ("$HOME/polity", "${HOME}/polity", " ~/polity "):
         config.write_text(f'state_dir = "{written}"')
         assert settings.load(config=str(config), environ={}).state_dir == "/home/me/polity"
@@ -55,4 +55,4 @@ def test_a_ledger_that_an_earlier_version_put_into_the_current_folder_is_found(
     (tmp_path / "etc").mkdir()
     (tmp_path / "etc" / "polity.toml").write_text(f'state_dir = "{written}"')
     assert settings.load(config="etc/polity.toml", environ={}).state_dir == written
-    assert settings.load_for_voter({"POLITY_CONFIG": "etc/polity.toml"})[0] == written
+    assert environment.load_for_voter({"POLITY_CONFIG": "etc/polity.toml"})[0] == written

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.config import settings
+from polity_cli.config import environment, settings
 from polity_cli.errors import BadConfiguration, BadInput
 from tests.support.ledgers import as_user
 
@@ -71,7 +71,7 @@ def test_a_configuration_that_is_masked_by_a_link_to_dev_null_is_empty(tmp_path:
     masked.symlink_to(os.devnull)
     environ = {"POLITY_CONFIG": str(masked), "POLITY_STATE_DIR": "/kept"}
     assert settings.load(environ=environ).state_dir == "/kept"
-    assert settings.load_for_voter(environ) == ("/kept", "polity")
+    assert environment.load_for_voter(environ) == ("/kept", "polity")
 
 
 @pytest.mark.parametrize(("uid", "expected"), [(0, "/var/lib/polity"), (1000, "/state/of/user/polity")])
@@ -117,10 +117,10 @@ def test_the_file_of_the_option_then_of_the_environment_then_of_the_user(
     ("text", "said"),
     [
         ('namespac = "x"', "unknown setting 'namespac'"),
-        ('[namespace]\nname = "x"', "namespace must be a text"),
-        ("rpc_addr = 7373", "rpc_addr must be a text"),
-        ('state_dir = ""', "state_dir must be a text"),
-        ("state_dir = [1]", "state_dir must be a text"),
+        ('[namespace]\nname = "x"', "namespace must be a string"),
+        ("rpc_addr = 7373", "rpc_addr must be a string"),
+        ('state_dir = ""', "state_dir must be a string"),
+        ("state_dir = [1]", "state_dir must be a string"),
         ("namespace = polity", "is not valid TOML"),
         ('namespace = "a"\nnamespace = "b"', "is not valid TOML"),
         (b'namespace = "\xff"', "is not valid TOML"),
@@ -215,19 +215,19 @@ def test_a_token_file_without_a_token_is_an_error(
 
 @pytest.mark.parametrize("name", ["a", "polity", "Team-7_x.y", "x" * 32])
 def test_valid_namespaces(name: str) -> None:
-    assert settings.check_namespace(name) == name
+    assert environment.check_namespace(name) == name
 
 
 @pytest.mark.parametrize("name", ["", "x" * 33, "a b", "a:b", "a=b", "ä", "a\n", "a/b", "a,b"])
 def test_invalid_namespaces(name: str, write: Path) -> None:
     with pytest.raises(BadInput) as caught:
-        settings.check_namespace(name)
+        environment.check_namespace(name)
     assert "1 to 32" in caught.value.hint
     if name:
         with pytest.raises(BadInput):
             settings.load(namespace=name, config=str(write), environ={})
         with pytest.raises(BadInput):
-            settings.load_for_voter({"POLITY_STATE_DIR": "/x", "POLITY_NAMESPACE": name})
+            environment.load_for_voter({"POLITY_STATE_DIR": "/x", "POLITY_NAMESPACE": name})
 
 
 # The hook.
@@ -242,7 +242,7 @@ def test_the_hook_reads_no_file_if_the_environment_has_both_settings(
     monkeypatch.setattr(builtins, "open", touched)
     monkeypatch.setattr(os.path, "exists", touched)
     environ = {"POLITY_STATE_DIR": "/mine", "POLITY_NAMESPACE": "mine", "POLITY_CONFIG": str(write)}
-    assert settings.load_for_voter(environ) == ("/mine", "mine")
+    assert environment.load_for_voter(environ) == ("/mine", "mine")
 
 
 @pytest.mark.parametrize(
@@ -257,7 +257,7 @@ def test_the_hook_reads_the_settings_that_the_environment_lacks_from_the_file(
     write: Path, environ: dict[str, str], expected: tuple[str, str]
 ) -> None:
     given = {**environ, "POLITY_CONFIG": str(write)}
-    assert settings.load_for_voter(given) == expected
+    assert environment.load_for_voter(given) == expected
     chosen = settings.load(environ=given)
     assert (chosen.state_dir, chosen.namespace) == expected
 
@@ -265,14 +265,14 @@ def test_the_hook_reads_the_settings_that_the_environment_lacks_from_the_file(
 def test_the_hook_and_the_commands_have_the_same_defaults(bare: dict[str, str]) -> None:
     given = {**bare, "POLITY_CONFIG": os.devnull}
     chosen = settings.load(environ=given)
-    assert settings.load_for_voter(given) == (chosen.state_dir, chosen.namespace)
+    assert environment.load_for_voter(given) == (chosen.state_dir, chosen.namespace)
 
 
 def test_an_invalid_file_is_an_error_for_the_hook_too(tmp_path: Path) -> None:
     path = tmp_path / "polity.toml"
     path.write_text("nonsense")
     with pytest.raises(BadConfiguration, match="not valid TOML"):
-        settings.load_for_voter({"POLITY_CONFIG": str(path)})
+        environment.load_for_voter({"POLITY_CONFIG": str(path)})
 
 
 def test_the_hint_for_a_wrong_type_is_valid_toml(tmp_path: Path) -> None:
@@ -334,7 +334,7 @@ def test_an_empty_polity_tend_counts_as_unset_and_0_means_never_for_both(tmp_pat
 def test_the_hook_ignores_the_table_voters(tmp_path: Path) -> None:
     path = tmp_path / "polity.toml"
     path.write_text('state_dir = "/from/file"\n[voters]\ntend_every_s = 5\n')
-    assert settings.load_for_voter({"POLITY_CONFIG": str(path)}) == ("/from/file", "polity")
+    assert environment.load_for_voter({"POLITY_CONFIG": str(path)}) == ("/from/file", "polity")
 
 
 def test_has_roles(tmp_path: Path) -> None:
@@ -342,7 +342,7 @@ def test_has_roles(tmp_path: Path) -> None:
     for text, expected in (("", False), ("[voters]\n", False), ("[roles.x]\n", True)):
         path.write_text(text)
         assert settings.has_roles({"POLITY_CONFIG": str(path)}) is expected
-        assert settings.load_for_voter({"POLITY_CONFIG": str(path), "POLITY_STATE_DIR": "/x"})[0] == "/x"
+        assert environment.load_for_voter({"POLITY_CONFIG": str(path), "POLITY_STATE_DIR": "/x"})[0] == "/x"
 
 
 def test_the_state_directory_of_a_user_without_a_home_is_not_relative(
@@ -372,7 +372,7 @@ def test_whitespace_and_quotes_around_a_variable_do_not_count(tmp_path):
         f"{tmp_path}/state",
         "secret",
     )
-    assert settings.load_for_voter(environ) == (loaded.state_dir, "team")
+    assert environment.load_for_voter(environ) == (loaded.state_dir, "team")
 
 
 def test_empty_variables_count_as_unset(monkeypatch):
@@ -381,8 +381,8 @@ def test_empty_variables_count_as_unset(monkeypatch):
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
     for name in names:
         monkeypatch.delenv(name, raising=False)
-    unset = settings.load(environ=os.environ), settings.load_for_voter(os.environ)
+    unset = settings.load(environ=os.environ), environment.load_for_voter(os.environ)
     for name in names:
         monkeypatch.setenv(name, "")
-    assert (settings.load(environ=os.environ), settings.load_for_voter(os.environ)) == unset
+    assert (settings.load(environ=os.environ), environment.load_for_voter(os.environ)) == unset
     assert unset[0].state_dir.endswith("/.local/state/polity")

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.config import settings
+from polity_cli.config import environment, settings
 from polity_cli.config.watch import WatchSettings, check_url
 from polity_cli.errors import BadConfiguration, BadInput
 
@@ -50,11 +50,11 @@ def test_every_key(tmp_path: Path) -> None:
         ("watch = 3", "watch must be a table"),
         ("[watch]", "neither exec nor webhook"),
         ('[watch]\nexec = "x"\nrole = "a"', "unknown setting 'watch.role'"),
-        ('[watch]\nexec = "x"\nroles = "a"', "roles must be a list of texts"),
-        ('[watch]\nexec = "x"\nroles = [1]', "roles must be a list of texts"),
+        ('[watch]\nexec = "x"\nroles = "a"', "roles must be a list of strings"),
+        ('[watch]\nexec = "x"\nroles = [1]', "roles must be a list of strings"),
         ('[watch]\nexec = "x"\nroles = [" a"]', "begins or ends with a blank"),
-        ("[watch]\nexec = 3", "watch.exec must be a text"),
-        ('[watch]\nexec = ""', "watch.exec must be a text"),
+        ("[watch]\nexec = 3", "watch.exec must be a string"),
+        ('[watch]\nexec = ""', "watch.exec must be a string"),
         ('[watch]\nexec = "x"\nevery_s = 0', "every_s must be a number of seconds above 0, not 0"),
         ('[watch]\nexec = "x"\nevery_s = nan', "every_s must be a number of seconds"),
         ('[watch]\nexec = "x"\nexec_timeout_s = true', "exec_timeout_s must be a number"),
@@ -75,7 +75,7 @@ def test_errors(tmp_path: Path, text: str, expected: str) -> None:
 def test_the_hook_ignores_the_table(tmp_path: Path) -> None:
     path = tmp_path / "polity.toml"
     path.write_text('state_dir = "/from/file"\n[watch]\nexec = 3\n')
-    assert settings.load_for_voter({"POLITY_CONFIG": str(path)}) == ("/from/file", "polity")
+    assert environment.load_for_voter({"POLITY_CONFIG": str(path)}) == ("/from/file", "polity")
 
 
 @pytest.mark.parametrize("url", ["http://127.0.0.1:8080/x", "https://[::1]/", "https://hooks.example.org"])
