@@ -189,10 +189,9 @@ class Agent:
                             self._settings.reconcile,
                             state_dir=self._settings.state_dir,
                             wait=self._stopping.wait,
-                            log=_log,
                         )
                     finally:
-                        session.remember_later()()
+                        session.save_serials()
                 failures = 0
             except NotFounded:
                 continue
@@ -215,12 +214,12 @@ class Agent:
         self._wake_up = wake_up = WakeUp()
         return _start(
             "watcher",
-            lambda: run_in_agent(self._settings, wake_up=wake_up, stop=self._stopping, log=_log),
+            lambda: run_in_agent(self._settings, wake_up=wake_up, stop=self._stopping),
         )
 
     def _manage_failover(self) -> None:
         """Take over the roles of the tables [roles.NAME] when that is due."""
-        FailoverService(self._settings, wait=self._stopping.wait, log=_log).run()
+        FailoverService(self._settings, wait=self._stopping.wait).run()
 
     def _start_http(self) -> None:
         """Answer HTTP where the table [http] says."""

@@ -9,15 +9,13 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import Future
 from concurrent.futures import wait as wait_for_futures
 from contextlib import contextmanager
-from functools import partial
 from types import TracebackType
 
 from polity_cli.client.connect import connect_to_agent
 from polity_cli.client.explain import error_of
 from polity_cli.client.local import node_name
-from polity_cli.client.node import DEFAULT_TIMEOUT_S
 from polity_cli.client.pool import SessionPool
-from polity_cli.client.session import TENURES, Session
+from polity_cli.client.session import DEFAULT_TIMEOUT_S, TENURES, Session
 from polity_cli.config import settings
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.operation import Outcome, Purpose
@@ -33,15 +31,17 @@ from polity_cli.errors import (
     SerfTimeout,
     SerfUnreachable,
 )
+from polity_cli.membership.first_election import elect_or_found
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
 from polity_cli.serf.streams import Stream
 from polity_cli.serf.types import Event, StreamClosed, StreamOverflow
+from polity_cli.system.clock import Deadline
 from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S, subscribe
 from polity_cli.voter.events import Voter
 from polity_cli.voter.ledger import Ledger, ledger_path
 
-Operation = Callable[[Session, str], Outcome]
+Operation = Callable[[Session, str, Deadline], Outcome]
 Take = Callable[[SerfClient, Event | None], None]
 
 log = logging.getLogger("polity")
@@ -190,9 +190,10 @@ class Polity:
             Purpose.ELECT,
             role,
             timeout_s,
-            lambda session, name: session.elect(
+            lambda session, name, deadline: elect_or_found(
+                session,
                 name,
-                timeout_s=timeout_s,
+                deadline=deadline,
                 retry=wait,
                 quorum_func=self.quorum_func,
                 slot=slot,
@@ -218,8 +219,8 @@ class Polity:
             Purpose.RECALL,
             role,
             timeout_s,
-            lambda session, name: session.recall(
-                name, holder=holder, term=term, timeout_s=timeout_s, retry=wait, reason=reason
+            lambda session, name, deadline: session.recall(
+                name, holder=holder, term=term, deadline=deadline, retry=wait, reason=reason
             ),
         )
 
@@ -243,8 +244,8 @@ class Polity:
             Purpose.TRANSFER,
             role,
             timeout_s,
-            lambda session, name: session.transfer(
-                name, to, holder=holder, term=term, timeout_s=timeout_s, retry=wait, reason=reason
+            lambda session, name, deadline: session.transfer(
+                name, to, holder=holder, term=term, deadline=deadline, retry=wait, reason=reason
             ),
         )
 
@@ -259,7 +260,9 @@ class Polity:
             Purpose.FORGET,
             role,
             timeout_s,
-            lambda session, name: session.forget(name, timeout_s=timeout_s, retry=wait, reason=reason),
+            lambda session, name, deadline: session.forget(
+                name, deadline=deadline, retry=wait, reason=reason
+            ),
         )
 
     def query_log(
@@ -270,8 +273,8 @@ class Polity:
         Each has `term`, `holder` (None if vacant), `at` (Unix time by the voters' clocks), `slot` and
         `reason`.
         """
-        with self._session([]) as session:
-            return session.tenures(role, limit=limit, timeout_s=timeout_s)
+        with self._session() as session:
+            return session.tenures(role, limit=limit, deadline=Deadline(timeout_s))
 
     def query_role(self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> str | None:
         """The name of the node that holds `role`, decided by a quorum; None if the role is vacant."""
@@ -279,26 +282,21 @@ class Polity:
 
     def tenure(self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> Tenure:
         """The tenure of `role`, decided by a quorum. Its `term` is the fencing token."""
-        later: list[Callable[[], None]] = []
-        with self._session(later) as session:
-            _, outcome = session.who_is_meant(role, timeout_s=timeout_s)
+        with self._session() as session:
+            _, outcome = session.who_is_meant(role, deadline=Deadline(timeout_s))
             error = error_of((Purpose.QUERY, role), outcome, session.electorate())
-        for work in later:
-            threading.Thread(target=work, name="polity serials", daemon=True).start()
         if error is not None:
             raise error
         assert outcome.tenure is not None
         return outcome.tenure
 
     @contextmanager
-    def _session(
-        self, later: list[Callable[[], None]], should_stop: Callable[[], bool] = lambda: False
-    ) -> Iterator[Session]:
-        """A session for one operation. Appends to `later` what to do after the outcome was reported."""
+    def _session(self, should_stop: Callable[[], bool] = lambda: False) -> Iterator[Session]:
+        """A session for one operation."""
         if self.serf.closed and self._reconnect is not None and not self._closed.is_set():
             self._sessions.clear()
             self.serf = self._reconnect()
-        with self._sessions.lend(should_stop, later) as session:
+        with self._sessions.lend(should_stop) as session:
             try:
                 yield session
             finally:
@@ -311,10 +309,12 @@ class Polity:
         self._running.add(election)
 
         def run() -> None:
-            later: list[Callable[[], None]] = []
             try:
-                with self._session(later, lambda: election.aborted) as session:
-                    _, outcome = session.on_meant_role(role, partial(operation, session), timeout_s=timeout_s)
+                with self._session(lambda: election.aborted) as session:
+                    deadline = Deadline(timeout_s)
+                    outcome = operation(session, role, deadline)
+                    if other := session.names.meant_instead(role, outcome, deadline):
+                        outcome = operation(session, other, deadline)
                     error = error_of((purpose, role), outcome, session.electorate(), session.last_members)
                 if error is not None:
                     raise error
@@ -324,8 +324,6 @@ class Polity:
                 election.set_exception(_as_aborted(problem) if election.aborted else problem)
             finally:
                 self._running.discard(election)
-                for work in later:
-                    work()
 
         threading.Thread(target=run, name=f"polity {purpose.value} {role}", daemon=True).start()
         return election

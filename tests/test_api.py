@@ -29,6 +29,8 @@ from polity_cli import (
 from polity_cli.client.session import Session
 from polity_cli.devcluster import DevCluster, DevNode, wait_for
 from polity_cli.errors import BadInput, NotFounded, SerfError
+from polity_cli.membership.founding import found
+from polity_cli.system.clock import Deadline
 
 TWO_OF_THREE = QuorumPercentage(0.5, 2)
 PATIENCE_S = 20.0
@@ -113,7 +115,7 @@ def voters(cluster: DevCluster) -> Iterator[list[Polity]]:
         polities.append(stack.enter_context(Polity(client, events, state_dir=str(third.state_dir))))
         stack.callback(events.stop)
         with Session(polities[0].serf, namespace="polity", state_dir=str(first.state_dir)) as session:
-            session.found(rule=TWO_OF_THREE, timeout_s=PATIENCE_S)
+            found(session, rule=TWO_OF_THREE, deadline=Deadline(PATIENCE_S))
         yield polities
 
 

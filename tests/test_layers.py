@@ -12,11 +12,11 @@ PACKAGE = Path(__file__).parents[1] / "polity_cli"
 
 # From the top down. Packages of the same layer do not import each other.
 LAYERS = [
-    ["__main__"],
     ["cli"],
-    ["agent", "hook", "devcluster", "edges", "runner", "successor", "caretaker", "settings"],
-    ["__init__", "doctor", "http"],
-    ["api", "failover", "fencing", "membership", "run", "watch"],
+    ["__init__", "agent", "hook", "devcluster", "edges", "runner", "successor", "caretaker", "settings"],
+    ["api", "doctor", "http"],
+    ["failover", "fencing", "run", "watch"],
+    ["membership"],
     ["client"],
     ["transport", "voter"],
     ["config", "wire"],
@@ -59,7 +59,7 @@ def violations(package, source):
 )
 def test_a_package_imports_only_from_packages_below_it(path):
     package = path.relative_to(PACKAGE).parts[0].removesuffix(".py")
-    assert violations(package, path.read_text()) == []
+    assert violations("cli" if package == "__main__" else package, path.read_text()) == []
 
 
 def test_modules_import_each_other_in_no_circle():

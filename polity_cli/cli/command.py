@@ -14,6 +14,7 @@ from polity_cli.client.local import node_name, open_ledger
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.errors import FoundingRefused, NoQuorum, PolityError
+from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import Ledger
 
 T = TypeVar("T")
@@ -47,6 +48,10 @@ class Invocation(NamedTuple):
     def left_s(self) -> float:
         """Seconds until the time limit; above 0 even after it, so that every step asks at least once."""
         return max(0.001, self.started + self.options.timeout - monotonic())
+
+    @property
+    def deadline(self) -> Deadline:
+        return Deadline(self.left_s())
 
     def with_new_deadline(self) -> "Invocation":
         """The same invocation with its time limit counted from now."""
@@ -103,7 +108,7 @@ def with_session(
             settings, options.timeout, watch=progress, should_stop=lambda: interruption.signal != 0
         ) as session:
             if command in ("found", "dissolve") or command.startswith("voters "):
-                session.start_no_checks()  # an automatic change would race the one that this command makes
+                session.suppress_hook_checks()
             progress.members = session.members
             interruption.note_requests()
             try:
@@ -111,7 +116,7 @@ def with_session(
             finally:
                 # The table of `polity voters` shows rolled back ledgers itself.
                 progress.end(session.undecodable_answers, () if command == "voters" else session.rolled_back)
-                later.append(session.remember_later())
+                later.append(session.save_serials)
     finally:
         progress.clear()
 

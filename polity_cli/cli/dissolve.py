@@ -30,7 +30,7 @@ def dissolve(yes: bool, options: Options) -> None:
 
     def work(invocation: Invocation) -> Answer:
         session = invocation.session
-        found = dissolution.take_inventory(session, timeout_s=invocation.left_s())
+        found = dissolution.take_inventory(session, deadline=invocation.deadline)
         if found is None:
             hint = (
                 "When no node of its old polity is left, run `polity voters sync` on a node of the other one."

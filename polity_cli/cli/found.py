@@ -9,6 +9,7 @@ from polity_cli.cli.options import Command, Options, Percent, with_options
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule
 from polity_cli.errors import BadInput, FoundingRefused
+from polity_cli.membership import founding
 from polity_cli.membership.advice import advice
 
 
@@ -66,7 +67,7 @@ def found(
 
     def work(invocation: Invocation) -> Answer:
         electorate, is_new = invocation.with_retries(
-            lambda: invocation.session.found(expect=expect, rule=rule, timeout_s=invocation.left_s())
+            lambda: founding.found(invocation.session, expect=expect, rule=rule, deadline=invocation.deadline)
         )
         if not is_new:
             _check_match(electorate, expect, wanted)

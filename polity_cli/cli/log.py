@@ -48,7 +48,7 @@ def log(role: str, limit: int, cached: bool, options: Options) -> None:
 
     def ask(invocation: Invocation) -> Answer:
         found = invocation.with_retries(
-            lambda: invocation.session.tenures(role, limit=limit, timeout_s=invocation.left_s())
+            lambda: invocation.session.tenures(role, limit=limit, deadline=invocation.deadline)
         )
         return _answer(role, found, "quorum", invocation.seconds())
 

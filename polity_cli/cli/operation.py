@@ -31,10 +31,12 @@ def run_operation(
         session = invocation.session
 
         def run(name: str) -> Outcome:
-            return operation(session, name, timeout_s=invocation.left_s(), retry=options.wait)
+            return operation(session, name, deadline=invocation.deadline, retry=options.wait)
 
         def run_typed() -> Outcome:
-            return session.on_meant_role(role, run, timeout_s=invocation.left_s())[1]
+            outcome = run(role)
+            other = session.names.meant_instead(role, outcome, invocation.deadline)
+            return outcome if other is None else run(other)
 
         outcome, error = decide(invocation, purpose, role, run_typed if is_typed else lambda: run(role))
         own = answer(invocation, outcome, error)

@@ -18,6 +18,7 @@ from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, Tenure, check_name, check_role
 from polity_cli.errors import PolityError, RoleUnfilled
 from polity_cli.membership.advice import advice
+from polity_cli.membership.first_election import elect_or_found
 from polity_cli.transport.port import Node
 
 
@@ -48,7 +49,7 @@ def elect(role: str, options: Options, *, reason: str = "") -> NoReturn:
             verb = "holds" if outcome.verdict is Verdict.WON else "already holds"
             text = f"{session.node} {verb} {role} (term {tenure.term})"
             if outcome.verdict is Verdict.WON:
-                note = session.note_on_case(role, tenure)
+                note = session.names.note_on_case(role, tenure)
         if session.founded is not None:
             note = f"{founded(session.founded)}. {advice(session.founded)}".strip()
         return Answer({**holder_and_term(tenure), "candidate": session.node}, text, error, note)
@@ -58,7 +59,7 @@ def elect(role: str, options: Options, *, reason: str = "") -> NoReturn:
         role,
         options,
         Purpose.ELECT,
-        lambda session, name, **limits: session.elect(name, reason=reason, **limits),
+        lambda session, name, **limits: elect_or_found(session, name, reason=reason, **limits),
         answer,
     )
 

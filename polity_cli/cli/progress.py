@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from time import monotonic
 
 from polity_cli.cli import terminal
-from polity_cli.client.broadcast import Got, Sent, Waiting
+from polity_cli.client.broadcast import Replied, Sent, Waiting
 from polity_cli.consensus.describe import describe
 from polity_cli.consensus.messages import Accept, Announce, Prepare, Query, Read, Reply, Stand, State
 from polity_cli.consensus.rollback import way_out
@@ -43,7 +43,7 @@ class Progress:
         self._answered_since: set[str] = set()
         """Nodes whose answers counted since the event `_waiting`."""
 
-    def __call__(self, event: Sent | Got | Waiting) -> None:
+    def __call__(self, event: Sent | Replied | Waiting) -> None:
         match event:
             case Sent(message=message, again=again):
                 if not isinstance(message, Announce):
@@ -53,7 +53,7 @@ class Progress:
                     self._queries[message.attempt] = message
                 if self._verbose:
                     self._log_message("--> ", message, " (again)" if again else "")
-            case Got(node=node, reply=reply, counts=counts):
+            case Replied(node=node, reply=reply, counts=counts):
                 if counts:
                     self._answered.add(node)
                     self._answered_since.add(node)
@@ -107,7 +107,7 @@ class Progress:
         vote = vote_of(query, reply)
         return f"{vote}; " if vote else ""
 
-    def _why_ignored(self, got: Got) -> str:
+    def _why_ignored(self, got: Replied) -> str:
         if got.reply.attempt not in self._queries:
             return " (ignored: no query of this command)"
         if got.rolled_back:

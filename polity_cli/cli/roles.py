@@ -56,7 +56,7 @@ def _ask(invocation: Invocation) -> Answer:
     """The roles as a quorum decides them."""
     session = invocation.session
     tenures = invocation.with_retries(
-        lambda: session.holders(timeout_s=invocation.left_s(), retry=invocation.options.wait)
+        lambda: session.holders(deadline=invocation.deadline, retry=invocation.options.wait)
     )
     return _answer(tenures, "quorum", session.last_members, invocation.seconds())
 

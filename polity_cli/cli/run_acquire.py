@@ -40,6 +40,7 @@ from polity_cli.errors import (
     SlotTaken,
     Unfit,
 )
+from polity_cli.membership.first_election import elect_or_found
 from polity_cli.run import left_over
 from polity_cli.run.handover import is_run_here, lease_left_s, wait_for_runs
 from polity_cli.run.held_role import LONGEST_ASK_S, HeldRole
@@ -167,7 +168,9 @@ class Acquisition:
         """Go through all steps. Returns None if the role was lost on the way."""
         session = invocation.session
         self.node = session.node
-        self._job = self._job._replace(role=session.name_of(self._job.role))
+        self._job = self._job._replace(
+            role=session.names.name_of(self._job.role, deadline=invocation.deadline)
+        )
         if (lock := self._lock) is None:
             lock = self._lock = self._take_lock(session, invocation.settings)
             with suppress(OSError):  # the runner tries again, and reports it
@@ -182,7 +185,7 @@ class Acquisition:
             self.held = HeldRole(self._job, settings, self.node, tenure, electorate, lock)
             lock.write(self._job.role, tenure.term)  # if the disk is full, the role is given back
             self._earlier_until_s = 0.0
-            if note := session.note_on_case(self._job.role, tenure):
+            if note := session.names.note_on_case(self._job.role, tenure):
                 terminal.say(f"polity: {note}")
         self._wait_for_earlier_commands(session, self.held)
         return self._confirm(session, self.held)
@@ -214,9 +217,10 @@ class Acquisition:
             invocation,
             Purpose.ELECT,
             job.role,
-            lambda: session.elect(
+            lambda: elect_or_found(
+                session,
                 job.role,
-                timeout_s=invocation.left_s(),
+                deadline=invocation.deadline,
                 slot=job.slot,
                 spares_slot=True,  # it is used when the command begins
                 reason=job.reason,
@@ -256,7 +260,7 @@ class Acquisition:
                 self.node,
                 holder=self.node,
                 term=held.term,
-                timeout_s=invocation.left_s(),
+                deadline=invocation.deadline,
                 anew=True,
                 reason=job.reason or _NEW_TERM,
             ),

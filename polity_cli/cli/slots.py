@@ -52,7 +52,7 @@ def slots(role: str, count: int, line: str | None, options: Options) -> None:
 
     def ask(invocation: Invocation) -> Answer:
         entries = invocation.with_retries(
-            lambda: invocation.session.tenures(role, limit=_ENTRIES * count, timeout_s=invocation.left_s())
+            lambda: invocation.session.tenures(role, limit=_ENTRIES * count, deadline=invocation.deadline)
         )
         return _answer(role, with_missed(slot_runs(entries), due)[:count], invocation.seconds())
 

@@ -30,7 +30,7 @@ def succeed(location: Location) -> None:
     if not settings.roles:
         say("polity: nothing to do: the configuration has no table [roles.NAME]")
     stop_signal = StopSignal()
-    service = FailoverService(settings, wait=stop_signal.wait, log=lambda text: say(f"polity: {text}"))
+    service = FailoverService(settings, wait=stop_signal.wait)
     if not service.run_once():
         say("polity: another process on this node manages the roles already")
     exit_now(128 + stop_signal.number if stop_signal.number else 0)

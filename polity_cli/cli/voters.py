@@ -65,7 +65,7 @@ for command in (
 
 
 def _look(invocation: Invocation) -> Answer:
-    found = invocation.with_retries(lambda: voter_list(invocation.session, timeout_s=invocation.left_s()))
+    found = invocation.with_retries(lambda: voter_list(invocation.session, deadline=invocation.deadline))
     data = summary(found)
     return Answer(
         {"command": "voters", **data, "seconds": invocation.seconds()},

@@ -140,7 +140,7 @@ def _change(
     def work(invocation: Invocation) -> Answer:
         session = invocation.session
         found = invocation.with_retries(
-            lambda: voters.voter_list(session, timeout_s=invocation.left_s(), awaited=awaited)
+            lambda: voters.voter_list(session, deadline=invocation.deadline, awaited=awaited)
         )
         wish = wish_for(invocation, found)
         plan = voters.plan(wish, found)
@@ -152,7 +152,7 @@ def _change(
                 session,
                 wish,
                 found,
-                timeout_s=invocation.left_s(),
+                deadline=invocation.deadline,
                 retry=options.wait,
                 may_block=may_block,
             )

@@ -7,7 +7,6 @@ import click
 
 from polity_cli.cli.command import Answer, Invocation, run_in_session
 from polity_cli.cli.options import Command, Options, with_options
-from polity_cli.cli.terminal import say
 from polity_cli.errors import NotFounded
 from polity_cli.membership.reconcile import reconcile_until_settled
 from polity_cli.run.left_over import give_back
@@ -39,7 +38,7 @@ def reconcile(options: Options) -> None:
         give_back(session, settings)
         try:
             is_changed = reconcile_until_settled(
-                session, settings.reconcile, state_dir=settings.state_dir, wait=wait, log=say
+                session, settings.reconcile, state_dir=settings.state_dir, wait=wait
             )
         except NotFounded:  # commands such as `polity doctor` ask the hook before the founding too
             is_changed = False

@@ -126,7 +126,6 @@ def watch(
         plan,
         node=node,
         ask=asker(settings, lambda: stop_signal.number != 0),
-        log=log,
         state=state,
         since=last_terms,
         lines=lines,
@@ -134,7 +133,7 @@ def watch(
     events = Thread(
         target=follow_events,
         args=(settings, watcher.wake_up),
-        kwargs={"stop": watcher.stopping, "log": log},
+        kwargs={"stop": watcher.stopping},
         daemon=True,
     )
     end_on_shortage()

@@ -1,30 +1,28 @@
-"""Talks to the voters: sends messages to all of them, collects answers, and runs state machines.
+"""Sends messages to all voters, collects their answers, and drives the state machines of `consensus/`.
 
-Every wait ends at the caller's time limit or when the caller wants to stop. A watcher is told what happens,
-so that an operator can see it.
+Every wait ends at the caller's deadline, or when the caller wants to stop.
 """
 
 import os
-from collections.abc import Callable, Collection, Mapping
+import random
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from time import monotonic, time
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from polity_cli.consensus import messages as m
+from polity_cli.consensus import survey
 from polity_cli.consensus.ballot import ID_BYTES, round_of_time
-from polity_cli.consensus.bootstrap import Bootstrap
-from polity_cli.consensus.electorate import Enrolled
+from polity_cli.consensus.electorate import Electorate, Enrolled
 from polity_cli.consensus.machine import Machine, Randomness, S, Step
-from polity_cli.consensus.operation import Pace, Proposer
-from polity_cli.consensus.reconfiguration_state import Reconfiguration
+from polity_cli.consensus.operation import Pace
 from polity_cli.consensus.rollback import RollbackDetector, Source
-from polity_cli.consensus.survey import Survey
-from polity_cli.errors import BadInput, OutcomeUnknown, SerfError, TwoPolities
+from polity_cli.errors import OutcomeUnknown, SerfError, TwoPolities
+from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Network, Received
 from polity_cli.wire import electorate_codec
 
-P = TypeVar("P", Bootstrap, Proposer, Survey, Reconfiguration)
-Watch = Callable[["Sent | Got | Waiting"], None]
+Watch = Callable[["Sent | Replied | Waiting"], None]
 
 _STOP_CHECK_S = 0.2
 """How often a wait checks whether the caller wants to stop."""
@@ -40,11 +38,11 @@ class Sent(NamedTuple):
     again: bool
 
 
-class Got(NamedTuple):
+class Replied(NamedTuple):
     """A node has answered. `counts` is False if the operation ignores the answer.
 
-    That is so for answers to other attempts, for voters that are not enrolled, and for voters whose ledger
-    was rolled back (`rolled_back`).
+    An operation ignores answers to other attempts, from voters that are not enrolled, and from voters whose
+    ledger was rolled back (`rolled_back`).
     """
 
     node: str
@@ -60,18 +58,6 @@ class Waiting(NamedTuple):
     have: int
     need: int
     nodes: tuple[str, ...]
-
-
-def deadline_of(timeout_s: float, clock: Callable[[], float] | None = None) -> float:
-    """The value of the clock at which `timeout_s` are over. Raises BadInput for 0 or less."""
-    if not timeout_s > 0:
-        raise BadInput(f"the time limit must be above 0 seconds, not {timeout_s:g}")
-    return (clock or monotonic)() + timeout_s  # not a default value, which the simulator could not replace
-
-
-def left(deadline: float) -> float:
-    """The seconds until a deadline. Never 0, so that each step of an operation can check once."""
-    return max(0.001, deadline - monotonic())
 
 
 def two_polities(mine: bytes, found: Mapping[str, bytes], warning: str = "") -> TwoPolities:
@@ -92,13 +78,13 @@ def two_polities(mine: bytes, found: Mapping[str, bytes], warning: str = "") -> 
 
 
 class SystemRandomness:
-    """Chance from the operating system."""
+    """Random ids and delays, and rounds from the wall clock."""
 
     def id(self) -> bytes:
         return os.urandom(ID_BYTES)
 
     def jitter(self) -> float:
-        return int.from_bytes(os.urandom(4), "big") / 2**32
+        return random.random()
 
     def round_floor(self) -> int:
         return round_of_time(time())
@@ -107,15 +93,15 @@ class SystemRandomness:
 class Broadcaster:
     """Talks to the voters of one network. Not to be shared between threads.
 
-    `watch` is called with each event. `should_stop` is called about five times a second; an operation that is
-    stopped ends as if its time were over. Every method may raise SerfError. `rollbacks` detects ledgers that
-    were rolled back, by the serials that are `remembered` from earlier operations.
+    `watch` is called with each event, so that a command can show its progress. `should_stop` is polled about
+    five times a second; a stopped operation ends as if its deadline had passed. Every method may raise
+    SerfError. `rollbacks` detects ledgers that were rolled back, using the serial numbers `remembered` from
+    earlier operations.
 
-    `polities` maps each node that answered the current operation to its polity. With `passes_over_others`,
-    voters of another polity are ignored; otherwise they end the operation with TwoPolities.
+    `electorate` is the newest record that the last operation saw. `polities` maps each node that answered the
+    current operation to its polity. An answer from another polity fails the operation with TwoPolities,
+    unless `ignores_other_polities` is set.
     """
-
-    passes_over_others = False
 
     def __init__(
         self,
@@ -130,49 +116,49 @@ class Broadcaster:
         self.network = network
         self.rollbacks = RollbackDetector(remembered or {})
         self.polities: dict[str, bytes] = {}
+        self.electorate: Electorate | None = None
+        self.ignores_other_polities = False
         self._attempts: set[bytes] = set()
         self.rng: Randomness = rng or SystemRandomness()
-        self._watch = watch
+        self.watch = watch
         self.should_stop = should_stop
-        self._clock = clock
+        self.clock = clock
 
-    def _begin(self, timeout_s: float) -> float:
-        """Start an operation, and return its deadline."""
-        deadline = deadline_of(timeout_s, self._clock)
+    def start(self) -> None:
+        """Start an operation. Answers to earlier operations no longer count."""
         self.network.forget()
         self.rollbacks.forget()
         self.polities = {}
         self._attempts = set()
-        return deadline
 
-    def _run(
+    def drive(
         self,
         machine: Machine[S],
         step: Step[S],
-        deadline: float,
+        deadline: Deadline,
         *,
         polity: bytes,
         unsent: S | None = None,
-        adjust: Callable[[S], S] = lambda state: state,
+        adjust: Callable[[S], S],
         advice: str = "",
     ) -> S:
         """Run a state machine from its first step to its outcome, and return its last state.
 
-        `unsent` is its state before the first step. `adjust` may change the state before each event. If the
-        agent fails, this raises SerfError if the operation cannot take effect, and otherwise OutcomeUnknown,
-        whose hint ends with `advice`.
+        `unsent` is the state before the first step. `adjust` updates the state before each event, for example
+        with the current `pace`. If the Serf agent fails, this raises SerfError if the operation cannot take
+        effect, and otherwise OutcomeUnknown, whose hint ends with `advice`.
         """
         sent = unsent or step.state
         while True:
             state = step.state
-            if state.outcome is None and (self._clock() >= deadline or self.should_stop()):
+            if state.outcome is None and (self.clock() >= deadline.at_s or self.should_stop()):
                 # Drop unsent messages at the deadline, so that they cannot take effect later.
                 state = machine.give_up(sent if step.send else state).state
             if state.outcome is not None:
                 return state
             try:
                 for message in step.send:
-                    self._ask(message, again=step.again)
+                    self.ask(message, again=step.again)
                 sent = state = adjust(state)
                 step = self._next_step(machine, state, deadline, polity)
             except SerfError as error:
@@ -183,65 +169,87 @@ class Broadcaster:
                     hint=f"{error.hint}; then {advice}" if error.hint else advice,
                 ) from error
 
-    def _next_step(self, machine: Machine[S], state: S, deadline: float, polity: bytes) -> Step[S]:
+    def _next_step(self, machine: Machine[S], state: S, deadline: Deadline, polity: bytes) -> Step[S]:
         """Wait for an answer, or for the time at which the machine wakes up, and return what follows."""
-        now_s = self._clock()
+        now_s = self.clock()
         if now_s >= state.wake_at_s:
-            self._watch(Waiting(*state.progress))
-            return machine.wake(state, now_s, self.rng, self._alive(state.voters), electorate_codec)
-        received = self._listen(min(state.wake_at_s, deadline))
+            self.watch(Waiting(*state.progress))
+            return machine.wake(state, now_s, self.rng, self.alive(state.voters), electorate_codec)
+        received = self.listen(min(state.wake_at_s, deadline.at_s))
         if received is None:
             return Step(state)
-        self._watch(Got(*received, state.counts(*received)))
+        self.watch(Replied(*received, state.counts(*received)))
         if isinstance(received.reply, m.Refusal) and received.reply.reason == m.OTHER_POLITY:
-            self._report_other_polities(polity, warning(_may_take_effect(machine, state)))
-        return machine.on_reply(state, *received, self._clock(), self.rng, electorate_codec)
+            self.check_polities(polity, warning(_may_take_effect(machine, state)))
+        return machine.on_reply(state, *received, self.clock(), self.rng, electorate_codec)
 
-    def _ask(self, message: m.Query, *, again: bool) -> None:
+    def answers(
+        self, query: m.Query, deadline: Deadline, is_over: Callable[[int], bool]
+    ) -> Iterator[Received]:
+        """Send a query, repeat it while voters are silent, and yield the answers until the deadline.
+
+        `is_over` gets the number of sends so far, and may end the query before the next send.
+        """
+        asks, ask_at = 0, self.clock()
+        answered: set[str] = set()
+        while True:
+            now_s = self.clock()
+            if now_s >= deadline.at_s or self.should_stop() or (now_s >= ask_at and is_over(asks)):
+                return
+            if now_s >= ask_at:
+                self.ask(query, again=asks > 0)
+                asks += 1
+                ask_at = now_s + self.ask_again_s() * survey.wait_factor(asks)
+            received = self.listen(min(ask_at, deadline.at_s))
+            if received is not None and received.reply.attempt == query.attempt:
+                self.watch(Replied(received.node, received.reply, True))
+                if received.node not in answered:  # others may answer soon
+                    answered.add(received.node)
+                    ask_at = max(ask_at, self.clock() + self.ask_again_s())
+                yield received
+
+    def ask(self, message: m.Query, *, again: bool) -> None:
         self._attempts.add(message.attempt)
         self.rollbacks.asked(message.attempt)
         self.network.ask(message, again=again)
-        self._watch(Sent(message, again))
+        self.watch(Sent(message, again))
 
-    def _listen(self, until_s: float) -> Received | None:
-        """Return the next answer, except those from ledgers that were rolled back."""
-        received = self.network.listen(max(0.0, min(until_s - self._clock(), _STOP_CHECK_S)))
+    def listen(self, until_s: float) -> Received | None:
+        """Return the next answer; None after `until_s`, or if its ledger was rolled back."""
+        received = self.network.listen(max(0.0, min(until_s - self.clock(), _STOP_CHECK_S)))
         if received is not None and received.reply.attempt in self._attempts:
             self.polities[received.node] = received.reply.polity
         if received is None or self.rollbacks.check(received.node, received.reply):
             return received
-        self._watch(Got(received.node, received.reply, False, rolled_back=True))
+        self.watch(Replied(received.node, received.reply, False, rolled_back=True))
         return None
 
-    def _alive(self, voters: Collection[Enrolled]) -> frozenset[bytes]:
-        """The voters worth waiting for: Serf shows their nodes alive, and their ledgers are sound."""
+    def alive(self, voters: Collection[Enrolled]) -> frozenset[bytes]:
+        """The voters worth waiting for: Serf shows their nodes alive, and their ledgers were not rolled back."""
         names = {node.name for node in self.network.members() if node.status == "alive"}
         return frozenset(
             e.voter for e in voters if e.node in names and not self.rollbacks.has(e.node, e.voter)
         )
 
-    def _paced(self, state: P) -> P:
-        """The same state, with waits that suit how fast voters answer now."""
-        return state._replace(pace=self._pace())
-
-    def _ask_again_s(self) -> float:
+    def ask_again_s(self) -> float:
         """How long to wait for answers before asking again, given how fast voters answer now."""
-        return self._pace().ask_again_s
+        return self.pace().ask_again_s
 
-    def _pace(self) -> Pace:
+    def pace(self) -> Pace:
+        """The delays of an operation, given how fast voters answer now."""
         return _PACE.for_answers_after(self.network.answer_s)
 
-    def _report_other_polities(self, mine: bytes, warning: str = "") -> None:
+    def check_polities(self, mine: bytes, warning: str = "") -> None:
         """Raise TwoPolities if a voter of another polity has answered this operation by now."""
         with suppress(SerfError):
-            while self._listen(self._clock()) is not None:
+            while self.listen(self.clock()) is not None:
                 pass  # answers that have arrived already
-        if self.passes_over_others or not set(self.polities.values()) - {mine, m.NO_POLITY}:
+        if self.ignores_other_polities or not set(self.polities.values()) - {mine, m.NO_POLITY}:
             return
-        until_s = self._clock() + _NAMING_S
+        until_s = self.clock() + _NAMING_S
         with suppress(SerfError):
-            while self._clock() < until_s and not self.should_stop():
-                self._listen(until_s)
+            while self.clock() < until_s and not self.should_stop():
+                self.listen(until_s)
         raise two_polities(mine, self.polities, warning)
 
 

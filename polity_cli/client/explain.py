@@ -1,15 +1,12 @@
 """The errors that report an outcome to an operator, each with what to do next."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 
-from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.names import invisible_in
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
-from polity_cli.consensus.reconfiguration_state import ReconfigurationOutcome, ReconfigurationVerdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import (
-    FoundingRefused,
     GuardFailed,
     LostElection,
     NoQuorum,
@@ -17,11 +14,10 @@ from polity_cli.errors import (
     PolityError,
     RoleUnfilled,
     SlotTaken,
-    Unfit,
 )
 from polity_cli.transport.port import Node
 
-_TRY_AGAIN = "this command cannot take effect later, so it is safe to try again; see `polity voters`"
+TRY_AGAIN = "this command cannot take effect later, so it is safe to try again; see `polity voters`"
 
 
 def error_of(
@@ -60,7 +56,7 @@ def error_of(
             return GuardFailed(
                 f"{role} is held by {tenure.holder} in term {tenure.term}, so nothing was "
                 + ("transferred" if purpose is Purpose.TRANSFER else "recalled"),
-                hint="the holder or term you named is out of date: look with "
+                hint="the holder or term you named is out of date: check with "
                 f"`polity who {shell_word(role)}` before you try again",
             )
         case Verdict.VACANT:
@@ -76,7 +72,7 @@ def error_of(
         case Verdict.NO_QUORUM:
             lack = f"{outcome.required} of {outcome.population} voters are needed"
             lack += f"; no answer from {silent}" if silent else ""
-            return NoQuorum(f"no quorum for {role}: {lack}", lack=lack, hint=_TRY_AGAIN)
+            return NoQuorum(f"no quorum for {role}: {lack}", lack=lack, hint=TRY_AGAIN)
         case Verdict.UNKNOWN:
             doing = {Purpose.ELECT: "election", Purpose.FORGET: "removal"}.get(purpose, purpose.value)
             why = f"; no answer from {silent}" if silent else ""
@@ -87,7 +83,7 @@ def error_of(
                 # A query alone does not settle it, as its quorum may consist of voters that recorded nothing.
                 hint="some voters may have recorded it, and a later command may still complete it. Ask "
                 f"`polity who {shell_word(role)}` once {electorate.current.q} voters answer; if that shows "
-                "no change, the same command again settles it",
+                "no change, running the same command again settles it",
             )
     return None
 
@@ -110,7 +106,7 @@ def never_held(role: str, known: str = "", *, is_forgotten: bool = False) -> Rol
     """The error for a role that was never held, perhaps a mistyped name. `known` ends the sentence."""
     return RoleUnfilled(
         f"nobody ever held {role}{', or it was forgotten' if is_forgotten else ''}{known}",
-        hint=f"`polity roles` lists those there are; `polity elect {shell_word(role)}` fills it",
+        hint=f"`polity roles` lists the existing roles; `polity elect {shell_word(role)}` fills it",
     )
 
 
@@ -121,97 +117,6 @@ def slot_taken(role: str, tenure: Tenure) -> SlotTaken:
         f"{role} was filled for the slot {tenure.slot} already (term {tenure.term}{by})",
         hint="each slot is used once, and never after a later one: nothing to do, unless a clock or the slot "
         "is wrong",
-    )
-
-
-def error_of_founding(outcome: BootstrapOutcome, status: Mapping[str, str], namespace: str) -> PolityError:
-    """The error for a founding that failed. `status` has Serf's status of each node that should vote."""
-
-    def say(names: tuple[str, ...]) -> str:
-        return ", ".join(f"{n} ({status[n]})" if n in status else n for n in names)
-
-    match outcome.verdict:
-        case BootstrapVerdict.UNKNOWN:
-            return OutcomeUnknown(
-                "it is not known whether the polity was founded: no acceptance seen from "
-                f"{say(outcome.missing)}",
-                hint="run `polity found` again: it completes this founding or finds it completed",
-            )
-        case BootstrapVerdict.CLONED if len(outcome.missing) == 1:
-            return FoundingRefused(
-                f"{outcome.missing[0]} answers with two voter ids",
-                hint="two ledgers are in use there: hook and agent must have the same POLITY_STATE_DIR",
-            )
-        case BootstrapVerdict.CLONED:
-            return FoundingRefused(
-                f"these nodes have one and the same voter id: {', '.join(outcome.missing)}",
-                hint="one ledger was copied; move the copy's ledger away, then found again",
-            )
-        case BootstrapVerdict.CLASH if outcome.other is None:
-            return FoundingRefused(
-                "another founding is under way and did not end in time",
-                hint="wait for it, or run `polity found` again",
-            )
-        case BootstrapVerdict.CLASH:
-            theirs = ", ".join(e.node for e in outcome.other.voters) if outcome.other else ""
-            return FoundingRefused(
-                f"a founding with other voters may have been completed: {theirs}; "
-                f"this one wants {', '.join(outcome.mine)}",
-                hint="bring all of them into this cluster and found again, or move the ledgers of the nodes "
-                "in the way to another place",
-            )
-    return FoundingRefused(
-        f"no answer from {say(outcome.missing)}; all {len(outcome.mine)} nodes with the voters' "
-        "tag must answer a founding",
-        hint="start the voter there; `polity doctor` on that node shows what is missing. If a node should "
-        f"not vote, remove its tag {namespace}=voter. If it is gone for good, remove the node from Serf with "
-        "`serf force-leave -prune NODE`",
-    )
-
-
-def error_of_change(outcome: ReconfigurationOutcome, *, in_doubt: bool) -> PolityError:
-    """The error for a change of the electorate that was not completed.
-
-    `in_doubt` says that an earlier attempt of the same change may still take effect.
-    """
-    roll = outcome.electorate.current
-    silent = f"; no answer from {', '.join(outcome.silent)}" if outcome.silent else ""
-    match outcome.verdict:
-        case ReconfigurationVerdict.NO_QUORUM if outcome.carried and not in_doubt:
-            return NoQuorum(
-                f"the time was too short for the change of the electorate; {len(outcome.carried)} roles are "
-                f"prepared for it{silent}",
-                hint="run the same command again: it continues from there",
-            )
-        case ReconfigurationVerdict.NO_QUORUM if not in_doubt:
-            return NoQuorum(
-                f"no quorum for a change of the electorate: {roll.q} of {roll.n} voters are needed{silent}",
-                hint=_TRY_AGAIN,
-            )
-        case ReconfigurationVerdict.UNFINISHED:
-            return OutcomeUnknown(
-                f"the change of the electorate is not complete{silent}",
-                hint="until it is, each decision needs a quorum of the old and one of the new voters. Run "
-                "`polity voters sync` on any node to complete it. If a role was forgotten, this needs voters "
-                "that know `polity forget`: upgrade polity on all nodes",
-            )
-    return change_in_doubt(silent)
-
-
-def change_in_doubt(silent: str = "") -> OutcomeUnknown:
-    """The error for a change of the electorate that may still take effect."""
-    return OutcomeUnknown(
-        f"it is not known whether the change was decided{silent}",
-        hint="run the same command again: it completes what was begun, then does the rest",
-    )
-
-
-def blocked(answer: int, population: int, needed: int) -> Unfit:
-    """The error for a change after which too few voters would answer."""
-    return Unfit(
-        f"not done: this would leave {population} voters, of which {answer} answer and {needed} are needed; "
-        f"nothing could be decided until {needed - answer} more do",
-        hint="start their voters first: `polity voters` shows who is silent",
     )
 
 

@@ -1,6 +1,6 @@
 """What a node knows without asking other nodes: its name, and the content of its ledger.
 
-Commands with `--cached` need only this module, so it imports little.
+Commands with `--cached` need no session, only this module.
 """
 
 import os
@@ -70,7 +70,7 @@ def _meant_name(ledger: Ledger, role: str) -> str:
 
 
 def only_look_alike(role: str, stored: Iterable[str], tenure_of: Callable[[str], Tenure]) -> str | None:
-    """Return the role in use among the `stored` ones that looks like `role`, but is another one.
+    """Return the role in use among the `stored` roles that looks like `role` but has another name.
 
     Raises BadInput if there are several.
     """
@@ -98,8 +98,8 @@ def current_form(
 ) -> str | None:
     """Return the form of a name that a command means, or None if no node has held any.
 
-    `tenures` has the forms in the order of `forms_of`. The first form that is held counts; with a `holder`,
-    the first that this node holds. A command that `forgets` a role begins with the last form that is vacant.
+    `tenures` has the forms in the order of `forms_of`. A command means the first form that is held, or with a
+    `holder` the first form which that node holds. A command that `forgets` a role means the last vacant form.
     """
     used = {form: tenure for form, tenure in tenures.items() if tenure.term}
     if forgets:

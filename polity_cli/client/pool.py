@@ -1,4 +1,4 @@
-"""Keeps sessions for the next operations of a process, because opening one takes as long as a query."""
+"""Keeps sessions for the next operations of a process, because opening a session takes as long as a query."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -7,7 +7,7 @@ from time import monotonic
 from polity_cli.client.session import Session
 
 KEPT_S = 10.0
-"""What a session knows of its node and the electorate may be out of date later."""
+"""An older session is closed, because what it knows of its node and the electorate may be out of date."""
 _MOST_KEPT = 4
 
 
@@ -20,51 +20,47 @@ class SessionPool:
         self._is_closed = False
 
     @contextmanager
-    def lend(self, should_stop: Callable[[], bool], later: list[Callable[[], None]]) -> Iterator[Session]:
-        """A session for one operation, which ends early if `should_stop`. It is not kept if the block raises.
-
-        Appends to `later` what to do after the outcome was reported.
-        """
-        kept = self._take(later)
+    def lend(self, should_stop: Callable[[], bool]) -> Iterator[Session]:
+        """Lend a session for one operation, which ends early if `should_stop`. An exception closes it."""
+        kept = self._take()
         session, until_s = kept or (self._open_session(), monotonic() + KEPT_S)
-        session.operations.should_stop = should_stop
+        session.voters.should_stop = should_stop
         try:
             yield session
         except BaseException:
-            _end(session, later)
+            _retire(session)
             raise
         if self._is_closed or len(self._idle) >= _MOST_KEPT:
-            _end(session, later)
+            _retire(session)
             return
         if kept is None:
-            later.append(session.remember_later())
+            session.save_serials(in_background=True)
         self._idle.append((session, until_s))
 
     def clear(self) -> None:
-        """Close the sessions that nobody uses."""
-        later: list[Callable[[], None]] = []
+        """Close the idle sessions."""
         with suppress(IndexError):
             while True:
-                _end(self._idle.pop()[0], later)
-        for work in later:
-            work()
+                session, _ = self._idle.pop()
+                session.close()
+                session.save_serials()
 
     def close(self) -> None:
         """Keep no session from now on."""
         self._is_closed = True
         self.clear()
 
-    def _take(self, later: list[Callable[[], None]]) -> tuple[Session, float] | None:
-        """A session that is recent enough, if there is one. Closes the others."""
-        with suppress(IndexError):  # another thread may take the last one
+    def _take(self) -> tuple[Session, float] | None:
+        """Return an idle session that is recent enough, if any. Closes the older sessions on the way."""
+        with suppress(IndexError):  # another thread may take the last session
             while True:
                 session, until_s = self._idle.pop()
                 if monotonic() < until_s:
                     return session, until_s
-                _end(session, later)
+                _retire(session)
         return None
 
 
-def _end(session: Session, later: list[Callable[[], None]]) -> None:
-    later.append(session.remember_later())
+def _retire(session: Session) -> None:
     session.close()
+    session.save_serials(in_background=True)

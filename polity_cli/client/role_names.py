@@ -1,66 +1,69 @@
 """Finds the role that a name means, in whatever form people type it.
 
 For letters such as `é` see `consensus/names.py`. Earlier versions also stored names with invisible
-characters, as pasted from a web page. What people see and type reaches such a role too, unless a role is in
-use under the typed name itself. That holds for queries, recalls and the like.
+characters, as pasted from a web page. A query, a recall or a transfer that names only the visible characters
+reaches such a role too, unless a role is in use under exactly the typed name.
 
-An election is never moved to the role that looks alike: two nodes that type the same name could then each win
-a role. For nodes of earlier versions stand for the typed name as it is, and the other role may be forgotten
-between the two elections. Instead, an election that would create a second role fails, and the error names the
-first one. It does no harm if some nodes refuse it and others do not: each election that takes place is for
-exactly the typed name.
+An election is never redirected to a role that looks alike, because two nodes that type the same name could
+then each win a role: nodes of earlier versions stand for the name as typed, and the look-alike may be
+forgotten between the two elections. Instead, an election that would create a second role fails, and its error
+names the existing role. It does no harm if only some nodes refuse, since every election that does take place
+is for exactly the typed name.
 """
 
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from contextlib import suppress
-from typing import TypeVar
 
-from polity_cli.client.broadcast import deadline_of, left
+from polity_cli.client import queries
+from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.explain import error_of, shell_word
 from polity_cli.client.local import current_form, only_look_alike
-from polity_cli.client.node import DEFAULT_TIMEOUT_S, LocalNode
+from polity_cli.client.operations import run_operation
+from polity_cli.client.records import ElectorateRecords
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.names import (
     composed,
     forms_of,
     invisible_in,
     is_quoted,
-    known_as,
     look_alikes,
     starts_of,
 )
 from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure, check_role, check_visible
 from polity_cli.errors import BadInput, LedgerError, NoQuorum
-
-T = TypeVar("T")
-
+from polity_cli.system.clock import Deadline
+from polity_cli.voter.ledger import Ledger
 
 _LIST_S = 2.0
 """How long a user who cannot read the ledger waits for the names of all roles."""
 
 
-class RoleNames(LocalNode):
-    """A node that knows the names of the polity's roles."""
+class RoleNames:
+    """Maps the names that people type to the names that the voters know. `node` is this node's name."""
 
-    def roles(self, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> tuple[str, ...]:
+    def __init__(
+        self, voters: Broadcaster, records: ElectorateRecords, ledger: Ledger | None, node: str
+    ) -> None:
+        self._voters = voters
+        self._records = records
+        self._ledger = ledger
+        self._node = node
+        self._names: dict[str, str] = {}
+        """Names as they were typed, and as the voters know them."""
+        self._elected: dict[str, str] = {}
+        """For a name that nodes have held in two forms: the form that is held, and the form for elections."""
+
+    def all(self, deadline: Deadline) -> tuple[str, ...]:
         """Return every role that was ever decided, in byte order."""
-        return self._query(
-            lambda electorate, left_s: self.operations.list_roles(electorate, timeout_s=left_s), timeout_s
-        )
+        electorate = self._records.require(deadline)
+        roles = queries.list_roles(self._voters, electorate, deadline=deadline)
+        self._records.follow(electorate)
+        return roles
 
-    def tenure_of(self, name: str, *, timeout_s: float = DEFAULT_TIMEOUT_S, retry: bool = False) -> Tenure:
-        """Return the tenure of a role that the voters have listed under exactly this name.
-
-        Raises the errors of a query.
-        """
-        order = Order(Purpose.QUERY, name, self.node, self.operations.rng.id(), retry=retry)
-        return self._query(
-            lambda electorate, left_s: answered(
-                name, self.operations.run(order, electorate, local=None, timeout_s=left_s), electorate
-            ),
-            timeout_s,
-        )
+    def for_elections(self, name: str) -> str:
+        """Return the form of `name` that elections use. It differs only if nodes have held two forms."""
+        return self._elected.get(name, name)
 
     def name_of(
         self,
@@ -68,7 +71,7 @@ class RoleNames(LocalNode):
         *,
         holder: str | None = None,
         forgets: bool = False,
-        timeout_s: float = DEFAULT_TIMEOUT_S,
+        deadline: Deadline,
     ) -> str:
         """Return the name under which the voters know a role: `role`, or another form of the same name.
 
@@ -80,7 +83,7 @@ class RoleNames(LocalNode):
             return role
         if role in self._names:
             return self._names[role]
-        tenures = self._forms(role, deadline_of(timeout_s))
+        tenures = self._forms(role, deadline)
         name = current_form(tenures, holder=holder, forgets=forgets)
         if name is None:
             name = composed(check_visible(role, "role name"))
@@ -91,50 +94,43 @@ class RoleNames(LocalNode):
         return name
 
     def remember_name(self, role: str, name: str) -> None:
-        """Note under which name the voters know a role, so that they are not asked."""
+        """Record the name under which the voters know a role, which saves asking them."""
         self._names |= {role: name, name: name}
 
-    def _forms(self, role: str, deadline: float) -> dict[str, Tenure]:
+    def _forms(self, role: str, deadline: Deadline) -> dict[str, Tenure]:
         """Return the forms of the role's name that nodes have held; the first one is for elections."""
-        electorate = self._known_electorate(left(deadline))
+        electorate = self._records.find(deadline)
         if electorate is None:
             return {}
         found: list[str] = []
         for start in starts_of(role):
-            found += self.operations.list_roles(electorate, beyond_ascii=start, timeout_s=left(deadline))
+            found += queries.list_roles(self._voters, electorate, beyond_ascii=start, deadline=deadline)
         forms = forms_of(role, found)
         if forms == [composed(role)] and invisible_in(role) is None:
             return {}  # there is no other name to choose from
-        tenures = {form: self.tenure_of(form, timeout_s=left(deadline)) for form in forms}
+        tenures = {form: self._tenure_of(form, deadline) for form in forms}
         # A name that was only asked for does not count: other voters may not know it.
         return {form: tenure for form, tenure in tenures.items() if tenure.term}
 
-    def _node_named(self, name: str) -> str:
-        """Return a node's name as Serf has it, although it was typed in another form or case."""
-        if name == self.node:
-            return name
-        names = [node.name for node in self.members()]
-        known = known_as(name, names)
-        return known if known in names else check_visible(name, "node name")
+    def _tenure_of(self, name: str, deadline: Deadline) -> Tenure:
+        electorate = self._records.require(deadline)
+        order = Order(Purpose.QUERY, name, self._node, self._voters.rng.id())
+        outcome = run_operation(self._voters, order, electorate, local=None, deadline=deadline)
+        tenure = answered(name, outcome, electorate)
+        self._records.follow(electorate)
+        return tenure
 
-    def on_meant_role(
-        self, role: str, operation: Callable[[str], Outcome], *, timeout_s: float = DEFAULT_TIMEOUT_S
-    ) -> tuple[str, Outcome]:
-        """Run an operation on a role that a person has named; return the role's own name and the outcome.
+    def meant_instead(self, role: str, outcome: Outcome, deadline: Deadline) -> str | None:
+        """Return the role that a person probably meant, if an operation on `role` found that name unused.
 
-        If no role is in use under that name, this runs the operation on the one that looks like it. So
-        programs that know the name of their role do without this.
+        Programs that know the exact name of their role need not call this.
         """
-        deadline = deadline_of(timeout_s)
-        outcome = operation(role)
         found_none = outcome.verdict in (Verdict.ANSWER, Verdict.VACANT)
         if found_none and outcome.tenure is not None and outcome.tenure.is_unused:
-            other = self._look_alike(role, deadline)
-            if other is not None:
-                return other, operation(other)
-        return role, outcome
+            return self._look_alike(role, deadline)
+        return None
 
-    def _look_alike(self, role: str, deadline: float) -> str | None:
+    def _look_alike(self, role: str, deadline: Deadline) -> str | None:
         """Return the role in use that looks like `role`, as far as this node can find it quickly.
 
         Raises BadInput if there are several.
@@ -142,27 +138,27 @@ class RoleNames(LocalNode):
         if invisible_in(role) is not None:
             return None  # a name with such a character was copied from a list of the roles
         known: Collection[str] = ()
-        if self.ledger is not None:
-            known = self.ledger.roles_beyond_ascii()
+        if self._ledger is not None:
+            known = self._ledger.roles_beyond_ascii()
         else:
             with suppress(NoQuorum):  # with hooks alone, a long list takes many seconds
-                known = self.roles(timeout_s=min(_LIST_S, left(deadline)))
-        return only_look_alike(role, known, lambda name: self.tenure_of(name, timeout_s=left(deadline)))
+                known = self.all(deadline.within(_LIST_S))
+        return only_look_alike(role, known, lambda name: self._tenure_of(name, deadline))
 
-    def _check_new(self, role: str, deadline: float) -> None:
-        """Raise BadInput if an election for `role` would create it, but another role is probably meant.
+    def check_new(self, role: str, deadline: Deadline) -> None:
+        """Raise BadInput if an election would create `role`, although another role is probably meant.
 
         The voters are asked only if the name is in quotes, or if this node's own ledger has a role that looks
         like it. Otherwise the first election for each role would take longer.
         """
-        ledger = self.ledger
+        ledger = self._ledger
         if ledger is not None and not ledger.register(role).tenure.is_unused:
             return
         has_twin = ledger is not None and bool(look_alikes(role, ledger.roles_beyond_ascii()))
         if not (is_quoted(role) or has_twin):
             return
-        is_founded = self._known_electorate(left(deadline)) is not None
-        if is_founded and not self.tenure_of(role, timeout_s=left(deadline)).is_unused:
+        is_founded = self._records.find(deadline) is not None
+        if is_founded and not self._tenure_of(role, deadline).is_unused:
             return
         if is_quoted(role):
             raise BadInput(
@@ -178,26 +174,18 @@ class RoleNames(LocalNode):
             )
 
     def note_on_case(self, role: str, won: Tenure) -> str:
-        """Return a note if this tenure made a new role, and the name of another one differs only in case.
+        """Return a note if this tenure created a role whose name differs from another role's only in case.
 
         Such a name is valid, so an election does not fail for it.
         """
-        if self.ledger is None or won.term != 1:
+        if self._ledger is None or won.term != 1:
             return ""
         name = composed(role)
         with suppress(LedgerError):  # the role is won all the same
-            for other in map(composed, self.ledger.roles(limit=-1)):
+            for other in map(composed, self._ledger.roles(limit=-1)):
                 if other != name and other.lower() == name.lower():
                     return f"{role} is a new role beside {other}, because case matters in names"
         return ""
-
-    def _query(self, ask: Callable[[Electorate, float], T], timeout_s: float) -> T:
-        """Call `ask` with the electorate and the time left. Adopts a newer electorate that it meets."""
-        deadline = deadline_of(timeout_s)
-        electorate = self.electorate(timeout_s=timeout_s)
-        answer = ask(electorate, left(deadline))
-        self._adopt_newer(electorate)
-        return answer
 
 
 def answered(role: str, outcome: Outcome, electorate: Electorate) -> Tenure:

@@ -1,28 +1,48 @@
 """A user's access to a polity through the local Serf agent: elections, queries and everything else on roles.
 
-A session finds out what an operation needs, which is the electorate and what this node's own ledger
-remembers, and runs it to its outcome. The library's `Polity` adds futures, and the commands add exit codes.
+A session gathers what an operation needs (the electorate, the role's stored name, a hint from this node's
+ledger) and runs the operation to its outcome. The library adds futures, and the commands add exit codes.
 """
 
-from collections.abc import Callable, Collection
+import os
+import threading
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
+from typing import Self
 
-from polity_cli.client.broadcast import deadline_of, left
-from polity_cli.client.node import DEFAULT_TIMEOUT_S
+from polity_cli.client import queries
+from polity_cli.client.broadcast import Broadcaster, Watch
+from polity_cli.client.local import node_name
+from polity_cli.client.operations import run_operation
+from polity_cli.client.records import ElectorateRecords
 from polity_cli.client.role_names import RoleNames, answered
+from polity_cli.config.paths import file_of
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry
-from polity_cli.consensus.messages import Lease, Register
+from polity_cli.consensus.messages import NO_POLITY, Lease, Register
+from polity_cli.consensus.names import known_as
 from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict
+from polity_cli.consensus.rollback import NO_CHECK, Source
 from polity_cli.consensus.slot import NO_SLOT, check_slot
 from polity_cli.consensus.tenure import (
     MAX_NODE_BYTES,
     Tenure,
     check_name,
+    check_visible,
     forgetting_claim,
     usable_reason,
 )
-from polity_cli.errors import BadInput
+from polity_cli.errors import BadInput, LedgerError
+from polity_cli.serf.client import SerfClient
+from polity_cli.system.clock import Deadline
+from polity_cli.transport import outcomes
+from polity_cli.transport.direct import connect
+from polity_cli.transport.port import Node
+from polity_cli.voter.ledger import Ledger, ledger_path
+from polity_cli.voter.schema import DiskFull
 
+DEFAULT_TIMEOUT_S = 15.0
+_SAVE_TIMEOUT_S = 0.5
 TENURES = 20
 """The default length of a role's log."""
 _FEW_NAMES = 10
@@ -30,19 +50,106 @@ _LISTED = 10
 """A list of all roles takes as long as reading a tenth of them one by one."""
 
 
-class Session(RoleNames):
+class Session:
     """Operations on the roles of a polity. Not to be shared between threads; close it, or use `with`.
 
-    Every operation raises BadInput for invalid names and limits, SerfError if the agent fails, Unfit if this
-    node or the electorate has a problem, and NoQuorum if too few voters answer. If there is no polity, an
-    election founds one, and `founded` is its record.
+    Every operation raises BadInput for invalid names, SerfError if the Serf agent fails, NotFounded if there
+    is no polity, Unfit if this node or the electorate has another problem, and NoQuorum if too few voters
+    answer. Without a `deadline`, an operation may take DEFAULT_TIMEOUT_S.
+
+    `ledger` is None if this node has no ledger that this user can write. `founded` is the first record of the
+    polity if this session founded it. If an `electorate` is given, the session stays with that polity.
     """
+
+    def __init__(
+        self,
+        serf: SerfClient,
+        *,
+        namespace: str,
+        state_dir: str,
+        electorate: Electorate | None = None,
+        watch: Watch = lambda event: None,
+        should_stop: Callable[[], bool] = lambda: False,
+    ) -> None:
+        self.serf = serf
+        self.namespace = namespace
+        self.node = node_name(serf)
+        self.founded: Electorate | None = None
+        counts = file_of(state_dir, namespace, self.node, "counts")
+        self._counts_socket = counts if os.path.exists(counts) else None
+        self.ledger = _open_ledger(ledger_path(state_dir, namespace, self.node), self.node)
+        self._network = connect(serf, namespace, file_of(state_dir, namespace, self.node, "socket"))
+        try:
+            serials = None if self.ledger is None else self.ledger.known_serials()
+            self.voters = Broadcaster(self._network, watch=watch, should_stop=should_stop, remembered=serials)
+            self._network.serial_entries = self.voters.rollbacks.serial_entries
+            self.records = ElectorateRecords(self.voters, self.ledger, electorate)
+            self.names = RoleNames(self.voters, self.records, self.ledger, self.node)
+        except BaseException:
+            self.close()  # a long-running process retries, and must not leak descriptors
+            raise
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        self._network.close()
+        if self.ledger is not None:
+            self.ledger.close()
+
+    @property
+    def undecodable_answers(self) -> int:
+        """The number of answers that could not be decoded, for example from another version of polity."""
+        return self._network.undecodable
+
+    @property
+    def rolled_back(self) -> tuple[str, ...]:
+        """The nodes whose voters were ignored because their ledgers were rolled back."""
+        return tuple(sorted(self.voters.rollbacks.found))
+
+    @property
+    def last_members(self) -> tuple[Node, ...]:
+        """The nodes as the last operation saw them."""
+        return self._network.last_members
+
+    def members(self) -> tuple[Node, ...]:
+        """The nodes that Serf knows now."""
+        return self._network.members()
+
+    def save_serials(self, *, in_background: bool = False) -> None:
+        """Save the serial numbers of other voters in this node's ledger, to detect rollbacks later.
+
+        This waits for the disk, so report the outcome first. It also works after `close`.
+        """
+        serials = self.voters.rollbacks.new_serials()
+        if self.ledger is None or not serials:
+            return
+        arguments = self.ledger.path, self.node, serials
+        if in_background:
+            threading.Thread(target=_save_serials, args=arguments, name="polity serials", daemon=True).start()
+        else:
+            _save_serials(*arguments)
+
+    def suppress_hook_checks(self) -> None:
+        """Keep hooks from checking the electorate, because the caller is about to change it."""
+        self._network.serial_entries = lambda: [NO_CHECK, *self.voters.rollbacks.serial_entries()]
+
+    def keep_to_own_polity(self) -> None:
+        """Ignore voters of another polity in the same Serf cluster, if this node belongs to a polity."""
+        self.voters.ignores_other_polities = self.ledger is not None and self.ledger.me().polity != NO_POLITY
+
+    def electorate(self, *, deadline: Deadline | None = None) -> Electorate:
+        """Return the current record of the electorate."""
+        return self.records.require(deadline or Deadline(DEFAULT_TIMEOUT_S))
 
     def elect(
         self,
         role: str,
         *,
-        timeout_s: float = DEFAULT_TIMEOUT_S,
+        deadline: Deadline | None = None,
         retry: bool = False,
         quorum_func: Callable[[int], int] | None = None,
         slot: str = NO_SLOT,
@@ -53,8 +160,8 @@ class Session(RoleNames):
 
         The verdict is WON, HELD, LOST, TAKEN, NO_QUORUM or UNKNOWN. `quorum_func` may ask for more votes than
         the electorate's rule. With a `slot`, the role is won only if the slot comes after all that were used;
-        HELD says nothing about the slot. This uses it, unless `spares_slot` leaves that to `use_slot`.
-        `reason` is shown in the log of the role.
+        HELD says nothing about the slot. Winning uses the slot, unless `spares_slot` leaves that to
+        `use_slot`. `reason` is shown in the log of the role.
         """
         if slot != NO_SLOT:
             check_slot(slot)
@@ -62,23 +169,21 @@ class Session(RoleNames):
             Purpose.ELECT,
             role,
             self.node,
-            self.operations.rng.id(),
+            self.voters.rng.id(),
             retry=retry,
             slot=slot,
             spares_slot=spares_slot,
             reason=reason,
         )
-        return self._run(order, timeout_s, quorum_func)
+        return self._run(order, deadline, quorum_func)
 
-    def use_slot(
-        self, role: str, tenure: Tenure, slot: str, *, timeout_s: float = DEFAULT_TIMEOUT_S
-    ) -> Outcome:
-        """Use a slot in the tenure that this process has won, just before its command begins.
+    def use_slot(self, role: str, tenure: Tenure, slot: str, *, deadline: Deadline | None = None) -> Outcome:
+        """Use a slot in the tenure that this process has won, just before its command starts.
 
         The verdict is USED, GUARD if the tenure is over, TAKEN, NO_QUORUM or UNKNOWN.
         """
         order = Order(Purpose.USE, role, self.node, tenure.claim, term=tenure.term, slot=check_slot(slot))
-        return self._run(order, timeout_s)
+        return self._run(order, deadline)
 
     def recall(
         self,
@@ -86,7 +191,7 @@ class Session(RoleNames):
         *,
         holder: str | None = None,
         term: int | None = None,
-        timeout_s: float = DEFAULT_TIMEOUT_S,
+        deadline: Deadline | None = None,
         retry: bool = False,
         released: bool = False,
         spares_slot: bool = False,
@@ -95,16 +200,16 @@ class Session(RoleNames):
     ) -> Outcome:
         """Make `role` vacant, but only if `holder` holds it and in `term`, if these are given.
 
-        `released` is for the holder itself, and says that its commands for the role have ended. `spares_slot`
-        is for the process that won the term, and says that none has begun, so that its slot is free. `final`
-        also ends earlier operations of this node whose outcome is unknown. The verdict is RECALLED, VACANT,
+        The holder sets `released` if its commands for the role have ended. The process that won the term sets
+        `spares_slot` if no command has started, which keeps the slot free. With `final`, earlier operations
+        of this node whose outcome is unknown can no longer take effect. The verdict is RECALLED, VACANT,
         GUARD, NO_QUORUM or UNKNOWN.
         """
         order = Order(
             Purpose.RECALL,
             role,
             self.node,
-            self.operations.rng.id(),
+            self.voters.rng.id(),
             holder=holder,
             term=term,
             retry=retry,
@@ -113,7 +218,7 @@ class Session(RoleNames):
             final=final,
             reason=reason,
         )
-        return self._run(order, timeout_s)
+        return self._run(order, deadline)
 
     def transfer(
         self,
@@ -122,7 +227,7 @@ class Session(RoleNames):
         *,
         holder: str | None = None,
         term: int | None = None,
-        timeout_s: float = DEFAULT_TIMEOUT_S,
+        deadline: Deadline | None = None,
         retry: bool = False,
         anew: bool = False,
         reason: str = "",
@@ -144,7 +249,7 @@ class Session(RoleNames):
             Purpose.TRANSFER,
             role,
             self.node,
-            self.operations.rng.id(),
+            self.voters.rng.id(),
             holder=holder,
             term=term,
             retry=retry,
@@ -152,68 +257,79 @@ class Session(RoleNames):
             anew=anew,
             reason=reason,
         )
-        return self._run(order, timeout_s)
+        return self._run(order, deadline)
 
     def forget(
-        self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S, retry: bool = False, reason: str = ""
+        self, role: str, *, deadline: Deadline | None = None, retry: bool = False, reason: str = ""
     ) -> Outcome:
-        """Remove a vacant `role` from the lists. If the name comes back, its terms continue above these.
+        """Remove a vacant `role` from the lists. If the name is used again, its terms continue to rise.
 
         The verdict is FORGOTTEN, VACANT (there is no such role), GUARD (a node holds it), NO_QUORUM or
         UNKNOWN.
         """
-        claim = forgetting_claim(self.operations.rng.id())
+        claim = forgetting_claim(self.voters.rng.id())
         order = Order(Purpose.FORGET, role, self.node, claim, retry=retry, reason=reason or "forgotten")
-        return self._run(order, timeout_s)
+        return self._run(order, deadline)
 
-    def who(self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S, retry: bool = False) -> Outcome:
+    def who(self, role: str, *, deadline: Deadline | None = None, retry: bool = False) -> Outcome:
         """Find out the tenure of `role` from a quorum. The verdict is ANSWER or NO_QUORUM."""
-        order = Order(Purpose.QUERY, role, self.node, self.operations.rng.id(), retry=retry)
-        return self._run(order, timeout_s)
+        order = Order(Purpose.QUERY, role, self.node, self.voters.rng.id(), retry=retry)
+        return self._run(order, deadline)
 
     def who_is_meant(
-        self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S, retry: bool = False
+        self, role: str, *, deadline: Deadline | None = None, retry: bool = False
     ) -> tuple[str, Outcome]:
-        """Like `who`, for the role that a person means; return also the name that the voters know."""
-        deadline = deadline_of(timeout_s)
-        return self.on_meant_role(
-            self.name_of(role, timeout_s=timeout_s),
-            lambda name: self.who(name, timeout_s=left(deadline), retry=retry),
-            timeout_s=timeout_s,
-        )
+        """Like `who`, for the role that a person means. Also returns the name that the voters know."""
+        deadline = deadline or Deadline(DEFAULT_TIMEOUT_S)
+        name = self.names.name_of(role, deadline=deadline)
+        outcome = self.who(name, deadline=deadline, retry=retry)
+        if other := self.names.meant_instead(name, outcome, deadline):
+            return other, self.who(other, deadline=deadline, retry=retry)
+        return name, outcome
+
+    def roles(self, *, deadline: Deadline | None = None) -> tuple[str, ...]:
+        """Return every role that was ever decided, in byte order."""
+        return self.names.all(deadline or Deadline(DEFAULT_TIMEOUT_S))
+
+    def tenure_of(self, name: str, *, deadline: Deadline | None = None, retry: bool = False) -> Tenure:
+        """Return the tenure of a role that the voters have listed under exactly this name.
+
+        Raises the errors of a query.
+        """
+        order = Order(Purpose.QUERY, name, self.node, self.voters.rng.id(), retry=retry)
+        outcome = self._run_exactly(order, deadline or Deadline(DEFAULT_TIMEOUT_S))
+        return answered(name, outcome, self.electorate())
 
     def holders(
         self,
         roles: Collection[str] | None = None,
         *,
-        timeout_s: float = DEFAULT_TIMEOUT_S,
+        deadline: Deadline | None = None,
         retry: bool = False,
     ) -> dict[str, Tenure]:
         """Return the current tenures of these roles, or of every role, in byte order.
 
-        They have the names that the voters know, however a person has typed them. Raises the errors of a
+        The keys are the names that the voters know, however `roles` spells them. Raises the errors of a
         query.
         """
-        deadline = deadline_of(timeout_s)
+        deadline = deadline or Deadline(DEFAULT_TIMEOUT_S)
         found: dict[str, Tenure] = {}
         listed = None
         # Not for few roles: finding out that voters of earlier versions make no lists takes seconds.
         if roles is None or (len(roles) > _FEW_NAMES and self.is_listing_quicker(len(roles))):
-            listed = self._query(
-                lambda electorate, left_s: self.operations.list_holders(electorate, timeout_s=left_s),
-                timeout_s,
-            )
+            with self._following(deadline) as electorate:
+                listed = queries.list_holders(self.voters, electorate, deadline=deadline)
         if roles is None:
-            found, names = ({}, self.roles(timeout_s=left(deadline))) if listed is None else listed
+            found, names = ({}, self.roles(deadline=deadline)) if listed is None else listed
             for name in names:
-                found[name] = self.tenure_of(name, timeout_s=left(deadline), retry=retry)
+                found[name] = self.tenure_of(name, deadline=deadline, retry=retry)
         for role in roles or ():
             # Other names may mean a role that is listed in another form.
             tenure = listed[0].get(role) if listed and role.isascii() else None
             if tenure is not None and not tenure.is_unused:
                 found[role] = tenure
                 continue
-            name, outcome = self.who_is_meant(role, timeout_s=left(deadline), retry=retry)
+            name, outcome = self.who_is_meant(role, deadline=deadline, retry=retry)
             found[name] = answered(name, outcome, self.electorate())
         return dict(sorted(found.items(), key=lambda item: item[0].encode()))
 
@@ -228,7 +344,7 @@ class Session(RoleNames):
         *,
         current: Tenure | None = None,
         limit: int = TENURES,
-        timeout_s: float = DEFAULT_TIMEOUT_S,
+        deadline: Deadline | None = None,
     ) -> list[HistoryEntry]:
         """Return the latest tenures of `role` that a quorum knows to be chosen, newest first.
 
@@ -237,83 +353,101 @@ class Session(RoleNames):
         Tenures may be missing if voters have forgotten them or were enrolled later; see
         `consensus/history.py`.
         """
-        deadline = deadline_of(timeout_s)
+        deadline = deadline or Deadline(DEFAULT_TIMEOUT_S)
         name = role
         if current is None:
-            name, outcome = self.who_is_meant(role, timeout_s=timeout_s)
+            name, outcome = self.who_is_meant(role, deadline=deadline)
             current = outcome.tenure
-        return self._query(
-            lambda electorate, left_s: self.operations.list_tenures(
-                electorate, name, current=current, limit=limit, timeout_s=left_s
-            ),
-            left(deadline),
-        )
+        with self._following(deadline) as electorate:
+            return queries.list_tenures(
+                self.voters, electorate, name, current=current, limit=limit, deadline=deadline
+            )
 
-    def ended(self, role: str, node: str, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> int | None:
+    def ended(self, role: str, node: str, *, deadline: Deadline) -> int | None:
         """Return the term in which a command for `role` last ended on `node`.
 
-        0 if none has ended there, and None if its voter does not answer.
+        Returns 0 if no command has ended there, and None if that node's voter does not answer.
         """
-        polity = self.electorate(timeout_s=timeout_s).polity
-        role = self.name_of(role, timeout_s=timeout_s)
-        return self.operations.ask_end(role, node, polity=polity, timeout_s=timeout_s)
+        polity = self.electorate(deadline=deadline).polity
+        role = self.names.name_of(role, deadline=deadline)
+        return queries.ask_end(self.voters, role, node, polity=polity, deadline=deadline)
 
-    def renew(self, role: str, term: int, lasts_s: int, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> None:
-        """Tell a quorum that a command may run for `role` here, in `term`, for `lasts_s` from now on."""
-        role = self.name_of(role, timeout_s=timeout_s)
-        self._query(
-            lambda electorate, left_s: self.operations.renew(
-                electorate, role, self.node, term, lasts_s, timeout_s=left_s
-            ),
-            timeout_s,
-        )
+    def renew(self, role: str, term: int, lasts_s: int, *, deadline: Deadline) -> None:
+        """Record with a quorum that a command may run for `role` here, in `term`, for the next `lasts_s`."""
+        role = self.names.name_of(role, deadline=deadline)
+        with self._following(deadline) as electorate:
+            queries.renew(self.voters, electorate, role, self.node, term, lasts_s, deadline=deadline)
 
-    def leases(self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> list[Lease]:
+    def leases(self, role: str, *, deadline: Deadline) -> list[Lease]:
         """Return the latest lease of `role` that each voter of a quorum knows."""
-        role = self.name_of(role, timeout_s=timeout_s)
-        return self._query(
-            lambda electorate, left_s: self.operations.leases(electorate, role, timeout_s=left_s), timeout_s
-        )
+        role = self.names.name_of(role, deadline=deadline)
+        with self._following(deadline) as electorate:
+            return queries.leases(self.voters, electorate, role, deadline=deadline)
+
+    @contextmanager
+    def _following(self, deadline: Deadline) -> Iterator[Electorate]:
+        """Yield the electorate for a query, and afterwards adopt any newer record that the query has seen."""
+        electorate = self.records.require(deadline)
+        yield electorate
+        self.records.follow(electorate)
+
+    def _node_named(self, name: str) -> str:
+        """Return a node's name as Serf has it, although it was typed in another form or case."""
+        if name == self.node:
+            return name
+        names = [node.name for node in self.members()]
+        known = known_as(name, names)
+        return known if known in names else check_visible(name, "node name")
 
     def _run(
-        self, order: Order, timeout_s: float, quorum_func: Callable[[int], int] | None = None
+        self, order: Order, deadline: Deadline | None, quorum_func: Callable[[int], int] | None = None
     ) -> Outcome:
-        deadline = deadline_of(timeout_s)
+        """Run an order whose role and holder are spelt as a user typed them."""
+        deadline = deadline or Deadline(DEFAULT_TIMEOUT_S)
         if order.holder is not None:
             order = order._replace(holder=self._node_named(order.holder))
         forgets = order.purpose is Purpose.FORGET
-        role = self.name_of(order.role, holder=order.holder, forgets=forgets, timeout_s=timeout_s)
-        if order.purpose is Purpose.ELECT and self._elected.get(role, role) != role:
+        role = self.names.name_of(order.role, holder=order.holder, forgets=forgets, deadline=deadline)
+        if order.purpose is Purpose.ELECT and self.names.for_elections(role) != role:
             # Nobody is elected while a node still holds the other form of the name.
-            outcome = self.who(role, timeout_s=left(deadline))
+            outcome = self.who(role, deadline=deadline)
             if outcome.tenure is None:
                 return outcome
             if outcome.tenure.holder is not None:
                 is_own = outcome.tenure.holder == self.node
                 return outcome._replace(verdict=Verdict.HELD if is_own else Verdict.LOST)
-            role = self._elected[role]
+            role = self.names.for_elections(role)
         order = order._replace(role=role, reason=usable_reason(order.reason))
         if order.purpose is Purpose.ELECT:
-            self._check_new(role, deadline)
-            electorate = self._known_electorate(timeout_s) or self.found(timeout_s=left(deadline))[0]
-        else:
-            electorate = self.electorate(timeout_s=timeout_s)
-        wanted = None if quorum_func is None else _votes_by(quorum_func)
-        at_least = 0 if wanted is None else wanted(electorate)
-        population = max(roll.n for roll in electorate.rolls)
-        if at_least > population:
-            raise BadInput(
-                f"the quorum function asks for {at_least} of {population} votes",
-                hint="it may ask for more votes than the electorate's rule, but not for more than there are",
+            self.names.check_new(role, deadline)
+        return self._run_exactly(order, deadline, quorum_func)
+
+    def _run_exactly(
+        self, order: Order, deadline: Deadline, quorum_func: Callable[[int], int] | None = None
+    ) -> Outcome:
+        with self._following(deadline) as electorate:
+            wanted = None if quorum_func is None else _votes_by(quorum_func)
+            at_least = 0 if wanted is None else wanted(electorate)
+            population = max(roll.n for roll in electorate.rolls)
+            if at_least > population:
+                raise BadInput(
+                    f"the quorum function asks for {at_least} of {population} votes",
+                    hint="it may ask for more votes than the electorate's rule, but not for more than "
+                    "there are",
+                )
+            started_s = self.voters.clock()
+            outcome = run_operation(
+                self.voters,
+                order._replace(at_least=at_least),
+                electorate,
+                local=None if order.purpose is Purpose.QUERY else self._hint(order.role, electorate),
+                deadline=deadline,
+                at_least_of=wanted,
             )
-        outcome = self.operations.run(
-            order._replace(at_least=at_least),
-            electorate,
-            local=None if order.purpose is Purpose.QUERY else self._hint(order.role, electorate),
-            timeout_s=left(deadline),
-            at_least_of=wanted,
-        )
-        self._adopt_newer(electorate)
+        if self._counts_socket is not None:
+            outcomes.report(
+                self._counts_socket, order.purpose, outcome.verdict, self.voters.clock() - started_s
+            )
         return outcome
 
     def _hint(self, role: str, electorate: Electorate) -> Register | None:
@@ -331,3 +465,21 @@ class Session(RoleNames):
 
 def _votes_by(quorum_func: Callable[[int], int]) -> Callable[[Electorate], int]:
     return lambda electorate: max(quorum_func(roll.n) for roll in electorate.rolls)
+
+
+def _open_ledger(path: str, node: str) -> Ledger | None:
+    """Open this node's ledger if possible. Operations also work without it, with more round trips."""
+    if not os.access(path, os.R_OK | os.W_OK):
+        return None
+    try:
+        return Ledger.open_existing(path, node, one_thread=False)  # a pool lends a session to many threads
+    except DiskFull:
+        return None
+
+
+def _save_serials(path: str, node: str, serials: Mapping[Source, int]) -> None:
+    with suppress(LedgerError):  # without the serial numbers, only some rollbacks go undetected
+        ledger = Ledger.open_existing(path, node, busy_timeout_s=_SAVE_TIMEOUT_S)
+        if ledger is not None:
+            with closing(ledger):
+                ledger.remember(serials)

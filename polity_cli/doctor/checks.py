@@ -6,9 +6,9 @@ A check is left out if it needs something that an earlier check found missing.
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 
+from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.connect import connect_to_agent
 from polity_cli.client.local import known_roles, node_name, tenure_in
-from polity_cli.client.operations import OperationRunner
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings, namespace_words
 from polity_cli.doctor.direct import check_direct
@@ -83,7 +83,7 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
                 remembered = ledger.known_serials()
         socket = file_of(settings.state_dir, settings.namespace, node, "socket")
         with closing(connect(serf, settings.namespace, socket)) as network:
-            operations = OperationRunner(network, remembered=remembered)
+            operations = Broadcaster(network, remembered=remembered)
             yield from check_electorate(operations, node, votes, other_voters(settings, node))
         if ledger is not None:
             with suppress(LedgerError):

@@ -2,16 +2,17 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from polity_cli.client.broadcast import two_polities
+from polity_cli.client import queries
+from polity_cli.client.broadcast import Broadcaster, two_polities
 from polity_cli.client.explain import gone_word, recall_words
 from polity_cli.client.local import known_roles
-from polity_cli.client.operations import OperationRunner
 from polity_cli.client.queries import NOBODY_ANSWERED
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY, Page
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
 from polity_cli.errors import PolityError
 from polity_cli.membership.advice import way_to_spare
+from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
 from polity_cli.voter.ledger import Ledger
 
@@ -26,14 +27,14 @@ _JOIN = (
 
 
 def check_electorate(
-    operations: OperationRunner, node: str, votes: bool, others: Mapping[str, bytes]
+    operations: Broadcaster, node: str, votes: bool, others: Mapping[str, bytes]
 ) -> Iterator[Finding]:
     """Findings about the electorate, and about the place of `node` in it if that node `votes`.
 
     `others` has the voters of ledgers on this node that belong to other nodes, by the names of those nodes.
     """
     try:
-        electorate = operations.learn_electorate(timeout_s=_TIMEOUT_S)
+        electorate = queries.learn_electorate(operations, deadline=Deadline(_TIMEOUT_S))
     except PolityError as error:
         alive = [m.name for m in operations.network.members() if m.votes and m.status == "alive"]
         advice = error.hint
@@ -57,7 +58,7 @@ def check_electorate(
         text = f"electorate {electorate.epoch} is changing: decisions need a quorum of the old and new voters"
         yield Finding("electorate", WARN, text, "`polity voters sync` on any node completes the change")
     tagged = {m.name for m in members if m.votes and m.status == "alive"}
-    present = operations.roll_call(timeout_s=_TIMEOUT_S, enough=tagged.issubset)
+    present = queries.roll_call(operations, deadline=Deadline(_TIMEOUT_S), enough=tagged.issubset)
     has_quorum = _spare(electorate, present) >= 0
     rolled_back = operations.rollbacks.found
     yield _check_quorum(electorate, present, status)

@@ -33,7 +33,6 @@ def manage_roles(state_dir: str, namespace: str, event: str) -> int:
     service = FailoverService(
         load(state_dir=state_dir, namespace=namespace),
         wait=stop_signal.wait,
-        log=lambda text: log(text, is_error=False),
         is_settled=event in ("member-failed", "member-leave"),
     )
     service.run_after_event()

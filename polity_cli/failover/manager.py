@@ -29,8 +29,8 @@ from polity_cli.failover.fitness import FitnessCheck
 from polity_cli.failover.policy import Action, Observation, RoleView, State
 from polity_cli.failover.schedule import QuerySchedule
 from polity_cli.serf.client import SerfClient
-from polity_cli.system.clock import boottime_s
-from polity_cli.system.log import should_log
+from polity_cli.system.clock import Deadline, boottime_s
+from polity_cli.system.log import logger, should_log
 from polity_cli.wire import electorate_codec
 
 _POLL_S = 0.25
@@ -53,15 +53,12 @@ _SYNC_S = 30.0
 class FailoverManager:
     """Manages the configured roles of one node. `FailoverService` runs it and describes the arguments."""
 
-    def __init__(
-        self, settings: Settings, wait: Callable[[float], bool], log: Callable[[str], None], is_settled: bool
-    ) -> None:
+    def __init__(self, settings: Settings, wait: Callable[[float], bool], is_settled: bool) -> None:
         self._settings = settings
         self._policies = {
             policy.role: policy for policy in settings.roles if policy.candidate or policy.recall
         }
         self._wait = wait
-        self._log = log
         self._polity = NO_POLITY
         self._views: dict[str, RoleView] = {}
         self._decided: dict[str, Tenure] = {}
@@ -121,7 +118,7 @@ class FailoverManager:
                         break
                     self._wait(pause_s)
             finally:
-                session.remember_later()()
+                session.save_serials()
         return False
 
     def _session(self, serf: SerfClient) -> Session:
@@ -132,7 +129,7 @@ class FailoverManager:
             should_stop=lambda: self._wait(0.0),
         )
         # Voters of another polity in the same Serf cluster must not prevent a take-over in this one.
-        session.operations.passes_over_others = True
+        session.voters.ignores_other_polities = True
         return session
 
     def _step(self, serf: SerfClient, session: Session) -> float:
@@ -214,9 +211,9 @@ class FailoverManager:
         holder = f"{view.tenure.holder} holds it (term {view.tenure.term})"
         if view.state in absent and not was_absent and policy.recall:
             why = f"{holder} and is {status or 'not listed'} in Serf"
-            self._log(f"{role}: {why}; loses it in {policy.takeover_delay:g} s unless it comes back")
+            logger.warning(f"{role}: {why}; loses it in {policy.takeover_delay:g} s unless it comes back")
         elif was_absent and view.state is State.HELD and policy.recall:
-            self._log(f"{role}: {holder} and is back; nothing is done")
+            logger.warning(f"{role}: {holder} and is back; nothing is done")
 
     def _read_members(self, session: Session) -> frozenset[str]:
         """Return the nodes that Serf shows alive, and note if they do not include a quorum of the voters."""
@@ -244,10 +241,10 @@ class FailoverManager:
         self._forget_check(role)
         if not problem:
             if self._unfit.pop(role, None):
-                self._log(f"{role}: this node is fit to take it again")
+                logger.warning(f"{role}: this node is fit to take it again")
             return True
         if self._unfit.get(role) != problem:
-            self._log(f"{role}: this node is not fit to take it: {problem}")
+            logger.warning(f"{role}: this node is not fit to take it: {problem}")
         self._unfit[role] = problem
         self._views[role] = self._views[role]._replace(retry_s=boottime_s() + _RETRY_S)
         return False
@@ -264,7 +261,7 @@ class FailoverManager:
         try:
             if action is Action.ELECT:
                 purpose = Purpose.ELECT
-                outcome = session.elect(role, timeout_s=_OPERATION_S, reason="succession")
+                outcome = session.elect(role, deadline=Deadline(_OPERATION_S), reason="succession")
             else:
                 purpose = Purpose.TRANSFER if policy.candidate else Purpose.RECALL
                 outcome = self._replace_holder(session, policy, view.tenure)
@@ -278,7 +275,7 @@ class FailoverManager:
             self._views[role] = rules.back_off(view, boottime_s())
             failures = view.failures + 1
             if should_log(failures):
-                self._log(f"{role}: not taken over ({failures} failures in a row): {error}")
+                logger.warning(f"{role}: not taken over ({failures} failures in a row): {error}")
 
     def _replace_holder(self, session: Session, policy: FailoverPolicy, old: Tenure) -> Outcome:
         """Transfer the role to this node if it is a candidate; otherwise recall it for the candidates."""
@@ -289,11 +286,11 @@ class FailoverManager:
                 session.node,
                 holder=old.holder,
                 term=old.term,
-                timeout_s=_OPERATION_S,
+                deadline=Deadline(_OPERATION_S),
                 reason=reason,
             )
         return session.recall(
-            policy.role, holder=old.holder, term=old.term, timeout_s=_OPERATION_S, reason=reason
+            policy.role, holder=old.holder, term=old.term, deadline=Deadline(_OPERATION_S), reason=reason
         )
 
     def _log_outcome(self, node: str, role: str, outcome: Outcome, old: Tenure) -> None:
@@ -301,11 +298,11 @@ class FailoverManager:
         holds = f"{role}: {node} holds it (term {outcome.tenure.term})"
         match outcome.verdict:
             case Verdict.WON | Verdict.HELD:
-                self._log(holds)
+                logger.warning(holds)
             case Verdict.TRANSFERRED:
-                self._log(f"{holds}, taken over from {old.holder}, which is gone")
+                logger.warning(f"{holds}, taken over from {old.holder}, which is gone")
             case Verdict.RECALLED:
-                self._log(f"{role}: recalled from {old.holder}, which is gone (term {old.term})")
+                logger.warning(f"{role}: recalled from {old.holder}, which is gone (term {old.term})")
 
     def _query(self, session: Session, role: str) -> None:
         """Ask a quorum who holds the role, which also updates the local voter. Raises NotFounded."""
@@ -313,7 +310,7 @@ class FailoverManager:
         tenure = None
         try:
             with suppress(NoQuorum, SerfError):
-                tenure = session.who(role, timeout_s=_QUERY_S).tenure
+                tenure = session.who(role, deadline=Deadline(_QUERY_S)).tenure
         except NotFounded:
             self.schedule.postpone(role, boottime_s())
             raise

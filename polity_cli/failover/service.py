@@ -12,7 +12,7 @@ from polity_cli.client.local import node_name
 from polity_cli.config.settings import Settings
 from polity_cli.errors import NotFounded, PolityError, SerfAuthError, SerfTimeout, SerfUnreachable
 from polity_cli.failover.manager import FailoverManager
-from polity_cli.system.log import should_log
+from polity_cli.system.log import logger, should_log
 from polity_cli.voter.run_locks import RunLock, lock_failover
 
 _RETRY_S = 2.0
@@ -38,13 +38,11 @@ class FailoverService:
         settings: Settings,
         *,
         wait: Callable[[float], bool],
-        log: Callable[[str], None],
         is_settled: bool = False,
     ) -> None:
         self._settings = settings
         self._wait = wait
-        self._log = log
-        self._manager = FailoverManager(settings, wait, log, is_settled)
+        self._manager = FailoverManager(settings, wait, is_settled)
         self._lock: RunLock | None = None
         self._failures = 0
 
@@ -121,4 +119,4 @@ class FailoverService:
         self._manager.serf_failed()
         self._failures += 1
         if should_log(self._failures):
-            self._log(f"cannot manage the roles ({self._failures} failures in a row): {error}")
+            logger.warning(f"cannot manage the roles ({self._failures} failures in a row): {error}")

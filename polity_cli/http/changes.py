@@ -16,7 +16,7 @@ from polity_cli.consensus.history import HistoryEntry, merged
 from polity_cli.consensus.tenure import MAX_TERM, Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.run.slots import SlotRun, slot_runs
-from polity_cli.system.clock import utc
+from polity_cli.system.clock import Deadline, utc
 
 MAX_CHANGES = 20
 CHANGES_OF_ROLE = 5
@@ -124,7 +124,7 @@ class Changes:
         while self._to_ask and monotonic() < until_s:
             role, tenure = next(iter(self._to_ask.items()))
             try:
-                log = session.tenures(role, current=tenure, limit=_TENURES, timeout_s=_ANSWER_S)
+                log = session.tenures(role, current=tenure, limit=_TENURES, deadline=Deadline(_ANSWER_S))
             except NoQuorum:
                 return  # the next update asks again
             del self._to_ask[role]

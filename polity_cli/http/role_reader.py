@@ -20,7 +20,7 @@ from polity_cli.errors import BadInput, LedgerError, NoQuorum
 from polity_cli.http.future import Future
 from polity_cli.http.holding import Known, updated
 from polity_cli.http.memory import Memory
-from polity_cli.system.clock import boottime_s, utc
+from polity_cli.system.clock import Deadline, boottime_s, utc
 from polity_cli.system.log import logger, should_log
 
 _TIMEOUT_S = 1.5
@@ -104,7 +104,7 @@ class RoleReader:
                         self._read(session, batch)
                         self._end(batch)
                         batch = self._take(max(0.0, expires_s - monotonic()))
-                    session.remember_later()()
+                    session.save_serials()
             except Exception as error:  # noqa: BLE001 - nothing else would report it, and clients wait
                 self._fail(error)
                 if batch is not None:
@@ -156,7 +156,7 @@ class RoleReader:
         if monotonic() < self._no_list_until_s or not session.is_listing_quicker(len(roles)):
             return {roles[0]: _tenure(session, roles[0])}
         try:
-            listed = session.holders(timeout_s=_TIMEOUT_S)
+            listed = session.holders(deadline=Deadline(_TIMEOUT_S))
         except NoQuorum:
             _tenure(session, roles[0], _PROBE_S)  # raises if there really is no quorum
             self._no_list_until_s = monotonic() + _NO_LIST_S
@@ -187,7 +187,7 @@ class RoleReader:
 def _tenure(session: Session, role: str, timeout_s: float = _TIMEOUT_S) -> Tenure:
     """Return the tenure of a role as a quorum knows it. Raises the errors of a query."""
     try:
-        (tenure,) = session.holders([role], timeout_s=timeout_s).values()
+        (tenure,) = session.holders([role], deadline=Deadline(timeout_s)).values()
         return tenure
     except BadInput:  # no node has held a role of that name, nor can any
         return VACANT
@@ -208,5 +208,7 @@ def _date(session: Session, role: str, tenure: Tenure) -> str | None:
     # The voters know the role by this name if the ledger has the tenure under it. That saves a query.
     is_named = session.ledger is not None and session.ledger.register(role).tenure == tenure
     current = tenure if is_named else None
-    entries = session.tenures(role, current=current, limit=1, timeout_s=_TIMEOUT_S) if tenure.term else []
+    entries = (
+        session.tenures(role, current=current, limit=1, deadline=Deadline(_TIMEOUT_S)) if tenure.term else []
+    )
     return next((utc(entry.at) for entry in entries if entry.term == tenure.term), None)

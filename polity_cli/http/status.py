@@ -19,7 +19,7 @@ from polity_cli.errors import NoQuorum, PolityError, TwoPolities
 from polity_cli.http.changes import Changes
 from polity_cli.membership.advice import summary
 from polity_cli.membership.voters import voter_list
-from polity_cli.system.clock import utc
+from polity_cli.system.clock import Deadline, utc
 
 _FRESH_S = 2.0
 _STALE_S = 14.0
@@ -82,7 +82,7 @@ class Status:
                 self._node = session.node
                 limit_s = _ROLES_S
                 try:
-                    electorate = summary(voter_list(session, timeout_s=_VOTERS_S))
+                    electorate = summary(voter_list(session, deadline=Deadline(_VOTERS_S)))
                     if electorate["has_quorum"]:
                         limit_s = _ONCE_ROLES_S if self._is_once else _MANY_ROLES_S
                 except TwoPolities as failure:  # this node's own polity may still tell its roles
@@ -108,12 +108,12 @@ class Status:
 
         If no quorum has answered since this process began, take what this node's ledger remembers.
         """
-        polity = session.electorate(timeout_s=_ROLES_S).polity
+        polity = session.electorate(deadline=Deadline(_ROLES_S)).polity
         if polity != self._polity:  # its terms have nothing to do with those of another one
             self._polity, self._confirmed_at = polity, None
             self._roles, self._changes = [], Changes(is_once=self._is_once)
         try:
-            tenures = session.holders(timeout_s=timeout_s)
+            tenures = session.holders(deadline=Deadline(timeout_s))
         except NoQuorum:
             if self._confirmed_at is None and session.ledger is not None:
                 ledger = session.ledger

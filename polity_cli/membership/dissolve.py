@@ -11,7 +11,7 @@ import os
 from time import gmtime, strftime
 from typing import NamedTuple
 
-from polity_cli.client.broadcast import deadline_of, left
+from polity_cli.client import queries
 from polity_cli.client.local import known_roles, tenure_in
 from polity_cli.client.session import Session
 from polity_cli.consensus.messages import NO_POLITY
@@ -19,6 +19,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import LedgerError, NoQuorum, Unfit
 from polity_cli.membership.rescue import reports_on
 from polity_cli.system import files
+from polity_cli.system.clock import Deadline
 from polity_cli.voter.backup import replace_voter
 
 _ROLL_CALL_S = 3.0
@@ -52,12 +53,11 @@ class Kept(NamedTuple):
     roles: str
 
 
-def take_inventory(session: Session, *, timeout_s: float) -> Inventory | None:
+def take_inventory(session: Session, *, deadline: Deadline) -> Inventory | None:
     """What this node would give up; None if it belongs to no polity. Raises Unfit if it has no ledger.
 
     The roles come from a quorum of the polity if there is one, the others from this node's ledger.
     """
-    deadline = deadline_of(timeout_s)
     if session.ledger is None:
         raise Unfit(
             f"{session.node} has no ledger that this user can write",
@@ -67,12 +67,12 @@ def take_inventory(session: Session, *, timeout_s: float) -> Inventory | None:
     me = session.ledger.me()
     if me.polity == NO_POLITY:
         return None
-    session.operations.passes_over_others = True
+    session.voters.ignores_other_polities = True
     tagged = {node.name for node in session.members() if node.votes and node.status == "alive"}
-    pages = session.operations.roll_call(timeout_s=min(timeout_s, _ROLL_CALL_S), enough=tagged.issubset)
+    pages = queries.roll_call(session.voters, deadline=deadline.within(_ROLL_CALL_S), enough=tagged.issubset)
     same = tuple(sorted(name for name, page in pages.items() if page.polity == me.polity))
     others = tuple(sorted(n for n, page in pages.items() if page.polity not in (me.polity, NO_POLITY)))
-    electorate = session.electorate(timeout_s=left(deadline))
+    electorate = session.electorate(deadline=deadline)
     present = {page.voter for name, page in pages.items() if electorate.node_of(page.voter) == name}
     has_quorum = electorate.polity == me.polity and electorate.is_quorum(frozenset(present))
     return Inventory(me.polity, me.epoch, _roles(session, deadline, ask=has_quorum), same, others)
@@ -126,15 +126,15 @@ def rows(inventory: Inventory) -> list[dict[str, object]]:
     ]
 
 
-def _roles(session: Session, deadline: float, *, ask: bool) -> tuple[RoleState, ...]:
+def _roles(session: Session, deadline: Deadline, *, ask: bool) -> tuple[RoleState, ...]:
     """All roles that ever had a holder, from this node's ledger and, with `ask`, from a quorum."""
     ledger = session.ledger
     assert ledger is not None
     cached = [RoleState(role, tenure_in(ledger, role), "ledger") for role in known_roles(ledger)]
     found = {state.role: state for state in cached if state.tenure.term}
     try:
-        for role in session.roles(timeout_s=left(deadline)) if ask else ():
-            tenure = session.tenure_of(role, timeout_s=left(deadline))
+        for role in session.roles(deadline=deadline) if ask else ():
+            tenure = session.tenure_of(role, deadline=deadline)
             found.pop(role, None)
             if tenure.term:
                 found[role] = RoleState(role, tenure, "quorum")

@@ -33,6 +33,8 @@ from polity_cli.membership import voters
 from polity_cli.membership.departures import has_left
 from polity_cli.membership.voters import VoterList
 from polity_cli.system import locks
+from polity_cli.system.clock import Deadline
+from polity_cli.system.log import logger
 from polity_cli.transport.port import Node
 from polity_cli.voter.departures import Departures
 
@@ -109,19 +111,18 @@ def reconcile(
     *,
     state_dir: str,
     wait: Callable[[float], bool],
-    log: Callable[[str], None],
     now_s: Callable[[], float] = time,
 ) -> bool:
     """Check once and change the electorate if it does not match; True if it was changed.
 
     `wait` waits for some seconds, and returns True if the caller wants to stop. Raises PolityError.
     """
-    electorate = session.electorate(timeout_s=_TIMEOUT_S)
+    electorate = session.electorate(deadline=Deadline(_TIMEOUT_S))
     enrolled = {e.node for e in electorate.voters}
     absences = _look(session, enrolled, state_dir, now_s())
     gone = _confirmed(session, absences, absences.over(limits, now_s()))
     found = _wait_for_turn(session, electorate, gone, wait)
-    return found is not None and _match(session, found, gone, log)
+    return found is not None and _match(session, found, gone)
 
 
 def _wait_for_turn(
@@ -132,9 +133,9 @@ def _wait_for_turn(
     while is_due(electorate, session.members(), session.node, voter, gone):
         if wait(_TURN_S * _turn(electorate, session) + _CHANGE_S * electorate.is_joint):
             break
-        newest = session.reread()  # another node may have changed it
+        newest = session.records.reread(session.electorate())  # another node may have changed it
         if newest.epoch == electorate.epoch:
-            found = voters.voter_list(session, timeout_s=_TIMEOUT_S)
+            found = voters.voter_list(session, deadline=Deadline(_TIMEOUT_S))
             newest = found.electorate
             if newest.epoch == electorate.epoch:
                 return found
@@ -142,7 +143,7 @@ def _wait_for_turn(
     return None
 
 
-def _match(session: Session, found: VoterList, gone: frozenset[str], log: Callable[[str], None]) -> bool:
+def _match(session: Session, found: VoterList, gone: frozenset[str]) -> bool:
     """Change the electorate to match the cluster; True if it was changed."""
     # If removing the absent nodes is not possible, the other changes may still be.
     for removed in (gone, frozenset()):
@@ -150,16 +151,18 @@ def _match(session: Session, found: VoterList, gone: frozenset[str], log: Callab
         try:
             plan = voters.plan(wish, found)
         except BadInput as error:
-            log(f"the electorate is not changed: {error}")
+            logger.warning(f"the electorate is not changed: {error}")
             continue
         if plan.is_empty:
             return False
         if plan.lacks and not found.electorate.is_joint:
-            log(f"the electorate is not changed until {plan.lacks} more of the new voters answer")
+            logger.warning(f"the electorate is not changed until {plan.lacks} more of the new voters answer")
             continue
-        changed = voters.carry_out(session, wish, found, timeout_s=_TIMEOUT_S)
+        changed = voters.carry_out(session, wish, found, deadline=Deadline(_TIMEOUT_S))
         names = ", ".join(e.node for e in changed.electorate.voters)
-        log(f"electorate {changed.electorate.epoch}: {names}; {len(changed.carried)} roles carried over")
+        logger.warning(
+            f"electorate {changed.electorate.epoch}: {names}; {len(changed.carried)} roles carried over"
+        )
         return changed.electorate != found.electorate
     return False
 
@@ -182,7 +185,6 @@ def reconcile_until_settled(
     *,
     state_dir: str,
     wait: Callable[[float], bool],
-    log: Callable[[str], None],
 ) -> bool:
     """Check, and again when the nodes that have left are absent for too long, unless they come back.
 
@@ -192,7 +194,7 @@ def reconcile_until_settled(
 
     def leavers() -> frozenset[str]:
         """The voters whose nodes have left and may still come back."""
-        voters = {e.node for e in session.reread().voters}
+        voters = {e.node for e in session.records.reread(session.electorate()).voters}
         now_s = time()
         return _look(session, voters, state_dir, now_s).may_return(limits, now_s) & voters
 
@@ -207,7 +209,7 @@ def reconcile_until_settled(
         polity = own_polity()
         while True:
             is_awaited = bool(leavers())
-            is_changed |= reconcile(session, limits, state_dir=state_dir, wait=wait, log=log)
+            is_changed |= reconcile(session, limits, state_dir=state_dir, wait=wait)
             if not is_awaited:
                 return is_changed
             while leavers():

@@ -8,8 +8,8 @@ change that is under way is completed first, and the wish is then applied to the
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
-from polity_cli.client.broadcast import deadline_of, left, two_polities
-from polity_cli.client.explain import blocked, change_in_doubt, error_of_change
+from polity_cli.client import queries
+from polity_cli.client.broadcast import two_polities
 from polity_cli.client.session import Session
 from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
 from polity_cli.consensus.enrolment import Wish, wish_of
@@ -19,6 +19,8 @@ from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
 from polity_cli.consensus.rollback import way_out
 from polity_cli.errors import BadInput, Unfit
+from polity_cli.membership.change import blocked, change_electorate, change_in_doubt, error_of_change
+from polity_cli.system.clock import Deadline
 
 
 class VoterStatus(NamedTuple):
@@ -86,14 +88,13 @@ class Changed(NamedTuple):
     carried: tuple[str, ...]
 
 
-def voter_list(session: Session, *, timeout_s: float, awaited: Collection[str] = ()) -> VoterList:
+def voter_list(session: Session, *, deadline: Deadline, awaited: Collection[str] = ()) -> VoterList:
     """The newest electorate, with the status of each voter's node and whether the voter answers.
 
     Waits longer for the answers of the nodes `awaited`.
     """
-    deadline = deadline_of(timeout_s)
     electorate, pages = _newest(session, deadline, awaited)
-    set_back = session.operations.rollbacks.found
+    set_back = session.voters.rollbacks.found
     status = {node.name: node.status for node in session.members()}
     old, new = electorate.current, electorate.goal
     voters = [
@@ -206,7 +207,7 @@ def carry_out(
     wish: Wish,
     found: VoterList,
     *,
-    timeout_s: float,
+    deadline: Deadline,
     retry: bool = False,
     may_block: bool = False,
 ) -> Changed:
@@ -217,7 +218,6 @@ def carry_out(
     Raises Unfit if too few of the new voters answer, unless the change `may_block`, and BadInput if the
     quorum rule does not fit the number of voters.
     """
-    deadline = deadline_of(timeout_s)
     carried: tuple[str, ...] = ()
     in_doubt = has_waited = False
     while True:
@@ -231,13 +231,13 @@ def carry_out(
                     # Many voters on busy machines may need longer to answer.
                     has_waited = True
                     voters = [e.node for e in target.voters]
-                    found = voter_list(session, timeout_s=left(deadline), awaited=voters)
+                    found = voter_list(session, deadline=deadline, awaited=voters)
                     continue
                 raise (change_in_doubt() if in_doubt else blocked(planned.answer_after, target.n, target.q))
-        outcome = session.operations.change(
-            electorate, target, node=session.node, timeout_s=left(deadline), retry=retry
+        outcome = change_electorate(
+            session.voters, electorate, target, node=session.node, deadline=deadline, retry=retry
         )
-        session.adopt(outcome.electorate)
+        session.records.adopt(outcome.electorate)
         carried = outcome.carried or carried
         # The record of the next epoch settles what was proposed in this one.
         in_doubt = outcome.may_take_effect or (in_doubt and outcome.electorate.epoch == electorate.epoch)
@@ -246,33 +246,34 @@ def carry_out(
                 return Changed(outcome.electorate, carried)
         elif outcome.verdict is not ReconfigurationVerdict.OVERTAKEN:
             raise error_of_change(outcome, in_doubt=in_doubt)
-        found = voter_list(session, timeout_s=left(deadline))
+        found = voter_list(session, deadline=deadline)
         in_doubt = in_doubt and found.electorate.epoch == electorate.epoch
 
 
 def _newest(
-    session: Session, deadline: float, awaited: Collection[str]
+    session: Session, deadline: Deadline, awaited: Collection[str]
 ) -> tuple[Electorate, dict[str, Page]]:
     """The newest record that any answering voter has, and the answers of the voters."""
-    electorate = session.electorate(timeout_s=left(deadline))
+    electorate = session.electorate(deadline=deadline)
     members = session.members()
     alive = {node.name for node in members if node.status == "alive"}
     expected = {e.node for e in electorate.voters if e.node in alive}
     expected |= {node.name for node in members if node.votes and node.name in alive}
-    pages = session.operations.roll_call(
-        timeout_s=left(deadline),
+    pages = queries.roll_call(
+        session.voters,
+        deadline=deadline,
         enough=expected.issubset,
         awaited=alive & {known_as(node, alive) for node in awaited},
     )
     mine = (NO_POLITY, electorate.polity)
     if any(page.polity not in mine for page in pages.values()):
         raise two_polities(electorate.polity, {node: page.polity for node, page in pages.items()})
-    session.adopt(electorate)
+    session.records.adopt(electorate)
     ahead = max(pages.values(), key=lambda page: page.epoch, default=None)
     if ahead is not None and ahead.epoch > electorate.epoch:
-        record = session.operations.learn_record(ahead.digest, timeout_s=left(deadline))
+        record = queries.learn_record(session.voters, ahead.digest, deadline=deadline)
         if record is not None and record.epoch > electorate.epoch and record.polity == electorate.polity:
-            session.adopt(record)
+            session.records.adopt(record)
             electorate = record
     return electorate, pages
 

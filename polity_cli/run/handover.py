@@ -42,6 +42,7 @@ from typing import NamedTuple
 from polity_cli.client.session import Session
 from polity_cli.consensus.messages import Lease
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.system.clock import Deadline
 
 _ASK_VOTER_S = 2.0
 
@@ -62,7 +63,7 @@ def wait_for_runs(session: Session, role: str, tenure: Tenure, *, ended_up_to: i
     """
     if tenure.released or tenure.term <= 1:
         return Wait()
-    leases = session.leases(role, timeout_s=timeout_s)
+    leases = session.leases(role, deadline=Deadline(timeout_s))
     latest = _latest(leases)
     older_s = max(lease.older_s for lease in leases)
     if latest.term > tenure.term:
@@ -80,7 +81,7 @@ def lease_left_s(session: Session, role: str, tenure: Tenure, *, timeout_s: floa
 
     Raises NoQuorum, SerfError.
     """
-    latest = _latest(session.leases(role, timeout_s=timeout_s))
+    latest = _latest(session.leases(role, deadline=Deadline(timeout_s)))
     return latest.left_s if (latest.node, latest.term) == (tenure.holder, tenure.term) else 0
 
 
@@ -89,7 +90,7 @@ def is_run_here(session: Session, role: str, tenure: Tenure, *, timeout_s: float
 
     Raises NoQuorum, SerfError.
     """
-    latest = _latest(session.leases(role, timeout_s=timeout_s))
+    latest = _latest(session.leases(role, deadline=Deadline(timeout_s)))
     is_its_lease = (latest.node, latest.term) == (session.node, tenure.term)
     return is_its_lease and latest.left_s > 0 and not _has_ended(session, role, latest)
 
@@ -101,5 +102,5 @@ def _latest(leases: list[Lease]) -> Lease:
 def _has_ended(session: Session, role: str, lease: Lease) -> bool:
     """Whether the voter on the lease's node reports that the command has ended."""
     assert lease.node is not None
-    ended = session.ended(role, lease.node, timeout_s=_ASK_VOTER_S)
+    ended = session.ended(role, lease.node, deadline=Deadline(_ASK_VOTER_S))
     return ended is not None and ended >= lease.term

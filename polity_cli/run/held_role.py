@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from typing import NamedTuple
 
-from polity_cli.client.broadcast import deadline_of, left
 from polity_cli.client.connect import open_session
 from polity_cli.client.explain import error_of
 from polity_cli.client.session import Session
@@ -20,6 +19,7 @@ from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import BadConfiguration, NoQuorum, OutcomeUnknown, PolityError
 from polity_cli.run.job import Job
+from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.run_locks import RunLock
 
@@ -48,7 +48,7 @@ class HeldRole(NamedTuple):
             ) as session,
             in_one_polity(session),
         ):
-            session.remember_name(self.job.role, self.job.role)
+            session.names.remember_name(self.job.role, self.job.role)
             yield session
 
     def confirm(self, session: Session, *, timeout_s: float) -> Tenure:
@@ -57,9 +57,9 @@ class HeldRole(NamedTuple):
         Only an answer that was asked for after the renewal lets a command run on (`handover.py`). Raises
         NoQuorum.
         """
-        deadline = deadline_of(timeout_s)
+        deadline = Deadline(timeout_s)
         self._renew(session, timeout_s)
-        outcome = session.who(self.job.role, timeout_s=left(deadline))
+        outcome = session.who(self.job.role, deadline=deadline)
         if outcome.tenure is None:
             raise NoQuorum(f"no answer from {', '.join(outcome.silent) or 'a quorum'}")
         return outcome.tenure
@@ -69,9 +69,9 @@ class HeldRole(NamedTuple):
 
         Raises PolityError. Then the slot may be used or not, and the command must not begin.
         """
-        deadline = deadline_of(timeout_s)
+        deadline = Deadline(timeout_s)
         self._renew(session, timeout_s)
-        outcome = session.use_slot(self.job.role, self.tenure, self.job.slot, timeout_s=left(deadline))
+        outcome = session.use_slot(self.job.role, self.tenure, self.job.slot, deadline=deadline)
         if outcome.verdict in (Verdict.USED, Verdict.GUARD) and outcome.tenure is not None:
             return outcome.tenure
         why = f"no answer from {', '.join(outcome.silent) or 'a quorum'}"
@@ -139,7 +139,7 @@ class HeldRole(NamedTuple):
                 role,
                 holder=self.node,
                 term=self.tenure.term,
-                timeout_s=timeout_s,
+                deadline=Deadline(timeout_s),
                 released=released,
                 spares_slot=spares_slot,
                 reason=reason,
@@ -147,13 +147,13 @@ class HeldRole(NamedTuple):
             check_given_back(session, role, outcome)
             if session.ledger is not None:
                 with suppress(PolityError):  # without the serials, some rollbacks may not be detected
-                    session.ledger.remember(session.operations.rollbacks.new_serials())
+                    session.ledger.remember(session.voters.rollbacks.new_serials())
         with suppress(BadConfiguration):  # an agent will find nothing to give back, and clear the file
             self.lock.clear()
         return outcome.verdict is Verdict.RECALLED
 
     def _renew(self, session: Session, timeout_s: float) -> None:
-        session.renew(self.job.role, self.tenure.term, self.job.bounds.lease_s, timeout_s=timeout_s)
+        session.renew(self.job.role, self.tenure.term, self.job.bounds.lease_s, deadline=Deadline(timeout_s))
 
     def _save_end(self, ledger: Ledger) -> None:
         ledger.save_end(self.job.role, self.tenure.term, self.electorate.polity)
@@ -174,8 +174,8 @@ def check_given_back(session: Session, role: str, outcome: Outcome) -> None:
 @contextmanager
 def in_one_polity(session: Session) -> Iterator[None]:
     """Ignore voters of other polities: no command may end because one of their nodes has joined."""
-    session.operations.passes_over_others = True
+    session.voters.ignores_other_polities = True
     try:
         yield
     finally:
-        session.operations.passes_over_others = False
+        session.voters.ignores_other_polities = False

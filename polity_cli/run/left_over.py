@@ -8,6 +8,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import NoQuorum, NotFounded, OutcomeUnknown
 from polity_cli.run.held_role import LONGEST_ASK_S, check_given_back, in_one_polity
+from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.processes import of_environment
 from polity_cli.voter.run_locks import RunLock, orphans
@@ -55,7 +56,7 @@ def _recall(session: Session, role: str, term: int, *, timeout_s: float) -> bool
     The recall is final: an election in doubt must not win the role later, when nothing gives it back.
     """
     outcome = session.recall(
-        role, holder=session.node, term=term or None, timeout_s=timeout_s, final=True, reason=_REASON
+        role, holder=session.node, term=term or None, deadline=Deadline(timeout_s), final=True, reason=_REASON
     )
     check_given_back(session, role, outcome)
     return outcome.verdict is Verdict.RECALLED

@@ -16,7 +16,7 @@ from polity_cli.consensus.slot import NO_SLOT, is_after, order_of
 from polity_cli.errors import NoQuorum, SerfError, SlotTaken
 from polity_cli.run.cron import latest_slots, time_of
 from polity_cli.run.held_role import LONGEST_ASK_S
-from polity_cli.system.clock import utc
+from polity_cli.system.clock import Deadline, utc
 
 NOT_STARTED = "nothing was started"
 KILLED = "polity run was killed"
@@ -119,7 +119,7 @@ def why_lost(runs: Sequence[SlotRun], slot: str) -> str:
 def not_run(session: Session, role: str, slot: str) -> SlotTaken | None:
     """The error for a used slot whose command did not run, or may not have; None if it ran in time."""
     with suppress(NoQuorum, SerfError):
-        if why := why_lost(slot_runs(session.tenures(role, timeout_s=LONGEST_ASK_S)), slot):
+        if why := why_lost(slot_runs(session.tenures(role, deadline=Deadline(LONGEST_ASK_S))), slot):
             return SlotTaken(
                 f"the slot {slot} of {role} is lost: {why}",
                 is_news=True,

@@ -13,7 +13,7 @@ from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.errors import PolityError
-from polity_cli.system.log import should_log
+from polity_cli.system.log import logger, should_log
 from polity_cli.watch.outbox import Outbox, RoleChange
 from polity_cli.watch.sinks import DeliveryFailed, DeliveryStopped, Sink, SinkClosed
 
@@ -42,7 +42,6 @@ class DeliveryWorker(threading.Thread):
         outbox: Outbox,
         *,
         stop: threading.Event,
-        log: Callable[[str], None],
         first_retry_s: float = FIRST_RETRY_S,
         longest_retry_s: float = LONGEST_RETRY_S,
         draw: Callable[[], float] = lambda: int.from_bytes(os.urandom(4), "big") / 2**32,
@@ -53,7 +52,6 @@ class DeliveryWorker(threading.Thread):
         self.failure: Exception | None = None
         self._outbox = outbox
         self._stop_requested = stop
-        self._log = log
         self._first_retry_s = first_retry_s
         self._longest_retry_s = longest_retry_s
         self._draw = draw
@@ -76,7 +74,9 @@ class DeliveryWorker(threading.Thread):
             self.failure = error
             self._outbox.abandon(self.sink.name)
             if not isinstance(error, SinkClosed):
-                self._log(f"{self.sink.name}: deliveries ended by a bug: {type(error).__name__}: {error}")
+                logger.warning(
+                    f"{self.sink.name}: deliveries ended by a bug: {type(error).__name__}: {error}"
+                )
 
     def _wait_for_change(self) -> RoleChange | None:
         """Wait for the next change that is due; return None once the worker has to stop."""
@@ -107,11 +107,11 @@ class DeliveryWorker(threading.Thread):
             return
         retry = self._retries.pop(change.role, None)
         if retry is not None:
-            self._log(f"{name} delivered after {retry.failures + 1} tries")
+            logger.warning(f"{name} delivered after {retry.failures + 1} tries")
         try:
             self._outbox.mark_delivered(self.sink.name, change)
         except PolityError as error:
-            self._log(f"{name} delivered, but {error}; after a restart it is delivered again")
+            logger.warning(f"{name} delivered, but {error}; after a restart it is delivered again")
 
     def _schedule_retry(self, change: RoleChange, name: str, error: DeliveryFailed) -> None:
         failures = self._retries.get(change.role, _Retry(0, 0.0)).failures
@@ -125,7 +125,7 @@ class DeliveryWorker(threading.Thread):
         self._retries[change.role] = _Retry(failures, self._now_s() + pause_s)
         if should_log(failures):
             times = "" if failures == 1 else f" ({failures} failures in a row)"
-            self._log(
+            logger.warning(
                 f"{name} not delivered yet{times}: {error}; trying again in {pause_s:.3g} s, "
                 f"later every {self._longest_retry_s:g} s"
             )

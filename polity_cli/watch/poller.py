@@ -22,7 +22,8 @@ from polity_cli.consensus.messages import Announce
 from polity_cli.consensus.names import as_seen, composed
 from polity_cli.errors import BadConfiguration, NoQuorum, NotFounded, PolityError
 from polity_cli.serf.types import Event, UserEvent
-from polity_cli.system.log import should_log
+from polity_cli.system.clock import Deadline
+from polity_cli.system.log import logger, should_log
 from polity_cli.watch.outbox import Outbox
 from polity_cli.wire import codec
 
@@ -119,7 +120,6 @@ class Poller:
         every_s: float,
         ask: Ask,
         stop: threading.Event,
-        log: Callable[[str], None],
     ) -> None:
         self._outbox = outbox
         self._wake_up = wake_up
@@ -128,7 +128,6 @@ class Poller:
         self._every_s = every_s
         self._ask = ask
         self._stop_requested = stop
-        self._log = log
         self._failures = 0
         self._last_error = ""
         self._dropped = 0
@@ -166,9 +165,9 @@ class Poller:
                 self._log_failure(error)
             return False
         if self._last_error == BadConfiguration.__name__:
-            self._log("changes are saved again")
+            logger.warning("changes are saved again")
         elif self._last_error not in ("", NotFounded.__name__):
-            self._log("the cluster answers again")
+            logger.warning("the cluster answers again")
         self._failures, self._last_error = 0, ""
         return True
 
@@ -176,13 +175,15 @@ class Poller:
         before = self._outbox.polity
         self._outbox.set_polity(polity)
         if before not in ("", polity):
-            self._log(f"the polity is {polity} now, not {before}: its roles are all reported again")
+            logger.warning(f"the polity is {polity} now, not {before}: its roles are all reported again")
 
     def _save(self, reading: Reading) -> None:
         if not reading.term:  # a candidate failed to win the role, or its name is mistyped
             if self._roles and reading.role not in self._unheld:
                 self._unheld.add(reading.role)
-                self._log(f"no node has held {reading.role} yet; `polity roles` lists the roles there are")
+                logger.warning(
+                    f"no node has held {reading.role} yet; `polity roles` lists the roles there are"
+                )
             return
         seen = datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
         self._outbox.add(
@@ -196,7 +197,7 @@ class Poller:
         )
         if self._outbox.dropped != self._dropped:
             self._dropped = self._outbox.dropped
-            self._log(f"too many changes are pending: dropped {self._dropped} that newer ones replace")
+            logger.warning(f"too many changes are pending: dropped {self._dropped} that newer ones replace")
 
     def _is_new(self, role: str, term: int) -> bool:
         is_watched = not self._roles or bool({composed(role), as_seen(role)} & self._roles)
@@ -213,7 +214,7 @@ class Poller:
         # The hint of NoQuorum is to try again, which the poller does.
         hint = f". {error.hint}" if error.hint and is_other_error and not isinstance(error, NoQuorum) else ""
         what = "report changes" if isinstance(error, BadConfiguration) else "determine the role holders"
-        self._log(f"cannot {what}{times}: {error}{hint}")
+        logger.warning(f"cannot {what}{times}: {error}{hint}")
 
 
 def ask_quorum(
@@ -228,13 +229,13 @@ def ask_quorum(
         try:
             yield from _readings(session, roles, last_term)
         finally:
-            session.remember_later()()
+            session.save_serials()
 
 
 def _readings(session: Session, roles: frozenset[str] | None, last_term: LastTerm) -> Iterator[Reading]:
-    electorate = session.electorate(timeout_s=_QUERY_TIMEOUT_S)
+    electorate = session.electorate(deadline=Deadline(_QUERY_TIMEOUT_S))
     polity = electorate.polity.hex()
-    tenures = session.holders(roles, timeout_s=_LIST_TIMEOUT_S)
+    tenures = session.holders(roles, deadline=Deadline(_LIST_TIMEOUT_S))
     if not tenures:
         yield Reading(polity, "", 0, None)
     for role, tenure in tenures.items():
@@ -253,7 +254,7 @@ def _history_after(session: Session, role: str, last: int, current: int) -> list
     limit = current - last
     while True:
         # The history begins with the newest tenure, which may be a newer one than `current` by now.
-        history = session.tenures(role, limit=limit, timeout_s=_HISTORY_TIMEOUT_S)
+        history = session.tenures(role, limit=limit, deadline=Deadline(_HISTORY_TIMEOUT_S))
         if not history or history[0].term - last <= limit:
             return [entry for entry in reversed(history) if entry.term > last]
         limit = 2 * (history[0].term - last)

@@ -17,6 +17,7 @@ from time import monotonic, sleep
 from typing import Protocol
 
 from polity_cli.system import locks, processes
+from polity_cli.system.log import logger
 from polity_cli.watch.outbox import RoleChange
 
 
@@ -107,14 +108,12 @@ class CommandSink:
         timeout_s: float,
         lock_path: str | None,
         stop: threading.Event,
-        log: Callable[[str], None],
         kill_grace_s: float = _KILL_GRACE_S,
     ) -> None:
         self._command = command
         self._timeout_s = timeout_s
         self._lock_path = lock_path
         self._stop_requested = stop
-        self._log = log
         self._kill_grace_s = kill_grace_s
 
     def deliver(self, change: RoleChange) -> None:
@@ -134,7 +133,7 @@ class CommandSink:
         def give_up(_: int) -> bool:
             nonlocal log_after_s
             if monotonic() - started_s >= log_after_s:
-                self._log(
+                logger.warning(
                     "waiting for the command of a watcher that was killed: "
                     f"fuser -v {self._lock_path} shows its processes"
                 )

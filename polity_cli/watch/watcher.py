@@ -16,6 +16,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.config.watch import WatchSettings
 from polity_cli.errors import PolityError
 from polity_cli.serf.follow import Change
+from polity_cli.system.log import logger
 from polity_cli.transport.subscription import subscribe
 from polity_cli.watch.delivery import FIRST_RETRY_S, LONGEST_RETRY_S, DeliveryWorker
 from polity_cli.watch.outbox import Outbox
@@ -43,7 +44,6 @@ class Watcher:
         *,
         node: str,
         ask: Ask,
-        log: Callable[[str], None],
         state: str | None,
         since: Mapping[str, int] | None = None,
         lines: LineSink | None = None,
@@ -54,14 +54,13 @@ class Watcher:
         self.stopping = threading.Event()
         self.wake_up = wake_up or WakeUp()
         self._lines = lines
-        sinks = _sinks(plan, state, lines, self.stopping, log)
+        sinks = _sinks(plan, state, lines, self.stopping)
         self.outbox = Outbox(state, [sink.name for sink in sinks], since)
         self.workers = [
             DeliveryWorker(
                 sink,
                 self.outbox,
                 stop=self.stopping,
-                log=log,
                 first_retry_s=first_retry_s,
                 longest_retry_s=longest_retry_s,
             )
@@ -75,7 +74,6 @@ class Watcher:
             every_s=plan.every_s,
             ask=ask,
             stop=self.stopping,
-            log=log,
         )
         self._poller = threading.Thread(target=poller.run, name="poller", daemon=True)
 
@@ -127,9 +125,7 @@ def asker(settings: Settings, should_stop: Callable[[], bool]) -> Ask:
     return lambda roles, last_term: ask_quorum(settings, roles, last_term, should_stop=should_stop)
 
 
-def run_in_agent(
-    settings: Settings, *, wake_up: WakeUp, stop: threading.Event, log: Callable[[str], None]
-) -> None:
+def run_in_agent(settings: Settings, *, wake_up: WakeUp, stop: threading.Event) -> None:
     """Run the watcher of the table [watch] until told to stop, and restart it after errors."""
     plan = settings.watch
     assert plan is not None
@@ -142,32 +138,29 @@ def run_in_agent(
                 plan,
                 node=node,
                 ask=asker(settings, stop.is_set),
-                log=log,
                 state=file_of(settings.state_dir, settings.namespace, node, "watch"),
                 wake_up=wake_up,
             )
         except PolityError as error:
             if str(error) != last_error:
                 hint = f". {error.hint}" if error.hint else ""
-                log(f"cannot report changes: {error}{hint}")
+                logger.warning(f"cannot report changes: {error}{hint}")
             last_error = str(error)
         else:
             failure = watcher.run(stop.wait)
             if failure is not None and not stop.is_set():
-                log(f"the watcher failed and is restarted: {failure}")
+                logger.warning(f"the watcher failed and is restarted: {failure}")
         stop.wait(_RESTART_S)
 
 
-def follow_events(
-    settings: Settings, wake_up: WakeUp, *, stop: threading.Event, log: Callable[[str], None]
-) -> None:
+def follow_events(settings: Settings, wake_up: WakeUp, *, stop: threading.Event) -> None:
     """Wake the poller for Serf's events until told to stop."""
 
     def connection_changed(change: Change) -> None:
         if change.connected:
             wake_up.wake_for_all()  # events may have been missed
         else:
-            log(f"cannot receive events: {change.error}; trying again in {change.retry_s:.1f} s")
+            logger.warning(f"cannot receive events: {change.error}; trying again in {change.retry_s:.1f} s")
 
     try:
         subscribe(
@@ -180,7 +173,7 @@ def follow_events(
             tick_s=_TICK_S,
         )
     except PolityError as error:
-        log(f"cannot receive events any more, so changes are reported later: {error}")
+        logger.warning(f"cannot receive events any more, so changes are reported later: {error}")
 
 
 def _sinks(
@@ -188,7 +181,6 @@ def _sinks(
     state: str | None,
     lines: LineSink | None,
     stop: threading.Event,
-    log: Callable[[str], None],
 ) -> list[Sink]:
     sinks: list[Sink] = [] if lines is None else [lines]
     if plan.exec is not None:
@@ -198,7 +190,6 @@ def _sinks(
                 timeout_s=plan.exec_timeout_s,
                 lock_path=None if state is None else f"{os.path.realpath(state)}.running",
                 stop=stop,
-                log=log,
             )
         )
     if plan.webhook is not None and plan.secret_file is not None:

@@ -27,7 +27,9 @@ from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.consensus.quorum import SimpleMajority, fast_quorum
 from polity_cli.devcluster import DevCluster, DevNode, wait_for
 from polity_cli.errors import SerfTimeout
+from polity_cli.membership.founding import found
 from polity_cli.serf.types import Ack
+from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import codec
 from tests.bench.changes import measure_changes
@@ -84,7 +86,7 @@ def measure_all_elections(report: Report, rounds: int) -> None:
         with DevCluster(size, voters="agent") as cluster:
             wait_until_voting(cluster)
             with session(cluster.nodes[0]) as own:
-                own.found(timeout_s=30)
+                found(own, deadline=Deadline(30))
             measure_elections(report, cluster, rounds)
             measure_crowd(report, cluster, rounds // 3)
             measure_after_death(report, cluster, rounds // 3)
@@ -183,7 +185,7 @@ def wait_until_settled(cluster: DevCluster) -> None:
         newest = max(ledgers(cluster), key=lambda register: register.confirmed_ballot)
         with session(cluster.running[0]) as own:
             head = own.electorate()[:2]
-            own.operations.network.announce(Announce(*head, ROLE, newest.confirmed_ballot, newest.confirmed))
+            own.voters.network.announce(Announce(*head, ROLE, newest.confirmed_ballot, newest.confirmed))
     raise SerfTimeout(f"voters do not hear the announcement: {ledgers(cluster)}")
 
 

@@ -16,6 +16,7 @@ from statistics import median
 from tempfile import TemporaryDirectory
 
 from polity_cli import Polity
+from polity_cli.client.queries import list_holders
 from polity_cli.config.serf_handler import hook_path
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
@@ -25,6 +26,8 @@ from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.devcluster import DevCluster, wait_for
+from polity_cli.membership.change import change_electorate
+from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire.frames import REPLY_BYTES
@@ -72,13 +75,19 @@ def costs(roles, voters):
         cluster.message_bytes = REPLY_BYTES
         record = cluster.enter(cluster.record_of())
         fill(cluster.ledgers(), roles)
-        operations = cluster.operations()
-        list_s, (listed, _) = timed(operations.list_holders, record, timeout_s=600)
+        operations = cluster.broadcaster()
+        list_s, (listed, _) = timed(list_holders, operations, record, deadline=Deadline(600, cluster.clock))
         assert len(listed) == roles
         cluster.add(nodes[-1], Ledger.open(f"{folder}/{nodes[-1]}", nodes[-1]))
         target = Wish(enrol=(Enrolled(cluster.ledger(nodes[-1]).me().voter, nodes[-1]),)).applied_to
         change_s, changed = timed(
-            operations.change, record, target(record.current), node="n1", timeout_s=600, retry=True
+            change_electorate,
+            operations,
+            record,
+            target(record.current),
+            node="n1",
+            deadline=Deadline(600, cluster.clock),
+            retry=True,
         )
         assert (changed.verdict, len(changed.carried)) == (ReconfigurationVerdict.CHANGED, roles)
         elections = [timed(elect, cluster, changed.electorate, role=f"new {n}") for n in range(20)]

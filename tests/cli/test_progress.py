@@ -7,7 +7,7 @@ import re
 import pytest
 
 from polity_cli.cli.progress import Progress
-from polity_cli.client.broadcast import Got, Sent, Waiting
+from polity_cli.client.broadcast import Replied, Sent, Waiting
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.tenure import VACANT
@@ -39,15 +39,15 @@ def progress() -> Progress:
 @pytest.mark.parametrize(
     ("got", "told"),
     [
-        (Got("n2", voted(NOW), True), "<-- n2: YES; promised "),
-        (Got("n2", voted(NOW), False), "(ignored: voter 766f746572303031"),
-        (Got("n2", voted(EARLIER), False), "(ignored: late, for an earlier attempt)"),
-        (Got("n2", voted(b"another!"), False), "(ignored: no query of this command)"),
-        (Got("n2\x1b[2J", voted(NOW), True), "<-- n2\\x1b[2J: "),
+        (Replied("n2", voted(NOW), True), "<-- n2: YES; promised "),
+        (Replied("n2", voted(NOW), False), "(ignored: voter 766f746572303031"),
+        (Replied("n2", voted(EARLIER), False), "(ignored: late, for an earlier attempt)"),
+        (Replied("n2", voted(b"another!"), False), "(ignored: no query of this command)"),
+        (Replied("n2\x1b[2J", voted(NOW), True), "<-- n2\\x1b[2J: "),
     ],
 )
 def test_an_answer_is_shown_with_its_vote_and_why_it_does_not_count(
-    progress: Progress, capsys: pytest.CaptureFixture[str], got: Got, told: str
+    progress: Progress, capsys: pytest.CaptureFixture[str], got: Replied, told: str
 ) -> None:
     capsys.readouterr()
     progress(got)

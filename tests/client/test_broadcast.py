@@ -8,9 +8,9 @@ from math import inf
 
 import pytest
 
-from polity_cli.client import broadcast
-from polity_cli.client.broadcast import Got, Sent, SystemRandomness, Waiting, two_polities
-from polity_cli.client.operations import OperationRunner
+from polity_cli.client import broadcast, queries
+from polity_cli.client.broadcast import Broadcaster, Replied, Sent, SystemRandomness, Waiting, two_polities
+from polity_cli.client.operations import run_operation
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import MAX_TIME_ROUND
 from polity_cli.consensus.electorate import Electorate
@@ -18,6 +18,8 @@ from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.rollback import ROLLED_BACK, RollbackDetector
 from polity_cli.errors import BadInput, NoQuorum, OutcomeUnknown, SerfUnreachable, TwoPolities
+from polity_cli.membership.founding import run_founding
+from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Received
 from tests.simulator.calls import TIMEOUT_S, elect, holds, operations, recall, run, who
 from tests.simulator.cluster import ROUND_TRIP_S, Cluster, founded, node_names, unreliable
@@ -27,7 +29,7 @@ from tests.simulator.faults import Slow
 # The longest wait between two looks at the clock.
 SLACK_S = 0.25
 
-Told = list[Sent | Got | Waiting]
+Told = list[Sent | Replied | Waiting]
 Remembered = dict[tuple[str, bytes], int]
 
 
@@ -41,7 +43,7 @@ def test_a_watcher_sees_messages_answers_and_missing_voters() -> None:
     who(cluster, record, by=operations(cluster, told=told), timeout_s=2.0)
     sent = [event for event in told if isinstance(event, Sent)]
     assert [event.again for event in sent[:2]] == [False, True]
-    got = [event for event in told if isinstance(event, Got)]
+    got = [event for event in told if isinstance(event, Replied)]
     assert {(event.node, event.counts) for event in got} == {("n1", True), ("n2", True)}
     waiting = next(event for event in told if isinstance(event, Waiting))
     assert (waiting.have, waiting.need, waiting.nodes) == (2, 3, ("n3", "n4", "n5"))
@@ -89,11 +91,14 @@ def test_an_error_names_three_polities_with_their_nodes() -> None:
 
 def test_other_polities_can_be_ignored() -> None:
     cluster, record = meeting()
-    it = cluster.operations()
-    it.passes_over_others = True
+    it = cluster.broadcaster()
+    it.ignores_other_polities = True
     order = Order(Purpose.QUERY, ROLE, "n1", cluster.rng.id())
-    assert it.run(order, record, local=None, timeout_s=TIMEOUT_S).verdict is Verdict.ANSWER
-    assert it.list_roles(record, timeout_s=TIMEOUT_S) == ()
+    assert (
+        run_operation(it, order, record, local=None, deadline=Deadline(TIMEOUT_S, cluster.clock)).verdict
+        is Verdict.ANSWER
+    )
+    assert queries.list_roles(it, record, deadline=Deadline(TIMEOUT_S, cluster.clock)) == ()
     assert {node for node, polity in it.polities.items() if polity == b"polity-2"} == {"m1", "m2", "m3"}
 
 
@@ -134,7 +139,7 @@ def test_another_polity_is_reported_if_it_has_answered_when_the_outcome_is_known
 def test_a_list_of_roles_reports_another_polity_that_has_answered() -> None:
     cluster, record = meeting()
     with pytest.raises(TwoPolities):
-        cluster.operations().list_roles(record, timeout_s=TIMEOUT_S)
+        queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(TIMEOUT_S, cluster.clock))
 
 
 def test_nobody_waits_for_voters_that_are_not_enrolled() -> None:
@@ -148,7 +153,7 @@ def test_nobody_waits_for_voters_that_are_not_enrolled() -> None:
 # Ledgers that were rolled back.
 
 
-def remembered_by(runner: OperationRunner, before: Remembered | None = None) -> Remembered:
+def remembered_by(runner: Broadcaster, before: Remembered | None = None) -> Remembered:
     return {**(before or {}), **runner.rollbacks.new_serials()}
 
 
@@ -163,9 +168,11 @@ def test_a_rolled_back_voter_cannot_help_to_elect_a_second_holder(
     cluster.kill("n3")
     snapshot = deepcopy(cluster.ledger("n2"))
     assert holds(elect(cluster, record)) == ("n1", 1)
-    first = cluster.operations()
+    first = cluster.broadcaster()
     question = Order(Purpose.QUERY, ROLE, "n3", cluster.rng.id())
-    assert holds(first.run(question, record, local=None, timeout_s=TIMEOUT_S)) == ("n1", 1)
+    assert holds(
+        run_operation(first, question, record, local=None, deadline=Deadline(TIMEOUT_S, cluster.clock))
+    ) == ("n1", 1)
 
     cluster.add("n2", snapshot)
     cluster.down, cluster.status = {"n1"}, {"n1": "failed"}
@@ -175,25 +182,31 @@ def test_a_rolled_back_voter_cannot_help_to_elect_a_second_holder(
     told: Told = []
     second = operations(cluster, told=told, remembered=remembered_by(first))
     order = Order(Purpose.ELECT, ROLE, "n3", cluster.rng.id())
-    outcome = second.run(order, record, local=None, timeout_s=TIMEOUT_S)
+    outcome = run_operation(second, order, record, local=None, deadline=Deadline(TIMEOUT_S, cluster.clock))
     if planted:
         assert holds(outcome) == ("n3", 1), "two holders of one term"
         return
     assert outcome.verdict in (Verdict.NO_QUORUM, Verdict.UNKNOWN)
     assert second.rollbacks.found == {"n2": snapshot.me().voter}
-    assert ("n2", False, True) in {(e.node, e.counts, e.rolled_back) for e in told if isinstance(e, Got)}
+    assert ("n2", False, True) in {(e.node, e.counts, e.rolled_back) for e in told if isinstance(e, Replied)}
     assert outcome.silent == ("n1", "n2")
 
 
 def test_a_rollback_during_an_operation_is_noticed_with_the_next_question() -> None:
     cluster, record = founded(3)
     snapshot = deepcopy(cluster.ledger("n2"))
-    runner = cluster.operations()
+    runner = cluster.broadcaster()
     order = Order(Purpose.ELECT, ROLE, "n1", cluster.rng.id())
-    runner.run(order, record, local=None, timeout_s=TIMEOUT_S)
+    run_operation(runner, order, record, local=None, deadline=Deadline(TIMEOUT_S, cluster.clock))
     assert not runner.rollbacks.found
     cluster.add("n2", snapshot)
-    runner.run(order._replace(claim=cluster.rng.id()), record, local=None, timeout_s=TIMEOUT_S)
+    run_operation(
+        runner,
+        order._replace(claim=cluster.rng.id()),
+        record,
+        local=None,
+        deadline=Deadline(TIMEOUT_S, cluster.clock),
+    )
     assert set(runner.rollbacks.found) == {"n2"}
 
 
@@ -202,8 +215,12 @@ def test_nobody_waits_for_a_rolled_back_voter() -> None:
     cluster.kill("n3")
     voter = cluster.ledger("n2").me().voter
     runner = operations(cluster, remembered={("n2", voter): ROLLED_BACK})
-    outcome = runner.run(
-        Order(Purpose.QUERY, ROLE, "n1", cluster.rng.id()), record, local=None, timeout_s=TIMEOUT_S
+    outcome = run_operation(
+        runner,
+        Order(Purpose.QUERY, ROLE, "n1", cluster.rng.id()),
+        record,
+        local=None,
+        deadline=Deadline(TIMEOUT_S, cluster.clock),
     )
     assert outcome.verdict is Verdict.NO_QUORUM
     assert cluster.now_s < TIMEOUT_S / 2
@@ -213,13 +230,21 @@ def test_a_rolled_back_voter_counts_in_no_list_of_roles_and_no_roll_call() -> No
     cluster, record = founded(3)
     voter = cluster.ledger("n3").me().voter
     remembered = {("n3", voter): 1_000}
-    assert set(operations(cluster, remembered=remembered).roll_call(timeout_s=1, enough=lambda _: False)) == {
+    assert set(
+        queries.roll_call(
+            operations(cluster, remembered=remembered),
+            deadline=Deadline(1, cluster.clock),
+            enough=lambda _: False,
+        )
+    ) == {
         "n1",
         "n2",
     }
     cluster.kill("n2")
     with pytest.raises(NoQuorum, match="n3"):
-        operations(cluster, remembered=remembered).list_roles(record, timeout_s=TIMEOUT_S)
+        queries.list_roles(
+            operations(cluster, remembered=remembered), record, deadline=Deadline(TIMEOUT_S, cluster.clock)
+        )
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -232,7 +257,13 @@ def test_no_sound_voter_is_refused_on_an_unreliable_network(seed: int) -> None:
         runner = operations(cluster, remembered=remembered)
         purpose = (Purpose.ELECT, Purpose.RECALL, Purpose.QUERY)[number % 3]
         order = Order(purpose, ROLE, node, cluster.rng.id())
-        runner.run(order, record, local=cluster.ledger(node).register(ROLE), timeout_s=5)
+        run_operation(
+            runner,
+            order,
+            record,
+            local=cluster.ledger(node).register(ROLE),
+            deadline=Deadline(5, cluster.clock),
+        )
         assert not runner.rollbacks.found
         remembered = remembered_by(runner, remembered)
     for node in cluster.voters():
@@ -318,28 +349,34 @@ def test_an_operation_stopped_before_its_proposal_is_no_quorum() -> None:
 
 def test_a_decided_operation_reports_its_outcome_although_it_was_stopped() -> None:
     cluster, record = founded(5)
-    got: list[Got] = []
-    busy = cluster.operations(
-        watch=lambda event: got.append(event) if isinstance(event, Got) else None,
+    got: list[Replied] = []
+    busy = cluster.broadcaster(
+        watch=lambda event: got.append(event) if isinstance(event, Replied) else None,
         should_stop=lambda: len(got) >= record.current.f,
     )
     order = Order(Purpose.ELECT, ROLE, "n1", b"my claim")
-    outcome = busy.run(order, record, local=m.Register(), timeout_s=TIMEOUT_S)
+    outcome = run_operation(
+        busy, order, record, local=m.Register(), deadline=Deadline(TIMEOUT_S, cluster.clock)
+    )
     assert (outcome.verdict, len(got)) == (Verdict.WON, 4)
 
 
 @pytest.mark.parametrize("timeout_s", [0.0, -1.0, float("nan")])
 def test_a_time_limit_of_zero_is_bad_input(timeout_s: float) -> None:
     cluster, record = founded(5)
-    calls: list[Callable[[OperationRunner], object]] = [
-        lambda c: c.learn_electorate(timeout_s=timeout_s),
-        lambda c: c.list_roles(record, timeout_s=timeout_s),
-        lambda c: c.roll_call(timeout_s=timeout_s, enough=lambda names: False),
-        lambda c: c.found(node_names(3), POLITY, record.current.rule, timeout_s=timeout_s),
+    calls: list[Callable[[Broadcaster], object]] = [
+        lambda c: queries.learn_electorate(c, deadline=Deadline(timeout_s, cluster.clock)),
+        lambda c: queries.list_roles(c, record, deadline=Deadline(timeout_s, cluster.clock)),
+        lambda c: queries.roll_call(
+            c, deadline=Deadline(timeout_s, cluster.clock), enough=lambda names: False
+        ),
+        lambda c: run_founding(
+            c, node_names(3), POLITY, record.current.rule, deadline=Deadline(timeout_s, cluster.clock)
+        ),
     ]
     for call in calls:
         with pytest.raises(BadInput):
-            call(cluster.operations())
+            call(cluster.broadcaster())
     with pytest.raises(BadInput):
         who(cluster, record, timeout_s=timeout_s)
     assert cluster.sent == []
@@ -417,9 +454,11 @@ def test_a_clock_in_the_next_century_does_not_block_a_role(monkeypatch):
     def decide(purpose, says_s, *down):
         monkeypatch.setattr(broadcast, "time", lambda: says_s)
         cluster.down = set(down)
-        runner = OperationRunner(cluster.network, clock=cluster.clock, rng=SystemRandomness())
+        runner = Broadcaster(cluster.network, clock=cluster.clock, rng=SystemRandomness())
         order = Order(purpose, ROLE, "n1", runner.rng.id())
-        return runner.run(order, record, local=m.Register(), timeout_s=TIMEOUT_S).verdict
+        return run_operation(
+            runner, order, record, local=m.Register(), deadline=Deadline(TIMEOUT_S, cluster.clock)
+        ).verdict
 
     assert decide(Purpose.ELECT, 1e18, "n4", "n5") is Verdict.WON
     assert decide(Purpose.RECALL, 1_800_000_000.0, "n2", "n3") is Verdict.RECALLED

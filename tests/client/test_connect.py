@@ -4,7 +4,6 @@ from unittest.mock import MagicMock, Mock
 
 import pytest
 
-from polity_cli.client import session
 from polity_cli.client.connect import connect_to_agent, open_session
 from polity_cli.config.settings import Settings
 from polity_cli.errors import LedgerError
@@ -28,7 +27,7 @@ def test_a_silent_agent_gets_the_time_limit_but_some_seconds_at_most(connect, li
 
 
 def test_the_connection_is_closed_if_the_session_cannot_be_opened(connect, monkeypatch):
-    monkeypatch.setattr(session, "Session", Mock(side_effect=LedgerError("damaged")))
+    monkeypatch.setattr("polity_cli.client.connect.Session", Mock(side_effect=LedgerError("damaged")))
     with pytest.raises(LedgerError), open_session(SETTINGS):
         pass
     connect.return_value.__exit__.assert_called_once()

@@ -101,7 +101,7 @@ def test_an_error_says_if_the_holder_is_not_alive(status: str | None, word: str)
 def test_a_role_that_was_never_held_may_be_mistyped() -> None:
     never = error(Verdict.VACANT, VACANT, purpose=Purpose.RECALL)
     assert str(never) == "nobody ever held backup"
-    assert "`polity roles` lists those there are" in never.hint
+    assert "`polity roles` lists the existing roles" in never.hint
     assert "polity elect" not in error(Verdict.VACANT, VACANT, purpose=Purpose.FORGET).hint
 
 

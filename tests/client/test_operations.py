@@ -7,16 +7,18 @@ from copy import deepcopy
 
 import pytest
 
-from polity_cli.client.broadcast import Got, Sent, Waiting
+from polity_cli.client.broadcast import Replied, Sent, Waiting
+from polity_cli.client.operations import run_operation
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.errors import SerfTimeout
+from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
 from tests.simulator.calls import TIMEOUT_S, elect, holds, operations, recall, run, who
 from tests.simulator.cluster import Cluster, founded, node_names, unreliable
 from tests.simulator.electorates import POLITY, ROLE, voter_id
 
-Told = list[Sent | Got | Waiting]
+Told = list[Sent | Replied | Waiting]
 
 
 # Outcomes of operations.
@@ -213,9 +215,13 @@ def test_an_operation_in_an_old_epoch_learns_the_new_record_and_continues(purpos
     cluster, record = founded(60)
     newer = record._replace(epoch=3)
     cluster.enter(newer)
-    it = cluster.operations()
-    outcome = it.run(
-        Order(purpose, ROLE, "n1", cluster.rng.id()), record, local=m.Register(), timeout_s=TIMEOUT_S
+    it = cluster.broadcaster()
+    outcome = run_operation(
+        it,
+        Order(purpose, ROLE, "n1", cluster.rng.id()),
+        record,
+        local=m.Register(),
+        deadline=Deadline(TIMEOUT_S, cluster.clock),
     )
     assert outcome.verdict is {
         Purpose.ELECT: Verdict.WON,
@@ -266,12 +272,22 @@ def test_the_required_votes_are_computed_again_in_a_newer_epoch() -> None:
     cluster.enter(grown)
     cluster.kill("n4", "n5")
     order = Order(Purpose.ELECT, ROLE, "n1", cluster.rng.id(), at_least=3, retry=True)
-    all_of_them = cluster.operations().run(
-        order, old, local=None, timeout_s=5.0, at_least_of=lambda record: record.current.n
+    all_of_them = run_operation(
+        cluster.broadcaster(),
+        order,
+        old,
+        local=None,
+        deadline=Deadline(5.0, cluster.clock),
+        at_least_of=lambda record: record.current.n,
     )
     assert (all_of_them.verdict, all_of_them.required) == (Verdict.NO_QUORUM, 5)
-    as_the_rule = cluster.operations().run(
-        order, old, local=None, timeout_s=5.0, at_least_of=lambda record: 0
+    as_the_rule = run_operation(
+        cluster.broadcaster(),
+        order,
+        old,
+        local=None,
+        deadline=Deadline(5.0, cluster.clock),
+        at_least_of=lambda record: 0,
     )
     assert (as_the_rule.verdict, as_the_rule.required) == (Verdict.WON, 3)
 
@@ -315,7 +331,7 @@ def test_a_copied_ledger_on_another_node_does_not_count() -> None:
     told: Told = []
     assert who(cluster, record, by=operations(cluster, told=told)).verdict is Verdict.NO_QUORUM
     assert elect(cluster, record, by=operations(cluster, told=told)).verdict is Verdict.NO_QUORUM
-    got = {(event.node, event.counts) for event in told if isinstance(event, Got)}
+    got = {(event.node, event.counts) for event in told if isinstance(event, Replied)}
     assert got == {("n1", True), ("n2", True), ("copy-1", False), ("copy-2", False)}
 
 
@@ -346,7 +362,7 @@ def test_the_state_for_another_attempt_does_not_count() -> None:
     told: Told = []
     outcome = who(cluster, record, by=operations(cluster, told=told), timeout_s=3.0)
     assert (outcome.verdict, outcome.silent) == (Verdict.NO_QUORUM, ("n3", "n4", "n5"))
-    assert not any(event.counts for event in told if isinstance(event, Got) and event.node == "n3")
+    assert not any(event.counts for event in told if isinstance(event, Replied) and event.node == "n3")
 
 
 def test_undecodable_answers_are_counted_and_ignored() -> None:

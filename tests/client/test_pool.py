@@ -7,20 +7,15 @@ from polity_cli.client.pool import KEPT_S, SessionPool
 
 
 class Session:
-    """Notes what happens to it. `operations` is only there to get `should_stop`."""
+    """Notes what happens to it. `voters` is only there to get `should_stop`."""
 
     def __init__(self):
-        self.operations = self
+        self.voters = self
         self.remembered = 0
         self.is_open = True
 
-    def remember_later(self):
-        assert self.is_open
-
-        def remember():
-            self.remembered += 1
-
-        return remember
+    def save_serials(self, *, in_background=False):
+        self.remembered += 1
 
     def close(self):
         self.is_open = False
@@ -39,12 +34,9 @@ def pool(clock):
 
 
 def use(pool, should_stop=lambda: False):
-    later = []
-    with pool.lend(should_stop, later) as session:
+    with pool.lend(should_stop) as session:
         assert session.is_open
         assert session.should_stop is should_stop
-    for work in later:
-        work()
     return session
 
 
@@ -60,17 +52,16 @@ def test_a_session_is_used_again_until_it_is_old(pool, clock):
 
 
 def test_operations_at_the_same_time_have_sessions_of_their_own(pool):
-    with pool.lend(bool, []) as first, pool.lend(bool, []) as second:
+    with pool.lend(bool) as first, pool.lend(bool) as second:
         assert first is not second
     assert {use(pool), use(pool)} <= {first, second}
 
 
 def test_a_session_is_closed_after_an_error(pool):
-    later = []
-    with pytest.raises(KeyError), pool.lend(bool, later) as session:
+    with pytest.raises(KeyError), pool.lend(bool) as session:
         raise KeyError
     assert not session.is_open
-    assert len(later) == 1
+    assert session.remembered == 1
     assert use(pool) is not session
 
 
@@ -82,7 +73,7 @@ def test_a_closed_pool_keeps_no_session(pool):
 
 
 def test_few_sessions_stay_after_many_operations_at_once(pool):
-    lent = [pool.lend(bool, []) for _ in range(10)]
+    lent = [pool.lend(bool) for _ in range(10)]
     sessions = [each.__enter__() for each in lent]
     for each in lent:
         each.__exit__(None, None, None)

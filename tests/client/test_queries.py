@@ -6,6 +6,8 @@ from itertools import count
 
 import pytest
 
+from polity_cli.client import queries
+from polity_cli.client.operations import run_operation
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Electorate
@@ -13,6 +15,8 @@ from polity_cli.consensus.enrolment import Wish
 from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.tenure import VACANT, forgetting_claim
 from polity_cli.errors import NoQuorum
+from polity_cli.membership.change import change_electorate
+from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
 from polity_cli.wire import codec, electorate_codec
 from tests.simulator.calls import TIMEOUT_S, elect, holds, operations, recall, run
@@ -29,7 +33,9 @@ ROLES = [f"role {number:02}" for number in range(30)]
 @pytest.mark.parametrize("size", [3, 100])
 def test_the_electorate_is_learned_in_pages(size: int) -> None:
     cluster, record = founded(size)
-    assert cluster.operations().learn_electorate(timeout_s=TIMEOUT_S) == record
+    assert (
+        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock)) == record
+    )
     fetched = {message.page for message in cluster.sent if isinstance(message, m.Fetch)}
     assert len(fetched) == len(electorate_codec.pages(electorate_codec.encode_record(record)))
     assert (len(fetched) > 1) == (size == 100)
@@ -39,12 +45,16 @@ def test_the_electorate_is_learned_in_pages(size: int) -> None:
 def test_the_electorate_is_learned_although_messages_are_lost(seed: int) -> None:
     cluster, record = founded(40, seed=seed)
     cluster.faults = unreliable(0.3, 0.3)
-    assert cluster.operations().learn_electorate(timeout_s=TIMEOUT_S) == record
+    assert (
+        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock)) == record
+    )
 
 
 def test_there_is_no_polity_if_no_voter_has_entered_one() -> None:
     cluster = Cluster(5)
-    assert cluster.operations().learn_electorate(timeout_s=TIMEOUT_S) is None
+    assert (
+        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock)) is None
+    )
     assert cluster.now_s < 1.0, "all voters have answered"
 
 
@@ -52,14 +62,18 @@ def test_one_voter_is_enough_to_learn_the_electorate() -> None:
     cluster = Cluster(5)
     record = cluster.record_of()
     cluster.enter(record, "n5")
-    assert cluster.operations().learn_electorate(timeout_s=TIMEOUT_S) == record
+    assert (
+        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock)) == record
+    )
 
 
 def test_slow_voters_get_time_before_the_answer_is_that_there_is_no_polity() -> None:
     cluster = Cluster(5)
     cluster.enter(cluster.record_of(), "n5")
     cluster.down.add("n5")
-    assert cluster.operations().learn_electorate(timeout_s=TIMEOUT_S) is None
+    assert (
+        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock)) is None
+    )
     assert sum(isinstance(message, m.Fetch) for message in cluster.sent) == 3
 
 
@@ -67,7 +81,7 @@ def test_no_answer_at_all_is_no_quorum() -> None:
     cluster, _ = founded(5)
     cluster.kill(*node_names(5))
     with pytest.raises(NoQuorum, match="no voter of this cluster answered") as caught:
-        cluster.operations().learn_electorate(timeout_s=TIMEOUT_S)
+        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock))
     assert "polity doctor" in caught.value.hint
     assert cluster.now_s < TIMEOUT_S
 
@@ -82,7 +96,9 @@ def test_garbage_with_a_matching_digest_is_ignored() -> None:
         return [(node, codec.encode(reply))]
 
     cluster.tamper = lie
-    assert cluster.operations().learn_electorate(timeout_s=TIMEOUT_S) == record
+    assert (
+        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock)) == record
+    )
 
 
 def test_an_error_says_that_all_records_were_unreadable() -> None:
@@ -96,7 +112,7 @@ def test_an_error_says_that_all_records_were_unreadable() -> None:
 
     cluster.tamper = lie
     with pytest.raises(NoQuorum, match=r"no voter .* can read") as caught:
-        cluster.operations().learn_electorate(timeout_s=TIMEOUT_S)
+        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock))
     assert "version" in caught.value.hint
     assert cluster.network.undecodable
 
@@ -112,7 +128,9 @@ def test_one_garbled_page_does_not_prevent_learning_the_record(size: int, garble
         return [(node, codec.encode(reply))]
 
     cluster.tamper = lie
-    assert cluster.operations().learn_electorate(timeout_s=TIMEOUT_S) == record
+    assert (
+        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock)) == record
+    )
 
 
 def test_answers_to_another_question_are_ignored() -> None:
@@ -126,9 +144,9 @@ def test_answers_to_another_question_are_ignored() -> None:
     for number in (1, 2, 3):
         cluster.send_answer(f"n{number}", roles._replace(voter=voter_id(number)), after_s=3.0)
     with pytest.raises(NoQuorum):
-        cluster.operations().learn_electorate(timeout_s=2.0)
+        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(2.0, cluster.clock))
     with pytest.raises(NoQuorum):
-        cluster.operations().list_roles(record, timeout_s=5.0)
+        queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(5.0, cluster.clock))
 
 
 # Lists of roles.
@@ -149,10 +167,14 @@ def test_hundreds_of_long_names_are_listed_although_voters_know_different_ones()
     for at, role in enumerate(roles):
         for offset in range(3):
             touch(cluster, record, f"n{(at + offset) % 5 + 1}", [role])
-    assert cluster.operations().list_roles(record, timeout_s=600.0) == tuple(roles)
+    assert queries.list_roles(
+        cluster.broadcaster(), record, deadline=Deadline(600.0, cluster.clock)
+    ) == tuple(roles)
     # Every decision has left a trace with a quorum, so two voters may be down.
     cluster.kill("n1", "n4")
-    assert cluster.operations().list_roles(record, timeout_s=600.0) == tuple(roles)
+    assert queries.list_roles(
+        cluster.broadcaster(), record, deadline=Deadline(600.0, cluster.clock)
+    ) == tuple(roles)
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -163,7 +185,7 @@ def test_lists_are_complete_although_messages_are_lost(seed: int) -> None:
         for offset in range(3):
             touch(cluster, record, f"n{(at + offset) % 5 + 1}", [role])
     cluster.faults = unreliable(0.2, 0.2, 0.2)
-    listed = cluster.operations().list_roles(record, timeout_s=600.0)
+    listed = queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(600.0, cluster.clock))
     assert listed == tuple(sorted(roles))
 
 
@@ -172,7 +194,9 @@ def test_names_are_sorted_by_their_bytes() -> None:
     roles = ["a", "z", "ä", "\uffee", "\U0001f600"]
     for node in node_names(3):
         touch(cluster, record, node, roles)
-    assert cluster.operations().list_roles(record, timeout_s=TIMEOUT_S) == tuple(roles)
+    assert queries.list_roles(
+        cluster.broadcaster(), record, deadline=Deadline(TIMEOUT_S, cluster.clock)
+    ) == tuple(roles)
 
 
 def test_a_list_of_roles_needs_a_quorum() -> None:
@@ -180,7 +204,7 @@ def test_a_list_of_roles_needs_a_quorum() -> None:
     cluster.kill("n3", "n4", "n5")
     cluster.add("copy", deepcopy(cluster.ledger("n3")))
     with pytest.raises(NoQuorum, match="2 of 5 voters answered, 3 are needed; no answer from n3, n4, n5"):
-        cluster.operations().list_roles(record, timeout_s=TIMEOUT_S)
+        queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(TIMEOUT_S, cluster.clock))
     assert cluster.now_s < 2.0
 
 
@@ -192,7 +216,7 @@ def test_silent_voters_are_asked_less_and_less_often() -> None:
         times: list[float] = []
         cluster.on_ask = lambda message: times.append(cluster.now_s)
         with pytest.raises(NoQuorum):
-            cluster.operations().list_roles(record, timeout_s=TIMEOUT_S)
+            queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(TIMEOUT_S, cluster.clock))
         return [at - times[0] for at in times]
 
     assert asked_s(0.0) == pytest.approx([0, 0.45, 0.9, 1.35, 1.8, 2.7, 4.5, 8.1, 11.7], abs=0.03)
@@ -203,7 +227,7 @@ def test_a_list_of_roles_offers_the_record_to_a_voter_that_missed_the_founding()
     cluster = Cluster(3)
     record = cluster.record_of()
     cluster.enter(record, "n1", "n2")
-    assert cluster.operations().list_roles(record, timeout_s=5.0) == ()
+    assert queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(5.0, cluster.clock)) == ()
     assert cluster.ledger("n3").me().polity == record.polity
 
 
@@ -233,8 +257,8 @@ def accept(cluster, record, node, role, number, tenure):
 
 
 def listed(cluster, record):
-    runner = cluster.operations()
-    return runner.list_holders(record, timeout_s=15)
+    runner = cluster.broadcaster()
+    return queries.list_holders(runner, record, deadline=Deadline(15, cluster.clock))
 
 
 def test_late_answers_settle_what_the_first_quorum_does_not():
@@ -264,20 +288,28 @@ def test_a_late_answer_counts_only_from_its_own_node(senders):
 @pytest.mark.parametrize("forgotten", [ROLES[:1], ROLES[:4]], ids=["one", "several"])
 def test_a_voter_that_was_away_brings_back_no_holder_of_a_forgotten_role(forgotten):
     cluster, record = founded(5)
-    rng, runner = cluster.rng, cluster.operations()
+    rng, runner = cluster.rng, cluster.broadcaster()
     rng.round_floor = count(1, 10).__next__
 
     def run(purpose, *roles):
         for role in roles:
             claim = forgetting_claim(rng.id()) if purpose is Purpose.FORGET else rng.id()
-            runner.run(Order(purpose, role, "n1", claim), record, local=None, timeout_s=15)
+            run_operation(
+                runner,
+                Order(purpose, role, "n1", claim),
+                record,
+                local=None,
+                deadline=Deadline(15, cluster.clock),
+            )
 
     run(Purpose.ELECT, *forgotten, "web")
     cluster.kill("n1")
     run(Purpose.RECALL, *forgotten)
     run(Purpose.FORGET, *forgotten)
     fewer = Wish(strike=frozenset({"n5"})).applied_to(record.current)
-    record = runner.change(record, fewer, node="n2", timeout_s=60).electorate
+    record = change_electorate(
+        runner, record, fewer, node="n2", deadline=Deadline(60, cluster.clock)
+    ).electorate
     cluster.heal()
     cluster.enter(record, "n1")
     assert cluster.ledger("n2").roles() == ["web"]
@@ -291,13 +323,26 @@ def test_a_voter_that_was_away_brings_back_no_holder_of_a_forgotten_role(forgott
 def test_a_roll_call_returns_the_voters_that_answer_and_their_records() -> None:
     cluster, _ = founded(3)
     cluster.down.add("n2")
-    present = cluster.operations().roll_call(timeout_s=TIMEOUT_S, enough=lambda names: len(names) >= 3)
+    present = queries.roll_call(
+        cluster.broadcaster(),
+        deadline=Deadline(TIMEOUT_S, cluster.clock),
+        enough=lambda names: len(names) >= 3,
+    )
     assert {node: page.polity for node, page in present.items()} == {"n1": POLITY, "n3": POLITY}
     assert len(cluster.sent) == 4, "a living voter may have missed some questions"
     assert cluster.now_s < 2.0
     began_s = cluster.now_s
     cluster.down.clear()
-    assert len(cluster.operations().roll_call(timeout_s=9.0, enough=lambda names: len(names) >= 3)) == 3
+    assert (
+        len(
+            queries.roll_call(
+                cluster.broadcaster(),
+                deadline=Deadline(9.0, cluster.clock),
+                enough=lambda names: len(names) >= 3,
+            )
+        )
+        == 3
+    )
     assert cluster.now_s - began_s < 0.1
 
 
@@ -306,8 +351,11 @@ def test_a_roll_call_waits_longer_for_awaited_nodes() -> None:
         cluster, _ = founded(3)
         cluster.down.add("n2")
         cluster.on_ask = lambda message: cluster.down.clear() if len(cluster.sent) > 5 else None
-        found = cluster.operations().roll_call(
-            timeout_s=TIMEOUT_S, enough=lambda names: False, awaited=awaited
+        found = queries.roll_call(
+            cluster.broadcaster(),
+            deadline=Deadline(TIMEOUT_S, cluster.clock),
+            enough=lambda names: False,
+            awaited=awaited,
         )
         assert cluster.now_s < 5.0
         return set(found)
@@ -327,7 +375,14 @@ def test_voters_log_the_vacancy_of_a_stand_that_they_missed() -> None:
     cluster.heal()
     assert holds(elect(cluster, record, "n2", hint=True)) == ("n2", 3)
     cluster.kill("n2")
-    found = cluster.operations().list_tenures(record, ROLE, current=None, limit=9, timeout_s=TIMEOUT_S)
+    found = queries.list_tenures(
+        cluster.broadcaster(),
+        record,
+        ROLE,
+        current=None,
+        limit=9,
+        deadline=Deadline(TIMEOUT_S, cluster.clock),
+    )
     assert [entry.term for entry in found] == [3, 2, 1]
 
 
@@ -340,15 +395,26 @@ def test_the_log_of_a_role_comes_from_a_quorum() -> None:
             cluster.kill("n5")
         run(cluster, record, Purpose.RECALL, node)
     it = operations(cluster)
-    found = it.list_tenures(record, ROLE, current=None, limit=100, timeout_s=TIMEOUT_S)
+    found = queries.list_tenures(
+        it, record, ROLE, current=None, limit=100, deadline=Deadline(TIMEOUT_S, cluster.clock)
+    )
     assert [entry.term for entry in found] == list(range(24, 0, -1))
     assert [entry.holder for entry in found[::-1][:4]] == ["n1", None, "n2", None]
-    few = it.list_tenures(record, ROLE, current=None, limit=3, timeout_s=TIMEOUT_S)
+    few = queries.list_tenures(
+        it, record, ROLE, current=None, limit=3, deadline=Deadline(TIMEOUT_S, cluster.clock)
+    )
     assert few == found[:3]
-    assert it.list_tenures(record, "another", current=None, limit=9, timeout_s=TIMEOUT_S) == []
+    assert (
+        queries.list_tenures(
+            it, record, "another", current=None, limit=9, deadline=Deadline(TIMEOUT_S, cluster.clock)
+        )
+        == []
+    )
     cluster.kill("n3", "n4")
     with pytest.raises(NoQuorum, match="n3, n4, n5"):
-        it.list_tenures(record, ROLE, current=None, limit=9, timeout_s=TIMEOUT_S)
+        queries.list_tenures(
+            it, record, ROLE, current=None, limit=9, deadline=Deadline(TIMEOUT_S, cluster.clock)
+        )
 
 
 def test_only_the_voter_of_a_node_can_say_when_a_command_ended_there() -> None:
@@ -360,10 +426,22 @@ def test_only_the_voter_of_a_node_can_say_when_a_command_ended_there() -> None:
         return [(node, codec.encode(reply._replace(term=int(node[1:]))))]
 
     cluster.tamper = tell
-    assert cluster.operations().ask_end(ROLE, "n2", polity=POLITY, timeout_s=TIMEOUT_S) == 2
-    other = cluster.operations().ask_end(ROLE, "n2", polity=b"polity-2", timeout_s=TIMEOUT_S)
+    assert (
+        queries.ask_end(
+            cluster.broadcaster(), ROLE, "n2", polity=POLITY, deadline=Deadline(TIMEOUT_S, cluster.clock)
+        )
+        == 2
+    )
+    other = queries.ask_end(
+        cluster.broadcaster(), ROLE, "n2", polity=b"polity-2", deadline=Deadline(TIMEOUT_S, cluster.clock)
+    )
     assert other == 0, "the terms of another polity do not count"
     cluster.kill("n2")
     began = cluster.now_s
-    assert cluster.operations().ask_end(ROLE, "n2", polity=POLITY, timeout_s=TIMEOUT_S) is None
+    assert (
+        queries.ask_end(
+            cluster.broadcaster(), ROLE, "n2", polity=POLITY, deadline=Deadline(TIMEOUT_S, cluster.clock)
+        )
+        is None
+    )
     assert cluster.now_s - began < 1.5

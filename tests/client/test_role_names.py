@@ -94,7 +94,7 @@ def test_a_role_with_an_invisible_character_is_found_by_what_people_see(node, se
         assert node.polity("log", seen).returncode == 0
     assert node.polity("who", "we").returncode == 4
     with monkeypatch.context() as patch:
-        patch.setattr(session.operations, "list_roles", None)  # it would take seconds if there are many
+        patch.setattr(session.voters, "list_roles", None)  # it would take seconds if there are many
         assert session.who_is_meant("we")[0] == "we"
 
     # Two roles with one visible name would be one job that runs twice.
@@ -110,7 +110,7 @@ def test_a_role_with_an_invisible_character_is_found_by_what_people_see(node, se
 
     # Nobody can say which of two is meant.
     other = "my\u2009job"
-    session.remember_name(other, other)
+    session.names.remember_name(other, other)
     assert session.elect(other).verdict is Verdict.WON
     unclear = node.polity("recall", SEEN[1])
     assert unclear.returncode == 2

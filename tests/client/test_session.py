@@ -4,14 +4,16 @@ import pytest
 
 from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import BadInput, NotFounded
+from polity_cli.membership.first_election import elect_or_found
+from polity_cli.system.clock import Deadline
 
 
 def test_only_an_election_founds_a_polity(simulated):
     session = simulated(0, 3).session("n1")
-    for operation in (session.who, session.recall, session.forget):
+    for operation in (session.who, session.recall, session.forget, session.elect):
         with pytest.raises(NotFounded):
             operation("job")
-    assert session.elect("job").verdict is Verdict.WON
+    assert elect_or_found(session, "job", deadline=Deadline(15)).verdict is Verdict.WON
     assert [voter.node for voter in session.founded.voters] == ["n1", "n2", "n3"]
 
 

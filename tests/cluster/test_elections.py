@@ -233,7 +233,7 @@ def test_a_name_is_one_role_however_it_was_typed(nodes: DevCluster) -> None:
         SerfClient.connect(node.rpc_addr) as serf,
         Session(serf, namespace="polity", state_dir=node.env["POLITY_STATE_DIR"]) as session,
     ):
-        session._names[decomposed] = decomposed
+        session.names._names[decomposed] = decomposed
         assert session.elect(decomposed).verdict is Verdict.WON
     for name in (composed, decomposed):
         lost = ask(nodes["n2"], "elect", name)

@@ -21,6 +21,8 @@ from polity_cli.consensus.operation import Pace
 from polity_cli.consensus.quorum import QuorumPercentage, SimpleMajority
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
 from polity_cli.errors import BadInput, FoundingRefused
+from polity_cli.membership.founding import run_founding
+from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
 from polity_cli.wire import codec, electorate_codec
 from tests.simulator.calls import TIMEOUT_S, operations
@@ -38,7 +40,9 @@ ONE_IS_ENOUGH = QuorumPercentage(0.5, 1)
 def found(cluster, nodes=(), *, polity=MINE, timeout_s=TIMEOUT_S, **options):
     """Found a polity with these nodes of a cluster, or with all."""
     runner = operations(cluster, **options)
-    return runner.found(nodes or cluster.voters(), polity, SimpleMajority, timeout_s=timeout_s)
+    return run_founding(
+        runner, nodes or cluster.voters(), polity, SimpleMajority, deadline=Deadline(timeout_s, cluster.clock)
+    )
 
 
 def entered(cluster: Cluster) -> set[bytes]:

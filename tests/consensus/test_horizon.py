@@ -6,12 +6,14 @@ from itertools import count
 
 import pytest
 
+from polity_cli.client.operations import run_operation
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
 from polity_cli.consensus.tenure import forgetting_claim
+from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
 from tests.simulator.calls import alter, ask, holds
 from tests.simulator.cluster import founded, roll
@@ -29,7 +31,9 @@ def clock(monkeypatch):
 
 def forget(cluster, record, role=ROLE, node="n1"):
     order = Order(Purpose.FORGET, role, node, forgetting_claim(cluster.rng.id()))
-    return cluster.operations().run(order, record, local=None, timeout_s=20.0)
+    return run_operation(
+        cluster.broadcaster(), order, record, local=None, deadline=Deadline(20.0, cluster.clock)
+    )
 
 
 def used(cluster, record, role=ROLE):
@@ -82,7 +86,13 @@ def test_the_first_election_of_a_new_name_after_a_change_takes_two_round_trips()
     forget(cluster, record)
     record = alter(cluster, record, roll(1, 2, 3, 4)).electorate
     order = Order(Purpose.ELECT, "new", "n1", cluster.rng.id())
-    won = cluster.operations().run(order, record, local=cluster.ledger("n1").register("new"), timeout_s=20.0)
+    won = run_operation(
+        cluster.broadcaster(),
+        order,
+        record,
+        local=cluster.ledger("n1").register("new"),
+        deadline=Deadline(20.0, cluster.clock),
+    )
     assert (won.verdict, won.round_trips, holds(won)) == (Verdict.WON, 2, ("n1", 7))
 
 

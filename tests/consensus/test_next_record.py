@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from polity_cli.client import queries
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import reconfiguration
 from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
+from polity_cli.system.clock import Deadline
 from polity_cli.wire import electorate_codec
 from tests.consensus.changes import die_after
 from tests.simulator.calls import PATIENT_S, Died, alter, ask, holds
@@ -69,7 +71,7 @@ def test_two_changes_at_once_happen_one_after_the_other(seed: int) -> None:
 
     cluster.on_ask = rival
     for at, target in enumerate(targets):
-        known = cluster.operations().learn_electorate(timeout_s=PATIENT_S)
+        known = queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(PATIENT_S, cluster.clock))
         assert known is not None
         outcome = alter(cluster, known, target, node=f"n{at + 1}")
         while outcome.verdict is not Verdict.CHANGED or outcome.electorate.rolls != (target,):

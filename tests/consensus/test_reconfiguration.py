@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from polity_cli.client import queries
+from polity_cli.client.operations import run_operation
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Order, Purpose
@@ -11,6 +13,8 @@ from polity_cli.consensus.operation import Verdict as Ended
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
 from polity_cli.errors import OutcomeUnknown, SerfUnreachable, TwoPolities
+from polity_cli.membership.change import change_electorate
+from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
 from tests.consensus.changes import die_after, kinds
 from tests.simulator.calls import PATIENT_S, Died, alter, ask, holds
@@ -41,7 +45,9 @@ def test_the_new_voters_alone_know_all_decisions(before: int, after: tuple[int, 
 def test_the_new_voters_alone_know_how_long_leases_last() -> None:
     cluster, record = founded(5, 8)
     cluster.down.update(("n4", "n5"))
-    cluster.operations().renew(record, ROLE, "n1", 1, 3600, timeout_s=PATIENT_S)
+    queries.renew(
+        cluster.broadcaster(), record, ROLE, "n1", 1, 3600, deadline=Deadline(PATIENT_S, cluster.clock)
+    )
     cluster.down = {"n1", "n2"}  # only n3 still knows the lease
 
     def keep_from_the_new(message: m.Query) -> None:
@@ -51,7 +57,9 @@ def test_the_new_voters_alone_know_how_long_leases_last() -> None:
     cluster.on_ask = keep_from_the_new
     after = alter(cluster, record, roll(6, 7, 8), node="n3").electorate
     cluster.kill("n1", "n2", "n3", "n4", "n5")
-    told = cluster.operations().leases(after, "another", timeout_s=PATIENT_S)
+    told = queries.leases(
+        cluster.broadcaster(), after, "another", deadline=Deadline(PATIENT_S, cluster.clock)
+    )
     assert 3590 < max(lease.older_s for lease in told) <= 3600
 
 
@@ -66,7 +74,9 @@ def test_the_old_voters_alone_cannot_decide_any_more() -> None:
     alter(cluster, record, roll(4, 5, 6))
     cluster.kill("n4", "n5", "n6")
     order = Order(Purpose.ELECT, ROLE, "n1", cluster.rng.id())
-    ended = cluster.operations().run(order, record, local=None, timeout_s=5.0)
+    ended = run_operation(
+        cluster.broadcaster(), order, record, local=None, deadline=Deadline(5.0, cluster.clock)
+    )
     assert ended.verdict in (Ended.NO_QUORUM, Ended.UNKNOWN)
     assert all(cluster.ledger(n).me().epoch == 3 for n in ("n1", "n2", "n3"))
 
@@ -174,11 +184,13 @@ def test_a_node_can_finish_a_change_that_was_interrupted_at_any_step(
         # Elections work in every epoch.
         assert holds(ask(cluster, record, Purpose.QUERY, "n2")) == ("n1", 1)
         assert ask(cluster, record, Purpose.ELECT, "n3", "other").verdict is Ended.WON
-        known = cluster.operations().learn_electorate(timeout_s=PATIENT_S)
+        known = queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(PATIENT_S, cluster.clock))
         assert known is not None
         outcome = alter(cluster, known, None if known.is_joint else roll(*after), node="n2")
         if outcome.verdict is Verdict.OVERTAKEN:
-            known = cluster.operations().learn_electorate(timeout_s=PATIENT_S)
+            known = queries.learn_electorate(
+                cluster.broadcaster(), deadline=Deadline(PATIENT_S, cluster.clock)
+            )
             assert known is not None
             outcome = alter(cluster, known, None if known.is_joint else roll(*after), node="n2")
         ends.add((known.epoch, outcome.verdict))
@@ -200,8 +212,12 @@ def test_without_a_quorum_of_the_new_voters_a_change_stays_joint_and_elections_s
     outcome = alter(cluster, record, roll(4, 5, 6), timeout_s=10.0)
     assert (outcome.verdict, outcome.electorate.is_joint) == (Verdict.UNFINISHED, True)
     assert set(outcome.silent) >= {"n5", "n6"}
-    ended = cluster.operations().run(
-        Order(Purpose.ELECT, ROLE, "n1", cluster.rng.id()), record, local=None, timeout_s=5.0
+    ended = run_operation(
+        cluster.broadcaster(),
+        Order(Purpose.ELECT, ROLE, "n1", cluster.rng.id()),
+        record,
+        local=None,
+        deadline=Deadline(5.0, cluster.clock),
     )
     assert ended.verdict in (Ended.NO_QUORUM, Ended.UNKNOWN)
     cluster.down.clear()
@@ -225,7 +241,13 @@ def test_a_change_that_loses_its_quorum_says_whether_it_may_take_effect(
 def test_an_impatient_change_ends_when_serf_shows_too_few_alive() -> None:
     cluster, record = founded(3, 4)
     cluster.kill("n2", "n3")
-    outcome = cluster.operations().change(record, roll(1, 2, 3, 4), node="n1", timeout_s=PATIENT_S)
+    outcome = change_electorate(
+        cluster.broadcaster(),
+        record,
+        roll(1, 2, 3, 4),
+        node="n1",
+        deadline=Deadline(PATIENT_S, cluster.clock),
+    )
     assert (outcome.verdict, outcome.silent) == (Verdict.NO_QUORUM, ("n2", "n3"))
     assert cluster.now_s < 5
 

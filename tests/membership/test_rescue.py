@@ -18,6 +18,8 @@ from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
 from polity_cli.errors import BadInput, LedgerError, TwoPolities, Unfit
 from polity_cli.membership import rescue
+from polity_cli.membership.change import change_electorate
+from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import electorate_codec
 from tests.membership.five_voters import ROLES, Five, rows
@@ -53,7 +55,9 @@ def test_a_rescued_voter_decides_alone_in_higher_terms_and_enrols_others(five: F
     five.status.clear()
     newcomers = [Enrolled(name.encode() * 4, name) for name in ("n2", "n3")]
     wanted = Roll(tuple(sorted([*alone.voters, *newcomers])), alone.current.rule)
-    changed = five.operations().change(alone, wanted, node="n1", timeout_s=30)
+    changed = change_electorate(
+        five.broadcaster(), alone, wanted, node="n1", deadline=Deadline(30, five.clock)
+    )
     assert changed.verdict is ReconfigurationVerdict.CHANGED, changed
     assert set(changed.carried) >= {*ROLES, "missing here"}
     three = changed.electorate

@@ -14,6 +14,7 @@ from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.errors import BadInput, NoQuorum, OutcomeUnknown, Unfit
 from polity_cli.membership import voters
 from polity_cli.membership.reconcile import reconcile
+from polity_cli.system.clock import Deadline
 from polity_cli.wire import electorate_codec
 from tests.simulator.cluster import roll
 from tests.simulator.electorates import voter_id
@@ -23,24 +24,24 @@ def test_a_change_by_another_node_is_considered_before_the_next_one(simulated) -
     cluster = simulated(5, rule=SimpleMajority)
     cluster.kill("n5")
     one, two = (cluster.session(f"n{n}") for n in (3, 4))
-    first, second = (voters.voter_list(it, timeout_s=5) for it in (one, two))
+    first, second = (voters.voter_list(it, deadline=Deadline(5)) for it in (one, two))
     wishes = [voters.wish_to_remove([name], first) for name in ("n1", "n2")]
     assert [voters.plan(wish, first).lacks for wish in wishes] == [0, 0]
-    assert voters.carry_out(one, wishes[0], first, timeout_s=20).electorate.epoch == 3
+    assert voters.carry_out(one, wishes[0], first, deadline=Deadline(20)).electorate.epoch == 3
     with pytest.raises(Unfit, match="3 voters, of which 2 answer"):
-        voters.carry_out(two, wishes[1], second, timeout_s=20)
+        voters.carry_out(two, wishes[1], second, deadline=Deadline(20))
     assert {cluster.ledger(f"n{n}").me().epoch for n in (2, 3, 4)} == {3}
     # `may_block` overrides the refusal.
-    found = voters.voter_list(two, timeout_s=5)
+    found = voters.voter_list(two, deadline=Deadline(5))
     with pytest.raises(OutcomeUnknown):
-        voters.carry_out(two, wishes[1], found, timeout_s=5, may_block=True)
+        voters.carry_out(two, wishes[1], found, deadline=Deadline(5), may_block=True)
 
 
 def test_slow_voters_are_asked_again_before_a_change_is_refused(simulated) -> None:
     cluster = simulated(5, rule=SimpleMajority)
     it = cluster.session("n1")
     cluster.down.update({"n2", "n3", "n4"})
-    found = voters.voter_list(it, timeout_s=5)
+    found = voters.voter_list(it, deadline=Deadline(5))
     wish = voters.wish_to_remove(["n5"], found)
     assert voters.plan(wish, found).lacks
     asked = 0
@@ -52,7 +53,7 @@ def test_slow_voters_are_asked_again_before_a_change_is_refused(simulated) -> No
             cluster.down.clear()
 
     cluster.on_ask = on_ask
-    assert voters.carry_out(it, wish, found, timeout_s=20).electorate.epoch == 3
+    assert voters.carry_out(it, wish, found, deadline=Deadline(20)).electorate.epoch == 3
 
 
 def test_a_proposed_change_without_a_decision_is_unknown(simulated) -> None:
@@ -66,20 +67,20 @@ def test_a_proposed_change_without_a_decision_is_unknown(simulated) -> None:
             cluster.down.update(cluster.voters())
 
     it = cluster.session("n1")
-    found = voters.voter_list(it, timeout_s=5)
+    found = voters.voter_list(it, deadline=Deadline(5))
     cluster.on_ask = on_ask
     wish = Wish(enrol=(Enrolled(voter_id(4), "n4"),))
     with pytest.raises(OutcomeUnknown, match="not known whether the change was decided"):
-        voters.carry_out(it, wish, found, timeout_s=8)
+        voters.carry_out(it, wish, found, deadline=Deadline(8))
 
 
 def test_a_change_without_a_quorum_cannot_take_effect_later(simulated) -> None:
     cluster = simulated(3, 4, rule=SimpleMajority)
     it = cluster.session("n1")
-    found = voters.voter_list(it, timeout_s=5)
+    found = voters.voter_list(it, deadline=Deadline(5))
     cluster.down.update({"n2", "n3"})
     with pytest.raises(NoQuorum) as caught:
-        voters.carry_out(it, Wish(enrol=(Enrolled(voter_id(4), "n4"),)), found, timeout_s=3)
+        voters.carry_out(it, Wish(enrol=(Enrolled(voter_id(4), "n4"),)), found, deadline=Deadline(3))
     assert "this command cannot take effect later" in caught.value.hint
 
 
@@ -87,15 +88,15 @@ def test_a_node_that_missed_a_change_asks_a_quorum_first(simulated) -> None:
     cluster = simulated(4, rule=SimpleMajority)
     cluster.down.add("n4")
     first = cluster.session("n1")
-    found = voters.voter_list(first, timeout_s=5)
-    voters.carry_out(first, voters.wish_to_remove(["n4"], found), found, timeout_s=20)
+    found = voters.voter_list(first, deadline=Deadline(5))
+    voters.carry_out(first, voters.wish_to_remove(["n4"], found), found, deadline=Deadline(20))
     cluster.down = {"n1", "n2", "n3"}
     late = cluster.session("n4")
-    found = voters.voter_list(late, timeout_s=5)
+    found = voters.voter_list(late, deadline=Deadline(5))
     with pytest.raises(NoQuorum):
-        voters.carry_out(late, voters.wish_to_add(late, ["n4"], found), found, timeout_s=3)
+        voters.carry_out(late, voters.wish_to_add(late, ["n4"], found), found, deadline=Deadline(3))
     cluster.down.clear()
-    changed = voters.carry_out(late, Wish(enrol=(Enrolled(voter_id(4), "n4"),)), found, timeout_s=20)
+    changed = voters.carry_out(late, Wish(enrol=(Enrolled(voter_id(4), "n4"),)), found, deadline=Deadline(20))
     assert (changed.electorate.epoch, changed.electorate.current) == (5, roll(1, 2, 3, 4))
     entered = cluster.ledger("n4")
     assert electorate_codec.decode_record(entered.record(entered.me().digest) or b"") == changed.electorate
@@ -104,7 +105,7 @@ def test_a_node_that_missed_a_change_asks_a_quorum_first(simulated) -> None:
 def test_a_voter_cannot_replace_another_one(simulated) -> None:
     cluster = simulated(3, 4, rule=SimpleMajority)
     it = cluster.session("n1")
-    found = voters.voter_list(it, timeout_s=5)
+    found = voters.voter_list(it, deadline=Deadline(5))
     with pytest.raises(BadInput, match="n2 is a voter already"):
         voters.wish_to_replace(it, "n3", "n2", found)
     wish = voters.wish_to_replace(it, "N3", "N4", found)  # as people may type them

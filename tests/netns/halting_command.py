@@ -20,7 +20,7 @@ from polity_cli.consensus.tenure import is_joint_epoch
 
 def halt_at(when: str, kind: str) -> None:
     """Lets this process pause itself once, before or after it sends a message of this kind."""
-    shipped = Broadcaster._ask
+    shipped = Broadcaster.ask
     waiting = [kind]
 
     def ask(self: Broadcaster, message: Query, *, again: bool) -> None:
@@ -36,7 +36,7 @@ def halt_at(when: str, kind: str) -> None:
         waiting.clear()
         os.kill(os.getpid(), signal.SIGSTOP)
 
-    Broadcaster._ask = ask  # type: ignore[method-assign]
+    Broadcaster.ask = ask  # type: ignore[method-assign]
 
 
 if __name__ == "__main__":

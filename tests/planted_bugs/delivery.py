@@ -9,7 +9,8 @@ from weakref import WeakKeyDictionary
 
 import pytest
 
-from polity_cli.client.operations import OperationRunner
+from polity_cli.client.broadcast import Broadcaster
+from polity_cli.client.operations import run_operation
 from polity_cli.consensus import acceptor, ballot, proposer
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import CLASSIC, ZERO, Ballot
@@ -19,6 +20,7 @@ from polity_cli.consensus.messages import Register
 from polity_cli.consensus.operation import Order, Phase, Proposer, Purpose, Verdict
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import LedgerError
+from polity_cli.system.clock import Deadline
 from polity_cli.transport.direct import DirectNetwork
 from polity_cli.voter import handler
 from polity_cli.voter import ledger as ledger_module
@@ -105,8 +107,12 @@ def _elect_beside_a_voter_that_refuses(_: Path) -> None:
     net.crash("n1")
     rng = Seeded(1)
     order = Order(Purpose.ELECT, ROLE, "n0", rng.id())
-    outcome = OperationRunner(net.port("n0"), clock=net.clock, rng=rng).run(
-        order, first, local=Register(), timeout_s=10
+    outcome = run_operation(
+        Broadcaster(net.port("n0"), clock=net.clock, rng=rng),
+        order,
+        first,
+        local=Register(),
+        deadline=Deadline(10, net.clock),
     )
     print(*checker.transcript, outcome.verdict, sep="\n")
     assert outcome.verdict is Verdict.WON

@@ -50,7 +50,7 @@ def test_a_role_left_held_is_given_back_although_another_polity_has_joined(simul
     assert {role: order.term for role, order in recalls.items()} == {"known": 1, "not known yet": None}
     for order in recalls.values():  # not released, because processes of the command may still run
         assert (order.final, order.released, order.reason) == (True, False, "left held by an earlier run")
-    assert not session.operations.passes_over_others
+    assert not session.voters.ignores_other_polities
     assert len(said) == 2
     assert list(run_locks.orphans(*place)) == []
 

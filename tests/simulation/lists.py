@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from polity_cli.client.queries import Queries
+from polity_cli.client import queries
+from polity_cli.client.broadcast import Broadcaster
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.errors import NoQuorum
+from polity_cli.system.clock import Deadline
 from tests.judges.operation import Violation
 
 if TYPE_CHECKING:
@@ -28,7 +30,9 @@ def list_roles(checker: Checker, home: str, known: Electorate, rng: Randomness) 
     checker.say(lambda: f"{home}: lists all roles")
     port = net.port(home)
     try:
-        found = Queries(port, clock=net.clock, rng=rng).list_holders(known, timeout_s=PATIENCE_S)
+        found = queries.list_holders(
+            Broadcaster(port, clock=net.clock, rng=rng), known, deadline=Deadline(PATIENCE_S, net.clock)
+        )
     except NoQuorum:
         found = None
     finally:

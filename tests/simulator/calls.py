@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from functools import partial
 
+from polity_cli.client.operations import run_operation
 from polity_cli.consensus.operation import Order, Purpose
+from polity_cli.membership.change import change_electorate
+from polity_cli.system.clock import Deadline
 from tests.simulator.electorates import ROLE
 
 TIMEOUT_S = 15.0
@@ -18,14 +21,16 @@ class Died(Exception):
 def operations(cluster, *, told=None, stop_at_s=float("inf"), **options):
     """A runner that adds what it does to the list `told`, and is asked to stop at a time."""
     watch = (lambda event: None) if told is None else told.append
-    return cluster.operations(watch=watch, should_stop=lambda: cluster.now_s >= stop_at_s, **options)
+    return cluster.broadcaster(watch=watch, should_stop=lambda: cluster.now_s >= stop_at_s, **options)
 
 
 def run(cluster, record, purpose, node="n1", role=ROLE, *, timeout_s=TIMEOUT_S, hint=False, by=None, **order):
     """Run an operation on a role, `by` this runner. With `hint` it gets the register of the node's voter."""
     local = cluster.ledger(node).register(role) if hint else None
     order = Order(purpose, role, node, cluster.rng.id(), **order)
-    return (by or cluster.operations()).run(order, record, local=local, timeout_s=timeout_s)
+    return run_operation(
+        by or cluster.broadcaster(), order, record, local=local, deadline=Deadline(timeout_s, cluster.clock)
+    )
 
 
 ask = partial(run, retry=True, timeout_s=PATIENT_S)
@@ -45,7 +50,14 @@ def who(cluster, record, node="n1", **options):
 
 def alter(cluster, record, target, *, node="n1", timeout_s=PATIENT_S):
     """Change the electorate to the roll `target`, or finish the change under way."""
-    return cluster.operations().change(record, target, node=node, timeout_s=timeout_s, retry=True)
+    return change_electorate(
+        cluster.broadcaster(),
+        record,
+        target,
+        node=node,
+        deadline=Deadline(timeout_s, cluster.clock),
+        retry=True,
+    )
 
 
 def holds(outcome):

@@ -2,7 +2,7 @@
 
     cluster, record = founded(3)                three voters n1 to n3 that have entered one record
     cluster.kill("n3")
-    cluster.operations().list_roles(record, timeout_s=15)
+    queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(15, cluster.clock))
 
 Nothing happens by chance unless a test sets `faults`: voters handle a message at once, in the order of their
 nodes, and each answer takes ROUND_TRIP_S. `calls.py` has short ways to run an operation, and
@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from contextlib import contextmanager
 
-from polity_cli.client.operations import OperationRunner
+from polity_cli.client.broadcast import Broadcaster
 from polity_cli.consensus.electorate import Enrolled, Roll, first_record
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.voter import handler
@@ -96,8 +96,8 @@ class Cluster(SimNet):
             assert self.ledger(node).me().polity == record.polity
         return record
 
-    def operations(self, **options):
-        return OperationRunner(self.network, clock=self.clock, rng=self.rng, **options)
+    def broadcaster(self, **options):
+        return Broadcaster(self.network, clock=self.clock, rng=self.rng, **options)
 
     def send_query(self, node, message):
         """Send a message to one voter, as a late copy or a rival would arrive."""

@@ -6,8 +6,8 @@ Messages travel in the wire format, and voters answer with the function that is 
 
     net = SimNet(handler.answer, seed=7, faults=[Drop(0.1), Duplicate(0.1)])
     net.add("n1", ledger)                       a node with a voter; without a ledger, a node that only asks
-    port = net.port("n1")                       a port like `SerfNetwork`, for an `OperationRunner`
-    OperationRunner(port, clock=net.clock, draws=Seeded(7)).run(...)
+    port = net.port("n1")                       a port like `SerfNetwork`, for an `Broadcaster`
+    Broadcaster(port, clock=net.clock, draws=Seeded(7)).run(...)
 
 Listening at a port lets the time pass for all nodes. To run several operations at once, use `SimOperation`
 (`operations.py`): its steps are events like all others.
@@ -219,7 +219,7 @@ class SimNet:
     # Time.
 
     def clock(self) -> float:
-        """Seconds since the start, for the `clock` of an `OperationRunner`."""
+        """Seconds since the start, for the `clock` of an `Broadcaster`."""
         return self.now_s
 
     def call_at(self, at_s: float, act: Callable[[Any], None], of: Any = None, *, node: str = "") -> None:

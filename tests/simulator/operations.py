@@ -1,6 +1,6 @@
 """Operations as events in a `SimNet`, as many at once as you like.
 
-An `OperationRunner` runs one operation and waits for it. Here the event queue drives the same state machines
+An `Broadcaster` runs one operation and waits for it. Here the event queue drives the same state machines
 on the same networks: by answers that arrive, by an alarm, and by the time limit. The process of an operation
 can die after any step, and its clock may run faster or slower than others.
 """
@@ -236,5 +236,5 @@ class SimChange(SimProcess):
 
     def _take(self, step: Step[Reconfiguration]) -> None:
         super()._take(step)
-        if self.state.message_bytes:  # as `OperationRunner.change` does
+        if self.state.message_bytes:  # as `Broadcaster.change` does
             self.state = self.state._replace(message_bytes=self.network.message_bytes)

@@ -12,18 +12,20 @@ from __future__ import annotations
 
 import re
 from contextlib import AbstractContextManager
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
-from polity_cli.client import broadcast
-from polity_cli.client import node as node_module
-from polity_cli.client.operations import OperationRunner
+from polity_cli.client import session as session_module
+from polity_cli.client.broadcast import Broadcaster
+from polity_cli.client.operations import run_operation
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.operation import Order, Outcome
 from polity_cli.serf.client import SerfClient
+from polity_cli.system import clock
 from polity_cli.voter.ledger import Ledger, ledger_path
 from tests.simulator.cluster import Cluster, ClusterPort
 from tests.simulator.electorates import MAJORITY
@@ -63,11 +65,12 @@ class SessionCluster(Cluster):
         super().__init__(nodes)
         self.rng = Seeded(1, lambda: self.tick)  # rounds grow with time, as in real clusters
         patch.setattr(SerfClient, "connect", lambda addr, **_: _Agent(self, addr.partition(":")[0]))
-        patch.setattr(node_module, "connect", lambda agent, *_: ClusterPort(self, agent.node))
-        patch.setattr(node_module, "OperationRunner", lambda port, **rest: _Runner(self, port, **rest))
+        patch.setattr(session_module, "connect", lambda agent, *_: ClusterPort(self, agent.node))
+        patch.setattr(session_module, "Broadcaster", partial(Broadcaster, clock=self.clock, rng=self.rng))
+        patch.setattr(session_module, "run_operation", self._run_operation)
         patch.setattr(Ledger, "open_existing", lambda _, node, **__: self.ledger(node))
         patch.setattr(Ledger, "open", lambda _, node, **__: self.ledger(node))
-        self.keep_time_of(broadcast)
+        self.keep_time_of(clock)
 
     def add(self, node, ledger=None):
         super().add(node, ledger)
@@ -112,16 +115,10 @@ class SessionCluster(Cluster):
 
         self._patch.setattr(Session, method, once)
 
-
-class _Runner(OperationRunner):
-    def __init__(self, cluster, port, **options):
-        super().__init__(port, clock=cluster.clock, rng=cluster.rng, **options)
-        self._cluster = cluster
-
-    def run(self, order, electorate, *, timeout_s, **options):
-        begun_s = self._cluster.now_s
-        outcome = super().run(order, electorate, timeout_s=timeout_s, **options)
-        self._cluster.done.append(Done(begun_s, order, timeout_s, outcome))
+    def _run_operation(self, voters, order, electorate, *, deadline, **options):
+        begun_s, timeout_s = self.now_s, deadline.left_s()
+        outcome = run_operation(voters, order, electorate, deadline=deadline, **options)
+        self.done.append(Done(begun_s, order, timeout_s, outcome))
         return outcome
 
 

@@ -7,11 +7,14 @@ from random import Random
 
 import pytest
 
+from polity_cli.client import queries
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.bootstrap import BootstrapVerdict
 from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.errors import NoQuorum
+from polity_cli.membership.founding import run_founding
+from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
 from tests.simulator.crashes import Point
 from tests.simulator.electorates import POLITY, ROLE, enter, voter_id
@@ -52,9 +55,11 @@ def test_a_polity_is_founded_on_it_and_its_electorate_is_learnt():
     for number in range(4):
         net.add(f"n{number}", MemoryLedger(voter_id(number)))
     nodes = [f"n{number}" for number in range(4)]
-    founded = operations(net, "n0").found(nodes, POLITY, SimpleMajority, timeout_s=30)
+    founded = run_founding(
+        operations(net, "n0"), nodes, POLITY, SimpleMajority, deadline=Deadline(30, net.clock)
+    )
     assert founded.verdict is BootstrapVerdict.FOUNDED
-    learnt = operations(net, "n3").learn_electorate(timeout_s=10)
+    learnt = queries.learn_electorate(operations(net, "n3"), deadline=Deadline(10, net.clock))
     assert learnt == founded.record
 
 
@@ -299,4 +304,4 @@ def test_without_a_voter_there_is_no_answer():
     net = SimNet(handler.answer)
     net.add("n0")
     with pytest.raises(NoQuorum):
-        operations(net, "n0").learn_electorate(timeout_s=5)
+        queries.learn_electorate(operations(net, "n0"), deadline=Deadline(5, net.clock))

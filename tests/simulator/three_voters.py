@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from polity_cli.client.operations import OperationRunner
+from polity_cli.client.broadcast import Broadcaster
+from polity_cli.client.operations import run_operation
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Order, Outcome, Purpose
+from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
 from tests.simulator.electorates import ROLE, THREE, enter, founding_record, voter_id
 from tests.simulator.faults import Fault, Parcel
@@ -41,16 +43,22 @@ def network(*faults: Fault, seed: int = 1, observer: Observer | None = None) -> 
     return net, electorate
 
 
-def operations(net: SimNet, node: str, seed: int = 1) -> OperationRunner:
-    return OperationRunner(net.port(node), clock=net.clock, rng=Seeded(seed))
+def operations(net: SimNet, node: str, seed: int = 1) -> Broadcaster:
+    return Broadcaster(net.port(node), clock=net.clock, rng=Seeded(seed))
 
 
 def run(
     net: SimNet, electorate: Electorate, purpose: Purpose, node: str = "n0", *, timeout_s: float = 15.0
 ) -> Outcome:
-    """Run an operation with the shipped `OperationRunner`."""
+    """Run an operation with the shipped `Broadcaster`."""
     order = Order(purpose, ROLE, node, Seeded(net.tick).id())
-    return operations(net, node, net.tick).run(order, electorate, local=None, timeout_s=timeout_s)
+    return run_operation(
+        operations(net, node, net.tick),
+        order,
+        electorate,
+        local=None,
+        deadline=Deadline(timeout_s, net.clock),
+    )
 
 
 def operation(

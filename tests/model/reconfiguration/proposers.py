@@ -303,7 +303,7 @@ def _messages(machine: Machine) -> tuple[m.Query, ...]:
 
 
 def _adjusted(machine: Machine, route: Route) -> Machine:
-    """What `OperationRunner` tells a proposer before each step, if it reaches the voters this way."""
+    """What `Broadcaster` tells a proposer before each step, if it reaches the voters this way."""
     machine = machine._replace(pace=ways.paced(Pace(), route))
     if isinstance(machine, Reconfiguration) and machine.message_bytes:
         return machine._replace(message_bytes=ways.MESSAGE_BYTES[route])

@@ -13,16 +13,15 @@ from typing import TYPE_CHECKING, NoReturn
 
 from polity_cli.cli import command, run_acquire, run_command, run_waiting, terminal
 from polity_cli.cli.interruption import Interruption
-from polity_cli.client import broadcast
-from polity_cli.client import node as node_module
-from polity_cli.client.operations import OperationRunner
+from polity_cli.client import session as session_module
+from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.session import Session
 from polity_cli.config.settings import DEFAULT_NAMESPACE
 from polity_cli.errors import SerfUnreachable
 from polity_cli.failover import manager, schedule, service
 from polity_cli.run import confirmer, runner, slots
 from polity_cli.serf.client import SerfClient
-from polity_cli.system import locks
+from polity_cli.system import clock, locks
 from polity_cli.transport.port import Node
 from polity_cli.voter import handler, run_locks
 from polity_cli.voter.ledger import Ledger
@@ -43,7 +42,7 @@ if TYPE_CHECKING:
     from tests.simulator.faults import Parcel
 
 _PORT = 7373
-_MODULES = (broadcast, service, command, runner, confirmer, locks, run_acquire, run_waiting, manager)
+_MODULES = (clock, service, command, runner, confirmer, locks, run_acquire, run_waiting, manager)
 """The modules that read clocks or sleep."""
 
 
@@ -83,7 +82,7 @@ class Environment:
                 **clocks,
                 "sleep": lambda seconds: current().sleep(seconds),
             }.items():
-                if hasattr(module, name):
+                if callable(getattr(module, name, None)):
                     patch.setattr(module, name, played)
         patch.setattr(schedule, "_jitter", lambda: self.net.chance.uniform(0.5, 1.5))
         patch.setattr(run_waiting, "_jitter", lambda: self.net.chance.uniform(0.5, 1.0))
@@ -96,8 +95,8 @@ class Environment:
             lambda namespace, node, role, agent: place(namespace, node, role, f"{self._place()} {agent}"),
         )
         patch.setattr(run_command, "WatchdogLink", FakeLink)
-        patch.setattr(node_module, "OperationRunner", self._operation_runner)
-        patch.setattr(node_module, "connect", lambda agent, *_: _Port(self, agent.node).network())
+        patch.setattr(session_module, "Broadcaster", self._operation_runner)
+        patch.setattr(session_module, "connect", lambda agent, *_: _Port(self, agent.node).network())
         patch.setattr(Ledger, "open", lambda path, *_, **__: self._ledgers[path])
         patch.setattr(Ledger, "open_existing", lambda path, *_, **__: self._ledgers[path])
         patch.setattr(SerfClient, "connect", lambda addr, **_: _Agent(self, addr.partition(":")[0]))
@@ -166,9 +165,9 @@ class Environment:
             node._replace(status="failed") if node.name in failed else node for node in self.net.members()
         )
 
-    def _operation_runner(self, port: _Port, **rest: Any) -> OperationRunner:
+    def _operation_runner(self, port: _Port, **rest: Any) -> Broadcaster:
         rng = Seeded(self.net.chance.getrandbits(64), self.net.clock)
-        return OperationRunner(port, clock=self.net.clock, rng=rng, **rest)
+        return Broadcaster(port, clock=self.net.clock, rng=rng, **rest)
 
 
 class _Ledger(MemoryLedger):

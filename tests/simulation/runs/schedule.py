@@ -21,6 +21,7 @@ from polity_cli.failover.service import FailoverService
 from polity_cli.membership import voters
 from polity_cli.run import runner
 from polity_cli.run.left_over import give_back
+from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
 from tests.judges.operation import Violation
 from tests.judges.runs import Event, judge_runs
@@ -228,7 +229,7 @@ class Simulation:
                 current().sleep(seconds)
             return self._is_calm
 
-        work = FailoverService(settings, wait=wait, log=self.environment.say).run
+        work = FailoverService(settings, wait=wait).run
         self._helpers.append(Process(self.environment.net, f"agent {node}", node, work))
 
     def _give_back(self, session: Session) -> None:
@@ -271,11 +272,11 @@ class Simulation:
 
 
 def _replace_voters(session: Session, by: tuple[str, ...]) -> None:
-    found = voters.voter_list(session, timeout_s=_CHANGE_S)
+    found = voters.voter_list(session, deadline=Deadline(_CHANGE_S))
     before = {entry.node for entry in found.electorate.voters}
     new, gone = sorted(set(by) - before), sorted(before - set(by))
     policy = voters.wish_to_add(session, new, found) if new else voters.wish_to_remove(gone, found)
-    voters.carry_out(session, policy._replace(strike=frozenset(gone)), found, timeout_s=_CHANGE_S)
+    voters.carry_out(session, policy._replace(strike=frozenset(gone)), found, deadline=Deadline(_CHANGE_S))
 
 
 class _Reaches:

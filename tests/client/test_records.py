@@ -11,9 +11,10 @@ from typing import Any
 
 import pytest
 
-from polity_cli.client import node as module
-from polity_cli.client.node import LocalNode
+from polity_cli.client.session import Session
 from polity_cli.errors import FoundingRefused, LedgerError, TwoPolities
+from polity_cli.membership.founding import found
+from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.schema import ledger_error
 from tests.simulator.electorates import MAJORITY
@@ -47,9 +48,16 @@ def test_a_new_node_joins_neither_of_two_polities(simulated):
 def test_a_polity_of_two_voters_must_be_asked_for(simulated):
     session = simulated(0, 2).session("n1")
     with pytest.raises(FoundingRefused, match="at least 3 voters, but Serf shows 2: n1, n2"):
-        session.found(rule=MAJORITY)
-    record, is_new = session.found(expect=2, rule=MAJORITY)
-    assert (record.current.n, is_new, session.found()) == (2, True, (record, False))
+        found(session, deadline=Deadline(15), rule=MAJORITY)
+    record, is_new = found(session, deadline=Deadline(15), expect=2, rule=MAJORITY)
+    assert (
+        record.current.n,
+        is_new,
+        found(
+            session,
+            deadline=Deadline(15),
+        ),
+    ) == (2, True, (record, False))
 
 
 @pytest.mark.parametrize("when", ["as it is opened", "as it is read"])
@@ -72,7 +80,7 @@ def test_a_damaged_ledger_leaks_no_descriptors(
     before = len(os.listdir("/proc/self/fd"))
     for _ in range(3):
         with pytest.raises(LedgerError):
-            LocalNode(SERF, namespace="polity", state_dir=str(tmp_path))
+            Session(SERF, namespace="polity", state_dir=str(tmp_path))
     assert len(os.listdir("/proc/self/fd")) == before
 
 
@@ -80,9 +88,9 @@ def test_a_node_with_a_full_disk_can_ask_the_others(tmp_path: Path, monkeypatch:
     path = ledger_path(str(tmp_path), "polity", "n1")
     Path(path).touch()
 
-    def full(*_: object) -> None:
+    def full(*_, **__) -> None:
         raise ledger_error(OSError(errno.ENOSPC, "no space"), path)
 
-    monkeypatch.setattr(module, "_open_ledger", full)
-    with LocalNode(SERF, namespace="polity", state_dir=str(tmp_path)) as node:
+    monkeypatch.setattr(Ledger, "open_existing", full)
+    with Session(SERF, namespace="polity", state_dir=str(tmp_path)) as node:
         assert node.ledger is None

@@ -1,0 +1,119 @@
+"""Finds the current record of the electorate, and follows changes of the electorate.
+
+A node whose voter has entered a record reads it from its ledger. Other nodes ask the voters.
+"""
+
+from contextlib import suppress
+
+from polity_cli.client import queries
+from polity_cli.client.broadcast import Broadcaster, two_polities
+from polity_cli.consensus import epochs
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.errors import LedgerError, NotFounded
+from polity_cli.system.clock import Deadline
+from polity_cli.voter.handler import handle
+from polity_cli.voter.ledger import Ledger
+from polity_cli.wire import electorate_codec
+
+_ROLL_CALL_S = 1.0
+
+
+class ElectorateRecords:
+    """Keeps `current`, the newest record of the electorate that a session knows.
+
+    With a `pinned` record, the session stays with that polity, even if this node's voter belongs to another
+    polity by now.
+    """
+
+    def __init__(self, voters: Broadcaster, ledger: Ledger | None, pinned: Electorate | None = None) -> None:
+        self._voters = voters
+        self._ledger = ledger
+        self._is_pinned = pinned is not None
+        self._is_fetched = False
+        """The record came from other voters, and this node's voter has not been offered it yet."""
+        self.current: Electorate | None = None
+        if pinned is not None:
+            self.reread(pinned)
+
+    def stored(self) -> Electorate | None:
+        """Return the current record without asking other nodes; None if this node knows none."""
+        if self.current is None and self._ledger is not None:
+            me = self._ledger.me()
+            data = self._ledger.record(me.digest) if me.polity != NO_POLITY else None
+            self.current = electorate_codec.decode_record(data) if data else None
+        return self.current
+
+    def find(self, deadline: Deadline) -> Electorate | None:
+        """Return the current record, from the voters if necessary; None if there is no polity."""
+        if self.stored() is None:
+            fetched = queries.learn_electorate(self._voters, deadline=deadline)
+            if fetched is not None:
+                self._check_for_other_polities(fetched)
+                self.current, self._is_fetched = fetched, True
+        return self.current
+
+    def require(self, deadline: Deadline) -> Electorate:
+        """Like `find`, but raise NotFounded if there is no polity."""
+        found = self.find(deadline)
+        if found is None:
+            raise NotFounded(
+                "nobody has founded a polity here",
+                hint="found it with `polity found`; the first `polity elect ROLE` does so too",
+            )
+        return found
+
+    def reread(self, known: Electorate) -> Electorate:
+        """Continue with the ledger's record, unless `known` is newer or belongs to another polity."""
+        self.current = None
+        own = self.stored()
+        if own is None or own.polity != known.polity or own.epoch < known.epoch:
+            own = known
+        self.current = own
+        return own
+
+    def adopt(self, electorate: Electorate) -> None:
+        """Continue with a newer record, which is known to be chosen, and offer it to this node's own voter.
+
+        The voter enters the record even if it is not enrolled, because a voter that has entered a record
+        takes part in no other founding. Otherwise new nodes could found a second polity after the voters of
+        the first polity have died and Serf has forgotten them.
+        """
+        if self.current is not None and electorate.epoch < self.current.epoch:
+            return
+        self.current = electorate
+        if self._is_pinned:
+            return  # this node's voter may have left that polity on purpose
+        offers = epochs.offers(self._voters.rng.id(), electorate, electorate_codec, chosen=True)
+        with suppress(LedgerError):  # the operation does not depend on the ledger
+            if self._ledger is not None and self._ledger.me().epoch < electorate.epoch:
+                for offer in offers:
+                    handle(self._ledger, offer)
+
+    def follow(self, asked: Electorate) -> None:
+        """Adopt the record that the last operation learned, which started with the record `asked`.
+
+        Call this only if no other polity has answered the operation.
+        """
+        newest = self._voters.electorate or asked
+        if newest != asked or self._is_fetched:
+            self._is_fetched = False
+            self.adopt(newest)
+
+    def _check_for_other_polities(self, fetched: Electorate) -> None:
+        """Raise TwoPolities if there are several polities and this node's voter belongs to none yet.
+
+        Otherwise the voter would join whichever polity answers first.
+        """
+        if self._ledger is None or self._ledger.me().polity != NO_POLITY:
+            return
+        tagged = {
+            node.name for node in self._voters.network.members() if node.votes and node.status == "alive"
+        }
+        # A time limit of its own: a roll call that is cut short would miss the other polity.
+        pages = queries.roll_call(
+            self._voters, deadline=Deadline(_ROLL_CALL_S, self._voters.clock), enough=tagged.issubset
+        )
+        found = {name: page.polity for name, page in pages.items()}
+        if set(found.values()) - {NO_POLITY, fetched.polity}:
+            raise two_polities(fetched.polity, found)

@@ -1,0 +1,114 @@
+"""Runs one change of the electorate to its outcome, and explains a change that was not completed."""
+
+from polity_cli.client.broadcast import Broadcaster, warning
+from polity_cli.client.explain import TRY_AGAIN
+from polity_cli.consensus import reconfiguration
+from polity_cli.consensus.electorate import Electorate, Roll
+from polity_cli.consensus.reconfiguration_state import (
+    Reconfiguration,
+    ReconfigurationOutcome,
+    ReconfigurationVerdict,
+)
+from polity_cli.errors import (
+    NoQuorum,
+    OutcomeUnknown,
+    PolityError,
+    Unfit,
+)
+from polity_cli.system.clock import Deadline
+from polity_cli.wire import electorate_codec
+
+
+def change_electorate(
+    voters: Broadcaster,
+    electorate: Electorate,
+    target: Roll | None,
+    *,
+    node: str,
+    deadline: Deadline,
+    retry: bool = False,
+) -> ReconfigurationOutcome:
+    """Change the electorate to the voters and the rule of `target`, or finish the change under way."""
+    voters.start()
+    first = reconfiguration.start(
+        electorate,
+        target,
+        node=node,
+        alive=voters.alive(electorate.voters),
+        now_s=voters.clock(),
+        rng=voters.rng,
+        codec=electorate_codec,
+        retry=retry,
+        message_bytes=voters.network.message_bytes,
+    )
+
+    def adjust(change: Reconfiguration) -> Reconfiguration:
+        change = change._replace(pace=voters.pace())
+        # 0 is kept: some voters do not know messages about several roles.
+        return change._replace(message_bytes=voters.network.message_bytes) if change.message_bytes else change
+
+    outcome = voters.drive(
+        reconfiguration,
+        first,
+        deadline,
+        polity=electorate.polity,
+        adjust=adjust,
+        advice="see `polity voters`",
+    ).outcome
+    assert outcome is not None
+    voters.electorate = outcome.electorate
+    voters.check_polities(electorate.polity, _changed_anyway(outcome))
+    return outcome
+
+
+def _changed_anyway(outcome: ReconfigurationOutcome) -> str:
+    """The first words of TwoPolities' hint after a change of the electorate: its outcome."""
+    if outcome.verdict is ReconfigurationVerdict.CHANGED:
+        return f"changed nevertheless in the polity that was asked: electorate {outcome.electorate.epoch}; "
+    return warning(outcome.may_take_effect)
+
+
+def error_of_change(outcome: ReconfigurationOutcome, *, in_doubt: bool) -> PolityError:
+    """The error for a change of the electorate that was not completed.
+
+    `in_doubt` says that an earlier attempt of the same change may still take effect.
+    """
+    roll = outcome.electorate.current
+    silent = f"; no answer from {', '.join(outcome.silent)}" if outcome.silent else ""
+    match outcome.verdict:
+        case ReconfigurationVerdict.NO_QUORUM if outcome.carried and not in_doubt:
+            return NoQuorum(
+                f"the time was too short for the change of the electorate; {len(outcome.carried)} roles are "
+                f"prepared for it{silent}",
+                hint="run the same command again: it continues from there",
+            )
+        case ReconfigurationVerdict.NO_QUORUM if not in_doubt:
+            return NoQuorum(
+                f"no quorum for a change of the electorate: {roll.q} of {roll.n} voters are needed{silent}",
+                hint=TRY_AGAIN,
+            )
+        case ReconfigurationVerdict.UNFINISHED:
+            return OutcomeUnknown(
+                f"the change of the electorate is not complete{silent}",
+                hint="until it is, each decision needs a quorum of the old and one of the new voters. Run "
+                "`polity voters sync` on any node to complete it. If a role was forgotten, this needs voters "
+                "that know `polity forget`: upgrade polity on all nodes",
+            )
+    return change_in_doubt(silent)
+
+
+def change_in_doubt(silent: str = "") -> OutcomeUnknown:
+    """The error for a change of the electorate that may still take effect."""
+    return OutcomeUnknown(
+        f"it is not known whether the change was decided{silent}",
+        hint="run the same command again: it completes what was begun, then does the rest",
+    )
+
+
+def blocked(answer: int, population: int, needed: int) -> Unfit:
+    """The error for a change after which too few voters would answer."""
+    return Unfit(
+        f"not done: this would leave {population} voters, of which {answer} answer and {needed} are needed; "
+        f"nothing could be decided until {needed - answer} more do",
+        hint="start their voters first: `polity voters` shows who is silent",
+    )

@@ -1,0 +1,41 @@
+"""An election that founds the polity first if the cluster has none."""
+
+from collections.abc import Callable
+from functools import partial
+
+from polity_cli.client.session import Session
+from polity_cli.consensus.operation import Outcome
+from polity_cli.consensus.slot import NO_SLOT
+from polity_cli.errors import NotFounded
+from polity_cli.system.clock import Deadline
+
+
+def elect_or_found(
+    session: Session,
+    role: str,
+    *,
+    deadline: Deadline,
+    retry: bool = False,
+    quorum_func: Callable[[int], int] | None = None,
+    slot: str = NO_SLOT,
+    spares_slot: bool = False,
+    reason: str = "",
+) -> Outcome:
+    """Run `Session.elect`. If this founds the polity, `session.founded` is its record afterwards."""
+    elect = partial(
+        session.elect,
+        role,
+        deadline=deadline,
+        retry=retry,
+        quorum_func=quorum_func,
+        slot=slot,
+        spares_slot=spares_slot,
+        reason=reason,
+    )
+    try:
+        return elect()
+    except NotFounded:
+        # Needed once in the life of a cluster, so no other election loads it.
+        from polity_cli.membership.founding import found  # noqa: PLC0415
+    found(session, deadline=deadline)
+    return elect()

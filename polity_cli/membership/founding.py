@@ -1,0 +1,142 @@
+"""Founds a polity: the nodes with the voters' tag agree on the first record of the electorate."""
+
+from collections.abc import Iterable, Mapping
+
+from polity_cli.client.broadcast import Broadcaster
+from polity_cli.client.session import Session
+from polity_cli.config.settings import namespace_words
+from polity_cli.consensus import bootstrap
+from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.quorum import QuorumRule, SimpleMajority
+from polity_cli.errors import (
+    BadInput,
+    FoundingRefused,
+    NoQuorum,
+    OutcomeUnknown,
+    PolityError,
+)
+from polity_cli.system.clock import Deadline
+from polity_cli.wire import codec, electorate_codec
+
+_LEAST_VOTERS = 3
+
+
+def found(
+    session: Session,
+    *,
+    expect: int | None = None,
+    rule: QuorumRule = SimpleMajority,
+    deadline: Deadline,
+) -> tuple[Electorate, bool]:
+    """Found the polity with all members that have the voters' tag.
+
+    Returns its record, and False if it was already founded. There must be at least `expect` voters; the
+    default is the minimum of the rule, but at least 3. Raises FoundingRefused, which names the nodes that
+    do not answer or are in the way, and OutcomeUnknown if the polity may be founded later.
+    """
+    known = session.records.stored()
+    if known is not None:
+        return known, False
+    members = session.members()
+    candidates = [node for node in members if node.votes and node.status in ("alive", "failed", "leaving")]
+    # With one or two voters, none may ever fail. Such a polity must be asked for explicitly.
+    expected = max(rule.min_votes, _LEAST_VOTERS) if expect is None else expect
+    if len(candidates) < max(1, expected):
+        names = ", ".join(node.name for node in candidates) or "none"
+        raise FoundingRefused(
+            f"founding needs at least {expected} voters, but Serf shows {len(candidates)}: {names}",
+            hint="wait until `serf members` shows the others, each with the tag "
+            f"{session.namespace}=voter (see `polity serf-config{namespace_words(session.namespace)}`). "
+            "For a polity with fewer voters, give a lower --expect and --min-votes",
+        )
+    if len(candidates) > electorate_codec.MAX_VOTERS:
+        raise BadInput(
+            f"{len(candidates)} nodes have the voters' tag, {electorate_codec.MAX_VOTERS} can vote",
+            hint="remove the tag from some nodes; they can still hold roles",
+        )
+    voters = session.voters
+    outcome = run_founding(
+        voters, [node.name for node in candidates], voters.rng.id(), rule, deadline=deadline
+    )
+    if outcome.verdict is BootstrapVerdict.FOUNDED:
+        assert outcome.record is not None
+        session.records.current = session.founded = outcome.record
+        return outcome.record, True
+    if outcome.verdict is not BootstrapVerdict.ALREADY:
+        raise error_of_founding(outcome, {node.name: node.status for node in candidates}, session.namespace)
+    known = session.records.find(deadline)
+    if known is None:
+        raise NoQuorum(
+            "a voter of a founded polity answered, but its record could not be fetched", hint="try again"
+        )
+    return known, False
+
+
+def run_founding(
+    voters: Broadcaster, nodes: Iterable[str], polity: bytes, rule: QuorumRule, *, deadline: Deadline
+) -> BootstrapOutcome:
+    """Found a polity whose voters live on `nodes`. Raises BadInput if the rule is unsafe for them."""
+    voters.start()
+    first = bootstrap.start(nodes, polity, rule, now_s=voters.clock(), rng=voters.rng)
+    try:
+        outcome = voters.drive(
+            bootstrap,
+            first,
+            deadline,
+            polity=polity,
+            adjust=lambda state: state._replace(pace=voters.pace()),
+            advice="run `polity found` again",
+        ).outcome
+    except codec.Garbled as error:
+        raise FoundingRefused(
+            f"the record of an earlier founding cannot be read: {error}",
+            hint="polity may be older on this node than on the node that began that founding",
+        ) from error
+    assert outcome is not None
+    return outcome
+
+
+def error_of_founding(outcome: BootstrapOutcome, status: Mapping[str, str], namespace: str) -> PolityError:
+    """The error for a founding that failed. `status` has Serf's status of each node that should vote."""
+
+    def with_status(names: tuple[str, ...]) -> str:
+        return ", ".join(f"{n} ({status[n]})" if n in status else n for n in names)
+
+    match outcome.verdict:
+        case BootstrapVerdict.UNKNOWN:
+            return OutcomeUnknown(
+                "it is not known whether the polity was founded: no acceptance seen from "
+                f"{with_status(outcome.missing)}",
+                hint="run `polity found` again: it completes this founding or finds it completed",
+            )
+        case BootstrapVerdict.CLONED if len(outcome.missing) == 1:
+            return FoundingRefused(
+                f"{outcome.missing[0]} answers with two voter ids",
+                hint="two ledgers are in use there: hook and agent must have the same POLITY_STATE_DIR",
+            )
+        case BootstrapVerdict.CLONED:
+            return FoundingRefused(
+                f"these nodes have one and the same voter id: {', '.join(outcome.missing)}",
+                hint="one ledger was copied; move the copy's ledger away, then found again",
+            )
+        case BootstrapVerdict.CLASH if outcome.other is None:
+            return FoundingRefused(
+                "another founding is under way and did not end in time",
+                hint="wait for it, or run `polity found` again",
+            )
+        case BootstrapVerdict.CLASH:
+            theirs = ", ".join(e.node for e in outcome.other.voters) if outcome.other else ""
+            return FoundingRefused(
+                f"a founding with other voters may have been completed: {theirs}; "
+                f"this one wants {', '.join(outcome.mine)}",
+                hint="bring all of them into this cluster and found again, or move the ledgers of the nodes "
+                "in the way to another place",
+            )
+    return FoundingRefused(
+        f"no answer from {with_status(outcome.missing)}; all {len(outcome.mine)} nodes with the voters' "
+        "tag must answer a founding",
+        hint="start the voter there; `polity doctor` on that node shows what is missing. If a node should "
+        f"not vote, remove its tag {namespace}=voter. If it is gone for good, remove the node from Serf with "
+        "`serf force-leave -prune NODE`",
+    )
