@@ -15,7 +15,7 @@ from pathlib import Path
 import msgpack
 import pytest
 
-from polity_cli import hook
+from polity_cli.config.settings import load_for_voter
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import ZERO, Ballot
@@ -26,10 +26,13 @@ from polity_cli.consensus.rollback import NO_CHECK
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.devcluster import wait_for
 from polity_cli.system import locks
+from polity_cli.voter import hook_event
 from polity_cli.voter.handler import handle
 from polity_cli.voter.ledger import ledger_path
 from polity_cli.wire import codec, electorate_codec
 from tests.voter.hooks import NODE, HookNode, Result
+from tests.voter.hooks import node as node
+from tests.voter.hooks import restored_logger as restored_logger
 
 POLITY = b"pol-ity1"
 ATTEMPT = b"attempt1"
@@ -42,10 +45,10 @@ def founded(node: HookNode) -> HookNode:
         record = first_record(POLITY, [Enrolled(ledger.me().voter, NODE)], QuorumPercentage(0.5, 1))
         data = electorate_codec.encode_record(record)
         digest = electorate_codec.digest(data)
-        with ledger.transaction("") as turn:
+        with ledger.transaction("") as transaction:
             for at, page in enumerate(electorate_codec.pages(data)):
-                turn.save_page(digest, at, len(electorate_codec.pages(data)), page)
-            turn.enter(VoterIdentity(ledger.me().voter, POLITY, 1, digest))
+                transaction.save_page(digest, at, len(electorate_codec.pages(data)), page)
+            transaction.enter(VoterIdentity(ledger.me().voter, POLITY, 1, digest))
     return node
 
 
@@ -177,7 +180,7 @@ def test_a_command_that_the_hook_starts_writes_to_the_hook_s_log(
     session = tmp_path / "session"
     command = f"cut -d' ' -f6 /proc/self/stat >{session}.new; mv {session}.new {session}; echo done"
     words = ("guard", "--state", str(tmp_path / "state"), "--term", "7", "--", "/bin/sh", "-c", command)
-    hook._start_polity(*words)
+    hook_event._start_polity(*words)
     wait_for(session.exists, 20, "the command to run")
     assert int(session.read_text()) != os.getsid(0), "it outlives the Serf agent"
     if place != "nowhere":
@@ -213,7 +216,7 @@ def test_settings_that_the_environment_lacks_come_from_the_configuration_file(
 
 
 def test_a_hook_killed_at_any_time_leaves_a_valid_ledger_that_never_goes_back(founded: HookNode) -> None:
-    draw = random.Random(20260)
+    rng = random.Random(20260)
     started = time.monotonic()
     founded.ask(prepare(1))
     usual_s = time.monotonic() - started
@@ -221,7 +224,7 @@ def test_a_hook_killed_at_any_time_leaves_a_valid_ledger_that_never_goes_back(fo
     for number in range(2, 32):
         with founded.start(codec.encode(prepare(number))) as hook:
             try:
-                hook.wait(draw.uniform(0.0, longest_s))
+                hook.wait(rng.uniform(0.0, longest_s))
             except subprocess.TimeoutExpired:
                 hook.kill()
             out, err = hook.communicate()
@@ -244,7 +247,7 @@ def test_a_hook_killed_at_any_time_leaves_a_valid_ledger_that_never_goes_back(fo
 
 
 def test_a_hook_paused_at_any_time_overwrites_nothing_when_it_continues(founded: HookNode) -> None:
-    draw = random.Random(20261)
+    rng = random.Random(20261)
     started = time.monotonic()
     founded.ask(prepare(1))
     usual_s = time.monotonic() - started
@@ -252,7 +255,7 @@ def test_a_hook_paused_at_any_time_overwrites_nothing_when_it_continues(founded:
     for number in range(10, 200, 20):
         with founded.start(codec.encode(prepare(number))) as slow:
             # The first is stopped at once, so that at least one has not reached the ledger.
-            wait_s = 0.0 if number == 10 else draw.uniform(0.3 * usual_s, 1.1 * usual_s)
+            wait_s = 0.0 if number == 10 else rng.uniform(0.3 * usual_s, 1.1 * usual_s)
             try:
                 slow.wait(wait_s)
             except subprocess.TimeoutExpired:
@@ -276,14 +279,25 @@ def test_a_hook_paused_at_any_time_overwrites_nothing_when_it_continues(founded:
     assert overtaken, "no hook was stopped before it reached the ledger"
 
 
-# Failover.
+def test_a_failed_import_is_logged_and_not_answered(founded, tmp_path):
+    """As in the middle of an upgrade."""
+    (tmp_path / "msgpack.py").write_text("print('half installed'); raise ImportError('no msgpack')")
+    assert founded.run(codec.encode(prepare(1)), PYTHONPATH=str(tmp_path)) == Result(1, b"", b"")
+    assert "ERROR polity-hook: ImportError: no msgpack" in founded.log_text()
+
+
+# The processes that the hook starts.
+
+
+def handle_event():
+    return hook_event._handle_event(*load_for_voter(), NODE)
 
 
 @pytest.fixture
 def spawned(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, ...]]:
     """The modules that the hook runs in other processes, with their arguments and output files."""
     found: list[tuple[str, ...]] = []
-    monkeypatch.setattr(hook, "_spawn", lambda command, log: found.append((*command[3:], log)))
+    monkeypatch.setattr(hook_event, "_spawn", lambda command, log: found.append((*command[3:], log)))
     return found
 
 
@@ -300,9 +314,9 @@ def test_a_member_event_starts_the_failover_process_if_there_are_roles(
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO()))
     config.write_text("[voters]\n")
-    assert (hook._handle_event(), spawned) == (None, [])
+    assert (handle_event(), spawned) == (None, [])
     config.write_text("[roles.x]\n")
-    assert hook._handle_event() is None
+    assert handle_event() is None
     assert spawned == [("polity_cli.failover.hook_process", str(node.state_dir), "polity", event, os.devnull)]
     assert node.state_dir.is_dir()
     assert not node.ledger_file.exists(), "a member event needs no voter"
@@ -334,11 +348,11 @@ def test_an_announced_vacancy_starts_the_failover_process_on_candidates(
     held = VACANT.filled_by("n7", b"claim---")
     tenure = held.emptied(b"another-") if is_vacant else held
     message = m.Announce(POLITY, 1, role, Ballot(9, ATTEMPT), tenure)
-    monkeypatch.setattr(hook, "_read_stdin", lambda most: codec.encode(message))
+    monkeypatch.setattr(hook_event, "_read_stdin", lambda most: codec.encode(message))
     given = founded.env(SERF_EVENT="user", SERF_USER_EVENT="polity", POLITY_CONFIG=str(config))
     for name, value in given.items():
         monkeypatch.setenv(name, value)
-    assert hook._handle_event() is None
+    assert handle_event() is None
     assert founded.register(role).confirmed == tenure
     expected = [("polity_cli.failover.hook_process", str(founded.state_dir), "polity", "user", os.devnull)][
         :is_started
@@ -348,11 +362,12 @@ def test_an_announced_vacancy_starts_the_failover_process_on_candidates(
         handle(
             ledger, m.Announce(POLITY, 1, role, Ballot(10, ATTEMPT), tenure._replace(term=tenure.term + 2))
         )
-    assert hook._handle_event() is None
+    assert handle_event() is None
     assert spawned == expected, "a newer term is known"
 
 
-def test_a_command_starts_a_look_at_the_electorate_once_a_minute(
+@pytest.mark.usefixtures("restored_logger")
+def test_a_command_starts_a_check_of_the_electorate_once_a_minute(
     founded: HookNode, monkeypatch: pytest.MonkeyPatch, spawned: list[tuple[str, ...]]
 ) -> None:
     def ask(query: m.Query, tend: str | None = None, serial_entries: tuple[bytes, ...] = ()) -> int:
@@ -360,8 +375,8 @@ def test_a_command_starts_a_look_at_the_electorate_once_a_minute(
         monkeypatch.delenv("POLITY_TEND", raising=False)
         for name, value in founded.env(POLITY_TEND=tend).items():
             monkeypatch.setenv(name, value)
-        monkeypatch.setattr(hook, "_read_stdin", lambda most: codec.encode(query, serial_entries))
-        assert hook._handle_event()
+        monkeypatch.setattr(hook_event, "_read_stdin", lambda most: codec.encode(query, serial_entries))
+        assert handle_event()
         assert all(command[1:3] == ("voters", "tend") for command in spawned)
         return len(spawned)
 

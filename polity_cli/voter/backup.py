@@ -1,9 +1,9 @@
-"""Copies of ledgers, and replacing the voter in one.
+"""Copies a ledger, and replaces the voter in a ledger.
 
 A ledger is never moved, because hooks and agents may have it open, and SQLite finds the log by the name of
-the file. To replace the voter, the ledger is copied under its write lock to another file. When the copy is
-durable, the ledger becomes that of a new voter in the same transaction. Processes that have it open go on as
-the new voter. A process that is killed in between leaves a copy and an unchanged ledger.
+the file. To replace the voter, a transaction first copies the ledger to another file. When the copy is
+durable, the same transaction resets the ledger for a new voter. Processes that have the ledger open continue
+as the new voter. A process that is killed in between leaves a copy and an unchanged ledger.
 """
 
 import os
@@ -17,13 +17,13 @@ from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.errors import LedgerError
 from polity_cli.system import files
 from polity_cli.voter.ledger import Ledger
-from polity_cli.voter.schema import FAULTS, ledger_error
+from polity_cli.voter.schema import FAULTS, as_ledger_error, ledger_error
 
 _SUFFIX = ".ledger"
 
 
 def ledgers_in(state_dir: str, namespace: str) -> dict[str, str]:
-    """Return the paths of a namespace's ledgers by node name. Raises LedgerError if one cannot be read."""
+    """Return the paths of a namespace's ledgers by node. Raises LedgerError for an unreadable ledger."""
     try:
         names = sorted(os.listdir(state_dir))
     except FileNotFoundError:
@@ -34,7 +34,7 @@ def ledgers_in(state_dir: str, namespace: str) -> dict[str, str]:
     for name in names:
         if name.startswith(f"{namespace}@") and name.endswith(_SUFFIX):
             path = os.path.join(state_dir, name)
-            # The name of the file has only a part of a long node name.
+            # Read the node name from the ledger, because a long name is truncated in the file name.
             try:
                 with closing(sqlite3.connect(path)) as db:
                     (node,) = db.execute("SELECT node FROM self").fetchone()
@@ -49,17 +49,15 @@ def copy_ledger(path: str, copy: str) -> None:
 
     Hold the ledger's write lock to keep other processes from committing more meanwhile.
     """
-    try:
+    with as_ledger_error(copy):
         os.close(os.open(copy, os.O_WRONLY | os.O_CREAT | os.O_EXCL, os.stat(path).st_mode & 0o777))
         with closing(sqlite3.connect(path)) as source, closing(sqlite3.connect(copy)) as target:
             source.backup(target)
         files.sync(copy)
-    except FAULTS as error:
-        raise ledger_error(error, copy) from error
 
 
 def replace_voter(ledger: Ledger, backup: str, *, polity: bytes) -> None:
-    """Copy the ledger to the new file `backup`, then make it that of a new voter without a polity.
+    """Copy the ledger to the new file `backup`, then reset the ledger for a new voter without a polity.
 
     Raises LedgerError, and changes nothing, if the voter no longer belongs to `polity` or the copy fails.
     """

@@ -1,8 +1,9 @@
 """A voter's record of the voters that left Serf and were not seen since: an empty file for each.
 
-The hook updates the record with each member event, and so does each check of the electorate. Serf itself
+The hook updates the record for each member event, and so does each check of the electorate. Serf itself
 forgets absent nodes after a day and when it restarts, which may be before the next check. A node whose Serf
-was down has missed who came back meanwhile, so only a quorum's records count (`membership/departures.py`).
+agent was down does not know which nodes came back meanwhile, so only the records of a quorum count
+(`membership/departures.py`).
 """
 
 import os
@@ -17,7 +18,10 @@ _STATUS_AFTER = {"member-join": "alive", "member-failed": "failed", "member-leav
 
 
 def query_name(namespace: str) -> str:
-    """The query that asks whether a node has left. Its own name keeps it from voters that do not know it."""
+    """Return the name of the query that asks whether a node has left.
+
+    The query has a name of its own so that voters of older versions never receive it.
+    """
     return f"{namespace}/left"
 
 
@@ -31,7 +35,11 @@ class Departures:
         return os.path.exists(self._path(name))
 
     def note(self, event: str, members: Iterable[bytes]) -> None:
-        """Record a member event. Serf's lines have name, address, role and tags. Raises OSError."""
+        """Record a member event. Raises OSError.
+
+        `members` are the lines that Serf passes to a handler: name, address, role and tags, separated by
+        tabs.
+        """
         os.makedirs(self._state_dir, mode=0o700, exist_ok=True)
         for line in members:
             fields = _text(line).split("\t")
@@ -44,11 +52,11 @@ class Departures:
             with suppress(FileExistsError):
                 files.create(self._path(name), b"")
         elif status in ("alive", "failed") and name in self:
-            os.unlink(self._path(name))  # which works on a full disk too
+            os.unlink(self._path(name))  # works on a full disk too
             files.sync(self._state_dir)
 
     def answer(self, payload: bytes) -> bytes:
-        """The answer to the query, whose payload is the name of a node."""
+        """Return the answer to the query, whose payload is the name of a node."""
         return YES if _text(payload) in self else NO
 
     def _path(self, name: str) -> str:

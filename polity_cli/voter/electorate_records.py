@@ -1,4 +1,4 @@
-"""Handles the messages that offer a voter an electorate record, or fetch one from it."""
+"""Handles the messages that offer an electorate record to a voter, or fetch a record from it."""
 
 from polity_cli.consensus import acceptor, horizon
 from polity_cli.consensus import messages as m
@@ -9,7 +9,7 @@ from polity_cli.wire import codec, electorate_codec, electorate_delta
 
 
 def handle(ledger: Ledger, message: m.Offer | m.Delta | m.Fetch) -> m.Reply:
-    """Handle a message about records. What the reply says is durable when this returns."""
+    """Handle a message about records. The state that the reply reports is durable when this returns."""
     match message:
         case m.Offer():
             if not message.page < message.pages <= codec.MAX_PAGES or not message.digest:
@@ -18,49 +18,49 @@ def handle(ledger: Ledger, message: m.Offer | m.Delta | m.Fetch) -> m.Reply:
         case m.Delta():
             if not message.digest:
                 raise codec.Garbled("a delta without the digest of its result")
-            # A voter that does not hold the base record replies that it lacks the new one, and is sent its
-            # pages.
+            # Without the base record, the voter replies that it lacks the new record. The sender then offers
+            # the new record page by page.
             base = ledger.record(message.base)
             record = b"" if base is None else electorate_delta.apply(base, message.data)
-            is_right = electorate_codec.digest(record) == message.digest
-            pages = electorate_codec.pages(record) if is_right else []
+            matches_digest = electorate_codec.digest(record) == message.digest
+            pages = electorate_codec.pages(record) if matches_digest else []
             return _save(ledger, message, dict(enumerate(pages)), len(pages))
         case m.Fetch():
-            return _page(ledger, message)
+            return _fetch_page(ledger, message)
 
 
 def acceptable(ledger: Ledger, transaction: Transaction, message: m.Accept) -> frozenset[bytes]:
     """Return the digests of the complete records that this voter may accept as its next electorate.
 
-    Before the bootstrap that is any record.
+    Before the bootstrap, the voter may accept any complete record.
     """
     if transaction.me.polity == m.NO_POLITY:
         return transaction.held
     raised = horizon.unpacked(message.tenure.after)
-    # Also if the voter has this horizon already: an earlier version may have stored it without this check.
+    # Check even a horizon that the voter has already: an older version may have stored it unchecked.
     if raised != ZERO and ledger.has_promised(raised):
         return frozenset()  # the proposer has to list the roles again
     entered = ledger.record(transaction.me.digest)
-    now = electorate_codec.decode_record(entered) if entered is not None else None
+    current = electorate_codec.decode_record(entered) if entered is not None else None
     return frozenset(
         digest
         for digest in transaction.held
-        if now is not None
+        if current is not None
         and digest.hex() == message.tenure.holder
         and (record := ledger.record(digest)) is not None
-        and now.is_followed_by(electorate_codec.decode_record(record))
+        and current.is_followed_by(electorate_codec.decode_record(record))
     )
 
 
 def _save(ledger: Ledger, message: m.Offer | m.Delta, pages: dict[int, bytes], count: int) -> m.Reply:
-    """Save `pages` of a record of `count` pages, and enter the record if it is complete and chosen."""
+    """Save some of the `count` pages of a record, and enter the record if it is complete and chosen."""
     with ledger.transaction(ELECTORATE) as transaction:
         is_new = message.digest not in transaction.held
         is_complete = not is_new
         for page, data in pages.items():
             is_complete = is_complete or transaction.save_page(message.digest, page, count, data)
-        is_news = is_new or (message.chosen and message.digest != transaction.me.digest)
-        record = ledger.record(message.digest) if is_complete and is_news else None
+        needs_decoding = is_new or (message.chosen and message.digest != transaction.me.digest)
+        record = ledger.record(message.digest) if is_complete and needs_decoding else None
         if record is not None:
             # A voter must not hold a record that it cannot decode: it would accept the record and never enter
             # it. So an error here rolls back the transaction, and with it the last page.
@@ -74,7 +74,7 @@ def _save(ledger: Ledger, message: m.Offer | m.Delta, pages: dict[int, bytes], c
     return m.Holding(message.attempt, me.voter, me.polity, me.epoch, me.digest, is_complete, me.serial)
 
 
-def _page(ledger: Ledger, fetch: m.Fetch) -> m.Reply:
+def _fetch_page(ledger: Ledger, fetch: m.Fetch) -> m.Reply:
     me = ledger.me()
     digest = fetch.digest or me.digest
     pages = electorate_codec.pages(ledger.record(digest) or b"")

@@ -1,8 +1,8 @@
-"""The request handler of a voter: one message in, at most one reply out, and the ledger between them.
+"""The request handler of a voter: applies one message to the ledger, and returns at most one reply.
 
-Save, then speak: `answer` and `respond` return a reply only after the transaction behind it was committed. If
-the commit fails, there is no reply. The hook, the agent, the library and the simulator all call them, and no
-other code of a voter changes its ledger and replies.
+Save, then speak: `answer` and `respond` return a reply only after its transaction was committed. If the
+commit fails, there is no reply. The hook, the agent, the library and the simulator all call these two
+functions. No other code of a voter both changes the ledger and replies.
 """
 
 from polity_cli.consensus import acceptor, history, horizon
@@ -16,21 +16,21 @@ from polity_cli.wire import codec
 
 _ROLES_PER_REPLY = 64
 _ROLE_LIST_HEAD_BYTES = 64
-"""Everything in a role list except the names: three ids, epoch, lease, serial, and msgpack's overhead."""
+"""The size of a role list without the names: three ids, epoch, lease, serial, and msgpack's overhead."""
 _TENURES_PER_REPLY = 32
-_LEAST_BYTES = {m.ListRegisters: 50, m.ListBallots: 28}
+_MIN_BYTES_PER_ROLE = {m.ListRegisters: 50, m.ListBallots: 28}
 """The fewest bytes that a role takes in an answer. Only roles that never had a holder take less."""
-_MOST_LISTED = 4000
-"""An agent needs some tens of milliseconds for this many roles."""
+_MAX_LISTED_ROLES = 4000
+"""Limits how long one list occupies a voter: some tens of milliseconds."""
 
 
 def answer(ledger: Ledger, data: bytes, reply_bytes: int = codec.RESPONSE_BYTES) -> bytes | None:
     """Handle an encoded query or announcement, and return the encoded reply, or None if there is none.
 
-    `reply_bytes` is the most that the way back can carry. Lists are cut to fit.
+    `reply_bytes` is the longest reply that the transport can carry. Lists are truncated to fit.
 
-    Raises Garbled for bytes that are not a message; the ledger is not touched then. Raises LedgerError if the
-    ledger fails; then nothing may be sent.
+    Raises Garbled, without touching the ledger, for bytes that are not a message. Raises LedgerError if the
+    ledger fails; the caller must then send nothing.
     """
     return respond(ledger, *codec.decode_with_serials(data, 2 * reply_bytes), reply_bytes)
 
@@ -38,7 +38,7 @@ def answer(ledger: Ledger, data: bytes, reply_bytes: int = codec.RESPONSE_BYTES)
 def respond(
     ledger: Ledger, message: m.Message, serial_entries: bytes, reply_bytes: int = codec.RESPONSE_BYTES
 ) -> bytes | None:
-    """Handle a decoded message with its reminders; see `answer`."""
+    """Handle a decoded message and the serial numbers that came with it; see `answer`."""
     if ledger.is_rolled_back(serial_entries):
         reply = _abstain(ledger, message)
     elif isinstance(message, m.ListRegisters):
@@ -53,7 +53,7 @@ def respond(
 
 
 def handle(ledger: Ledger, message: m.Message) -> m.Reply | None:
-    """Handle one message. What the reply says is durable when this returns."""
+    """Handle one message. The state that the reply reports is durable when this returns."""
     match message:
         case m.Offer() | m.Delta() | m.Fetch():
             return electorate_records.handle(ledger, message)
@@ -87,7 +87,7 @@ def handle(ledger: Ledger, message: m.Message) -> m.Reply | None:
 
 def _receive_many(ledger: Ledger, message: m.ManyQuery) -> m.Reply:
     """Handle a message about several roles in one transaction, each part as if it had come alone."""
-    refusal = _refuse(ledger.me(), message)  # without reading all these registers
+    refusal = _refuse(ledger.me(), message)  # first, to avoid reading the registers in vain
     if refusal is not None:
         return refusal
     parts = message.parts
@@ -115,7 +115,7 @@ def _reason_of(message: m.Message, register: m.Register) -> str:
 
 
 def _abstain(ledger: Ledger, message: m.Message) -> m.Reply | None:
-    """Reply for a voter whose ledger was rolled back: it no longer knows what it has promised."""
+    """Reply for a voter whose ledger was rolled back: such a voter no longer knows what it has promised."""
     if isinstance(message, m.Announce):
         return None
     me = ledger.me()
@@ -123,7 +123,7 @@ def _abstain(ledger: Ledger, message: m.Message) -> m.Reply | None:
 
 
 def _list_roles(ledger: Ledger, query: m.ListRoles) -> m.Reply:
-    with ledger.transaction(ELECTORATE) as transaction:  # identity, roles and leases of one instant
+    with ledger.transaction(ELECTORATE) as transaction:  # to read identity, roles and leases consistently
         me = transaction.me
         found = ledger.roles(query.after, limit=_ROLES_PER_REPLY)
         leased_s = ledger.leased_s()
@@ -142,10 +142,11 @@ def _list_roles(ledger: Ledger, query: m.ListRoles) -> m.Reply:
 
 
 def _list_registers(ledger: Ledger, query: m.ListRegisters, reply_bytes: int) -> bytes:
-    """Return the encoded list. The metrics and watchers of all nodes ask for the same one again and again.
+    """Return the encoded list of registers, from a cache if the ledger has not changed.
 
-    Each change of a register, by any process, increases the serial. So the last list still holds if the
-    identity is the same as before that list was read.
+    The metrics and watchers of all nodes poll for the same list. Each change of a register, by any process,
+    increases the serial in the voter's identity. So the cached list is valid as long as the identity is the
+    same as before the list was read.
     """
     key = ledger.me(), query._replace(attempt=b""), reply_bytes
     if key != ledger.last_list[0]:
@@ -157,30 +158,31 @@ def _list_registers(ledger: Ledger, query: m.ListRegisters, reply_bytes: int) ->
 
 
 def _list(ledger: Ledger, query: m.ListRegisters | m.ListBallots, reply_bytes: int) -> m.Reply:
-    """List registers or ballots, without a lock, since this may take long.
+    """List registers or ballots. This may take long, so it does not take the write lock.
 
-    Epochs only grow, so if the epoch is the same before and after, all of the list belongs to it.
+    Epochs only grow, so if the epoch is the same before and after, the whole list belongs to that epoch.
     """
     me, electorate = ledger.view(ELECTORATE)
-    limit = min(reply_bytes // _LEAST_BYTES[type(query)], _MOST_LISTED)
-    answer: m.Reply | None = _refuse(me, query)
-    if answer is not None:
-        return answer
+    limit = min(reply_bytes // _MIN_BYTES_PER_ROLE[type(query)], _MAX_LISTED_ROLES)
+    refusal = _refuse(me, query)
+    if refusal is not None:
+        return refusal
+    reply: m.Reply
     head = query.attempt, *me[:3]
     if isinstance(query, m.ListRegisters):
         registers = _with_horizon(ledger.registers(query.after, limit), electorate)
-        answer = m.RegisterList(*head, registers, len(registers) == limit, me.serial)
+        reply = m.RegisterList(*head, registers, len(registers) == limit, me.serial)
     else:
         roles = tuple(ledger.ballots(query.after, limit))
         more, leased_s = len(roles) == limit, ledger.leased_s()
-        answer = m.BallotList(*head, roles, more, electorate.promised, leased_s, me.serial)
-    return _refuse(ledger.me(), query) or answer
+        reply = m.BallotList(*head, roles, more, electorate.promised, leased_s, me.serial)
+    return _refuse(ledger.me(), query) or reply
 
 
 def _with_horizon(
     registers: list[tuple[str, m.Register]], electorate: m.Register
 ) -> tuple[tuple[str, m.Register], ...]:
-    """Return stored registers as a read shows them: some may be below the horizon, and not deleted yet."""
+    """Return registers as a `Read` reports them. Some may be below the horizon, but not deleted yet."""
     confirmed, accepted = electorate.confirmed_ballot, horizon.accepted(electorate)
     return tuple((role, horizon.applied(register, confirmed, accepted)) for role, register in registers)
 
@@ -205,7 +207,7 @@ def _list_tenures(ledger: Ledger, query: m.ListTenures) -> m.Reply:
     refusal = _refuse(me, query)
     if refusal is not None:
         return refusal
-    # Send as many as fit. One always fits, even the longest.
+    # Send as many tenures as fit. A single tenure always fits, however long it is.
     for count in range(min(len(found), _TENURES_PER_REPLY), -1, -1):
         more = count < len(found)
         page = tuple(history.whole_terms(found[:count], more))
@@ -225,8 +227,8 @@ def _lease(ledger: Ledger, query: m.LeaseQuery) -> m.Reply:
     if isinstance(query, m.Renew):
         ledger.give_lease(query)
     lease = ledger.lease(query.role)
-    # These were separate transactions. Epochs only grow, so if the epoch is still the same, they all belong
-    # to it.
+    # The steps above were separate transactions. Epochs only grow, so if the epoch is still the same, it was
+    # the same in all of them.
     me = ledger.me()
     return _refuse(me, query) or m.Lease(
         query.attempt, *me[:3], lease.node, lease.term, lease.left_s, lease.older_s, me.serial
@@ -234,7 +236,7 @@ def _lease(ledger: Ledger, query: m.LeaseQuery) -> m.Reply:
 
 
 def _refuse(me: VoterIdentity, query: m.ListQuery | m.ManyQuery | m.LeaseQuery) -> m.Refusal | None:
-    """Return the refusal of a query from another polity or epoch than this voter's."""
+    """Return a refusal if the query is for another polity or epoch than this voter's, else None."""
     if (query.polity, query.epoch) == (me.polity, me.epoch):
         return None
     read = m.Read(query.attempt, query.polity, query.epoch, ELECTORATE)

@@ -22,6 +22,12 @@ def log_as_hook() -> None:
         logger.warning("%s; %s", error, error.hint)
 
 
+def log_error(message: str, *args: object) -> None:
+    """Log an error of the hook itself, which sets up logging only when it has something to report."""
+    log_as_hook()
+    logger.error(message, *args)
+
+
 class _FileHandler(logging.Handler):
     """Opens the file for each line, so that the file can be rotated."""
 

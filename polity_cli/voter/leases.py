@@ -1,9 +1,11 @@
 """The leases in a voter's ledger: for how long commands of a role may still run. See `run/handover.py`.
 
-A lease is stored with the time at which it was given, in milliseconds since the machine booted. After a
-reboot, or on another machine to which the ledger was moved, its age is unknown. It then starts again when it
-is first read.
+A lease is stored with the time at which it was granted, in milliseconds since the machine booted. After a
+reboot, or after the ledger was moved to another machine, the age of the lease is unknown. The lease then
+restarts at its full length when it is first read.
 """
+
+import math
 
 from polity_cli.consensus.messages import Leased, Renew
 from polity_cli.consensus.tenure import ELECTORATE
@@ -14,38 +16,34 @@ from polity_cli.voter.database import LedgerDb
 _SELECT_RELEASED = """
 SELECT role FROM lease JOIN register USING (role) WHERE confirmed_released AND confirmed_term > lease.term
 """
-# Some services are not shown the boot ID. They can tell a reboot only by a time that lies in the future.
+# Some services cannot read the boot ID. They detect a reboot only by a stored time that lies in the future.
 _RESTART = """
 UPDATE lease SET at_ms = ?, boot = ? WHERE at_ms > ? OR (boot != '' AND boot != ? AND ? != '')
 """
 
 
 def give(db: LedgerDb, query: Renew) -> None:
-    """Save a lease that begins now, if it replaces the one that is known."""
-    db.begin()
-    try:
-        # The voter may have changed its polity or epoch while this waited for the write lock.
+    """Save a lease that starts now, if it replaces the stored lease."""
+    with db.transaction():
+        # The voter may have changed its polity or epoch while we waited for the write lock.
         if db.execute("SELECT 1 FROM self WHERE polity = ? AND epoch = ?", (query.polity, query.epoch)):
             _, term, left_ms = _load(db).get(query.role, (None, 0, 0))
             if replaces(query, term, left_ms):
                 values = query.role, query.node, query.term, query.lasts_s, _now_ms(), boot_id()
                 db.execute("INSERT OR REPLACE INTO lease VALUES (?, ?, ?, ?, ?, ?)", values)
-        db.commit()
-    except BaseException:
-        db.roll_back()
-        raise
 
 
 def replaces(query: Renew, term: int, left_ms: int) -> bool:
-    """False if the known lease has a higher term, or ends later.
+    """Return whether the query replaces the stored lease, which has `term` and lasts `left_ms` more.
 
-    The query may have been delayed, and the same run may have a longer lease by now.
+    It does not if the stored lease has a higher term, or the same term and expires later: the query may have
+    been delayed, and the same run may have a longer lease by now.
     """
     return (query.term, query.lasts_s * 1000) >= (term, left_ms)
 
 
 def latest(db: LedgerDb, role: str) -> Leased:
-    """Return the latest lease of a role, with the time that is left of the leases of earlier epochs."""
+    """Return the latest lease of a role, and the time until the leases of earlier epochs expire."""
     leases = _load(db)
     node, term, left_ms = leases.get(role, (None, 0, 0))
     _, _, older_ms = leases.get(ELECTORATE, (None, 0, 0))
@@ -53,16 +51,16 @@ def latest(db: LedgerDb, role: str) -> Leased:
 
 
 def longest_s(db: LedgerDb) -> int:
-    """Return the seconds until all leases are over, except leases of roles that were released since."""
+    """Return the seconds until all leases have expired, ignoring roles that were released since."""
     leases = _load(db)
-    # Read after the leases: a role that was released first may have a new lease by the time those are read.
+    # Read the leases first: in the other order, a role could get a new lease after we saw it released.
     released = db.execute(_SELECT_RELEASED, types=(str,))
     left_ms = [left_ms for role, (_, _, left_ms) in leases.items() if (role,) not in released]
     return _seconds(max(left_ms, default=0))
 
 
 def anonymize(db: LedgerDb) -> None:
-    """Replace all leases by one that says only how long some command may still run; within a transaction."""
+    """Within a transaction, replace all leases by one that says only how long any command may still run."""
     left_s = longest_s(db)
     db.execute("DELETE FROM lease")
     values = ELECTORATE, left_s, _now_ms(), boot_id()
@@ -73,7 +71,7 @@ def _load(db: LedgerDb) -> dict[str, tuple[str | None, int, int]]:
     """Return node, term and the remaining milliseconds of each lease, by role."""
     rows = db.execute("SELECT * FROM lease", types=(str, str, int, int, int, str))
     now_ms, boot = _now_ms(), boot_id()
-    if any(at_ms > now_ms or (boot and given and given != boot) for *_, at_ms, given in rows):
+    if any(at_ms > now_ms or (boot and saved_boot and saved_boot != boot) for *_, at_ms, saved_boot in rows):
         db.execute(_RESTART, (now_ms, boot, now_ms, boot, boot))
         return _load(db)
     return {
@@ -88,4 +86,4 @@ def _now_ms() -> int:
 
 def _seconds(ms: int) -> int:
     """Round up to whole seconds."""
-    return -(-ms // 1000)
+    return math.ceil(ms / 1000)

@@ -1,16 +1,16 @@
 """A voter's durable state: one SQLite file for each node and namespace.
 
-This module knows what is stored. `database.py` makes it durable and consistent among several processes, and
-`schema.py` opens and creates the file.
+This module knows what is stored. `database.py` makes the data durable and consistent among several processes,
+and `schema.py` opens and creates the file.
 
-Each transaction that changes anything adds a random step to the ledger's serial, which the voter's replies
-show. Other nodes remember the serials of the voters and remind them. The ledger keeps its latest serials. If
-it is reminded of one that it lacks, it was rolled back: because of the random steps, it cannot reach the same
-serials again (`consensus/rollback.py`).
+Each transaction that changes anything increases the ledger's serial number by a random step, and every reply
+carries that serial. Other nodes remember the serials of the voters, and send them back with later queries.
+The ledger keeps its latest serials, so a serial that it lacks proves that it was rolled back: the steps are
+random, and a restored ledger cannot reach the same serials again (`consensus/rollback.py`).
 
 A voter is identified by a random id that is created with the file. A node that lost its file therefore comes
-back as a new voter, and never votes in place of the old one. The file of another node and a file of a newer
-schema are refused. Nothing here repairs a damaged file or replaces it.
+back as a new voter, and never votes in place of the old voter. The file of another node and a file with a
+newer schema are refused. Nothing here repairs or replaces a damaged file.
 """
 
 import os
@@ -25,11 +25,18 @@ from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import NO_POLITY, Leased, Register, Renew, RoleBallots
 from polity_cli.consensus.rollback import ROLLED_BACK, serials_for
 from polity_cli.consensus.tenure import ELECTORATE
-from polity_cli.voter import leases, pages
-from polity_cli.voter import registers as table
+from polity_cli.voter import leases
+from polity_cli.voter import pages as page_table
+from polity_cli.voter import registers as register_table
 from polity_cli.voter.database import LedgerDb
-from polity_cli.voter.pages import save_page
-from polity_cli.voter.schema import SCHEMA_VERSION, ledger_path, open_file
+from polity_cli.voter.schema import (
+    SCHEMA_VERSION,
+    as_ledger_error,
+    file_exists,
+    ledger_path,
+    make_folder,
+    open_file,
+)
 from polity_cli.wire import electorate_codec
 
 __all__ = ["BUSY_TIMEOUT_S", "SCHEMA_VERSION", "Ledger", "Transaction", "ledger_path"]
@@ -39,7 +46,7 @@ BUSY_TIMEOUT_S = 5.0
 _KEPT_SERIALS = 4096
 """At least this many of the latest serials are kept, and not many more."""
 _STEP_BYTES = 3
-"""The size of the random steps between serials. A serial has room for a million million of them."""
+"""The size of the random steps between serials. A serial has room for about 10**12 steps."""
 
 _SELECT_VIEW = """
 SELECT voter, polity, epoch, digest, serial,
@@ -73,13 +80,13 @@ class Ledger:
     """An open ledger; not to be shared between threads. Every method may raise LedgerError."""
 
     last_list: tuple[object, bytes] = None, b""
-    """The handler's latest list of registers: what it depends on, and its bytes."""
+    """The handler's cache for its latest list of registers: the key, and the encoded reply."""
 
     def __init__(self, db: LedgerDb) -> None:
         self.path = db.path
         self._db = db
-        self._recent = table.Snapshot(VoterIdentity(b"", NO_POLITY, 0, b""), ZERO, {})
-        """What `change_registers` saved last: the next message is often about the same roles."""
+        self._recent = register_table.Snapshot(VoterIdentity(b"", NO_POLITY, 0, b""), ZERO, {})
+        """Caches what `change_registers` saved last, as the next message is often about the same roles."""
 
     @classmethod
     def open(cls, path: str, node: str, *, busy_timeout_s: float = BUSY_TIMEOUT_S) -> Self:
@@ -88,9 +95,10 @@ class Ledger:
         Raises LedgerError if the file is damaged, not writable, on a full disk, of a newer schema, of another
         node, or locked for longer than `busy_timeout_s`.
         """
-        connection = open_file(path, node, create=True, busy_timeout_s=busy_timeout_s)
-        assert connection is not None
-        return cls(LedgerDb(path, connection, busy_timeout_s))
+        if not file_exists(path, node):
+            with as_ledger_error(path):
+                make_folder(os.path.dirname(path))
+        return cls(LedgerDb(path, open_file(path, node, busy_timeout_s=busy_timeout_s), busy_timeout_s))
 
     @classmethod
     def open_existing(
@@ -98,17 +106,19 @@ class Ledger:
     ) -> Self | None:
         """Like `open`, but return None if the ledger does not exist.
 
-        Without `one_thread`, several threads may use the ledger, one after the other.
+        If `one_thread` is false, several threads may use the ledger, but only one at a time.
         """
-        connection = open_file(path, node, create=False, busy_timeout_s=busy_timeout_s, one_thread=one_thread)
-        return None if connection is None else cls(LedgerDb(path, connection, busy_timeout_s))
+        if not file_exists(path, node):
+            return None
+        connection = open_file(path, node, busy_timeout_s=busy_timeout_s, one_thread=one_thread)
+        return cls(LedgerDb(path, connection, busy_timeout_s))
 
     def close(self) -> None:
-        """Close the file. The last process that closes it moves the log into it."""
+        """Close the ledger. The last process that closes it checkpoints SQLite's log."""
         self._db.close()
 
     def let_log_grow(self) -> None:
-        """Shorten the log only when it has some megabytes, because that delays an answer."""
+        """Let SQLite's log grow to some megabytes before a checkpoint, which delays an answer."""
         self._db.max_log_bytes *= 16
 
     def view(self, role: str) -> tuple[VoterIdentity, Register]:
@@ -131,43 +141,43 @@ class Ledger:
         return [str(role) for (role,) in rows]
 
     def roles_beyond_ascii(self) -> list[str]:
-        """Return the known roles whose names are not plain ASCII: quickly, although there are thousands."""
+        """Return the known roles whose names are not plain ASCII. Fast even among thousands of roles."""
         rows = self._db.execute("SELECT role FROM register WHERE length(role) < length(CAST(role AS BLOB))")
         return [str(role) for (role,) in rows]
 
     def registers(self, after: str = "", limit: int = 1000) -> list[tuple[str, Register]]:
         """Return the known roles after `after` in byte order with their registers: at most `limit`."""
-        return table.after(self._db, after, limit)
+        return register_table.after(self._db, after, limit)
 
     def ballots(self, after: str = "", limit: int = 1000) -> list[RoleBallots]:
         """Return the ballots of the known roles after `after` in byte order: at most `limit`."""
-        return table.ballots_after(self._db, after, limit)
+        return register_table.ballots_after(self._db, after, limit)
 
     def history(self, role: str, before: int, limit: int) -> list[HistoryEntry]:
         """Return the history of a role below the term `before`, the newest first: at most `limit` entries.
 
-        It has every tenure that this voter accepted, chosen or not.
+        The history has every tenure that this voter accepted, chosen or not.
         """
-        return table.history(self._db, role, before, limit)
+        return register_table.history(self._db, role, before, limit)
 
     def has_promised(self, ballot: Ballot) -> bool:
-        """Return whether the voter has promised this ballot for a role, and accepted something below it."""
-        return table.has_between(self._db, ballot)
+        """Return whether some role has accepted less than `ballot`, and promised `ballot` or more."""
+        return register_table.has_between(self._db, ballot)
 
     def transaction(self, role: str) -> "Transaction":
-        """Hold the write lock, and the register of a role, for a `with` block.
+        """Take the write lock and read the register of a role, for a `with` block.
 
-        Changes are durable when the block has ended. If the block raises, nothing has changed.
+        Changes are durable after the block. If the block raises, nothing has changed.
         """
         return Transaction(self._db, role)
 
     def change_registers(
-        self, roles: Collection[str], change: Callable[[table.Snapshot], Mapping[str, Register]]
+        self, roles: Collection[str], change: Callable[[register_table.Snapshot], Mapping[str, Register]]
     ) -> VoterIdentity:
         """Save the registers that `change` returns for several roles, in one transaction.
 
-        Elections wait for the transaction's lock. So `change` is called before it begins, and again in it if
-        the ledger has changed since.
+        Elections have to wait while the transaction holds the write lock. So `change` is called before the
+        lock is taken, and again under the lock only if the ledger has changed meanwhile.
         """
         before = self._snapshot(roles)
         after = change(before)
@@ -175,19 +185,21 @@ class Ledger:
             if transaction.me != before.me:
                 before = self._snapshot(roles)
                 after = change(before)
-            table.save(self._db, before.registers, after)
-        self._recent = table.Snapshot(transaction.me, before.promised, after)
+            register_table.save(self._db, before.registers, after)
+        self._recent = register_table.Snapshot(transaction.me, before.promised, after)
         return transaction.me
 
-    def _snapshot(self, roles: Collection[str]) -> table.Snapshot:
+    def _snapshot(self, roles: Collection[str]) -> register_table.Snapshot:
         me, electorate = self.view(ELECTORATE)
         if me == self._recent.me and self._recent.registers.keys() >= set(roles):
             return self._recent
-        return table.Snapshot(me, electorate.promised, table.of_roles(self._db, roles, electorate))
+        return register_table.Snapshot(
+            me, electorate.promised, register_table.of_roles(self._db, roles, electorate)
+        )
 
     def record(self, digest: bytes) -> bytes | None:
-        """Return the encoded electorate record with this digest, or None unless all its pages are here."""
-        return pages.load(self._db, digest)
+        """Return the encoded electorate record with this digest, or None if any of its pages is missing."""
+        return page_table.load(self._db, digest)
 
     def known_serials(self) -> dict[tuple[str, bytes], int]:
         """Return the highest serial that each voter has shown, by node and voter id."""
@@ -195,20 +207,12 @@ class Ledger:
         return {(node, voter): serial for node, voter, serial in rows}
 
     def remember(self, seen: Mapping[tuple[str, bytes], int]) -> None:
-        """Save the serials that are higher than known.
+        """Save durably each serial that is higher than the stored serial of the same voter.
 
-        They are durable when this returns. No vote depends on them, so this voter's own serial stays the
-        same.
+        No vote depends on them, so this voter's own serial stays the same.
         """
-        db = self._db
-        db.begin()
-        try:
-            for source, serial in seen.items():
-                db.execute(_SAVE_SERIAL, (*source, serial))
-            db.commit()
-        except BaseException:
-            db.roll_back()
-            raise
+        with self._db.transaction():
+            self._db.execute_many(_SAVE_SERIAL, [(*source, serial) for source, serial in seen.items()])
 
     def last_end(self, role: str) -> int:
         """Return the latest term in which a run of the role has ended on this node, or 0."""
@@ -224,9 +228,9 @@ class Ledger:
         self._db.execute(_SAVE_END, (role, term, polity))
 
     def give_lease(self, query: Renew) -> None:
-        """Save a lease that begins now, unless a later one is known or the query is of another epoch.
+        """Save durably a lease that starts now, unless a later lease is stored or the query's epoch differs.
 
-        It is durable when this returns. No vote depends on it, so the serial stays the same.
+        No vote depends on a lease, so the serial stays the same.
         """
         leases.give(self._db, query)
 
@@ -235,11 +239,11 @@ class Ledger:
         return leases.latest(self._db, role)
 
     def leased_s(self) -> int:
-        """Return the seconds until all leases are over, except leases of roles that were released since."""
+        """Return the seconds until all leases have expired, ignoring roles that were released since."""
         return leases.longest_s(self._db)
 
     def is_rolled_back(self, serial_entries: bytes) -> bool:
-        """Return whether `serial_entries`, now or earlier, have proved that this ledger was rolled back."""
+        """Return whether the serials of this query or of an earlier query prove a rollback of this ledger."""
         rows = self._db.execute(_SELECT_OWN_SERIAL)
         if not rows:
             return False  # the ledger is damaged, which the next read reports
@@ -258,14 +262,14 @@ class Ledger:
 
 
 def _view(db: LedgerDb, role: str) -> tuple[VoterIdentity, Register, Ballot]:
-    """Return the identity, the register of a role, and what was promised for the electorate."""
+    """Return the identity, the register of a role, and the ballot promised for the electorate."""
     rows = db.execute(_SELECT_VIEW, (role,))
     if len(rows) != 1:
         raise db.damaged(f"its first table has {len(rows)} rows instead of one")
     (row,) = rows
     db.expect(row[:5], _SELF_TYPES)
     me = VoterIdentity(*row[:5])
-    register = None if row[11] is None else table.of_row(db, row[11:])
+    register = None if row[11] is None else register_table.of_row(db, row[11:])
     if row[5] is None:
         return me, register or Register(), ZERO
     db.expect(row[5:11], _ELECTORATE_TYPES)
@@ -278,9 +282,9 @@ def _view(db: LedgerDb, role: str) -> tuple[VoterIdentity, Register, Ballot]:
 class Transaction:
     """A transaction on the ledger: the voter's identity and one register, read under the write lock.
 
-    `held` has the digests of all complete electorate records, if the register is the one of the electorate,
-    and `promised` what is promised for the electorate. A transaction with changes increases the serial; `me`
-    has the new one after the `with` block.
+    `promised` is the ballot promised for the electorate. In a transaction on the electorate's register,
+    `held` has the digests of all complete electorate records. A transaction with changes increases the
+    serial, and `me` has the new serial after the `with` block.
     """
 
     def __init__(self, db: LedgerDb, role: str) -> None:
@@ -291,7 +295,7 @@ class Transaction:
         self.held: frozenset[bytes] = frozenset()
         self.promised = ZERO
 
-    def __enter__(self) -> "Transaction":
+    def __enter__(self) -> Self:
         self._db.begin()
         try:
             self.me, self.register, self.promised = _view(self._db, self._role)
@@ -323,7 +327,7 @@ class Transaction:
         step = 1 + int.from_bytes(os.urandom(_STEP_BYTES))
         ((serial,),) = self._db.execute("UPDATE self SET serial = serial + ? RETURNING serial", (step,))
         self._db.execute("INSERT INTO past VALUES (?)", (serial,))
-        if step % 64 == 0:
+        if step % 64 == 0:  # prune in one transaction out of 64
             self._db.execute(
                 "DELETE FROM past WHERE serial <= "
                 "(SELECT serial FROM past ORDER BY serial DESC LIMIT 1 OFFSET ?)",
@@ -332,16 +336,16 @@ class Transaction:
         self.me = self.me._replace(serial=serial)
 
     def save(self, register: Register, reason: str = "") -> None:
-        """Save the register, and the reason for its tenure. Writes nothing if the register is the same."""
-        table.save(self._db, {self._role: self.register}, {self._role: register}, reason)
+        """Save the register, and the reason for its tenure. Writes nothing if the register is unchanged."""
+        register_table.save(self._db, {self._role: self.register}, {self._role: register}, reason)
         self.register = register
 
     def become(self, me: VoterIdentity, record: bytes, registers: Mapping[str, Register]) -> None:
         """Become the voter `me` in the electorate `record`, or in none, with only these registers.
 
-        The serials of other voters stay, because they are true whichever voter this is.
+        The stored serials of other voters are kept, because they do not depend on this voter's identity.
         """
-        leases.anonymize(self._db)  # before the registers go: they tell which roles were released
+        leases.anonymize(self._db)  # first, since it needs the registers to see which roles were released
         self._db.execute("DELETE FROM register")
         self._db.execute("DELETE FROM page")
         self._db.execute("DELETE FROM past")
@@ -351,17 +355,17 @@ class Transaction:
             if role not in registers:
                 self._db.execute("DELETE FROM seen WHERE role = ?", (role,))
         self._db.execute("UPDATE self SET voter = ?, serial = 0", (me.voter,))
-        pages = electorate_codec.pages(record)
-        for at, page in enumerate(pages):
-            self.save_page(me.digest, at, len(pages), page)
-        self.held = frozenset({me.digest} if pages else ())
+        parts = electorate_codec.pages(record)
+        for page, data in enumerate(parts):
+            self.save_page(me.digest, page, len(parts), data)
+        self.held = frozenset({me.digest} if parts else ())
         self.enter(me)
-        table.save(self._db, {}, registers)
+        register_table.save(self._db, {}, registers)
         self.register = registers.get(self._role, Register())
 
     def save_page(self, digest: bytes, page: int, pages: int, data: bytes) -> bool:
         """Save a page of an electorate record, and return whether the record is complete."""
-        if not save_page(self._db, digest, page, pages, data):
+        if not page_table.save(self._db, digest, page, pages, data):
             return False
         self.held |= {digest}
         return True
@@ -369,16 +373,16 @@ class Transaction:
     def enter(self, me: VoterIdentity) -> None:
         """Enter the electorate that `me` names, and carry the votes of older epochs over to its epoch.
 
-        Writes nothing if `me` is the same.
+        Writes nothing if `me` is the current identity.
         """
         if me == self.me:
             return
         if self._role == ELECTORATE and (entered := horizon.entered(self.register)).confirmed_ballot != ZERO:
-            table.forget_below(self._db, entered.confirmed_ballot)
+            register_table.forget_below(self._db, entered.confirmed_ballot)
             self.save(entered)
-        votes = table.with_fast_votes(self._db)
+        votes = register_table.with_fast_votes(self._db)
         after = {role: on_entering(self.me, me.epoch, vote) for role, vote in votes.items()}
-        table.put(self._db, {role: it for role, it in after.items() if it != votes[role]})
+        register_table.put(self._db, {role: vote for role, vote in after.items() if vote != votes[role]})
         self.register = on_entering(self.me, me.epoch, self.register)
         self._db.execute(
             "UPDATE self SET polity = ?, epoch = ?, digest = ?", (me.polity, me.epoch, me.digest)

@@ -1,4 +1,4 @@
-"""The electorate records in a voter's ledger, as rows of its table `page`: a voter receives them in pages."""
+"""The electorate records in a voter's ledger. They arrive in pages, and each page is a row of `page`."""
 
 from polity_cli.voter.database import LedgerDb
 from polity_cli.wire import electorate_codec
@@ -12,13 +12,13 @@ def load(db: LedgerDb, digest: bytes) -> bytes | None:
     return b"".join(data for _, data in rows)
 
 
-def save_page(db: LedgerDb, digest: bytes, page: int, pages: int, data: bytes) -> bool:
+def save(db: LedgerDb, digest: bytes, page: int, pages: int, data: bytes) -> bool:
     """Save a page within a transaction, and return whether the record is complete.
 
     If the complete record does not have this digest, all its pages are deleted.
     """
-    known = db.execute("SELECT pages, data FROM page WHERE digest = ? AND page = ?", (digest, page))
-    if known != [(pages, data)]:
+    stored = db.execute("SELECT pages, data FROM page WHERE digest = ? AND page = ?", (digest, page))
+    if stored != [(pages, data)]:
         db.execute("DELETE FROM page WHERE digest = ? AND pages != ?", (digest, pages))
         db.execute("INSERT OR REPLACE INTO page VALUES (?, ?, ?, ?)", (digest, page, pages, data))
     record = load(db, digest)

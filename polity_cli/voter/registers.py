@@ -1,4 +1,4 @@
-"""The registers of the roles in a voter's ledger, as rows of its table `register`, and their histories."""
+"""The registers of the roles in a voter's ledger (table `register`), and their histories (table `seen`)."""
 
 from collections.abc import Collection, Mapping
 from time import time
@@ -14,16 +14,18 @@ from polity_cli.voter.database import LedgerDb
 from polity_cli.voter.schema import HORIZON_FUNCTION
 
 _TYPES = (
-    *(str, int, bytes, int, int, bytes, int),
-    *(int, str, bytes, bytes),
-    *(int, bytes, int),
-    *(int, str, bytes, bytes),
-    *(str, str, str, str),
-    *(int, int),
+    str,  # role
+    *(int, bytes, int),  # promised ballot
+    *(int, bytes, int),  # accepted ballot
+    *(int, str, bytes, bytes),  # accepted tenure
+    *(int, bytes, int),  # confirmed ballot
+    *(int, str, bytes, bytes),  # confirmed tenure
+    *(str, str, str, str),  # `slot` and `after_slot` of both tenures
+    *(int, int),  # `released` of both tenures
 )
 _SELECT_SOME = "SELECT * FROM register WHERE role IN ({})"
-_AT_ONCE = 64
-"""The most roles in one statement. SQLite limits its length."""
+_ROLES_PER_STATEMENT = 64
+"""SQLite limits the number of variables in a statement."""
 _SELECT_VOTES = f"SELECT * FROM register WHERE accepted_kind = {FAST}"
 _SELECT = "SELECT * FROM register WHERE role > ? ORDER BY role LIMIT ?"
 _SELECT_BALLOTS = """
@@ -43,8 +45,8 @@ DELETE FROM seen WHERE role IN (
 )
 """
 _FORGET = f"DELETE FROM register WHERE role != '' AND {_PROMISED} < (?, ?, ?)"
-# Versions that know of no horizon lack the function, so they cannot vote with this ledger any more.
-_KEEP_OTHERS_OUT = f"""
+# Versions of polity without horizons lack the function, so they can no longer vote with this ledger.
+_LOCK_OUT_OLD_VERSIONS = f"""
 CREATE TRIGGER IF NOT EXISTS horizon BEFORE INSERT ON register BEGIN SELECT {HORIZON_FUNCTION}(); END
 """
 _INSERT = f"INSERT OR REPLACE INTO register VALUES ({', '.join('?' * len(_TYPES))})"
@@ -67,9 +69,10 @@ _HISTORY_TYPES = (int, str, bytes, bytes, str, int, int, str)
 
 
 class Snapshot(NamedTuple):
-    """Some registers, and what is promised for the electorate.
+    """Some registers, and the ballot promised for the electorate.
 
-    They are up to date as long as `me` is the same, because each change of the ledger increases its serial.
+    A snapshot is current as long as the ledger's identity equals `me`, because each change of the ledger
+    increases the serial in its identity.
     """
 
     me: VoterIdentity
@@ -78,14 +81,14 @@ class Snapshot(NamedTuple):
 
 
 def of_row(db: LedgerDb, row: tuple[Any, ...]) -> Register:
-    """Return the register in a row. Raises LedgerError if no voter can have saved it."""
+    """Return the register in a row. Raises LedgerError if the row is damaged."""
     db.expect(row, _TYPES)
     register = Register(
-        Ballot._make(row[1:4]),
-        Ballot._make(row[4:7]),
-        Tenure._make((*row[7:11], row[18], row[19], bool(row[22]))),
-        Ballot._make(row[11:14]),
-        Tenure._make((*row[14:18], row[20], row[21], bool(row[23]))),
+        Ballot(*row[1:4]),
+        Ballot(*row[4:7]),
+        Tenure(row[7], row[8], row[9], row[10], row[18], row[19], bool(row[22])),
+        Ballot(*row[11:14]),
+        Tenure(row[14], row[15], row[16], row[17], row[20], row[21], bool(row[23])),
     )
     if register.promised < register.accepted:
         raise db.damaged(f"the role {row[0]!r} has an accepted ballot above the promised one")
@@ -96,9 +99,9 @@ def of_roles(db: LedgerDb, roles: Collection[str], electorate: Register) -> dict
     """Return the registers of these roles with the horizons of the `electorate` register applied."""
     names = tuple(roles)
     found = {}
-    for at in range(0, len(names), _AT_ONCE):
-        some = names[at : at + _AT_ONCE]
-        for row in db.execute(_SELECT_SOME.format(", ".join("?" * len(some))), some):
+    for at in range(0, len(names), _ROLES_PER_STATEMENT):
+        batch = names[at : at + _ROLES_PER_STATEMENT]
+        for row in db.execute(_SELECT_SOME.format(", ".join("?" * len(batch))), batch):
             found[row[0]] = of_row(db, row)
     horizons = electorate.confirmed_ballot, horizon.accepted(electorate)
     return {role: horizon.applied(found.get(role), *horizons) for role in names}
@@ -121,8 +124,8 @@ def put(db: LedgerDb, registers: Mapping[str, Register]) -> None:
             *confirmed[:4],
             *tenure[4:6],
             *confirmed[4:6],
-            tenure[6],
-            confirmed[6],
+            tenure.released,
+            confirmed.released,
         )
         for role, (promised, accepted, tenure, confirmed_ballot, confirmed) in registers.items()
     ]
@@ -132,7 +135,7 @@ def put(db: LedgerDb, registers: Mapping[str, Register]) -> None:
 def save(
     db: LedgerDb, before: Mapping[str, Register], after: Mapping[str, Register], reason: str = ""
 ) -> None:
-    """Save the registers that have changed, and what is new in their histories, within a transaction."""
+    """Save the registers that have changed, and their new history entries, within a transaction."""
     changed = {role: register for role, register in after.items() if register != before.get(role)}
     put(db, changed)
     now = int(time())
@@ -154,18 +157,18 @@ def history(db: LedgerDb, role: str, before: int, limit: int) -> list[HistoryEnt
 
 
 def has_between(db: LedgerDb, ballot: Ballot) -> bool:
-    """Return whether a role has accepted less than this ballot, and promised as much or more."""
+    """Return whether some role has accepted less than `ballot`, and promised `ballot` or more."""
     return bool(db.execute(_HAS_BETWEEN, (*ballot, *ballot)))
 
 
-def forget_below(db: LedgerDb, above: Ballot) -> None:
-    """Delete the registers of all roles below the horizon, and the histories of those that were forgotten.
+def forget_below(db: LedgerDb, ballot: Ballot) -> None:
+    """Delete all registers below the horizon `ballot`, and the histories of the forgotten roles among them.
 
-    Call it within a transaction. See `consensus/horizon.py`.
+    Call this within a transaction. See `consensus/horizon.py`.
     """
-    db.execute(_KEEP_OTHERS_OUT)
-    db.execute(_FORGET_HISTORY, (*above,))
-    db.execute(_FORGET, (*above,))
+    db.execute(_LOCK_OUT_OLD_VERSIONS)
+    db.execute(_FORGET_HISTORY, tuple(ballot))
+    db.execute(_FORGET, tuple(ballot))
 
 
 def after(db: LedgerDb, role: str, limit: int) -> list[tuple[str, Register]]:
@@ -178,14 +181,14 @@ def ballots_after(db: LedgerDb, role: str, limit: int) -> list[RoleBallots]:
     found = []
     for row in db.execute(_SELECT_BALLOTS, (role, limit), (*_TYPES[:8], str, bytes)):
         forgotten = row[7] if row[8] is None and Tenure(row[7], row[8], row[9]).is_forgotten else 0
-        found.append(RoleBallots(row[0], Ballot._make(row[1:4]), Ballot._make(row[4:7]), forgotten))
+        found.append(RoleBallots(row[0], Ballot(*row[1:4]), Ballot(*row[4:7]), forgotten))
     return found
 
 
 def new_entries(before: Register, after: Register, at: int, reason: str = "") -> list[HistoryEntry]:
-    """The new entries of a voter whose register of a role changes. `reason` belongs to the new tenure.
+    """Return the history entries that a change of a register adds. `reason` belongs to the new tenure.
 
-    A vote also shows the vacancy that is to be filled, which the voter may have missed.
+    A vote in a fast round also reveals the vacancy before it, which the voter may have missed.
     """
     found = []
     if after.tenure != before.tenure:

@@ -1,8 +1,9 @@
 """The locks of `polity run` and of failover on this node.
 
-Each role that was ever run here has a file in the state directory. A run keeps it locked, and writes into it
-what it holds. The kernel ends the lock with the last process that has it, but the content stays. So an
-unlocked file with content shows a role that was left behind: this node holds it, and no run is alive.
+Each role that was ever run here has a file in the state directory. A run keeps the file locked, and writes
+its role and term into it. The kernel releases the lock when the last process that holds it exits, but the
+content stays. So an unlocked file with content marks a role that was left behind: this node holds the role,
+but no run is alive.
 """
 
 import errno
@@ -11,7 +12,7 @@ import json
 import os
 import socket
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import suppress
 from time import time
 
 from polity_cli.config.paths import file_of
@@ -19,16 +20,16 @@ from polity_cli.errors import BadConfiguration
 from polity_cli.system import locks
 
 _RETRY_S = 30.0
-"""A role that was left behind is given back at most this often."""
+"""The time between attempts to give back a role that was left behind."""
 _LOCK_TIMEOUT_S = 0.3
 """Other processes lock the file for an instant when they read it."""
-_BYTES = 400
-_ROLE_HASH = 16
-"""The length of the hash that stands for the role in the name of its file."""
+_CONTENT_BYTES = 400
+_ROLE_HASH_LENGTH = 16
+"""The number of hex digits that stand for the role in the name of its file."""
 
 
 class RunLock:
-    """The lock of one role's runs on this node, and the file that says what they hold.
+    """The lock of one role's runs on this node, and the file that records the term that they hold.
 
     The file excludes only processes with the same state directory. So a run also binds two sockets, whose
     names are unique on the machine: `node_socket` excludes runs with other state directories, and
@@ -48,26 +49,22 @@ class RunLock:
         return (self.fd,) if self.node_socket is None else (self.fd, self.node_socket)
 
     def write(self, role: str, term: int) -> None:
-        """Save that the role is held in this term, or with term 0 that it may soon be held.
+        """Record that the role is held in this term; term 0 means that it may soon be held.
 
-        Only term 0 is durable when this returns, which is enough after a crash. Raises BadConfiguration.
+        Only term 0 is synced to disk, which is enough to give the role back after a crash. Raises
+        BadConfiguration.
         """
-        # This is JSON, since role names have no control characters. Importing json would take longer.
-        name = role.replace("\\", r"\\").replace('"', r"\"")
-        self._write(f'{{"role": "{name}", "term": {term}}}'.encode(), is_durable=not term)
+        content = json.dumps({"role": role, "term": term}, ensure_ascii=False)  # escapes might not fit
+        self._write(content.encode(), is_durable=not term)
 
     def clear(self) -> None:
-        """Save that nothing is held any more."""
+        """Record that the role is no longer held."""
         self._write(b"")
 
     def read(self) -> tuple[str, int] | None:
         """Return the role and term that an earlier run has left behind, or None."""
-        data = os.pread(self.fd, 4096, 0)
-        if not data:
-            return None
-
-        with suppress(ValueError, KeyError, TypeError):
-            found = json.loads(data)
+        with suppress(ValueError, KeyError, TypeError):  # the file is empty or damaged
+            found = json.loads(os.pread(self.fd, 4096, 0))
             return str(found["role"]), int(found["term"])
         return None
 
@@ -77,10 +74,10 @@ class RunLock:
                 os.close(fd)
 
     def _write(self, data: bytes, *, is_durable: bool = True) -> None:
-        # Always the same length, and shorter than a disk sector, so that a crash cannot leave half of it.
+        # The content has a fixed length below that of a disk sector, so a crash cannot leave half of it.
         try:
             if data:
-                os.pwrite(self.fd, data.ljust(_BYTES), 0)
+                os.pwrite(self.fd, data.ljust(_CONTENT_BYTES), 0)
             else:
                 os.ftruncate(self.fd, 0)
             if is_durable:
@@ -92,8 +89,8 @@ class RunLock:
 def lock_run(state_dir: str, namespace: str, node: str, role: str, *, agent: str) -> RunLock | None:
     """Return the lock for running `role` on this node, or None if another process has it.
 
-    `agent` is the address of the Serf agent that the cluster knows. It tells nodes of the same name apart.
-    Raises BadConfiguration.
+    `agent` is the Serf agent's address in the cluster, which distinguishes nodes of the same name. Raises
+    BadConfiguration.
     """
     lock = _lock(file_of_role(state_dir, namespace, node, role, "run"), create=True)
     if lock is not None:
@@ -107,23 +104,23 @@ def lock_run(state_dir: str, namespace: str, node: str, role: str, *, agent: str
 
 
 def file_of_role(state_dir: str, namespace: str, node: str, role: str, kind: str) -> str:
-    """Return the path of the file of this kind that a role has on this node."""
-    return file_of(state_dir, namespace, node, f"{_sha256(role)[:_ROLE_HASH]}.{kind}")
+    """Return the path of a role's file on this node; `kind` is its extension."""
+    return file_of(state_dir, namespace, node, f"{_sha256(role)[:_ROLE_HASH_LENGTH]}.{kind}")
 
 
 def has_runner(namespace: str, node: str, role: str, *, agent: str) -> bool:
-    """Whether a run has the lock of a role, and not a process that gives back what a killed run held.
+    """Return whether a run holds the role's lock, rather than a process that cleans up after a killed run.
 
-    False if that cannot be determined.
+    Returns False if that cannot be determined.
     """
-    with suppress(OSError), closing(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)) as visitor:
-        visitor.connect(_runner_socket(namespace, node, role, agent))
+    with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as probe:
+        probe.connect(_runner_socket(namespace, node, role, agent))
         return True
     return False
 
 
 def _node_socket(namespace: str, node: str, role: str, agent: str) -> str:
-    # The place may be longer than the name of a socket.
+    # Hashed, because the parts together may be too long for the name of a socket.
     return f"\0polity-run {_sha256(f'{node} {agent} {namespace} {role}')}"
 
 
@@ -136,23 +133,23 @@ def _sha256(text: str) -> str:
 
 
 def _bind(name: str) -> int | None:
-    """Bind an abstract socket (unix(7)), whose name only one process of a machine and its children can have.
+    """Bind an abstract socket (unix(7)), and return its descriptor.
 
-    Raises BlockingIOError if another process has it. Returns None where such sockets are not allowed, as in
-    some services.
+    On one machine, only one process and its children can hold a name. Raises BlockingIOError if another
+    process holds it. Returns None where such sockets are not allowed, as in some services.
     """
     try:
-        place = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        sock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     except OSError:
         return None
-    with closing(place):
+    with sock:
         try:
-            place.bind(name)
+            sock.bind(name)
         except OSError as error:
             if error.errno == errno.EADDRINUSE:
                 raise BlockingIOError from error
             return None
-        return place.detach()
+        return sock.detach()
 
 
 def lock_failover(state_dir: str, namespace: str, node: str) -> RunLock | None:
@@ -164,9 +161,10 @@ def lock_failover(state_dir: str, namespace: str, node: str) -> RunLock | None:
 
 
 def orphans(state_dir: str, namespace: str, node: str) -> Iterator[tuple[str, int, RunLock]]:
-    """Yield the roles that killed runs have left behind, with their terms, each locked until the next one.
+    """Yield role, term and lock of each role that a killed run has left behind.
 
-    Term 0 means that the run was killed before it knew its term.
+    Each lock is released when the iteration continues. Term 0 means that the run was killed before it knew
+    its term.
     """
     for path in paths(state_dir, namespace, node):
         lock = _lock(path, create=False) if os.path.getsize(path) else None
@@ -182,23 +180,28 @@ def orphans(state_dir: str, namespace: str, node: str) -> Iterator[tuple[str, in
 
 def paths(state_dir: str, namespace: str, node: str) -> list[str]:
     """Return the files of all roles that were ever run on this node."""
-    begin, end = file_of(state_dir, namespace, node, ""), ".run"
+    prefix, suffix = file_of(state_dir, namespace, node, ""), ".run"
     try:
         files = [os.path.join(state_dir, name) for name in sorted(os.listdir(state_dir))]
     except OSError:
         return []
-    # Check the length as well, because the name of another node may begin with this one's.
-    length = len(begin) + _ROLE_HASH + len(end)
-    return [file for file in files if file.startswith(begin) and file.endswith(end) and len(file) == length]
+    # Check the length as well, because the name of another node may start with this node's name.
+    length = len(prefix) + _ROLE_HASH_LENGTH + len(suffix)
+    return [
+        file for file in files if file.startswith(prefix) and file.endswith(suffix) and len(file) == length
+    ]
 
 
 def is_left_behind(path: str) -> bool:
-    """Whether a killed run has left a role behind, unless this was found in the last 30 seconds."""
+    """Return whether a killed run has left a role behind in this file.
+
+    A True result touches the file, and the result is False for 30 seconds after any change of the file.
+    """
     try:
-        known = os.stat(path)
+        stat = os.stat(path)
     except OSError:
         return False
-    if not known.st_size or abs(time() - known.st_mtime) < _RETRY_S:
+    if not stat.st_size or abs(time() - stat.st_mtime) < _RETRY_S:
         return False
     lock = _lock(path, create=False)
     if lock is None:

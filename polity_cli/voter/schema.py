@@ -1,12 +1,14 @@
-"""The file of a ledger: its path, its schema and migrations, and the errors for what can be wrong with it.
+"""The file of a ledger: its path, its schema and migrations, and the errors that using it can raise.
 
-The first process that opens the ledger creates it, in one transaction under the exclusive lock. So the file
-has either no voter id or its final one. Nothing here repairs or replaces a damaged file.
+The first process that opens a ledger creates it, in one transaction under the exclusive lock. So the file has
+either no voter id or its final one. Nothing here repairs or replaces a damaged file.
 """
 
 import errno
 import os
 import sqlite3
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from time import monotonic, sleep
 
 from polity_cli.config.paths import escaped, file_of
@@ -19,9 +21,9 @@ from polity_cli.system.shortage import shortage
 SCHEMA_VERSION = 6
 
 HORIZON_FUNCTION = "polity_knows_the_horizon"
-"""See `registers.py`."""
+"""An SQL function that does nothing. A trigger calls it to lock older versions out; see `registers.py`."""
 
-# The first creates schema 1 in an empty file, and each other one migrates to the next schema.
+# The first script creates schema 1 in an empty file, and each later script migrates to the next schema.
 _MIGRATIONS = (
     """
 CREATE TABLE self (
@@ -96,16 +98,16 @@ class Damaged(sqlite3.DatabaseError):
 
 
 class DiskFull(LedgerError):
-    """The voter cannot answer now, but nothing is wrong with its ledger."""
+    """The disk is full: the voter cannot answer now, but its ledger is intact."""
 
 
 FAULTS = (sqlite3.Error, OSError, UnicodeDecodeError)
-"""The errors of using a ledger's file. The last one is raised when SQLite's message quotes a damaged file."""
+"""What using a ledger's file can raise. UnicodeDecodeError: SQLite's message quotes from a damaged file."""
 
 _OPEN_FILES = 3
-"""How many files SQLite opens for a ledger: itself, its log, and the index of the log."""
+"""How many files SQLite opens for a ledger: the database, its log, and the index of the log."""
 _HEADER_BYTES = 100
-"""SQLite would treat a shorter file as a new one."""
+"""SQLite would treat a shorter file as a new database."""
 
 
 def ledger_path(state_dir: str, namespace: str, node: str) -> str:
@@ -113,43 +115,41 @@ def ledger_path(state_dir: str, namespace: str, node: str) -> str:
     return file_of(state_dir, namespace, node, "ledger")
 
 
-def open_file(
-    path: str, node: str, *, create: bool, busy_timeout_s: float, one_thread: bool = True
-) -> sqlite3.Connection | None:
-    """Connect to the ledger file of `node`, and create the file first if it does not exist.
+def file_exists(path: str, node: str) -> bool:
+    """Return whether the ledger file of `node` exists. Call this before `open_file`.
 
-    With `create` false, return None if it does not exist. Commits are durable when they return. Raises
-    LedgerError if anything is wrong with the file, which is left as it is. With `one_thread`, any use in
-    another thread is an error.
+    Raises LedgerError if the node's name is invalid, or if SQLite would mistake the remains of a ledger for a
+    new database.
     """
     _check_node(node)
-    try:
+    with as_ledger_error(path):
         size = _size(path)
         if size and size < _HEADER_BYTES and os.path.isfile(path):
             raise Damaged(f"it has {size} bytes")
-        if not size:
-            log = f"{path}-wal"
-            if os.path.exists(log) and not _size(path):  # again, since another process may have created both
-                raise LedgerError(
-                    f"the ledger {path} is gone, but its log is there: {log}",
-                    hint="they belong together: put the ledger back. Or move the log away as well; then this "
-                    "node becomes a new voter",
-                )
-            if _size(path) is None:
-                if not create:
-                    return None
-                _make_folder(os.path.dirname(path))
+        log = f"{path}-wal"
+        # The size is read again, since another process may have created both files meanwhile.
+        if not size and os.path.exists(log) and not _size(path):
+            raise LedgerError(
+                f"the ledger {path} is gone, but its log is there: {log}",
+                hint="they belong together: put the ledger back. Or move the log away as well; then this "
+                "node becomes a new voter",
+            )
+        return _size(path) is not None
+
+
+def open_file(path: str, node: str, *, busy_timeout_s: float, one_thread: bool = True) -> sqlite3.Connection:
+    """Connect to the ledger file of `node`; create or migrate the file if necessary. Its folder must exist.
+
+    Commits on the connection are durable when they return. With `one_thread`, any use in another thread is an
+    error. Raises LedgerError if anything is wrong with the file, and leaves such a file as it is.
+    """
+    with as_ledger_error(path):
         db = sqlite3.connect(path, timeout=busy_timeout_s, isolation_level=None, check_same_thread=one_thread)
-    except FAULTS as error:
-        raise ledger_error(error, path) from error
-    try:
-        _prepare(db, path, node, busy_timeout_s)
-    except FAULTS as error:
-        db.close()
-        raise ledger_error(error, path) from error
-    except BaseException:
-        db.close()
-        raise
+        try:
+            _prepare(db, path, node, busy_timeout_s)
+        except BaseException:
+            db.close()
+            raise
     return db
 
 
@@ -180,7 +180,7 @@ def _prepare(db: sqlite3.Connection, path: str, node: str, busy_timeout_s: float
             f"the ledger {path} is of schema {version}; this polity knows {SCHEMA_VERSION} at most",
             hint="install the newer polity that wrote it on this node again, and keep the file as it is",
         )
-    _use_log(db, path, busy_timeout_s)
+    _enable_wal(db, path, busy_timeout_s)
     if version < SCHEMA_VERSION:
         _migrate(db, node)
         sync_folder(path)
@@ -198,15 +198,15 @@ def _prepare(db: sqlite3.Connection, path: str, node: str, busy_timeout_s: float
 
 
 def _former_name(path: str, node: str, former: str) -> str:
-    """The name that the file at `path` had when its node was called `former`."""
+    """Return the name that the file at `path` had when its node was called `former`."""
     return os.path.basename(path).replace(f"@{escaped(node)}.", f"@{escaped(former)}.")
 
 
-def _use_log(db: sqlite3.Connection, path: str, busy_timeout_s: float) -> None:
-    """Switch the file to a write-ahead log, unless it has one.
+def _enable_wal(db: sqlite3.Connection, path: str, busy_timeout_s: float) -> None:
+    """Switch the file to write-ahead logging, unless that was done before.
 
-    This waits while other processes have a new file open. SQLite's own busy timeout does not apply to this
-    statement.
+    The statement fails while other processes have a new file open, and SQLite's busy timeout does not apply
+    to it. So this function retries.
     """
     deadline = monotonic() + busy_timeout_s
     while True:
@@ -248,17 +248,16 @@ def _migrate(db: sqlite3.Connection, node: str) -> None:
 
 def roll_back(db: sqlite3.Connection) -> None:
     """Roll back a transaction that failed."""
-    try:  # noqa: SIM105 - the hook does not load contextlib
+    # SQLite may have rolled back already. In any case the first error is the one to report.
+    with suppress(sqlite3.Error):
         db.execute("ROLLBACK")
-    except sqlite3.Error:
-        pass  # SQLite has rolled it back already. In any case the first error is the one to report.
 
 
-def _make_folder(folder: str) -> None:
+def make_folder(folder: str) -> None:
     """Create a folder and its missing parents durably."""
     if not folder or os.path.isdir(folder):
         return
-    _make_folder(os.path.dirname(folder))
+    make_folder(os.path.dirname(folder))
     try:
         os.mkdir(folder, 0o755)
     except FileExistsError:
@@ -268,7 +267,7 @@ def _make_folder(folder: str) -> None:
 
 
 def sync_folder(path: str) -> None:
-    """Make the name of a new file or folder durable, by syncing the folder that has it."""
+    """Make the name of a new file or folder durable, by syncing its parent folder."""
     folder = os.open(os.path.dirname(path) or ".", os.O_RDONLY)
     try:
         os.fsync(folder)
@@ -276,16 +275,25 @@ def sync_folder(path: str) -> None:
         os.close(folder)
 
 
+@contextmanager
+def as_ledger_error(path: str) -> Iterator[None]:
+    """Turn the errors of SQLite and the file system in a `with` block into a LedgerError about `path`."""
+    try:
+        yield
+    except FAULTS as error:
+        raise ledger_error(error, path) from error
+
+
 def ledger_error(error: Exception, path: str) -> LedgerError:
     """Return a LedgerError that tells an operator what happened to a ledger, and what to do."""
     name = getattr(error, "sqlite_errorname", None) or ""
     where = f"the ledger {path}"
-    # Python's sqlite3 raises an error without SQLite's name for a text in the file that is not UTF-8.
-    is_not_text = not name and isinstance(error, sqlite3.OperationalError)
+    # If a text in the file is not UTF-8, Python's sqlite3 raises an error that has no SQLite error name.
+    is_bad_utf8 = not name and isinstance(error, sqlite3.OperationalError)
     if (
         name.startswith(("SQLITE_CORRUPT", "SQLITE_NOTADB"))
         or isinstance(error, Damaged | UnicodeDecodeError)
-        or is_not_text
+        or is_bad_utf8
         or (name == "SQLITE_ERROR" and "no such" in str(error))
     ):
         return LedgerError(
@@ -296,15 +304,15 @@ def ledger_error(error: Exception, path: str) -> LedgerError:
     if (
         name == "SQLITE_FULL"
         or getattr(error, "errno", None) in (errno.ENOSPC, errno.EDQUOT)
-        or (name.startswith(("SQLITE_IOERR", "SQLITE_CANTOPEN")) and _is_full(path))
+        or (name.startswith(("SQLITE_IOERR", "SQLITE_CANTOPEN")) and _is_disk_full(path))
     ):
         return DiskFull(
             f"{where} cannot grow, the disk is full",
             hint="free some space on that file system. Nothing was lost, and the voter then answers again",
         )
-    lack = _lack(error, name)
-    if lack is not None:
-        return LedgerError(f"{where} cannot be used: {lack}", hint=lack.hint)
+    missing = _missing_resource(error, name)
+    if missing is not None:
+        return LedgerError(f"{where} cannot be used: {missing}", hint=missing.hint)
     if name.startswith(("SQLITE_READONLY", "SQLITE_CANTOPEN", "SQLITE_PERM")) or isinstance(error, OSError):
         return LedgerError(
             f"{where} cannot be opened for writing: {error}",
@@ -317,8 +325,11 @@ def ledger_error(error: Exception, path: str) -> LedgerError:
     return LedgerError(f"{where} fails: {error}", hint="check the disk (dmesg) and run `polity doctor`")
 
 
-def _lack(error: Exception, name: str) -> Unfit | None:
-    """What the process lacks to use a ledger. SQLite does not say so if it is the number of open files."""
+def _missing_resource(error: Exception, name: str) -> Unfit | None:
+    """Return an error that names the resource that the process has run out of, or None.
+
+    SQLite does not report that the limit of open files was reached, so this function tries to open some.
+    """
     if name == "SQLITE_NOMEM":
         return shortage(MemoryError())
     if name.startswith("SQLITE_CANTOPEN"):
@@ -334,8 +345,8 @@ def _lack(error: Exception, name: str) -> Unfit | None:
     return shortage(error)
 
 
-def _is_full(path: str) -> bool:
-    """Whether the disk has no room for SQLite's index of the log. SQLite calls that an input/output error."""
+def _is_disk_full(path: str) -> bool:
+    """Return whether the disk has no room for the index of the log, which SQLite reports as an I/O error."""
     try:
         disk = os.statvfs(os.path.dirname(path) or ".")
     except OSError:

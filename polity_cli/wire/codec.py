@@ -1,12 +1,12 @@
 """Encodes messages with msgpack, and checks each field when it decodes them.
 
-A message is one msgpack array, `[version, kind, field, field, ...]`. It shows its own end, which is needed
-because Serf appends a new line to the input of a hook. Anything else raises `Garbled`. A query may have one
-additional field with reminders (`consensus/rollback.py`).
+A message is one msgpack array, `[version, kind, field, field, ...]`; anything else raises `Garbled`. An array
+is self-delimiting, which matters because Serf appends a newline to the input of a hook. A query may have one
+additional field with serial numbers (`consensus/rollback.py`).
 
-Sizes are in bytes. Serf carries 1,024 bytes, or 512 for a user event, but needs a part of that for itself, in
-which names count. In the worst case, with a namespace of 32 bytes, a filter by tag and node names of 128
-bytes, there are 677 left for a query, 658 for a relayed response, and 448 for a user event.
+Serf carries 1,024 bytes, or 512 for a user event, including its own header, which contains names. In the
+worst case, with a namespace of 32 bytes, a filter by tag and node names of 128 bytes, 677 bytes are left for
+a query, 658 for a relayed response, and 448 for a user event.
 """
 
 from collections.abc import Callable, Sequence
@@ -15,7 +15,7 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import FAST, ID_BYTES, MAX_ROUND, Ballot
 from polity_cli.consensus.history import MAX_AT, HistoryEntry
 from polity_cli.consensus.rollback import NO_CHECK, SERIAL_ENTRY_BYTES
-from polity_cli.consensus.slot import MAX_SLOT_BYTES, NO_SLOT, is_plain
+from polity_cli.consensus.slot import MAX_SLOT_BYTES, is_plain
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, MAX_REASON_BYTES, MAX_ROLE_BYTES, MAX_TERM, Tenure
 from polity_cli.wire.fields import FutureVersion as FutureVersion
 from polity_cli.wire.fields import Garbled as Garbled
@@ -30,24 +30,19 @@ MAX_PAGES = 160
 """Enough for the largest electorate: a joint record of twice 255 voters, whose names have 128 bytes each."""
 DIGEST_BYTES = 16
 
-_ID_SIZES = (0, ID_BYTES)
 _AFTER_SIZES = (0, ID_BYTES, 2 * ID_BYTES)
 
 
 class TooLong(ValueError):
-    """A message is longer than its way can carry."""
+    """A message is longer than its transport can carry."""
 
 
 def _id(value: object) -> bytes:
-    if type(value) is bytes and len(value) == ID_BYTES:
-        return value
-    raise Garbled(f"{ID_BYTES} bytes were expected")
+    return sized(value, ID_BYTES)
 
 
 def _id_or_none(value: object) -> bytes:
-    if type(value) is bytes and len(value) in _ID_SIZES:
-        return value
-    raise Garbled(f"0 or {ID_BYTES} bytes were expected")
+    return sized(value, 0, ID_BYTES)
 
 
 def _digest(value: object) -> bytes:
@@ -82,41 +77,12 @@ def _page(value: object) -> bytes:
     return value
 
 
-# Most of a message consists of ballots and tenures. The next two functions check them in one expression
-# first, which takes half the time, and check field by field only if that fails, to find out what is wrong.
-
-
 def _ballot(value: object) -> Ballot:
-    if (
-        type(value) is list
-        and len(value) == 3
-        and type(value[0]) is int
-        and 0 <= value[0] <= MAX_ROUND
-        and type(value[1]) is bytes
-        and len(value[1]) in _ID_SIZES
-        and type(value[2]) is int
-        and 0 <= value[2] <= FAST
-    ):
-        return Ballot._make(value)
     number, proposer, kind = array(value, 3)
     return Ballot(whole(number, MAX_ROUND), _id_or_none(proposer), whole(kind, FAST))
 
 
 def _tenure(value: object) -> Tenure:
-    if (
-        type(value) is list
-        and len(value) == 7
-        and type(value[0]) is int
-        and 0 <= value[0] <= MAX_TERM
-        and ((holder := value[1]) is None or (type(holder) is str and 0 < len(holder) <= MAX_NODE_BYTES // 4))
-        and type(claim := value[2]) is bytes
-        and len(claim) in _ID_SIZES
-        and type(after := value[3]) is bytes
-        and len(after) in _AFTER_SIZES
-        and value[4] == value[5] == NO_SLOT
-        and type(value[6]) is bool
-    ):
-        return Tenure._make(value)
     term, holder, claim, after, slot, after_slot, released = array(value, 7)
     return Tenure(
         whole(term, MAX_TERM),
@@ -137,7 +103,7 @@ def _reason(value: object) -> str:
     return text(value, 0, MAX_REASON_BYTES)
 
 
-def _seen(value: object) -> HistoryEntry:
+def _history_entry(value: object) -> HistoryEntry:
     term, holder, claim, after, slot, at, is_chosen, reason = array(value, 8)
     return HistoryEntry(
         whole(term, MAX_TERM),
@@ -151,8 +117,8 @@ def _seen(value: object) -> HistoryEntry:
     )
 
 
-def _tenures(value: object) -> tuple[HistoryEntry, ...]:
-    return tuple(_seen(seen) for seen in array(value))
+def _history(value: object) -> tuple[HistoryEntry, ...]:
+    return tuple(_history_entry(entry) for entry in array(value))
 
 
 def _slot(value: object) -> str:
@@ -166,8 +132,8 @@ def _roles(value: object) -> tuple[str, ...]:
     return tuple(_role(role) for role in array(value))
 
 
-def _some_roles(value: object) -> tuple[str, ...]:
-    """Return at least one role. The electorate's register is never among them."""
+def _nonempty_roles(value: object) -> tuple[str, ...]:
+    """Decode one or more roles. The electorate's register, whose name is empty, is not allowed."""
     if not value:
         raise Garbled("at least one role was expected")
     return tuple(text(role, 1, MAX_ROLE_BYTES) for role in array(value))
@@ -175,11 +141,14 @@ def _some_roles(value: object) -> tuple[str, ...]:
 
 def _tenure_of_each(value: object) -> tuple[tuple[str, Tenure], ...]:
     roles, tenures = zip(*(array(pair, 2) for pair in array(value)), strict=True) if value else ((), ())
-    return tuple(zip(_some_roles([*roles]), map(_tenure, tenures), strict=True))
+    return tuple(zip(_nonempty_roles([*roles]), map(_tenure, tenures), strict=True))
 
 
 def _register(value: object) -> tuple[str, m.Register]:
-    """A role and its register. Both usually have one ballot and one tenure, which are not repeated."""
+    """Decode a role and its register.
+
+    Usually all ballots of a register are equal, and so are its tenures. A repeated value is sent as None.
+    """
     role, accepted, tenure, promised, confirmed_ballot, confirmed = array(value, 6)
     ballot, current = _ballot(accepted), _tenure(tenure)
     return _role(role), m.Register(
@@ -222,6 +191,7 @@ def _pack_ballots(entry: m.RoleBallots) -> tuple[object, ...]:
 _ROLE_HEAD = (_id, _id_or_none, _epoch, _role)
 _REPLY_HEAD = (_id, _id, _id_or_none, _epoch)
 
+# By the number of each kind of message: its class, and the check for each of its fields.
 _SHAPES: dict[int, tuple[type, tuple[Callable[[object], object], ...]]] = {
     1: (m.Read, _ROLE_HEAD),
     2: (m.Prepare, (*_ROLE_HEAD, _ballot)),
@@ -237,7 +207,7 @@ _SHAPES: dict[int, tuple[type, tuple[Callable[[object], object], ...]]] = {
     12: (m.Renew, (*_ROLE_HEAD, _node, _term, _seconds)),
     13: (m.AskLease, _ROLE_HEAD),
     14: (m.ListRegisters, _ROLE_HEAD),
-    15: (m.PrepareMany, (_id, _id_or_none, _epoch, _ballot, _some_roles)),
+    15: (m.PrepareMany, (_id, _id_or_none, _epoch, _ballot, _nonempty_roles)),
     16: (m.AcceptMany, (_id, _id_or_none, _epoch, _ballot, _tenure_of_each)),
     17: (m.ListBallots, _ROLE_HEAD),
     33: (m.State, (*_REPLY_HEAD, _ballot, _ballot, _tenure, _ballot, _tenure, _serial)),
@@ -245,7 +215,7 @@ _SHAPES: dict[int, tuple[type, tuple[Callable[[object], object], ...]]] = {
     35: (m.Page, (*_REPLY_HEAD, _digest, _small, _small, _page, _serial)),
     36: (m.Holding, (*_REPLY_HEAD, _digest, _flag, _serial)),
     37: (m.RoleList, (*_REPLY_HEAD, _roles, _flag, _seconds, _serial)),
-    38: (m.TenureList, (*_REPLY_HEAD, _tenures, _flag, _serial)),
+    38: (m.TenureList, (*_REPLY_HEAD, _history, _flag, _serial)),
     39: (m.RunEnd, (*_REPLY_HEAD, _term, _serial)),
     40: (m.Lease, (*_REPLY_HEAD, _holder, _term, _seconds, _seconds, _serial)),
     41: (m.RegisterList, (*_REPLY_HEAD, each(_register), _flag, _serial)),
@@ -253,11 +223,13 @@ _SHAPES: dict[int, tuple[type, tuple[Callable[[object], object], ...]]] = {
 }
 _KINDS = {shape: kind for kind, (shape, _) in _SHAPES.items()}
 _FIRST_REPLY = 33
-_LONG_LISTS = (bytes([VERSION, 41]), bytes([VERSION, 42]))
-_ABOUT_MANY = tuple(bytes([VERSION, kind]) for kind in (14, 15, 16, 17))
+# Version and kind, as the second and third byte of an encoded message.
+_LONG_LIST_KINDS = (bytes([VERSION, 41]), bytes([VERSION, 42]))
+_MANY_ROLE_KINDS = tuple(bytes([VERSION, kind]) for kind in (14, 15, 16, 17))
 _LIST_AT = 2 + len(_REPLY_HEAD)
+"""The index of the list among the fields of a long reply."""
 _ATTEMPT_AT = 5
-"""One byte each for the array, the version and the kind, and two for the length of the attempt."""
+"""The offset of the attempt: one byte each for array, version and kind, and two for the attempt's header."""
 
 
 def encode(
@@ -284,31 +256,30 @@ def encode(
 
 
 def encode_with_serials(query: m.Query, serial_entries: Sequence[bytes], most: int = QUERY_BYTES) -> bytes:
-    """Encode a query with as many reminders as fit into `most` bytes.
+    """Encode a query with as many serial entries as fit into `most` bytes.
 
-    Each attempt begins with a different reminder, so that each of them gets its turn. NO_CHECK always
+    Each attempt starts with a different entry, so that every entry is sent sooner or later. NO_CHECK always
     comes first.
     """
     data = encode(query, most=max(most, QUERY_BYTES))
-    # msgpack puts a header of three bytes before them.
+    # msgpack puts a header of three bytes before the entries.
     room = min((most - len(data) - 3) // SERIAL_ENTRY_BYTES, len(serial_entries))
     if room <= 0:
         return data
     first = query.attempt[0] % len(serial_entries)
-    in_turn = sorted(
-        [*serial_entries[first:], *serial_entries[:first]], key=lambda serial_entry: serial_entry != NO_CHECK
-    )
-    return encode(query, in_turn[:room], most=most)
+    rotated = [*serial_entries[first:], *serial_entries[:first]]
+    rotated.sort(key=lambda entry: entry != NO_CHECK)
+    return encode(query, rotated[:room], most=most)
 
 
 def with_attempt(reply: bytes, attempt: bytes) -> bytes:
-    """Return an encoded reply as the answer to another attempt."""
+    """Return an encoded reply with its attempt id replaced."""
     return reply[:_ATTEMPT_AT] + attempt + reply[_ATTEMPT_AT + ID_BYTES :]
 
 
 def is_about_many(data: bytes) -> bool:
-    """True for the bytes of a message about many roles, which takes a voter many times as long as others."""
-    return data[1:3] in _ABOUT_MANY
+    """Return whether an encoded query is about many roles, and so takes a voter far longer than others."""
+    return data[1:3] in _MANY_ROLE_KINDS
 
 
 def decode_message(data: bytes) -> m.Message:
@@ -317,7 +288,7 @@ def decode_message(data: bytes) -> m.Message:
 
 
 def decode_with_serials(data: bytes, most: int = 2 * RESPONSE_BYTES) -> tuple[m.Message, bytes]:
-    """Decode a query or an announcement of up to `most` bytes, with its reminders. Raises Garbled."""
+    """Decode a query or an announcement of up to `most` bytes, and its serial entries. Raises Garbled."""
     kind, message, serial_entries = _decode(data, most)
     if kind >= _FIRST_REPLY:
         raise Garbled("a reply came where a query was expected")
@@ -333,23 +304,23 @@ def decode_reply(data: bytes, most: int = 2 * RESPONSE_BYTES) -> m.Reply:
 
 
 def _decode(data: bytes, most: int) -> tuple[int, object, bytes]:
-    fields = split(data, most, _LIST_AT) if data[1:3] in _LONG_LISTS else array(unpack(data, most))
+    fields = split(data, most, _LIST_AT) if data[1:3] in _LONG_LIST_KINDS else array(unpack(data, most))
     if len(fields) < 2:
         raise Garbled("not a message of polity")
     version, kind, *values = fields
     check_version(version, VERSION, "a message")
     if type(kind) is not int or kind not in _SHAPES:
-        raise Garbled("a message of a kind unknown here")
+        raise Garbled("a message of an unknown kind")
     shape, checks = _SHAPES[kind]
     serial_entries = b""
     if len(values) == len(checks) + 1 and kind < _FIRST_REPLY:
-        serial_entries = _reminders(values.pop())
+        serial_entries = _serial_entries(values.pop())
     if len(values) != len(checks):
         raise Garbled(f"{shape.__name__} has {len(checks)} fields, not {len(values)}")
     return kind, shape(*[check(value) for check, value in zip(checks, values, strict=True)]), serial_entries
 
 
-def _reminders(value: object) -> bytes:
+def _serial_entries(value: object) -> bytes:
     if type(value) is not bytes or not value or len(value) % SERIAL_ENTRY_BYTES:
-        raise Garbled(f"{SERIAL_ENTRY_BYTES} bytes for each of some reminders were expected")
+        raise Garbled(f"{SERIAL_ENTRY_BYTES} bytes for each serial entry were expected")
     return value

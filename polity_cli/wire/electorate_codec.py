@@ -12,7 +12,7 @@ from polity_cli.wire.electorate_delta import delta_of
 from polity_cli.wire.fields import Garbled, array, check_version, pack, sized, text, unpack, whole
 
 RECORD_VERSION = 1
-"""Independent of the version of messages: the bytes of a record must not change, as their digest names it."""
+"""Independent of the version of messages: a record is named by its digest, so its bytes must not change."""
 MAX_VOTERS = 255
 
 
@@ -50,7 +50,7 @@ def _roll(value: object) -> Roll:
     enrolled = []
     for entry in array(voters):
         voter, node = array(entry, 2)
-        enrolled.append(Enrolled._make((sized(voter, ID_BYTES), text(node, 1, MAX_NODE_BYTES))))
+        enrolled.append(Enrolled(sized(voter, ID_BYTES), text(node, 1, MAX_NODE_BYTES)))
     if (
         not enrolled
         or len(enrolled) > MAX_VOTERS
@@ -66,12 +66,12 @@ def _roll(value: object) -> Roll:
 
 
 def digest(record: bytes) -> bytes:
-    """The digest that names an encoded record: the first 16 bytes of its SHA-256."""
+    """Return the digest that names an encoded record: the first 16 bytes of its SHA-256."""
     return hashlib.sha256(record).digest()[: codec.DIGEST_BYTES]
 
 
 def delta(base: bytes, record: bytes) -> bytes | None:
-    """The difference of an encoded record from another one; None if it does not fit into a message."""
+    """Return the delta from `base` to `record`, both encoded; None if it does not fit into a message."""
     data = delta_of(base, record)
     return data if len(data) <= codec.PAGE_BYTES else None
 

@@ -1,6 +1,5 @@
-"""Checks the fields of what arrives as msgpack. Everything here raises `Garbled` for a wrong one."""
+"""Packs and unpacks msgpack, and validates the decoded fields. Every check raises `Garbled` if it fails."""
 
-from _thread import _local  # `threading` would cost the hook a millisecond
 from collections import deque
 from collections.abc import Callable
 from typing import Any, TypeVar
@@ -9,20 +8,19 @@ import msgpack
 
 T = TypeVar("T")
 
-# msgpack allocates as many items as an array announces, at each of up to 1,024 levels, before it reads them.
-# Valid messages have at most 302 items, which is a response full of the shortest role names.
+# msgpack allocates as many items as an array's header declares before it reads them, at each of up to 1,024
+# levels. Apart from long lists, a valid array has at most 302 items: a reply full of the shortest role names.
 _MAX_ITEMS = 512
 
 _MIN_REGISTER_BYTES = 16
-"""No entry of a long list is shorter."""
+"""The least size of an entry in a long list, which limits the number of entries."""
 
 _recent: deque[tuple[object, dict[object, Any]]] = deque(maxlen=4)
-"""The latest lists: the check of each, and its decoded entries by their bytes."""
-_of_thread = _local()
+"""The cache of `each`. For each of the latest lists: its check, and its decoded entries by their bytes."""
 
 
 class Garbled(ValueError):
-    """The bytes are no valid message of this version."""
+    """The bytes are not a valid message of this version."""
 
 
 class FutureVersion(Garbled):
@@ -58,6 +56,7 @@ def array(value: object, *sizes: int) -> list[object]:
 
 
 def check_version(version: object, spoken: int, what: str) -> None:
+    """Raise Garbled unless `version` is `spoken`; FutureVersion if it is newer."""
     if type(version) is not int or version < 1:
         raise Garbled(f"not {what} of polity")
     if version < spoken:
@@ -67,15 +66,16 @@ def check_version(version: object, spoken: int, what: str) -> None:
 
 
 def each(check: Callable[[object], T]) -> Callable[[object], tuple[T, ...]]:
-    """A check for the entries of a list that `split` has left as bytes.
+    """Return a function that decodes and checks the entries of a list that `split` has left as bytes.
 
-    Voters answer much the same, so entries with equal bytes are decoded once.
+    Each voter sends nearly the same list, which may have thousands of roles. So the latest lists are cached,
+    and entries with equal bytes are decoded only once.
     """
 
     def checked(value: object) -> tuple[T, ...]:
         known: dict[object, T] = {}
-        for kind, entries in _recent.copy():  # other threads may add some
-            if kind is check:
+        for cached_check, entries in _recent.copy():  # other threads may append meanwhile
+            if cached_check is check:
                 known |= entries
         found = []
         for data in array(value):
@@ -92,18 +92,15 @@ def each(check: Callable[[object], T]) -> Callable[[object], tuple[T, ...]]:
 
 
 def split(data: bytes, most: int, at: int) -> list[object]:
-    """Decode a message, except for its field `at`: of that list, return each entry as bytes."""
+    """Decode the fields of a message, but leave the entries of the list at index `at` as bytes."""
     if len(data) > most:
         raise Garbled(f"{len(data)} bytes are too many for a message")
-    # By default the buffer has a megabyte, and the process would keep two of them for later.
-    unpacker = msgpack.Unpacker(
-        read_size=len(data) or 1, max_buffer_size=most, max_array_len=_MAX_ITEMS, max_map_len=_MAX_ITEMS
-    )
+    unpacker = msgpack.Unpacker(max_buffer_size=most, max_array_len=_MAX_ITEMS, max_map_len=_MAX_ITEMS)
     unpacker.feed(data)
     fields: list[object] = []
     try:
-        for place in range(unpacker.read_array_header()):
-            if place != at:
+        for index in range(unpacker.read_array_header()):
+            if index != at:
                 fields.append(unpacker.unpack())
                 continue
             entries = []
@@ -114,8 +111,7 @@ def split(data: bytes, most: int, at: int) -> list[object]:
                 end = unpacker.tell()
                 entries.append(data[start:end])
             fields.append(entries)
-    # The exceptions of msgpack for invalid data have no common base.
-    except Exception as error:  # noqa: BLE001
+    except Exception as error:  # noqa: BLE001 - the exceptions of msgpack have no common base
         raise Garbled(f"not msgpack ({type(error).__name__})") from None
     if data[unpacker.tell() :] not in (b"", b"\n"):
         raise Garbled("something follows the message")
@@ -123,15 +119,13 @@ def split(data: bytes, most: int, at: int) -> list[object]:
 
 
 def pack(value: object) -> bytes:
-    """Encode a value. `msgpack.packb` would get a large buffer from the kernel for each call."""
-    if not hasattr(_of_thread, "packer"):
-        _of_thread.packer = msgpack.Packer(**{"buf_size": 1024} if msgpack.version >= (1, 1) else {})
-    data: bytes = _of_thread.packer.pack(value)
+    """Encode a value as msgpack."""
+    data: bytes = msgpack.packb(value)
     return data
 
 
 def unpack(data: bytes, most: int) -> object:
-    """Decode exactly one msgpack value, which the new line that Serf adds may follow."""
+    """Decode exactly one msgpack value. Only the newline that Serf appends may follow it."""
     if len(data) > most:
         raise Garbled(f"{len(data)} bytes are too many for a message")
     try:
@@ -147,7 +141,6 @@ def unpack(data: bytes, most: int) -> object:
         if error.extra != b"\n":
             raise Garbled("something follows the message") from None
         value = error.unpacked
-    # The exceptions of msgpack for invalid data have no common base.
-    except Exception as error:  # noqa: BLE001
+    except Exception as error:  # noqa: BLE001 - the exceptions of msgpack have no common base
         raise Garbled(f"not msgpack ({type(error).__name__})") from None
     return value

@@ -1,11 +1,11 @@
-"""Messages on a byte stream: each has its length and a number in front, which the answer repeats."""
+"""Frames on a byte stream: a header with the length and a request number, which the answer repeats."""
 
 import struct
 
 HEAD = struct.Struct(">II")
 MAX_BYTES = 8 << 20
 REPLY_BYTES = 1 << 20
-"""The length of an answer with some 10,000 roles. A longer list takes several."""
+"""Room for a reply with some 10,000 roles. A longer list takes several replies."""
 
 
 def frame(number: int, data: bytes) -> bytes:
@@ -15,7 +15,7 @@ def frame(number: int, data: bytes) -> bytes:
 def take_frame(received: bytearray, most: int = MAX_BYTES) -> tuple[int, bytes] | None:
     """Remove the first message from `received` and return its number and bytes; None if it is incomplete.
 
-    Raises ValueError as soon as its head announces more than `most` bytes.
+    Raises ValueError as soon as the header declares more than `most` bytes.
     """
     if len(received) < HEAD.size:
         return None

@@ -404,9 +404,9 @@ def test_a_truncated_log_loses_only_its_last_commit(path):
 def test_a_state_directory_that_is_a_file_is_an_error(tmp_path):
     (tmp_path / "file").touch()
     for path in (tmp_path / "file" / "x.ledger", tmp_path / "file" / "deeper" / "x.ledger"):
-        for create in (True, False):
+        for opener in (Ledger.open, Ledger.open_existing):
             with refused("cannot be opened for writing"):
-                Ledger.open(str(path), NODE, create=create)
+                opener(str(path), NODE)
 
 
 def test_a_ledger_that_is_a_folder_is_an_error(path):
@@ -455,15 +455,13 @@ def test_the_folder_of_another_user_cannot_be_written(public_folder):
     os.mkdir(f"{public_folder}/open", 0o755)
     open_ledger(f"{public_folder}/closed/x.ledger").close()
     attempts = [
-        ("closed/x.ledger", True),
-        ("closed/x.ledger", False),  # None would mean that there is no ledger
-        ("open/x.ledger", True),
-        ("open/deeper/x.ledger", True),
+        ("closed/x.ledger", Ledger.open),
+        ("closed/x.ledger", Ledger.open_existing),  # None would mean that there is no ledger
+        ("open/x.ledger", Ledger.open),
+        ("open/deeper/x.ledger", Ledger.open),
     ]
-    for name, create in attempts:
-        kind, text, hint = as_user(
-            NOBODY, functools.partial(Ledger.open, f"{public_folder}/{name}", NODE, create=create)
-        )
+    for name, opener in attempts:
+        kind, text, hint = as_user(NOBODY, functools.partial(opener, f"{public_folder}/{name}", NODE))
         assert kind == "LedgerError", name
         assert "cannot be opened for writing" in text
         assert "rights" in hint

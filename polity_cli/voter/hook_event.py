@@ -1,0 +1,164 @@
+"""What `polity-hook` does for one Serf event.
+
+Serf runs its handlers one after the other, so the hook never talks to the cluster and waits for nothing but
+the ledger. For longer work it starts separate processes:
+
+- `polity voters tend` keeps the electorate in line with the cluster, and gives back roles whose `polity run`
+  on this node was killed.
+- `failover/hook_process.py` manages failover when nodes join or leave, or a role becomes vacant.
+
+Serf starts the hook for every query, so modules that an ordinary query does not need are imported late.
+"""
+
+import os
+import sys
+import time
+from contextlib import suppress
+
+from polity_cli.config.paths import file_of
+from polity_cli.config.settings import has_roles, is_candidate, load_for_voter
+from polity_cli.consensus import messages as m
+from polity_cli.consensus.rollback import NO_CHECK
+from polity_cli.system.locks import is_locked
+from polity_cli.voter.departures import Departures, query_name
+from polity_cli.voter.handler import respond
+from polity_cli.voter.ledger import Ledger, ledger_path
+from polity_cli.wire import codec
+
+_NAME_VARIABLES = {"query": "SERF_QUERY_NAME", "user": "SERF_USER_EVENT"}
+"""The environment variable that has the event's name, by kind of event."""
+_NODE_NAME_BYTES = 128
+_RECONCILE_EVERY_S = 60.0
+"""Queries start the process that checks the electorate at most this often."""
+
+
+def handle(answer_fd: int) -> None:
+    """Handle the event that Serf describes in the environment, and write any answer to `answer_fd`."""
+    state_dir, namespace = load_for_voter()
+    node = os.environ.get("SERF_SELF_NAME", "")
+    reply = _handle_event(state_dir, namespace, node)
+    if reply is not None:
+        os.write(answer_fd, reply)
+    if _has_orphaned_roles(state_dir, namespace, node):
+        _start_tending(state_dir, namespace)
+
+
+def _handle_event(state_dir: str, namespace: str, node: str) -> bytes | None:
+    """Return the voter's answer, or None if the event needs none."""
+    kind = os.environ.get("SERF_EVENT", "")
+    if not kind:
+        raise RuntimeError("this is an event handler for serf agent; see `polity serf-config`")
+    if kind.startswith("member-"):
+        try:
+            if has_roles():
+                _start_failover(state_dir, namespace, kind)
+        finally:  # a bad configuration file must not hide that a node is back
+            Departures(state_dir, namespace, node).note(kind, sys.stdin.buffer)
+        return None
+    name = os.environ.get(_NAME_VARIABLES.get(kind, ""), "")
+    if kind == "query" and name == query_name(namespace):
+        return Departures(state_dir, namespace, node).answer(_read_stdin(_NODE_NAME_BYTES))
+    if name != namespace or not node:
+        return None
+
+    message, serial_entries = codec.decode_with_serials(_read_stdin(2 * codec.QUERY_BYTES))
+    ledger = Ledger.open(ledger_path(state_dir, namespace, node), node)
+    reply = respond(ledger, message, serial_entries)
+    if kind == "user" and _announces_vacancy(message, ledger):
+        _start_failover(state_dir, namespace, kind)
+    if kind == "query" and _triggers_reconciling(message, serial_entries):
+        _reconcile_if_due(state_dir, namespace, node)
+    return reply
+
+
+def _read_stdin(limit: int) -> bytes:
+    """Return at most `limit` + 1 bytes, so that a longer payload is recognized as too long."""
+    return sys.stdin.buffer.read(limit + 1)
+
+
+def _announces_vacancy(message: m.Message, ledger: Ledger) -> bool:
+    """Return whether the message announces that a role is vacant for which this node is a candidate.
+
+    The ledger shows whether the announcement is the newest one, and belongs to this polity.
+    """
+    return (
+        isinstance(message, m.Announce)
+        and message.tenure.is_vacant
+        and ledger.register(message.role).confirmed == message.tenure
+        and is_candidate(message.role)
+    )
+
+
+def _triggers_reconciling(message: m.Message, serial_entries: bytes) -> bool:
+    """Return whether a query may start a check of the electorate.
+
+    Commands that change the electorate, and the check itself, prevent that by sending NO_CHECK. Their long
+    messages may have no room for NO_CHECK, so these kinds of message never start a check.
+    """
+    is_long = isinstance(message, m.Offer | m.Delta | m.PrepareMany | m.AcceptMany)
+    return not is_long and NO_CHECK not in serial_entries
+
+
+def _reconcile_if_due(state_dir: str, namespace: str, node: str) -> None:
+    """Start a check of the electorate, unless a check is running or was started recently.
+
+    Errors are only logged, because the answer to the query must not depend on the check.
+    """
+    if os.environ.get("POLITY_TEND") == "0":
+        return
+    path = file_of(state_dir, namespace, node, "reconciled")
+    with suppress(OSError):  # the file does not exist before the first check
+        if abs(time.time() - os.stat(path).st_mtime) < _RECONCILE_EVERY_S:  # the clock may have been set back
+            return
+    if is_locked(path):
+        return
+    try:
+        os.close(os.open(path, os.O_WRONLY | os.O_CREAT, 0o600))
+        os.utime(path)
+        _start_tending(state_dir, namespace)
+    except OSError as error:
+        from polity_cli.voter.hook_log import log_error  # noqa: PLC0415 - only an error needs `logging`
+
+        log_error("cannot check the electorate: %s", error)
+
+
+def _has_orphaned_roles(state_dir: str, namespace: str, node: str) -> bool:
+    """Return whether a killed `polity run` has left a role behind that is due to be given back."""
+    with os.scandir(state_dir) as entries:
+        if not any(entry.name.endswith(".run") and entry.stat().st_size for entry in entries):
+            return False
+    from polity_cli.voter import run_locks  # noqa: PLC0415 - needed only while a run holds a role
+
+    return any(map(run_locks.is_left_behind, run_locks.paths(state_dir, namespace, node)))
+
+
+def _start_failover(state_dir: str, namespace: str, event: str) -> None:
+    """Start the process that takes roles over where that is due."""
+    # Without a state directory the process would conclude that this node was removed, and exit.
+    os.makedirs(state_dir, mode=0o700, exist_ok=True)
+    command = [sys.executable, "-P", "-m", "polity_cli.failover.hook_process", state_dir, namespace, event]
+    _spawn(command, os.devnull)  # the process opens the hook's log by itself
+
+
+def _start_tending(state_dir: str, namespace: str) -> None:
+    _start_polity("voters", "tend", "--state-dir", state_dir, "--namespace", namespace)
+
+
+def _start_polity(*arguments: str) -> None:
+    """Start a `polity` command that outlives the hook, and whose output goes to the hook's log."""
+    command = [sys.executable, "-P", "-m", "polity_cli", *arguments]
+    path = os.environ.get("POLITY_HOOK_LOG")
+    if not path:
+        command = ["/bin/sh", "-c", '"$@" 2>&1 | logger -t polity-hook', "polity-hook", *command]
+    try:
+        _spawn(command, path or os.devnull)
+    except OSError:  # the log cannot be written
+        _spawn(command, os.devnull)
+
+
+def _spawn(command: list[str], output: str) -> None:
+    """Start a process in its own session, and append what it prints to the file `output`."""
+    import subprocess  # noqa: PLC0415 - most events start no process
+
+    with open(output, "ab") as file:
+        subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file, start_new_session=True)
