@@ -209,7 +209,7 @@ def test_a_ledger_of_schema_2_knows_only_its_latest_serial(path):
     ledger.close()
 
 
-def test_the_history_of_a_ledger_of_schema_3_begins_with_its_register(path):
+def test_the_history_of_a_ledger_of_schema_3_starts_with_its_register(path):
     restore(path, 3)
     ledger = open_ledger(path)
     assert [entry._replace(at=0) for entry in ledger.history("leader", 9, -1)] == [
@@ -219,8 +219,8 @@ def test_the_history_of_a_ledger_of_schema_3_begins_with_its_register(path):
     ledger.close()
 
 
-def test_the_leases_of_a_ledger_of_schema_5_begin_anew(path):
-    """It does not tell in which boot they were given, so nobody knows how old they are."""
+def test_the_leases_of_a_ledger_of_schema_5_restart(path):
+    """The ledger does not record in which boot they were granted, so their age is unknown."""
     restore(path, 5)
     ledger = open_ledger(path)
     assert ledger.lease("leader") == Leased("node-1", 5, 4_000_000_000, 3_000_000_000)

@@ -89,7 +89,7 @@ def test_an_announcement_is_recorded_and_not_answered(founded: HookNode) -> None
 
 GARBAGE = {
     "nothing": b"",
-    "a new line": b"\n",
+    "a newline": b"\n",
     "text": b"deploy now",
     "json": b'{"version": 1}',
     "random": random.Random(1).randbytes(600),

@@ -110,7 +110,7 @@ def many_queries(nodes: DevCluster, *, senders: int = 3) -> Iterator[None]:
 # Invalid messages
 
 
-def garbage(draw: random.Random) -> list[bytes]:
+def garbage(rng: random.Random) -> list[bytes]:
     """Payloads that voters must ignore."""
     read = m.Read(ATTEMPT, POLITY, 1, "leader")
     reply = m.Refusal(ATTEMPT, b"voter--1", POLITY, 1, b"", m.BEHIND)
@@ -133,7 +133,7 @@ def garbage(draw: random.Random) -> list[bytes]:
         codec.encode(read) + b"more",
         codec.encode(reply),
     ]
-    return fixed + [draw.randbytes(draw.randrange(1, 400)) for _ in range(14)]
+    return fixed + [rng.randbytes(rng.randrange(1, 400)) for _ in range(14)]
 
 
 @pytest.mark.slow

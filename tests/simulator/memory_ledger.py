@@ -117,7 +117,7 @@ class MemoryLedger(Ledger):
         with self.transaction(ELECTORATE) as transaction:
             registers = {role: self.view(role)[1] for role in roles}
             for role, register in change(Snapshot(self._me, transaction.promised, registers)).items():
-                transaction.turn_to(role)
+                transaction.switch_to(role)
                 transaction.save(register)
         return transaction.me
 
@@ -149,7 +149,7 @@ class MemoryTransaction(Transaction):
         self._has_changed = False
         self._entered = None
         self._reason = ""
-        self._left = {}  # the registers and reasons of roles that this transaction has turned away from
+        self._left = {}  # the registers and reasons of roles that this transaction has switched away from
         self.me = VoterIdentity(b"", NO_POLITY, 0, b"")
         self.register = Register()
         self.held = frozenset()
@@ -185,7 +185,7 @@ class MemoryTransaction(Transaction):
             self.me = self.me._replace(serial=self.me.serial + 1)
         ledger._me = self.me
 
-    def turn_to(self, role):
+    def switch_to(self, role):
         self._left[self._role] = self.register, self._reason
         self._role = role
         self.register, self._reason = self._left.get(role) or (self._ledger.view(role)[1], "")

@@ -98,7 +98,7 @@ class Child:
         return self._process.exitcode
 
 
-def end_without_closing(path):
+def exit_without_closing(path):
     """Create a ledger whose promise is only in the log, and return its voter id."""
 
     def work(pipe):

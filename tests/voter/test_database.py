@@ -28,7 +28,7 @@ from tests.support.ledgers import (
     NODE,
     Child,
     ballot,
-    end_without_closing,
+    exit_without_closing,
     open_ledger,
     promise,
     refused,
@@ -130,7 +130,7 @@ def test_a_voter_killed_at_any_point_has_exactly_its_committed_state(path, chang
     ledger.close()
 
 
-def test_a_voter_may_end_without_closing_its_ledger(path):
+def test_a_voter_may_exit_without_closing_its_ledger(path):
     found_polity(path)
     data = codec.encode(CHANGES["stand"])
     with Child(lambda pipe: voter_that_halts(path, data, "never", pipe)) as child:
@@ -196,7 +196,7 @@ READS: dict[str, Callable[[Ledger], object]] = {
 @pytest.mark.parametrize("read", READS)
 def test_the_log_is_synced_before_anything_read_from_it_is_returned(path, read, synced):
     """The process that wrote the log may have been killed before it synced its last commit."""
-    end_without_closing(path)
+    exit_without_closing(path)
     ledger = open_ledger(path)
     assert synced == []
     READS[read](ledger)
@@ -207,7 +207,7 @@ def test_the_log_is_synced_before_anything_read_from_it_is_returned(path, read, 
 
 
 def test_after_a_commit_the_log_is_not_synced_again(path, synced):
-    end_without_closing(path)
+    exit_without_closing(path)
     ledger = open_ledger(path)
     promise(ledger, "leader", 2)
     ledger.view("leader")
@@ -338,9 +338,9 @@ def test_promises_of_four_processes_only_increase(path):
             with highest.get_lock():
                 highest.value += rng.randint(0, 2)
                 asked = Ballot(highest.value, seed.to_bytes(8, "big"))
-            began = time.monotonic_ns()
+            started = time.monotonic_ns()
             data = handler.answer(ledger, codec.encode(m.Prepare(ATTEMPT, POLITY, 1, "leader", asked)))
-            pipe.send((began, time.monotonic_ns(), asked, data))
+            pipe.send((started, time.monotonic_ns(), asked, data))
             if rng.random() < 0.05:
                 ledger = open_ledger(path, busy_timeout_s=60)
         os._exit(0)
@@ -349,18 +349,18 @@ def test_promises_of_four_processes_only_increase(path):
         children = [
             stack.enter_context(Child(lambda pipe, seed=seed: prepare_on(seed, pipe))) for seed in range(1, 5)
         ]
-        heard = [child.receive_rest() for child in children]
-    assert [len(answers) for answers in heard] == [200] * 4
+        received = [child.receive_rest() for child in children]
+    assert [len(answers) for answers in received] == [200] * 4
     answers = []
-    for began, ended, asked, data in itertools.chain(*heard):
+    for started, ended, asked, data in itertools.chain(*received):
         reply = codec.decode_reply(data)
         assert isinstance(reply, m.State)
         assert reply.promised >= asked
-        answers.append((began, ended, asked, reply.promised))
-    granted = [(began, ended, asked) for began, ended, asked, promised in answers if promised == asked]
+        answers.append((started, ended, asked, reply.promised))
+    granted = [(started, ended, asked) for started, ended, asked, promised in answers if promised == asked]
     assert len({asked for _, _, asked in granted}) > 100
-    for began, _, _, promised in answers:
-        assert all(grant <= promised for _, ended, grant in granted if ended < began)
+    for started, _, _, promised in answers:
+        assert all(grant <= promised for _, ended, grant in granted if ended < started)
     ledger = open_ledger(path)
     assert ledger.register("leader").promised == max(asked for _, _, asked in granted)
     ledger.close()

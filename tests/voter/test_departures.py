@@ -6,17 +6,17 @@ from polity_cli.voter.departures import Departures
 from tests.voter.hooks import HookNode, Result
 
 
-def test_the_hook_tells_which_voters_left_and_were_not_seen_since(node: HookNode) -> None:
-    def tell(event: str, *names: str, tags: str = "a=b,polity=voter") -> None:
+def test_the_hook_reports_which_voters_left_and_were_not_seen_since(node: HookNode) -> None:
+    def notify(event: str, *names: str, tags: str = "a=b,polity=voter") -> None:
         lines = "".join(f"{name}\t10.0.0.2\t\t{tags}\n" for name in names)
         assert node.run(lines.encode(), SERF_EVENT=f"member-{event}") == Result(0, b"", b""), node.log_text()
 
-    tell("join", "n1")
-    tell("leave", "n2", "n3", "../größe 4")
-    tell("leave", "n5", tags="")
-    tell("join", "n2", tags="")
-    tell("failed", "n3")
-    tell("reap", "../größe 4")
+    notify("join", "n1")
+    notify("leave", "n2", "n3", "../größe 4")
+    notify("leave", "n5", tags="")
+    notify("join", "n2", tags="")
+    notify("failed", "n3")
+    notify("reap", "../größe 4")
     names = ("n1", "n2", "n3", "../größe 4", "n5")
     answers = [node.run(name.encode(), SERF_QUERY_NAME="polity/left").out for name in names]
     assert answers == [b"no", b"no", b"no", b"yes", b"no"]

@@ -125,7 +125,7 @@ def test_a_replaced_voter_ignores_leases_of_released_roles(tmp_path):
     ],
     ids=["another machine", "processes without the boot ID"],
 )
-def test_a_lease_of_unknown_age_begins_anew(tmp_path, monkeypatch, reads):
+def test_a_lease_of_unknown_age_restarts(tmp_path, monkeypatch, reads):
     """Each read has the seconds since the boot, the boot ID, and the expected remaining seconds."""
     uptime_s, boot = [1000.0], ["here"]
     monkeypatch.setattr(leases, "boottime_s", lambda: uptime_s[0])

@@ -63,7 +63,7 @@ def test_a_new_ledger_has_only_a_voter_id(ledger):
     assert ledger.check() == []
 
 
-def test_a_transaction_begins_with_the_saved_register(ledger):
+def test_a_transaction_starts_with_the_saved_register(ledger):
     promise(ledger, "leader", 3)
     with ledger.transaction("leader") as transaction:
         assert transaction.register.promised == ballot(3)
@@ -311,7 +311,7 @@ def copy_of(ledger, path):
     return open_ledger(path)
 
 
-def test_a_reminder_of_a_known_serial_proves_nothing(path):
+def test_a_query_with_a_known_serial_proves_nothing(path):
     ledger = open_ledger(path)
     shown = [0]
     for number in range(1, 50):
@@ -322,7 +322,7 @@ def test_a_reminder_of_a_known_serial_proves_nothing(path):
     assert not ledger.is_rolled_back(b"")
 
 
-def test_a_reminder_of_a_lost_serial_proves_a_rollback(path, tmp_path):
+def test_a_query_with_a_lost_serial_proves_a_rollback(path, tmp_path):
     ledger = open_ledger(path)
     promise(ledger, "leader", 1)
     old = copy_of(ledger, tmp_path / "old")
@@ -338,20 +338,20 @@ def test_a_reminder_of_a_lost_serial_proves_a_rollback(path, tmp_path):
     assert not ledger.is_rolled_back(serial_entries(ledger, lost)), "the newer ledger is not affected"
 
 
-def test_a_reminder_of_a_higher_serial_proves_a_rollback(path):
+def test_a_query_with_a_higher_serial_proves_a_rollback(path):
     ledger = open_ledger(path)
     promise(ledger, "leader", 1)
     assert ledger.is_rolled_back(serial_entries(ledger, ledger.me().serial, ledger.me().serial + 1))
 
 
-def test_reminders_for_other_voters_are_ignored(path):
+def test_serials_for_other_voters_are_ignored(path):
     ledger = open_ledger(path)
     promise(ledger, "leader", 1)
     assert not ledger.is_rolled_back(serial_entries(ledger, 2**60, node="node-2"))
     assert not ledger.is_rolled_back(serial_entry((NODE, b"voter--9"), 2**60))
 
 
-def test_a_reminder_older_than_the_kept_serials_proves_nothing(path, monkeypatch):
+def test_a_serial_older_than_the_kept_serials_proves_nothing(path, monkeypatch):
     monkeypatch.setattr("polity_cli.voter.ledger._KEPT_SERIALS", 5)
     monkeypatch.setattr("polity_cli.voter.ledger._STEP_BYTES", 0)
     monkeypatch.setattr("polity_cli.voter.ledger.os.urandom", lambda count: (63).to_bytes(1))
@@ -370,7 +370,7 @@ def test_deleting_old_serials_during_the_check_proves_nothing(path, monkeypatch)
     for number in range(1, 9):
         promise(ledger, "leader", number)
         serials.append(ledger.me().serial)
-    reminded, execute = serial_entries(ledger, serials[3]), LedgerDb.execute
+    entries, execute = serial_entries(ledger, serials[3]), LedgerDb.execute
 
     def execute_and_delete(db, sql, *more):
         """Delete old serials after each statement, as another process may do."""
@@ -381,7 +381,7 @@ def test_deleting_old_serials_during_the_check_proves_nothing(path, monkeypatch)
         return found
 
     monkeypatch.setattr(LedgerDb, "execute", execute_and_delete)
-    assert not ledger.is_rolled_back(reminded)
+    assert not ledger.is_rolled_back(entries)
 
 
 # Nothing is written if nothing changes

@@ -30,7 +30,7 @@ from tests.support.ledgers import (
     Child,
     as_user,
     ballot,
-    end_without_closing,
+    exit_without_closing,
     open_ledger,
     promise,
     refused,
@@ -175,7 +175,7 @@ def test_after_losing_its_ledger_a_node_is_a_new_voter(path):
 
 @pytest.mark.parametrize("how", ["removed", "emptied"])
 def test_a_log_without_its_ledger_is_refused(path, how):
-    end_without_closing(path)
+    exit_without_closing(path)
     log = Path(f"{path}-wal").read_bytes()
     if how == "removed":
         os.unlink(path)
@@ -390,7 +390,7 @@ def test_random_damage_raises_only_ledger_errors(full_path):
 
 def test_a_truncated_log_loses_only_its_last_commit(path):
     """This is what a power cut can leave if the log was not synced."""
-    voter = end_without_closing(path)
+    voter = exit_without_closing(path)
     os.truncate(f"{path}-wal", os.stat(f"{path}-wal").st_size - 1)
     ledger = open_ledger(path)
     assert ledger.me().voter == voter
@@ -432,13 +432,13 @@ def public_folder():
 
 
 @as_root
-@pytest.mark.parametrize("left_by", ["closing", "ending"])
+@pytest.mark.parametrize("left_by", ["closing", "exiting"])
 def test_the_ledger_of_another_user_cannot_be_written(public_folder, left_by):
     path = f"{public_folder}/x.ledger"
     if left_by == "closing":
         open_ledger(path).close()
     else:
-        end_without_closing(path)
+        exit_without_closing(path)
 
     def use():
         return promise(open_ledger(path), "leader", 9)
@@ -468,14 +468,14 @@ def test_the_folder_of_another_user_cannot_be_written(public_folder):
 
 
 @as_root
-@pytest.mark.parametrize("left_by", ["closing", "ending"])
+@pytest.mark.parametrize("left_by", ["closing", "exiting"])
 def test_a_ledger_on_a_read_only_file_system_cannot_be_written(tmp_path, left_by):
     with mounted(tmp_path / "disk", *SMALL) as folder:
         path = f"{folder}/x.ledger"
         if left_by == "closing":
             open_ledger(path).close()
         else:
-            end_without_closing(path)
+            exit_without_closing(path)
         before = Path(path).read_bytes()
         subprocess.run(["mount", "-o", "remount,ro", folder], check=True)
         with refused("cannot be opened for writing"), contextlib.closing(open_ledger(path)) as ledger:
@@ -529,7 +529,7 @@ def test_a_disk_without_room_for_the_index_of_the_log_is_full(tmp_path):
     """SQLite calls this a disk I/O error."""
     with mounted(tmp_path / "disk", *SMALL) as folder:
         path = f"{folder}/x.ledger"
-        voter = end_without_closing(path)
+        voter = exit_without_closing(path)
         os.unlink(f"{path}-shm")
         fill(folder)
         with refused("the disk is full"):

@@ -232,7 +232,7 @@ def test_every_field_is_checked(kind: type) -> None:
         m.Prepare(ID, ID, 1, "r", Ballot(True, ID)),
         m.Prepare(ID, ID, 1, "r", Ballot(1, ID, True)),
         m.Fetch(ID, DIGEST, True),
-        m.Holding(ID, ID, ID, 1, DIGEST, 1),  # type: ignore[arg-type]
+        m.Holding(ID, ID, ID, 1, DIGEST, 1),
         m.Offer(ID, DIGEST[:15], 0, 1, b"", False),
         m.Offer(ID, DIGEST, 0, 256, b"", False),
         m.Offer(ID, DIGEST, 0, 1, b"x" * (codec.PAGE_BYTES + 1), False),
@@ -254,18 +254,18 @@ def test_a_field_too_many_or_too_few_is_garbled(kind: type) -> None:
     assert only_garbled(packed(*fields[:-1]))
 
 
-# Reminders
+# Serial entries
 
-REMINDERS = [bytes([at]) * SERIAL_ENTRY_BYTES for at in range(100)]
+ENTRIES = [bytes([at]) * SERIAL_ENTRY_BYTES for at in range(100)]
 
 
 @given(some.messages, st.integers(0, 100), st.integers(0, codec.QUERY_BYTES))
-def test_a_query_carries_as_many_reminders_as_fit_and_is_the_same_query(
+def test_a_query_carries_as_many_serial_entries_as_fit_and_is_the_same_query(
     message: m.Message, count: int, most: int
 ) -> None:
     if isinstance(message, m.Announce):
         return
-    data = codec.encode_with_serials(message, REMINDERS[:count], most)
+    data = codec.encode_with_serials(message, ENTRIES[:count], most)
     decoded, serial_entries = codec.decode_with_serials(data)
     assert decoded == message
     assert codec.decode_message(data) == message
@@ -274,44 +274,44 @@ def test_a_query_carries_as_many_reminders_as_fit_and_is_the_same_query(
         for at in range(0, len(serial_entries), SERIAL_ENTRY_BYTES)
     ]
     assert len(set(carried)) == len(carried)
-    assert set(carried) <= set(REMINDERS[:count])
+    assert set(carried) <= set(ENTRIES[:count])
     alone = len(codec.encode(message))
     assert len(data) <= max(most, alone)
     if len(carried) < count:
         assert len(data) + SERIAL_ENTRY_BYTES > most - 3, "there was room for one more"
 
 
-def test_several_attempts_remind_every_voter() -> None:
+def test_several_attempts_send_every_serial_entry() -> None:
     seen: set[bytes] = set()
     for attempt in range(256):
         query = m.Read(bytes([attempt]) * 8, ID, EPOCH, ROLE)
-        _, serial_entries = codec.decode_with_serials(codec.encode_with_serials(query, REMINDERS))
+        _, serial_entries = codec.decode_with_serials(codec.encode_with_serials(query, ENTRIES))
         seen |= {
             serial_entries[at : at + SERIAL_ENTRY_BYTES]
             for at in range(0, len(serial_entries), SERIAL_ENTRY_BYTES)
         }
-    assert seen == set(REMINDERS)
+    assert seen == set(ENTRIES)
 
 
 def test_no_check_is_sent_in_each_attempt_however_many_voters_there_are() -> None:
     for attempt in range(256):
         query = m.Read(bytes([attempt]) * 8, ID, EPOCH, ROLE)
         assert (
-            NO_CHECK in codec.decode_with_serials(codec.encode_with_serials(query, [NO_CHECK, *REMINDERS]))[1]
+            NO_CHECK in codec.decode_with_serials(codec.encode_with_serials(query, [NO_CHECK, *ENTRIES]))[1]
         )
 
 
 @pytest.mark.parametrize(
     "serial_entries", [b"", b"x" * (SERIAL_ENTRY_BYTES + 1), "x" * SERIAL_ENTRY_BYTES, [], None, 16]
 )
-def test_invalid_reminders_are_garbled(serial_entries: object) -> None:
+def test_invalid_serial_entries_are_garbled(serial_entries: object) -> None:
     query = m.Fetch(ID, DIGEST, 1)
     with pytest.raises(codec.Garbled):
         codec.decode_message(packed(codec.VERSION, 7, *query, serial_entries))
 
 
 @pytest.mark.parametrize("kind", REPLY_KINDS)
-def test_a_reply_has_no_reminders(kind: type) -> None:
+def test_a_reply_has_no_serial_entries(kind: type) -> None:
     fields = msgpack.unpackb(codec.encode(LARGEST[kind]))
     with pytest.raises(codec.Garbled, match="fields"):
         codec.decode_reply(packed(*fields, b"x" * SERIAL_ENTRY_BYTES))

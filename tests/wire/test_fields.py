@@ -30,15 +30,15 @@ def test_a_text_that_is_not_utf8_is_garbled(text: bytes) -> None:
     assert only_garbled(whole[: -len(text)] + text)
 
 
-def test_nothing_may_follow_but_one_new_line() -> None:
+def test_nothing_may_follow_but_one_newline() -> None:
     for whole in SAMPLES:
         assert decode(whole + b"\n") == decode(whole)
         for tail in (b"\n\n", b"\r\n", b" ", b"\0", b"\xc0", b"\n\0", whole):
             assert only_garbled(whole + tail)
 
 
-def test_a_message_whose_last_byte_is_a_new_line_is_read_with_and_without_another() -> None:
-    """Serf adds a new line only if there is none, so the decoder must not remove one."""
+def test_a_message_whose_last_byte_is_a_newline_is_read_with_and_without_another() -> None:
+    """Serf adds a newline only if there is none, so the decoder must not remove one."""
     whole = codec.encode(m.Fetch(ID, DIGEST, 10))
     assert whole.endswith(b"\n")
     assert codec.decode_message(whole) == codec.decode_message(whole + b"\n") == m.Fetch(ID, DIGEST, 10)

@@ -20,11 +20,11 @@ def test_messages_arrive_whole_and_in_order_however_the_stream_is_cut(messages, 
     assert (taken, received) == (messages, b"")
 
 
-def test_a_message_that_is_too_long_is_refused_by_its_head_alone():
+def test_a_message_that_is_too_long_is_refused_by_its_header_alone():
     assert take_frame(bytearray(frame(7, b"abc")), 3) == (7, b"abc")
     with pytest.raises(ValueError, match="4 bytes, 3 at most"):
         take_frame(bytearray(frame(7, b"abcd")[: HEAD.size]), 3)
 
 
-def test_the_head_is_the_one_that_running_agents_expect():
+def test_the_header_is_the_one_that_running_agents_expect():
     assert frame(258, b"abc") == b"\0\0\0\3\0\0\1\2abc"
