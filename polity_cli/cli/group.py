@@ -4,7 +4,8 @@ from importlib import import_module
 
 import click
 
-from polity_cli.cli.terminal import print_version
+from polity_cli.cli.terminal import write_answer
+from polity_cli.version import __version__
 
 # In the order of `polity --help`: the module and the name of each command.
 COMMANDS = {
@@ -49,7 +50,7 @@ class LazyGroup(click.Group):
 
 def _print_version(ctx: click.Context, _: click.Parameter, wanted: bool) -> None:
     if wanted:
-        print_version()
+        ctx.exit(0 if write_answer(f"polity {__version__}") else 1)
 
 
 @click.group(

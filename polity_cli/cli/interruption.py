@@ -46,7 +46,7 @@ class Interruption:
         for number in self._harmless:
             if signal.getsignal(number) is signal.SIG_DFL:
                 signal.signal(number, lambda *_: None)
-        handle_ending_signals(self._signalled)
+        handle_stop_signals(self._signalled)
         signal.signal(signal.SIGALRM, self._alarmed)
         signal.setitimer(signal.ITIMER_REAL, 1.0)
 
@@ -83,7 +83,7 @@ def stop_timer() -> None:
     signal.setitimer(signal.ITIMER_REAL, 0)
 
 
-def handle_ending_signals(handler: Callable[[int, object], None]) -> None:
+def handle_stop_signals(handler: Callable[[int, object], None]) -> None:
     """Install a handler for the signals that ask for the end, except for those that are ignored."""
     for number in STOP_SIGNALS:
         if signal.getsignal(number) is not signal.SIG_IGN:

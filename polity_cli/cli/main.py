@@ -1,99 +1,76 @@
-"""Entry point of the command `polity`.
-
-Start-up time is part of every election from a shell, so each module imports only what it needs, when it needs
-it. Importing click alone takes 30 ms.
-"""
+"""Entry point of the command `polity`. Each command returns its exit code, and `main` exits with it."""
 
 import gc
 import os
 import sys
+import traceback
+from contextlib import suppress
+from itertools import takewhile
 from typing import NoReturn
+
+import click
+
+from polity_cli.cli import terminal
+from polity_cli.cli.answer import failure, report
+from polity_cli.cli.group import COMMANDS, cli
+from polity_cli.cli.interruption import handle_stop_signals, stop_timer
+from polity_cli.cli.typography import typography_hint
+from polity_cli.errors import BadInput, PolityError, Unfit
+from polity_cli.system.shortage import shortage
 
 _NOT_FOUND = 127
 
 
 def main() -> NoReturn:
-    """Run the command line in `sys.argv` and end the process with one of the documented exit codes."""
-    # Imports create tens of thousands of objects that all stay. Searching them for garbage takes 5 ms.
+    """Run the command line in `sys.argv`, and exit with one of the documented exit codes."""
+    # Importing a command creates tens of thousands of objects, none of them garbage. With the default
+    # threshold, the collector would scan them again and again.
     gc.set_threshold(100_000)
-    # A name that the locale cannot encode is escaped, not an error.
+    # Escape the characters of a name that the locale cannot encode, instead of failing.
     for stream in (sys.stdout, sys.stderr):
         if stream is not None:
             stream.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
-    _forget_coerced_locale()
-    from polity_cli.cli.terminal import exit_now, print_version
-
-    if sys.argv[1:] == ["--version"]:
-        print_version()
+    _unset_coerced_locale()
     try:
-        if sys.argv[1:] == ["agent"]:  # without click, which would take 5 MB for as long as the agent runs
-            from polity_cli.agent import serve
-            from polity_cli.config.settings import load
-
-            serve(load())
-            exit_now(0)
-        if sys.argv[1:2] in (["elect"], ["recall"], ["who"]):
-            from polity_cli.cli import plain
-
-            plain.run(*sys.argv[1:])
-        if sys.argv[1:2] == ["run"] and sys.argv[3:4] == ["--"] and not sys.argv[2].startswith("-"):
-            from polity_cli.cli import run_command
-
-            run_command.run(sys.argv[2], sys.argv[4:])
-        from polity_cli.cli.group import cli
-
-        # A command ends the process by itself. Only help pages return.
-        cli.main(prog_name="polity", standalone_mode=False)
-    except SystemExit:
-        # Click raises this when the reader closes stdout in the middle of a help page.
-        sys.stderr = None
-    except BaseException as error:  # noqa: BLE001 - every error has its exit code
-        try:
-            _fail(error)
-        except (MemoryError, OSError, ImportError):  # not even the code that prints errors can be loaded
-            if sys.stderr is not None:
-                os.write(2, b"polity: not enough memory, or too many open files\n")
-            os._exit(8)
-    exit_now(0)
+        code = _run_command()
+    except (MemoryError, OSError, ImportError):  # too few resources even to print the first error
+        if sys.stderr is not None:
+            os.write(2, b"polity: not enough memory, or too many open files\n")
+        code = Unfit.exit_code
+    # While stderr is blocked, a signal cuts the wait short but does not change the exit code.
+    stop_timer()
+    handle_stop_signals(lambda *_: os._exit(code))
+    terminal.flush()
+    # The interpreter's cleanup takes longer than an election, and waits for threads that may hang.
+    os._exit(code)
 
 
-def _forget_coerced_locale() -> None:
-    """Keep the locale that Python sets for itself from the commands that polity starts.
+def _run_command() -> int:
+    """Run the command that `sys.argv` names, and return its exit code."""
+    # The arguments after `--` belong to the command that `run` or `guard` starts.
+    args = list(takewhile(lambda arg: arg != "--", sys.argv[1:]))
+    try:
+        return cli.main(prog_name="polity", standalone_mode=False) or 0
+    except SystemExit as stop:
+        # Click exits after shell completion, and after any broken pipe. That is harmless if the reader of a
+        # help page has gone, but a command that was cut short must not exit with 0, which means yes.
+        if isinstance(stop.__context__, BrokenPipeError) and not {"-h", "--help"}.intersection(args):
+            return _report_error(stop.__context__, args)
+        return 0
+    except BaseException as error:  # noqa: BLE001 - every error has an exit code
+        return _report_error(error, args)
 
-    In the C locale, as under cron, Python sets LC_CTYPE (PEP 538). With that, sed and the like stop at bytes
-    that are not UTF-8.
-    """
-    if "LC_CTYPE" in os.environ:
-        try:
-            with open("/proc/self/environ", "rb") as file:
-                given = file.read()
-        except OSError:  # some containers have no /proc
-            return
-        if b"\0LC_CTYPE=" not in b"\0" + given:
-            del os.environ["LC_CTYPE"]
 
-
-def _fail(error: BaseException) -> NoReturn:
-    """Print an error that no command handled (wrong usage, an early Ctrl-C or a bug), and end the process."""
-    import click
-
-    from polity_cli.cli.command import failure, print_and_exit
-    from polity_cli.cli.group import COMMANDS
-    from polity_cli.cli.terminal import exit_now
-    from polity_cli.errors import BadInput, PolityError
-    from polity_cli.system.shortage import shortage
-
-    words = sys.argv[1:]
-    if "--" in words:
-        words = words[: words.index("--")]  # the rest belongs to the command that `run` or `guard` starts
-    as_json = "--json" in words
-    command = next((word for word in words if word in COMMANDS), None)
+def _report_error(error: BaseException, args: list[str]) -> int:
+    """Print an error that no command handled (bad input, an early Ctrl-C, a bug); return its exit code."""
+    as_json = "--json" in args
+    command = next((arg for arg in args if arg in COMMANDS), None)
     code = None
     match error:
-        # By name, because click 8.1 has no such class.
+        # Matched by name, because click 8.1 does not have this class.
         case click.UsageError() if type(error).__name__ == "NoArgsIsHelpError" and not as_json:
             error.show()
-            exit_now(2)
+            return BadInput.exit_code
         case click.ClickException():
             page = "polity" if command is None else f"polity {command}"
             if isinstance(error, click.UsageError) and error.ctx is not None:
@@ -105,18 +82,26 @@ def _fail(error: BaseException) -> NoReturn:
             problem, code = PolityError("interrupted"), 130
         case _:
             if os.environ.get("POLITY_DEBUG"):
-                import traceback
-
                 traceback.print_exception(error)
             problem = shortage(error) or PolityError(
                 f"a bug: {' '.join(f'{type(error).__name__}: {error}'.split())}",
                 hint="run it again with POLITY_DEBUG=1 and report what it prints",
             )
     if problem.exit_code in (BadInput.exit_code, _NOT_FOUND):
-        from polity_cli.cli.typography import advice
+        problem.hint = typography_hint(args) or problem.hint
+    return report(failure(command, problem), as_json=as_json, code=code)
 
-        problem.hint = advice(words) or problem.hint
-    print_and_exit(failure(command, problem), code, as_json=as_json)
+
+def _unset_coerced_locale() -> None:
+    """Remove LC_CTYPE from the environment if Python has set it, so that child processes do not inherit it.
+
+    Python sets LC_CTYPE to UTF-8 when it starts in the C locale, as under cron (PEP 538). Programs such as
+    sed would then fail on bytes that are not valid UTF-8.
+    """
+    if "LC_CTYPE" in os.environ:
+        with suppress(OSError), open("/proc/self/environ", "rb") as original:  # some containers have no /proc
+            if b"\0LC_CTYPE=" not in b"\0" + original.read():
+                del os.environ["LC_CTYPE"]
 
 
 if __name__ == "__main__":

@@ -2,19 +2,20 @@
 
 from collections.abc import Callable
 from functools import wraps
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 
-from polity_cli.cli.arguments import DEFAULT_TIMEOUT_S
-from polity_cli.cli.arguments import Location as Location
-from polity_cli.cli.arguments import Options as Options
 from polity_cli.cli.terminal import say
 from polity_cli.config.duration import seconds
 from polity_cli.config.paths import expanded
+from polity_cli.config.settings import Settings, load
 from polity_cli.consensus.tenure import usable_reason
 
-Function = Callable[..., None]
+Function = Callable[..., Any]
+"""The callback of a command, which returns the exit code."""
+
+DEFAULT_TIMEOUT_S = 15.0
 
 EXIT_CODES = {
     0: "yes: done, held, answered",
@@ -32,6 +33,35 @@ EXIT_CODES = {
     127: "the command was not found",
     130: "interrupted (143 by SIGTERM); stderr says what may have happened",
 }
+
+
+class Location(NamedTuple):
+    """The options that select the Serf agent, the ledger and the namespace. None means not given."""
+
+    rpc_addr: str | None = None
+    rpc_auth_file: str | None = None
+    state_dir: str | None = None
+    namespace: str | None = None
+    config: str | None = None
+
+    def words(self) -> tuple[str, ...]:
+        """Return the given options as command line arguments for another `polity` process."""
+        given = [(f"--{name.replace('_', '-')}", value) for name, value in self._asdict().items()]
+        return tuple(word for name, value in given if value is not None for word in (name, value))
+
+    def settings(self) -> Settings:
+        """Load the settings from these options, the environment and the configuration file."""
+        return load(**self._asdict())
+
+
+class Options(NamedTuple):
+    """The options of every command that runs operations on the cluster."""
+
+    timeout: float = DEFAULT_TIMEOUT_S
+    wait: bool = False
+    as_json: bool = False
+    verbose: bool = False
+    location: Location = Location()
 
 
 class Command(click.Command):
@@ -164,9 +194,9 @@ def with_location(function: Function | None = None, *, needs_agent: bool = True)
         return lambda function: with_location(function, needs_agent=needs_agent)
 
     @wraps(function)
-    def wrapped(**given: Any) -> None:
+    def wrapped(**given: Any) -> Any:
         location = Location(**{name: given.pop(name, None) for name in Location._fields})
-        function(location=location, **given)
+        return function(location=location, **given)
 
     return _add(wrapped, *(_AGENT_OPTIONS if needs_agent else ()), *_LEDGER_OPTIONS)
 
@@ -188,8 +218,8 @@ def with_options(
     @wraps(function)
     def wrapped(
         *, timeout: float, wait: bool, verbose: bool, location: Location, as_json: bool = False, **given: Any
-    ) -> None:
-        function(options=Options(timeout, wait, as_json, verbose, location), **given)
+    ) -> Any:
+        return function(options=Options(timeout, wait, as_json, verbose, location), **given)
 
     return _add(
         with_location(wrapped),

@@ -4,14 +4,15 @@ stdout carries the answer alone: text, or one JSON object. Everything else goes 
 """
 
 import contextlib
+import logging
 import os
 import sys
 from typing import NoReturn
 
-from polity_cli.cli.interruption import handle_ending_signals, stop_timer
+from polity_cli.cli.interruption import handle_stop_signals, stop_timer
 from polity_cli.cli.stderr import StderrWriter
 from polity_cli.errors import PolityError
-from polity_cli.version import __version__
+from polity_cli.system.log import JournalFormatter, log_to, stderr_is_journal
 
 # How long a command that is done waits for a blocked stderr to take its last lines.
 _LAST_LINES_S = 5.0
@@ -36,11 +37,6 @@ def write_answer(text: str) -> bool:
     return True
 
 
-def print_version() -> NoReturn:
-    """Print the version and end the process."""
-    exit_now(0 if write_answer(f"polity {__version__}") else 1)
-
-
 def print_error(error: PolityError) -> None:
     """Write an error and its hint to stderr."""
     say(f"polity: {error}")
@@ -58,6 +54,22 @@ def say(text: str) -> None:
     with contextlib.suppress(OSError):
         sys.stderr.write(printable(text) + "\n")
         sys.stderr.flush()
+
+
+def log_to_terminal(prefix: str = "polity: ") -> None:
+    """Print the log with `say`, each line after `prefix`. Raises BadConfiguration for an unknown level."""
+    formatter = JournalFormatter if stderr_is_journal() else logging.Formatter
+    handler = _SayHandler()
+    handler.setFormatter(formatter(f"{prefix}%(message)s"))
+    log_to(handler)
+
+
+class _SayHandler(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        # Escape the message first, so that only a traceback has several lines.
+        record.msg, record.args = printable(record.getMessage()), None
+        for line in self.format(record).split("\n"):
+            say(line)
 
 
 def write_stderr(text: str) -> None:
@@ -117,16 +129,20 @@ def _width() -> int:
         return 80
 
 
-def exit_now(code: int) -> NoReturn:
-    """End the process without the interpreter's cleanup, which takes as long as a local query."""
+def flush() -> None:
+    """Write all buffered output. After `never_wait_for_stderr`, give up on stderr after a few seconds."""
     for stream in (sys.stdout, sys.stderr):
-        with contextlib.suppress(OSError, ValueError):
-            if stream is not None:
-                stream.flush()
+        # A stream that was closed at the start is None, which click may have wrapped.
+        with contextlib.suppress(OSError, ValueError, AttributeError):
+            stream.flush()
     if _writer is not None:
-        stop_timer()
-        handle_ending_signals(lambda *_: os._exit(code))
         _writer.end(_LAST_LINES_S)
+
+
+def exit_now(code: int) -> NoReturn:
+    stop_timer()
+    handle_stop_signals(lambda *_: os._exit(code))
+    flush()
     os._exit(code)
 
 
