@@ -1,16 +1,23 @@
 """A client for the RPC of a HashiCorp Serf agent, with a typed method for each of its 20 commands.
 
-The commands are described in Serf's docs/agent/rpc. The methods check the types of their arguments, because
-Serf ignores a misspelt key, and closes the connection after a value of a wrong type. Whether a value makes
-sense is for the agent to say; its error text is raised. `connection.py` explains how answers find their
-callers.
+Serf's docs/agent/rpc describes the commands. The methods check the types of their arguments, because Serf
+ignores a misspelt key and closes the connection after a value of the wrong type. The agent decides whether a
+value makes sense, and its error text is raised as an exception. `connection.py` explains how answers are
+matched to callers.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from time import monotonic
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 
-from polity_cli.errors import BadInput, SerfError, SerfTimeout, SerfUnreachable
+from polity_cli.errors import (
+    BadInput,
+    SerfAuthError,
+    SerfError,
+    SerfRequestError,
+    SerfTimeout,
+    SerfUnreachable,
+)
 from polity_cli.serf import types
 from polity_cli.serf.codec import (
     UINT64_MAX,
@@ -21,17 +28,18 @@ from polity_cli.serf.codec import (
     check_text_map,
     check_texts,
 )
-from polity_cli.serf.connection import Connection, parse_address
-from polity_cli.serf.streams import Stream, parse_nothing, refusal
+from polity_cli.serf.connection import Connection, parse_address, parse_nothing, refusal
+from polity_cli.serf.streams import Stream
 from polity_cli.serf.types import Coordinate, Event, KeyAnswer, Member, QueryRecord, SerfKeyError
 
+T = TypeVar("T")
 S = TypeVar("S", bound=Stream[Any])
 
 DEFAULT_ADDR = "127.0.0.1:7373"
 DEFAULT_BUFFER_RECORDS = 4096
 
 _MAX_DEFAULT_QUERY_S = 30.0
-"""Serf's own limit for a query is 3.2 s for each decimal digit of the number of nodes."""
+"""Serf's default time-out for a query is 3.2 s for each decimal digit of the number of nodes."""
 
 
 class SerfClient:
@@ -43,8 +51,8 @@ class SerfClient:
 
     - SerfUnreachable: the agent or the connection is gone.
     - SerfTimeout: there was no answer within `timeout_s`. The agent may still carry out the request.
-    - SerfAuthError: the agent requires a token, or another one.
-    - SerfRequestError: the agent refused the request, in its own words.
+    - SerfAuthError: the agent requires a token, or a different token.
+    - SerfRequestError: the agent refused the request. The message is the agent's own.
     - SerfProtocolError: the answer was not Serf's RPC.
     - BadInput: an argument has a wrong type. Nothing was sent.
     """
@@ -75,11 +83,11 @@ class SerfClient:
         connect_timeout_s: float = 5.0,
         timeout_s: float = 10.0,
         buffer_records: int = DEFAULT_BUFFER_RECORDS,
-    ) -> "SerfClient":
-        """Connect within `connect_timeout_s`, handshake and token included, and return the client.
+    ) -> Self:
+        """Connect, handshake and authenticate within `connect_timeout_s`, and return the client.
 
-        `timeout_s` limits each later call, and `buffer_records` the unread records of a stream. The system
-        may take longer to look up a host name.
+        Resolving a host name may take longer. `timeout_s` limits each later call, and `buffer_records` limits
+        the unread records of each stream.
         """
         client = cls(
             addr,
@@ -90,7 +98,7 @@ class SerfClient:
         )
         return client.__enter__()
 
-    def __enter__(self) -> "SerfClient":
+    def __enter__(self) -> Self:
         if self._conn is None:
             deadline = monotonic() + self._connect_timeout_s
             self._conn = Connection(
@@ -109,7 +117,7 @@ class SerfClient:
                     )
             except SerfTimeout:
                 self.close()
-                # Name the caller's limit, not the part of it that was left for this step.
+                # Report the caller's whole time-out, not the remainder that this step had.
                 raise self._conn.timed_out(command, self._connect_timeout_s) from None
             except BaseException:
                 self.close()
@@ -120,7 +128,7 @@ class SerfClient:
         self.close()
 
     def close(self) -> None:
-        """End the connection with its calls and streams. Never waits."""
+        """Close the connection and all its calls and streams. Never blocks."""
         if self._conn is not None:
             self._conn.close()
 
@@ -131,14 +139,14 @@ class SerfClient:
 
     def handshake(self, version: int = 1) -> None:
         """Set the protocol version. `connect` does this, and Serf refuses a second handshake."""
-        self._tell("handshake", {"Version": check_int("version", version, -(2**31), 2**31 - 1)})
+        self._execute("handshake", {"Version": check_int("version", version, -(2**31), 2**31 - 1)})
 
     def auth(self, auth_key: str) -> None:
         """Authenticate with the agent's token, as `connect` does with an `auth_key`.
 
-        An agent that has no token refuses any.
+        An agent that has no token refuses every token.
         """
-        self._tell("auth", {"AuthKey": check_text("auth_key", auth_key)})
+        self._execute("auth", {"AuthKey": check_text("auth_key", auth_key)})
 
     def event(self, name: str, payload: bytes = b"", coalesce: bool = False) -> None:
         """Send a user event to the whole cluster. Serf's limit is 512 bytes after encoding."""
@@ -147,21 +155,21 @@ class SerfClient:
             "Payload": check_bytes("payload", payload),
             "Coalesce": check_bool("coalesce", coalesce),
         }
-        self._tell("event", request)
+        self._execute("event", request)
 
     def force_leave(self, node: str, prune: bool = False) -> None:
         """Mark a failed node as left, or with `prune` remove it from the list of members.
 
         An unknown name is no error.
         """
-        self._tell("force-leave", {"Node": check_text("node", node), "Prune": check_bool("prune", prune)})
+        self._execute("force-leave", {"Node": check_text("node", node), "Prune": check_bool("prune", prune)})
 
     def join(self, addresses: Iterable[str], replay: bool = False, *, timeout_s: float | None = None) -> int:
         """Join the cluster by these gossip addresses, and return how many nodes were reached.
 
-        Raises SerfRequestError if all fail; an empty list is no error. With `replay`, the agent also delivers
-        earlier user events. Serf may wait 10 s for each node that does not answer, so set `timeout_s` for
-        several addresses.
+        Raises SerfRequestError if no address can be reached; an empty list is no error. With `replay`, the
+        agent also delivers earlier user events. Serf may wait 10 s for each node that does not answer, so set
+        `timeout_s` for several addresses.
         """
         request = {"Existing": check_texts("addresses", addresses), "Replay": check_bool("replay", replay)}
         return self._connection("join").call("join", request, types.parse_joined, timeout_s=timeout_s)
@@ -187,27 +195,27 @@ class SerfClient:
 
     def tags(self, set_: dict[str, str] | None = None, delete: Iterable[str] = ()) -> None:
         """Change the agent's own tags, which fit in 512 bytes. A tag that is both set and deleted is set."""
-        self._tell(
+        self._execute(
             "tags", {"Tags": check_text_map("set_", set_), "DeleteTags": check_texts("delete", delete)}
         )
 
     def stream(self, events: str | Iterable[str] = "*") -> Stream[Event]:
         """Stream new events: all, or only some, such as `member-join`, `user:NAME` and `query:NAME`."""
         filters = events if isinstance(events, str) else ",".join(check_texts("events", events))
-        return self._connection("stream").open("stream", {"Type": filters}, types.parse_event, None)
+        return self._open("stream", {"Type": filters}, types.parse_event)
 
     def monitor(self, log_level: str = "INFO") -> Stream[str]:
-        """Stream the agent's log, with recent lines first. A connection can have one such stream."""
+        """Stream the agent's log, with recent lines first. A connection can have only one log stream."""
         request = {"LogLevel": check_text("log_level", log_level)}
-        return self._connection("monitor").open("monitor", request, types.parse_log, None)
+        return self._open("monitor", request, types.parse_log)
 
     def stop(self, stream: Stream[Any]) -> None:
-        """The same as `stream.stop()`."""
+        """Stop the stream, like `stream.stop()`."""
         stream.stop()
 
     def leave(self, *, timeout_s: float | None = None) -> None:
-        """Make the agent leave its cluster and exit, which ends the connection."""
-        self._tell("leave", None, timeout_s)
+        """Make the agent leave its cluster and exit, which closes the connection."""
+        self._execute("leave", None, timeout_s)
 
     def query(
         self,
@@ -236,7 +244,7 @@ class SerfClient:
             "Payload": check_bytes("payload", payload),
         }
         silence_s = self._timeout_s + (_MAX_DEFAULT_QUERY_S if timeout_s is None else timeout_s)
-        return self._connection("query").open("query", request, types.parse_query_record, silence_s)
+        return self._open("query", request, types.parse_query_record, silence_s)
 
     def respond(self, query_id: int, payload: bytes) -> None:
         """Answer the QueryEvent with this `id`: once, before its deadline, on the same connection."""
@@ -244,21 +252,21 @@ class SerfClient:
             "ID": check_int("query_id", query_id, 0, UINT64_MAX),
             "Payload": check_bytes("payload", payload),
         }
-        self._tell("respond", request)
+        self._execute("respond", request)
 
     def install_key(self, key: str, *, timeout_s: float | None = None) -> KeyAnswer:
         """Add an encryption key (16, 24 or 32 bytes as base64) on all nodes.
 
-        All four methods for keys raise SerfKeyError unless all nodes have succeeded.
+        All four key methods raise SerfKeyError unless all nodes have succeeded.
         """
         return self._keys("install-key", {"Key": check_text("key", key)}, timeout_s)
 
     def use_key(self, key: str, *, timeout_s: float | None = None) -> KeyAnswer:
-        """Make all nodes encrypt with this key, which they must have already."""
+        """Make all nodes encrypt with this key, which must already be installed."""
         return self._keys("use-key", {"Key": check_text("key", key)}, timeout_s)
 
     def remove_key(self, key: str, *, timeout_s: float | None = None) -> KeyAnswer:
-        """Remove a key from all nodes. They refuse to remove the one that they encrypt with."""
+        """Remove a key from all nodes. A node refuses to remove the key that it encrypts with."""
         return self._keys("remove-key", {"Key": check_text("key", key)}, timeout_s)
 
     def list_keys(self, *, timeout_s: float | None = None) -> KeyAnswer:
@@ -266,21 +274,27 @@ class SerfClient:
         return self._keys("list-keys", None, timeout_s)
 
     def stats(self, *, timeout_s: float | None = None) -> dict[str, dict[str, str]]:
-        """Return the agent's statistics by section. All values are text."""
+        """Return the agent's statistics by section. All values are strings."""
         return self._connection("stats").call("stats", None, types.parse_stats, timeout_s=timeout_s)
 
     def get_coordinate(self, node: str) -> Coordinate | None:
-        """Return the node's network coordinate, or None if the agent has none for it."""
+        """Return the node's network coordinate, or None if the agent has no coordinate for it."""
         request = {"Node": check_text("node", node)}
         return self._connection("get-coordinate").call("get-coordinate", request, types.parse_coordinate)
 
     def fileno(self) -> int:
-        """The descriptor of the connection's socket, for poll(2)."""
+        """Return the descriptor of the connection's socket, for poll(2)."""
         return self._connection("poll").fileno()
 
     def wait_any(self, streams: Sequence[S], timeout_s: float | None) -> S | None:
         """Return the first stream on which `next` would not wait, or None after `timeout_s`."""
-        return self._connection("any of several streams").wait_any(streams, timeout_s)
+        conn = self._connection("any of several streams")
+        if any(stream.conn is not conn for stream in streams):
+            raise BadInput("wait_any takes streams of this client only")
+        deadline = None if timeout_s is None else monotonic() + timeout_s
+        conn.read_until(lambda: any(stream.ready() for stream in streams), deadline)
+        with conn.lock:
+            return next((stream for stream in streams if stream.ready() or conn.closed), None)
 
     def _connection(self, command: str) -> Connection:
         if self._conn is None:
@@ -290,8 +304,22 @@ class SerfClient:
             )
         return self._conn
 
-    def _tell(self, command: str, request: object, timeout_s: float | None = None) -> None:
+    def _execute(self, command: str, request: object, timeout_s: float | None = None) -> None:
         self._connection(command).call(command, request, parse_nothing, timeout_s=timeout_s)
+
+    def _open(
+        self,
+        command: str,
+        request: object,
+        parse: Callable[[object], T | None],
+        silence_s: float | None = None,
+    ) -> Stream[T]:
+        """Open a stream. Iterating it raises SerfTimeout after `silence_s` without a record (None: never)."""
+        stream: Stream[T] = Stream(self._connection(command), command, parse, silence_s)
+        stream.conn.request(stream, request)
+        if isinstance(stream.failure, SerfRequestError | SerfAuthError):
+            raise stream.failure
+        return stream
 
     def _keys(self, command: str, request: object, timeout_s: float | None) -> KeyAnswer:
         conn = self._connection(command)
@@ -302,8 +330,8 @@ def _key_error(text: str, body: object) -> SerfError:
     if body is None:
         return refusal(text)
     answer = types.parse_keys(body)
-    words = "; ".join(f"{node}: {message}" for node, message in sorted(answer.messages.items()))
-    return SerfKeyError(text, answer=answer, hint=words)
+    hint = "; ".join(f"{node}: {message}" for node, message in sorted(answer.messages.items()))
+    return SerfKeyError(text, answer=answer, hint=hint)
 
 
 def _nanoseconds(timeout_s: float | None) -> int:

@@ -1,12 +1,12 @@
-"""Serf's RPC as bytes, and the checks of what is sent.
+"""Encodes and decodes Serf's RPC, and checks the arguments of requests.
 
-Every message is a msgpack map, the header, and perhaps a second value, the body. Nothing marks where a
-message ends, and no header says whether a body follows; `streams.py` knows that. `Decoder` splits the byte
-stream into values. To protect memory it refuses what no Serf agent would send: the first byte must begin a
-map, and lengths, nesting and buffer are limited.
+Every message is a msgpack map, the header, optionally followed by a second value, the body. Nothing marks the
+end of a message, and the header does not say whether a body follows (see `connection.py`). `Decoder` splits
+the byte stream into values. To bound its memory it rejects what no Serf agent would send: the first byte must
+start a map, and lengths, nesting and the buffer are limited.
 
-Text is usually UTF-8, but Serf does not promise it. Other bytes are kept as surrogates and sent back
-unchanged.
+Strings are usually UTF-8, but Serf does not guarantee that. Other bytes are decoded as surrogates and sent
+back unchanged.
 """
 
 from collections.abc import Iterable, Iterator
@@ -17,8 +17,6 @@ from polity_cli.errors import BadInput, SerfProtocolError
 
 MAX_ANSWER_BYTES = 32 * 1024 * 1024
 """Enough for 50,000 members with full tags."""
-_BUFFER_BYTES = 16 * 1024
-"""At first. By default msgpack takes a megabyte for each connection."""
 MAX_TEXT_BYTES = 16 * 1024 * 1024
 MAX_ITEMS = 1 << 16
 """msgpack allocates a list as soon as it has read the length, at up to 1,024 levels of nesting."""
@@ -30,12 +28,11 @@ class Decoder:
     """Splits the bytes of a connection into msgpack values."""
 
     def __init__(self) -> None:
-        self._fresh = True
+        self._is_first_read = True
         self._unpacker = msgpack.Unpacker(
             raw=False,
             unicode_errors="surrogateescape",
             strict_map_key=False,
-            read_size=_BUFFER_BYTES,
             max_buffer_size=MAX_ANSWER_BYTES,
             max_str_len=MAX_TEXT_BYTES,
             max_bin_len=MAX_TEXT_BYTES,
@@ -46,10 +43,10 @@ class Decoder:
 
     def feed(self, data: bytes) -> Iterator[object]:
         """Yield the values that these bytes complete. Raises SerfProtocolError after the last valid one."""
-        if self._fresh and data:
-            self._fresh = False
-            # Other protocols, such as HTTP, SSH and TLS, may begin with what msgpack takes for a long string.
-            # It would then wait for the rest until the time-out.
+        if self._is_first_read and data:
+            self._is_first_read = False
+            # Other protocols, such as HTTP, SSH and TLS, may start with a byte that msgpack reads as the
+            # prefix of a long string. The client would then wait for the rest of that string and time out.
             if not (0x80 <= data[0] <= 0x8F or data[0] in (0xDE, 0xDF)):
                 raise SerfProtocolError(f"not Serf's RPC: the first bytes are {data[:24]!r}")
         try:
@@ -61,7 +58,7 @@ class Decoder:
 
 
 def encode(*values: object) -> bytes:
-    """Encode values one after the other as msgpack. Raises BadInput if msgpack cannot encode one."""
+    """Encode values one after the other as msgpack. Raises BadInput if msgpack cannot encode a value."""
     try:
         return b"".join(msgpack.packb(value, unicode_errors="surrogateescape") for value in values)
     except (TypeError, ValueError, OverflowError) as error:
@@ -77,39 +74,39 @@ def parse_header(value: object) -> tuple[int, str] | None:
     return None
 
 
-# Checks of arguments, which all raise BadInput. Serf itself ignores a wrong key in a request, and closes the
-# connection after a value of a wrong type, so that the caller would not learn which argument was wrong.
+# These checks raise BadInput. Serf itself ignores an unknown key in a request, and closes the connection
+# after a value of the wrong type, so the caller would not learn which argument was wrong.
 
 
 def check_text(name: str, value: object) -> str:
-    """Return the value if it is text."""
+    """Return the value if it is a string."""
     if type(value) is str:
         return value
     if isinstance(value, str):
         return str(value)
-    raise BadInput(f"{name} must be text, not {type(value).__name__}")
+    raise BadInput(f"{name} must be a string, not {type(value).__name__}")
 
 
 def check_bytes(name: str, value: object) -> bytes:
-    """Return the value as bytes. Text is refused, because only the caller knows its encoding."""
+    """Return the value as bytes. A string is refused, because only the caller knows its encoding."""
     if isinstance(value, bytes | bytearray | memoryview):
         return bytes(value)
     raise BadInput(f"{name} must be bytes, not {type(value).__name__}")
 
 
 def check_texts(name: str, values: Iterable[str]) -> list[str]:
-    """Return a list of texts. A single text is refused, because its letters would become the list."""
+    """Return a list of strings. A single string is refused, because it would be split into characters."""
     if isinstance(values, str | bytes):
-        raise BadInput(f"{name} must be several texts, not one")
+        raise BadInput(f"{name} must be a list of strings, not a single string")
     try:
         texts = list(values)
     except TypeError:
-        raise BadInput(f"{name} must be several texts, not {type(values).__name__}") from None
+        raise BadInput(f"{name} must be a list of strings, not {type(values).__name__}") from None
     return [check_text(f"each of {name}", value) for value in texts]
 
 
 def check_text_map(name: str, values: dict[str, str] | None) -> dict[str, str]:
-    """Return a dict from text to text, which is empty for None."""
+    """Return a dict from strings to strings. None becomes an empty dict."""
     if values is None:
         return {}
     if not isinstance(values, dict):

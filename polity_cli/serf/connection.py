@@ -1,30 +1,42 @@
 """One connection to a Serf agent, which carries requests, their answers, and the records of streams.
 
 Each request has a number, `Seq`, which is never reused on a connection. An answer is a header with the same
-`Seq`, and perhaps a body. Nothing in the header says whether a body follows, but the call or stream that owns
-the `Seq` knows (`streams.py`).
+`Seq`, and sometimes a body. The header does not say whether a body follows; that depends on the command:
 
-Some answers have a `Seq` without an owner: the answer to a call that has timed out, and the rest of a stopped
-stream. So has the second refusal of an agent that has not seen its token: it refuses a request without
-reading the body, then takes that body for another request and refuses it under the same `Seq`. The connection
-cannot know whether a body follows such a header. It looks at the next value, since no body looks like a
-header, and drops both.
+    a body unless there is an error          members, members-filtered, stats, get-coordinate
+    always a body                            join, install-key, use-key, remove-key, list-keys
+    later, any number of headers with bodies stream, monitor, query
+    never a body                             all others
 
-There is no thread for reading. Of the callers that wait for something, one reads the socket, and gives each
-value to its owner. The others wait for this reader and take over when it leaves. So nothing is read while
-nobody waits. Records of other streams are buffered, up to a limit.
+Errors that the agent sends before it reads the command (`_BARE_ERRORS`) never have a body.
 
-Every wait has a deadline on the monotonic clock. After a call has timed out the connection is still usable.
-It is lost after a request that could be sent only in part, at the end of the file, and after anything that is
-not Serf's RPC.
+Some headers have a `Seq` that no call or stream owns:
+
+- the answer to a call that has timed out;
+- the remaining records of a stopped stream;
+- the second refusal from an agent that requires a token. The agent refuses a request without reading its
+  body, then mistakes the body for another request and refuses again under the same `Seq`.
+
+The connection drops such a header. It also drops the next value unless that value is a header too; no body
+looks like a header.
+
+There is no reader thread. One of the waiting callers reads the socket and dispatches each value to its owner.
+The other callers wait, and one of them takes over when the reader returns. So the socket is not read while no
+caller waits. Records for other streams are buffered, up to a limit.
+
+Deadlines use the monotonic clock. The connection stays usable after a call times out. It is lost after a
+partly sent request, at end of file, and after any data that is not Serf's RPC.
 """
 
+import math
 import select
 import socket
 import threading
-from collections.abc import Callable, Sequence
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from contextlib import suppress
 from time import monotonic
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from polity_cli.errors import (
     BadInput,
@@ -36,38 +48,100 @@ from polity_cli.errors import (
     SerfUnreachable,
 )
 from polity_cli.serf.codec import Decoder, check_text, encode, parse_header
-from polity_cli.serf.streams import Call, Stream, refusal
 
 R = TypeVar("R")
-S = TypeVar("S", bound=Stream[Any])
 
-_GOOD_ADDRESS = "an RPC address is HOST:PORT, such as 127.0.0.1:7373, [::1]:7373 or serf.example.org:7373"
+_KEY_COMMANDS = ("install-key", "use-key", "remove-key", "list-keys")
+_BODY_WITH_ERROR = ("join", *_KEY_COMMANDS)
+_BODY = ("members", "members-filtered", "stats", "get-coordinate", *_BODY_WITH_ERROR)
+_AUTH_ERRORS = ("Authentication required", "Invalid authentication token")
+_BARE_ERRORS = ("Authentication required", "Handshake required", "Unsupported command")
+_AUTH_HINT = (
+    "put the agent's rpc_auth token into a file and name it with --rpc-auth-file, or set SERF_RPC_AUTH. "
+    "An agent without a token refuses every token"
+)
+_ADDRESS_HINT = "an RPC address is HOST:PORT, such as 127.0.0.1:7373, [::1]:7373 or serf.example.org:7373"
 _NOT_SERF_HINT = (
     "is this the address of Serf's RPC (port 7373 by default), not of its gossip or of another server?"
 )
 
 
 def parse_address(text: str, default_port: int = 7373) -> tuple[str, int]:
-    """Return host (an IPv6 address without brackets) and port. Raises BadInput."""
+    """Split an address into host and port, and strip the brackets from an IPv6 address. Raises BadInput."""
     text = check_text("an RPC address", text)
     if _is_ipv6(text):
         return text, default_port
     if text.startswith("["):
         host, _, port = (f"{text}:{default_port}" if text.endswith("]") else text)[1:].partition("]:")
-        good = _is_ipv6(host)
+        is_valid_host = _is_ipv6(host)
     else:
         host, _, port = (text if ":" in text else f"{text}:{default_port}").rpartition(":")
-        good = bool(host) and not any(c in ":/[]@" or c.isspace() or not c.isprintable() for c in host)
-    if good and port.isascii() and port.isdigit() and len(port) <= 5 and 1 <= int(port) <= 65535:
+        is_valid_host = bool(host) and not any(
+            c in ":/[]@" or c.isspace() or not c.isprintable() for c in host
+        )
+    if is_valid_host and port.isascii() and port.isdigit() and len(port) <= 5 and 1 <= int(port) <= 65535:
         return host, int(port)
-    raise BadInput(f"{text!r} is not an RPC address", hint=_GOOD_ADDRESS)
+    raise BadInput(f"{text!r} is not an RPC address", hint=_ADDRESS_HINT)
+
+
+def refusal(text: str) -> SerfError:
+    """Return the exception for the error text in an answer from the agent."""
+    if text in _AUTH_ERRORS:
+        return SerfAuthError(text, hint=_AUTH_HINT)
+    return SerfRequestError(text)
+
+
+def parse_nothing(body: object) -> None:
+    """Parse the answer of a command that has no body."""
+
+
+class Receiver(ABC):
+    """The owner of a `Seq`: a `Call`, or a `Stream` (`streams.py`).
+
+    The connection passes it the headers and bodies with that `Seq`, in order, while holding its lock.
+    """
+
+    def __init__(self, command: str) -> None:
+        self.command = command
+        self.seq = 0
+        self.answered = False
+
+    @abstractmethod
+    def take_header(self, error: str) -> bool:
+        """Handle a header, and return whether a body follows."""
+
+    @abstractmethod
+    def take_body(self, body: object) -> None:
+        """Handle the body that follows a header."""
+
+
+class Call(Receiver):
+    """A request that has exactly one answer."""
+
+    def __init__(self, command: str) -> None:
+        super().__init__(command)
+        self.error = ""
+        self.body: object = None
+
+    def take_header(self, error: str) -> bool:
+        self.error = error
+        if error:
+            has_body = self.command in _BODY_WITH_ERROR and error not in _BARE_ERRORS
+        else:
+            has_body = self.command in _BODY
+        self.answered = not has_body
+        return has_body
+
+    def take_body(self, body: object) -> None:
+        self.body = body
+        self.answered = True
 
 
 class Connection:
     """A TCP connection to the agent at `addr`, without the handshake. Thread-safe.
 
-    `timeout_s` limits each call that has no limit of its own, and `buffer_records` the unread records of a
-    stream. Raises BadInput for a bad address, and SerfUnreachable if nothing accepts the connection within
+    `timeout_s` is the default time-out of a call. `buffer_records` limits the unread records of each stream.
+    Raises BadInput for a bad address, and SerfUnreachable if nothing accepts the connection within
     `connect_timeout_s`.
     """
 
@@ -79,8 +153,8 @@ class Connection:
         self._write_lock = threading.Lock()
         self._decoder = Decoder()
         self._seq = 0
-        self._owners: dict[int, Call | Stream[Any]] = {}
-        self._body_owner: Call | Stream[Any] | None = None
+        self._owners: dict[int, Receiver] = {}
+        self._body_owner: Receiver | None = None
         self._body_may_follow = False
         self._lost: tuple[type[SerfError], str] | None = None
         self._is_reading = False
@@ -97,7 +171,7 @@ class Connection:
         return self._sock.fileno()
 
     def close(self) -> None:
-        """End the connection with its calls and streams. Never waits, so a signal handler may call it."""
+        """Close the connection and all its calls and streams. Never blocks; safe in a signal handler."""
         self._lose(SerfUnreachable, f"the connection to the Serf agent at {self.addr} was closed here")
 
     def call(
@@ -109,14 +183,14 @@ class Connection:
         timeout_s: float | None = None,
         refused: Callable[[str, object], SerfError] | None = None,
     ) -> R:
-        """Send a request and return `parse(body)` for the answer's body, which is None if there is none.
+        """Send a request and return `parse(body)`. `body` is None if the answer has no body.
 
-        If the agent answers with an error, `refused(text, body)` is raised, by default a SerfRequestError or
+        If the agent answers with an error, raises `refused(text, body)`, by default a SerfRequestError or a
         SerfAuthError. Raises SerfTimeout after `timeout_s` seconds.
         """
         call = Call(command)
         try:
-            self._ask(call, request, timeout_s)
+            self.request(call, request, timeout_s)
         except (SerfUnreachable, SerfTimeout):
             if not call.error:
                 raise
@@ -128,89 +202,15 @@ class Connection:
         except SerfProtocolError as error:
             raise SerfProtocolError(f"{command}: {error}", hint=_NOT_SERF_HINT) from None
 
-    def open(
-        self, command: str, request: object, parse: Callable[[object], R | None], silence_s: float | None
-    ) -> Stream[R]:
-        """Open a stream. Iterating it raises SerfTimeout after `silence_s` without a record (None: never)."""
-        stream: Stream[R] = Stream(self, command, parse, silence_s)
-        self._ask(stream, request, None)
-        if isinstance(stream.failure, SerfRequestError | SerfAuthError):
-            raise stream.failure
-        return stream
-
-    def wait_any(self, streams: Sequence[S], timeout_s: float | None) -> S | None:
-        """Return the first stream on which `next` would not wait, or None after `timeout_s`."""
-        if any(stream.conn is not self for stream in streams):
-            raise BadInput("wait_any takes streams of this client only")
-
-        def ready() -> bool:
-            return any(stream.ready() for stream in streams)
-
-        self.read_until(ready, None if timeout_s is None else monotonic() + timeout_s)
-        with self.lock:
-            return next((stream for stream in streams if stream.ready() or self.closed), None)
-
-    def forget(self, seq: int) -> None:
-        """Drop everything that arrives with this Seq from now on. The caller holds the lock."""
-        self._owners.pop(seq, None)
-        self.lock.notify_all()
-
-    def lost_error(self, command: str) -> SerfError:
-        """Return a new error that says why the connection was lost, for a caller that waits for `command`."""
-        assert self._lost is not None
-        kind, text = self._lost
-        if kind is SerfProtocolError:
-            hint = _NOT_SERF_HINT
-        elif command == "members-filtered":
-            hint = "Serf does this when it cannot compile a regular expression: check name, status and tags"
-        else:
-            hint = _unreachable_hint(self.addr)
-        return kind(f"{text} (asked for: {command})", hint=hint)
-
-    def timed_out(self, command: str, timeout_s: float) -> SerfTimeout:
-        return SerfTimeout(
-            f"the Serf agent at {self.addr} did not answer within {timeout_s:.3g} s (asked for: {command})",
-            hint=("" if command == "handshake" else "the agent may still do it. ")
-            + "It may be paused or busy, or it may not be Serf: "
-            + _NOT_SERF_HINT,
-        )
-
-    def read_until(self, ready: Callable[[], bool], deadline: float | None) -> None:
-        """Read until `ready()` is true, the deadline has passed, or the connection is lost.
-
-        `ready` is called under the lock. The socket is read at least once, even after the deadline.
-        """
-        has_looked = False
-        with self.lock:
-            while not ready() and self._lost is None:
-                left_s = None if deadline is None else deadline - monotonic()
-                is_late = left_s is not None and left_s <= 0
-                if is_late and (has_looked or self._is_reading):
-                    return
-                if self._is_reading:
-                    self.lock.wait(left_s)
-                    continue
-                has_looked = True
-                self._is_reading = True
-                self.lock.release()
-                try:
-                    data = self._receive(left_s)
-                finally:
-                    self.lock.acquire()
-                    self._is_reading = False
-                    self.lock.notify_all()
-                    self._close_socket_if_unused()
-                if data is not None:
-                    self._handle(data)
-
-    def _ask(self, owner: Call | Stream[Any], request: object, timeout_s: float | None) -> None:
+    def request(self, owner: Receiver, body: object, timeout_s: float | None = None) -> None:
+        """Send the owner's command with this body, and wait for the first answer."""
         timeout_s = self.timeout_s if timeout_s is None else timeout_s
         deadline = monotonic() + timeout_s
         with self.lock:
             self._seq += 1
             owner.seq = self._seq
         header = {"Command": owner.command, "Seq": owner.seq}
-        data = encode(header) if request is None else encode(header, request)
+        data = encode(header) if body is None else encode(header, body)
         answered = False
         with self.lock:
             if self._lost is not None:
@@ -230,6 +230,59 @@ class Connection:
                 with self.lock:
                     self.forget(owner.seq)
 
+    def forget(self, seq: int) -> None:
+        """Drop everything that arrives with this Seq from now on. The caller must hold the lock."""
+        self._owners.pop(seq, None)
+        self.lock.notify_all()
+
+    def lost_error(self, command: str) -> SerfError:
+        """Return a new error that says why the connection was lost, for a caller that waits for `command`."""
+        assert self._lost is not None
+        kind, text = self._lost
+        if kind is SerfProtocolError:
+            hint = _NOT_SERF_HINT
+        elif command == "members-filtered":
+            hint = "Serf does this when it cannot compile a regular expression: check name, status and tags"
+        else:
+            hint = _unreachable_hint(self.addr)
+        return kind(f"{text} (asked for: {command})", hint=hint)
+
+    def timed_out(self, command: str, timeout_s: float) -> SerfTimeout:
+        return SerfTimeout(
+            f"the Serf agent at {self.addr} did not answer within {timeout_s:.3g} s (asked for: {command})",
+            hint=("" if command == "handshake" else "the agent may still carry out the request. ")
+            + "It may be paused or busy, or it may not be Serf: "
+            + _NOT_SERF_HINT,
+        )
+
+    def read_until(self, ready: Callable[[], bool], deadline: float | None) -> None:
+        """Read until `ready()` is true, the deadline has passed, or the connection is lost.
+
+        `ready` is called under the lock. The socket is read at least once, even after the deadline.
+        """
+        has_read = False
+        with self.lock:
+            while not ready() and self._lost is None:
+                left_s = None if deadline is None else deadline - monotonic()
+                is_late = left_s is not None and left_s <= 0
+                if is_late and (has_read or self._is_reading):
+                    return
+                if self._is_reading:
+                    self.lock.wait(left_s)
+                    continue
+                has_read = True
+                self._is_reading = True
+                self.lock.release()
+                try:
+                    data = self._receive(left_s)
+                finally:
+                    self.lock.acquire()
+                    self._is_reading = False
+                    self.lock.notify_all()
+                    self._close_socket_if_unused()
+                if data is not None:
+                    self._handle(data)
+
     def _send(self, data: bytes, deadline: float, command: str, timeout_s: float) -> None:
         if not self._write_lock.acquire(timeout=max(0.0, deadline - monotonic())):
             raise self.timed_out(command, timeout_s)
@@ -240,14 +293,14 @@ class Connection:
                 self._is_writing = True
             writable = select.poll()
             writable.register(self._sock, select.POLLOUT)
-            rest = memoryview(data)
-            while rest:
+            unsent = memoryview(data)
+            while unsent:
                 if not writable.poll(_milliseconds(max(0.0, deadline - monotonic()))):
-                    if len(rest) < len(data):  # after half a request the agent cannot read another one
+                    if len(unsent) < len(data):  # a partial request corrupts all later requests
                         self._lose(SerfTimeout, f"the Serf agent at {self.addr} stopped reading")
                     raise self.timed_out(command, timeout_s)
                 try:
-                    rest = rest[self._sock.send(rest) :]
+                    unsent = unsent[self._sock.send(unsent) :]
                 except BlockingIOError:
                     continue
                 except OSError as error:
@@ -292,7 +345,7 @@ class Connection:
             return
         seq, error = header
         if owner is not None:
-            # Of a refused call, the body is optional: some refusals that usually have one do not.
+            # The body of a refusal is optional: the agent sometimes omits it where it usually sends one.
             if not (isinstance(owner, Call) and owner.error):
                 raise SerfProtocolError("not Serf's RPC: a header where a body belongs")
             owner.answered = True
@@ -312,39 +365,33 @@ class Connection:
                 self._lost = (kind, text)
                 self._owners.clear()
                 self.lock.notify_all()
-                self._shut_down()
+                with suppress(OSError):  # the agent may have closed the socket already
+                    self._sock.shutdown(socket.SHUT_RDWR)  # wakes any thread that polls the socket
                 self._close_socket_if_unused()
 
-    def _shut_down(self) -> None:
-        try:
-            self._sock.shutdown(socket.SHUT_RDWR)  # wakes a thread that polls the socket
-        except OSError:
-            return  # the agent has closed it already
-
     def _close_socket_if_unused(self) -> None:
-        # Not while another thread polls the socket, because its descriptor could be reused for another file.
+        # While another thread polls the socket it must stay open, or its descriptor could be reused.
         if self._lost is not None and not self._is_reading and not self._is_writing:
             self._sock.close()
 
 
 def _open_socket(addr: str, deadline: float) -> socket.socket:
+    """Connect to the agent. Unlike `socket.create_connection`, all of a host's addresses share a deadline."""
     host, port = parse_address(addr)
     hint = _unreachable_hint(addr)
     try:
-        # For text, getaddrinfo would import the codec for international names.
-        name = host.encode("ascii") if host.isascii() else host.encode("idna")
-        places = socket.getaddrinfo(name, port, type=socket.SOCK_STREAM)
+        addresses = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except UnicodeError:
-        raise BadInput(f"{addr!r} is not an RPC address", hint=_GOOD_ADDRESS) from None
+        raise BadInput(f"{addr!r} is not an RPC address", hint=_ADDRESS_HINT) from None
     except OSError as error:
         raise SerfUnreachable(f"{host!r}: {error.strerror or error}", hint=hint) from None
     reason = "no address"
-    for family, kind, proto, _, place in places:
+    for family, kind, proto, _, address in addresses:
         sock = None
         try:
             sock = socket.socket(family, kind, proto)
             sock.settimeout(max(0.001, deadline - monotonic()))
-            sock.connect(place)
+            sock.connect(address)
             # On loopback, a connection to an unused port can by chance connect to itself.
             if sock.getsockname() != sock.getpeername():
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -379,5 +426,5 @@ def _is_ipv6(host: str) -> bool:
 
 
 def _milliseconds(left_s: float) -> int:
-    # Rounded up, because with 0 the caller would spin for the rest of a millisecond. poll() allows 24 days.
-    return int(-(-min(left_s, 86_400.0) * 1000 // 1))
+    # Round up, or the caller would spin through the last millisecond. poll() accepts at most 24 days.
+    return math.ceil(min(left_s, 86_400.0) * 1000)

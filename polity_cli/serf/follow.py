@@ -1,10 +1,11 @@
-"""Follows the events of a Serf agent, and reconnects when the agent was restarted.
+"""Follows the events of a Serf agent, and reconnects when the agent restarts.
 
 Events that occur while there is no connection are lost, as are events beyond the agent's own buffer of 512.
-So the caller must also read the state that matters from time to time. For that purpose `follow` yields None
-during silence.
+So the caller must also read the state that it needs from time to time. To allow that, `follow` yields None
+while no event arrives.
 """
 
+import random
 from collections.abc import Callable, Generator, Iterable
 from typing import NamedTuple
 
@@ -16,8 +17,8 @@ from polity_cli.serf.types import Event, StreamOverflow
 class Change(NamedTuple):
     """The connection was made or lost, or events were missed.
 
-    If `connected` is false, `error` is the reason, and the next attempt follows in `retry_s` seconds. If it
-    is true, `error` is the StreamOverflow after missed events, or None.
+    If `connected` is false, `error` is the reason, and the next attempt follows in `retry_s` seconds. If
+    `connected` is true, `error` is a StreamOverflow after missed events, and otherwise None.
     """
 
     connected: bool
@@ -30,7 +31,7 @@ def follow(
     events: str | Iterable[str] = "*",
     *,
     wait: Callable[[float], bool],
-    draw: Callable[[], float],
+    draw: Callable[[], float] = random.random,
     on_change: Callable[[Change], None] = lambda change: None,
     first_retry_s: float = 0.1,
     longest_retry_s: float = 5.0,
@@ -38,16 +39,16 @@ def follow(
 ) -> Generator[tuple[SerfClient, Event | None], None, None]:
     """Yield each event with the client that received it, and None after each `tick_s` of silence.
 
-    The client's `respond` answers a QueryEvent.
+    Use the client's `respond` to answer a QueryEvent. Calls on the client may raise SerfUnreachable; the
+    caller can ignore that error and keep iterating.
 
-    `wait` is a function like `threading.Event().wait`: it waits for some seconds and returns whether to stop.
-    The generator then ends, after `tick_s` at most.
+    `wait` is a function like `threading.Event().wait`: it sleeps for the given seconds and returns whether to
+    stop. The generator then finishes within `tick_s`.
 
-    After a lost connection, a time-out or an answer that is not Serf's, `on_change` is called and the
-    connection is retried: after `first_retry_s`, twice that, and so on up to `longest_retry_s`. `draw`
-    returns a random number from 0 to 1, which shortens each pause by up to a half. SerfAuthError, BadInput,
-    and SerfRequestError for a bad event filter are raised. If the caller uses the client between two events,
-    it must be ready for SerfUnreachable, and can then simply go on.
+    After a lost connection, a time-out or an answer that is not Serf's, `follow` calls `on_change` and
+    reconnects. The delay starts at `first_retry_s` and doubles up to `longest_retry_s`. `draw` supplies the
+    jitter: a random number from 0 to 1, which shortens each delay by up to half. SerfAuthError and BadInput
+    are raised to the caller, as is the SerfRequestError for a bad event filter.
     """
     filters = [events] if isinstance(events, str) else list(events)
     failures = 0
@@ -62,7 +63,8 @@ def follow(
                     except StreamOverflow as gap:
                         on_change(Change(True, gap, 0.0))
                         continue
-                    failures = 0  # Not before: an agent that ends after each connection needs growing pauses.
+                    # Not reset on connecting: keep backing off from an agent that crashes right afterwards.
+                    failures = 0
                     yield client, event
         except (SerfUnreachable, SerfTimeout, SerfProtocolError) as error:
             retry_s = min(longest_retry_s, first_retry_s * 2 ** min(failures, 30)) * (1.0 - draw() / 2)

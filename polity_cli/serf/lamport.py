@@ -1,7 +1,7 @@
 """An interval of Lamport times (Lamport, 1978), with which Serf stamps its events.
 
-Lamport times order the events that one agent has seen. They decrease when an agent restarts. So they can put
-events into a window, but must never decide who holds a role. Ballots and terms do that.
+Lamport times order the events that one agent has seen. They decrease when an agent restarts. So they can
+place events in a window, but must never decide who holds a role; ballots and terms decide that.
 """
 
 

@@ -1,9 +1,9 @@
 """Typed records for what a Serf agent sends: members, events, answers to queries, and results of commands.
 
 Each `parse_*` function turns a decoded body into a record. Unknown keys are ignored, because newer agents may
-add some. A missing key or a wrong type raises SerfProtocolError. Go sends empty slices and maps as nil; they
-become `b""`, `()` and `{}`. Agents that are older than msgpack's `bin` type send payloads as `str`; these
-become the same `bytes`. Commands and formats are described in Serf's docs/agent/rpc.
+add some. A missing key or a wrong type raises SerfProtocolError. Go sends empty slices and maps as nil, which
+becomes `b""`, `()` or `{}`. Agents that predate msgpack's `bin` type send payloads as `str`, which is
+converted to `bytes`. Serf's docs/agent/rpc describes the commands and formats.
 """
 
 import socket
@@ -31,7 +31,7 @@ class Member(NamedTuple):
 
 
 class MemberEvent(NamedTuple):
-    """A change of some members. `event` is member-join, -leave, -failed, -update or -reap."""
+    """A change in membership. `event` is member-join, -leave, -failed, -update or -reap."""
 
     event: str
     members: tuple[Member, ...]
@@ -45,7 +45,7 @@ class UserEvent(NamedTuple):
 
 
 class QueryEvent(NamedTuple):
-    """A query to answer with `respond`, on the same connection, for which alone `id` is valid."""
+    """A query to answer with `respond`. `id` is valid only on the connection that received the query."""
 
     id: int
     name: str
@@ -54,7 +54,7 @@ class QueryEvent(NamedTuple):
 
 
 class Ack(NamedTuple):
-    """`node` has received the query, which does not mean that it answers."""
+    """`node` has received the query, but may not answer it."""
 
     node: str
 
@@ -69,7 +69,7 @@ class Done(NamedTuple):
 
 
 class KeyAnswer(NamedTuple):
-    """The result of a key command. `messages` is by node, and `keys` counts the nodes that have a key."""
+    """The result of a key command. `messages` is keyed by node; `keys` counts the nodes with each key."""
 
     messages: dict[str, str]
     keys: dict[str, int]
@@ -121,9 +121,9 @@ def parse_joined(body: object) -> int:
 
 
 def parse_stats(body: object) -> dict[str, dict[str, str]]:
-    """Parse sections of names and values. All values are text, even numbers."""
+    """Parse sections of names and values. All values are strings, even numbers."""
     if type(body) is not dict:
-        raise _wrong("statistics", body, "a map")
+        raise _type_error("statistics", body, "a map")
     return {_typed("a section", key, str): _strings(key, value) for key, value in body.items()}
 
 
@@ -139,7 +139,7 @@ def parse_keys(body: object) -> KeyAnswer:
 
 
 def parse_coordinate(body: object) -> Coordinate | None:
-    """Parse a coordinate; None if the agent has none for the node."""
+    """Parse a coordinate; None if the agent has no coordinate for the node."""
     if not _field(body, "Ok", bool):
         return None
     coord = _field(body, "Coord", dict)
@@ -179,7 +179,7 @@ def parse_log(body: object) -> str:
 
 
 def parse_query_record(body: object) -> QueryRecord | None:
-    """Parse a record of a query; None for the empty ones that agents send around the deadline."""
+    """Parse a record of a query; None for the empty records that agents send around the deadline."""
     kind = _field(body, "Type", str)
     if kind == "done":
         return Done()
@@ -230,7 +230,7 @@ def _to_bytes(key: str, value: object) -> bytes:
             return value.encode("utf-8", "surrogateescape")
         except UnicodeEncodeError:
             pass
-    raise _wrong(key, value, "bytes")
+    raise _type_error(key, value, "bytes")
 
 
 def _strings(key: object, value: object) -> dict[str, str]:
@@ -243,12 +243,12 @@ def _strings(key: object, value: object) -> dict[str, str]:
 def _number(key: str, value: object) -> float:
     if type(value) is int or type(value) is float:
         return float(value)
-    raise _wrong(key, value, "a number")
+    raise _type_error(key, value, "a number")
 
 
 def _field_of(body: object, key: str) -> object:
     if type(body) is not dict:
-        raise _wrong("a body", body, "a map")
+        raise _type_error("a body", body, "a map")
     if key not in body:
         raise SerfProtocolError(f"{key!r} is missing in the agent's answer")
     value: object = body[key]
@@ -265,13 +265,13 @@ def _optional(body: object, key: str, kind: type[T]) -> T | None:
 
 
 def _typed(key: object, value: object, kind: type[T]) -> T:
-    # Not isinstance, for which True is an int. msgpack creates no subclasses.
+    # Not isinstance, which would accept True as an int. msgpack creates no subclasses.
     if type(value) is kind:
         return value
-    raise _wrong(key, value, kind.__name__)
+    raise _type_error(key, value, kind.__name__)
 
 
-def _wrong(key: object, value: object, expected: str) -> SerfProtocolError:
+def _type_error(key: object, value: object, expected: str) -> SerfProtocolError:
     return SerfProtocolError(
         f"{str(key)[:80]!r} is {type(value).__name__} in the agent's answer, not {expected}"
     )

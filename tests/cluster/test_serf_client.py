@@ -1,7 +1,5 @@
 """Every command of the Serf client, against real agents."""
 
-from __future__ import annotations
-
 import base64
 import os
 import threading
@@ -89,7 +87,7 @@ def test_an_unsupported_version_is_refused(client: SerfClient) -> None:
         client.handshake(9)
 
 
-def test_an_unknown_command_is_refused_and_ends_the_connection(client: SerfClient) -> None:
+def test_an_unknown_command_is_refused_and_closes_the_connection(client: SerfClient) -> None:
     conn = client._connection("test")
     with pytest.raises(SerfRequestError, match=r"^Unsupported command$"):
         conn.call("frobnicate", {"How": "thoroughly"}, lambda body: None)
@@ -196,7 +194,7 @@ def test_tags_are_set_deleted_and_filtered_by(client: SerfClient) -> None:
 
 def test_filters_are_regular_expressions_whose_anchors_are_not_grouped(client: SerfClient) -> None:
     def names(**filters: str) -> list[str]:
-        return sorted(member.name for member in client.members_filtered(**filters))  # type: ignore[arg-type]
+        return sorted(member.name for member in client.members_filtered(**filters))
 
     assert names() == ["n1", "n2"]
     assert names(name="n1") == ["n1"]
@@ -207,7 +205,7 @@ def test_filters_are_regular_expressions_whose_anchors_are_not_grouped(client: S
     assert names(status="failed") == []
 
 
-def test_a_filter_that_is_no_regular_expression_ends_the_connection(client: SerfClient) -> None:
+def test_a_filter_that_is_no_regular_expression_closes_the_connection(client: SerfClient) -> None:
     with pytest.raises(SerfUnreachable, match="asked for: members-filtered") as caught:
         client.members_filtered(name="(")
     assert "regular expression" in caught.value.hint
@@ -244,7 +242,7 @@ def test_force_leave_marks_a_failed_node_left_and_prune_removes_it(cluster: Clus
         wait_for(lambda: status("n3") is None, LIMIT_S, "n3 to be forgotten")
 
 
-def test_leaving_ends_the_agent(cluster: ClusterFactory) -> None:
+def test_leaving_stops_the_agent(cluster: ClusterFactory) -> None:
     made = cluster(2, voters="none")
     with made["n1"].serf() as watcher, made["n2"].serf() as client:
         stream = watcher.stream(["member-leave", "member-failed"])
@@ -393,7 +391,7 @@ def test_many_queries_and_threads_share_one_client(pair: DevCluster, client: Ser
 # Logs, figures, keys, coordinates
 
 
-def test_the_log_begins_with_recent_lines_and_is_allowed_once_per_connection(client: SerfClient) -> None:
+def test_the_log_starts_with_recent_lines_and_is_allowed_once_per_connection(client: SerfClient) -> None:
     with client.monitor("info") as log:
         assert "agent: Serf agent starting" in next_of(log, lambda line: "Serf agent starting" in line)
         with pytest.raises(SerfRequestError, match=r"^Monitor already exists$"):
@@ -484,10 +482,10 @@ def test_a_follower_receives_events_after_a_restart_of_the_agent(cluster: Cluste
     try:
         for name in ("before", "after"):
             expected = len(received) + 1
-            wait_for(lambda n=expected: connections() == n, LIMIT_S, "the follower to connect")  # type: ignore[misc]
+            wait_for(lambda n=expected: connections() == n, LIMIT_S, "the follower to connect")
             with node.serf() as client:
                 client.event(name)
-            wait_for(lambda n=name: n in received, LIMIT_S, f"the event {name}")  # type: ignore[misc]
+            wait_for(lambda n=name: n in received, LIMIT_S, f"the event {name}")
             if name == "before":
                 node.kill()
                 wait_for(lambda: not changes[-1].connected, LIMIT_S, "the follower to notice")

@@ -1,7 +1,5 @@
 """Serf logs an error for each query that outlives its command. With agents, commands leave no such query."""
 
-from __future__ import annotations
-
 import time
 
 from polity_cli.config import settings

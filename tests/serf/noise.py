@@ -1,7 +1,5 @@
 """Random values that resemble those of Serf's RPC, and bytes that arrive in random pieces."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Servers on loopback that follow a script in the place of a Serf agent."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from contextlib import contextmanager

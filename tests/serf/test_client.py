@@ -1,7 +1,5 @@
 """The methods of the RPC client: what each sends, and what it returns."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.errors import (

@@ -1,7 +1,5 @@
 """Serf's RPC as bytes: any input is decoded or is a SerfProtocolError."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 from hypothesis import given

@@ -1,7 +1,5 @@
 """A connection to scripted servers on loopback: addresses, framing, time-outs and threads."""
 
-from __future__ import annotations
-
 import contextlib
 import select
 import socket
@@ -506,9 +504,9 @@ chatter = st.lists(headers | headers | values, max_size=12)
 
 
 @given(chatter, st.binary(max_size=10), st.lists(st.integers(0, 10_000), max_size=4))
-def test_any_answer_ends_in_a_result_or_a_serf_error(said, tail, places):
+def test_any_answer_ends_in_a_result_or_a_serf_error(values, tail, places):
     with line() as (client, theirs):
-        for piece in cut(encode(*said) + tail, places):
+        for piece in cut(encode(*values) + tail, places):
             theirs.sendall(piece)
         theirs.shutdown(socket.SHUT_WR)
         asks = [
@@ -533,15 +531,15 @@ def test_any_answer_ends_in_a_result_or_a_serf_error(said, tail, places):
 def test_records_reach_their_stream_and_others_are_dropped(order, places):
     with line() as (client, theirs):
 
-        def say(*said):
-            theirs.sendall(encode(*said))
+        def send(*values):
+            theirs.sendall(encode(*values))
 
         streams = []
         for seq in (2, 3, 4):
-            say({"Seq": seq, "Error": ""})
+            send({"Seq": seq, "Error": ""})
             streams.append(client.stream())
         stopped, a, b = streams
-        say({"Seq": 5, "Error": ""})
+        send({"Seq": 5, "Error": ""})
         stopped.stop()
         owners = {"a": 3, "b": 4, "stopped": 2, "late with body": 77, "late without": 78, "refused": 79}
         sent = []

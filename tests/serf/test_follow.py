@@ -1,7 +1,5 @@
 """Following the events of an agent through restarts, silence and gaps."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest
@@ -78,7 +76,7 @@ def test_follow_yields_none_during_silence_until_it_is_stopped():
     events = []
     with server(script) as addr:
         connect = lambda: SerfClient.connect(addr)  # noqa: E731
-        for _, event in follow(connect, wait=stop.wait, draw=lambda: 0.0, tick_s=0.01):
+        for _, event in follow(connect, wait=stop.wait, tick_s=0.01):
             events.append(event)
             if len(events) == 3:
                 stop.set()

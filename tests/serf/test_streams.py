@@ -1,7 +1,5 @@
 """Calls, streams and queries: which answers have a body, and how a stream ends."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.devcluster import wait_for

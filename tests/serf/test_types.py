@@ -1,7 +1,5 @@
 """The answers of an agent become typed records, and malformed ones are refused."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 
