@@ -10,39 +10,39 @@ from contextlib import contextmanager, suppress
 
 
 def create(path: str, data: bytes) -> None:
-    """Write a new file. Raises FileExistsError if it exists, or another OSError."""
-    with _made(path, 0o666) as fd:
-        _fill(fd, data)
-    _sync_folder_of(path)
+    """Write a new file. Raises OSError; FileExistsError if the file exists."""
+    with _new_file(path, 0o666) as fd:
+        _write_and_sync(fd, data)
+    _sync_directory_of(path)
 
 
 def replace(path: str, data: bytes, mode: int) -> None:
     """Replace a file atomically: after a crash either the old or the new content is there. Raises OSError.
 
-    The new file keeps the permissions of the old one. If there is none it gets `mode`, less the umask. Two
-    processes must not replace the same file at the same time.
+    The new file keeps the permissions of the old file. Without an old file it gets `mode`, less the umask.
+    Two processes must not replace the same file at the same time.
     """
-    fresh = f"{path}.new"
+    temporary = f"{path}.new"
     with suppress(FileNotFoundError):
-        os.unlink(fresh)  # left by a process that was killed
-    with _made(fresh, mode) as fd:
+        os.unlink(temporary)  # left by a process that was killed
+    with _new_file(temporary, mode) as fd:
         with suppress(FileNotFoundError):
             os.fchmod(fd, stat.S_IMODE(os.stat(path).st_mode))
-        _fill(fd, data)
-        os.rename(fresh, path)
-    _sync_folder_of(path)
+        _write_and_sync(fd, data)
+        os.rename(temporary, path)
+    _sync_directory_of(path)
 
 
 def sync(path: str) -> None:
-    """Make a file durable that another process has written. Raises OSError."""
+    """Flush a file that another process has written to the disk. Raises OSError."""
     _sync(path)
-    _sync_folder_of(path)
+    _sync_directory_of(path)
 
 
 @contextmanager
-def _made(path: str, mode: int) -> Iterator[int]:
+def _new_file(path: str, mode: int) -> Iterator[int]:
     """Create a file for a `with` block, and remove it if the block raises."""
-    fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
+    fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
     try:
         yield fd
     except BaseException:
@@ -53,21 +53,21 @@ def _made(path: str, mode: int) -> Iterator[int]:
         os.close(fd)
 
 
-def _fill(fd: int, data: bytes) -> None:
+def _write_and_sync(fd: int, data: bytes) -> None:
     while data:
         data = data[os.write(fd, data) :]
     os.fsync(fd)
 
 
-def _sync_folder_of(path: str) -> None:
+def _sync_directory_of(path: str) -> None:
     try:
         _sync(os.path.dirname(path) or ".")
-    except PermissionError:  # the folder may be writable but not readable
+    except PermissionError:  # the directory may be writable but not readable
         os.sync()
 
 
 def _sync(path: str) -> None:
-    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    fd = os.open(path, os.O_RDONLY)
     try:
         os.fsync(fd)
     finally:

@@ -1,7 +1,7 @@
 """Locks between processes: flock(2) on files that are never replaced.
 
-The kernel ends such a lock when the last descriptor of the opened file is closed. So a process that is killed
-leaves no lock behind, and a child that inherits the descriptor keeps the file locked after its parent's end.
+The kernel releases such a lock when the last descriptor of the open file is closed. So a killed process
+leaves no lock behind, and a child that inherits the descriptor keeps the lock after its parent exits.
 """
 
 import fcntl
@@ -9,8 +9,9 @@ import os
 from collections.abc import Callable
 from time import monotonic, sleep
 
-_POLL_S = (0.001, 0.05)
-"""The first pause between two attempts, and the longest: each pause is twice the one before."""
+# The delay between attempts doubles from the first value up to the second.
+_FIRST_DELAY_S = 0.001
+_MAX_DELAY_S = 0.05
 
 
 def acquire(
@@ -23,54 +24,55 @@ def acquire(
 ) -> int | None:
     """Lock the file at `path` and return its descriptor; None if it stays locked for `timeout_s` seconds.
 
-    Close the descriptor to end the lock, or call `release` if a child may have inherited it. `give_up` gets a
-    descriptor of the file after each failed attempt, and ends the wait by returning True. Raises OSError.
+    To unlock, close the descriptor, or call `release` if a child may have inherited it. After each failed
+    attempt `give_up` is called with the file's descriptor, and can return True to stop waiting. Raises
+    OSError.
     """
     deadline_s = monotonic() + timeout_s
-    pause_s, longest_s = _POLL_S
+    delay_s = _FIRST_DELAY_S
     while True:
         fd = _open(path, flags, mode)
         try:
-            while not _try(fd, fcntl.LOCK_EX):
+            while not _try_lock(fd, fcntl.LOCK_EX):
                 if give_up(fd) or (left_s := deadline_s - monotonic()) <= 0:
                     os.close(fd)
                     return None
-                sleep(min(pause_s, left_s))
-                pause_s = min(pause_s * 2, longest_s)
-            if _is_at(fd, path):
+                sleep(min(delay_s, left_s))
+                delay_s = min(delay_s * 2, _MAX_DELAY_S)
+            if _is_same_file(fd, path):
                 return fd
         except BaseException:
             os.close(fd)
             raise
-        os.close(fd)  # The file was removed or replaced meanwhile: other processes will lock the new one.
+        os.close(fd)  # The file was removed or replaced meanwhile, so lock the new file instead.
 
 
 def release(fd: int) -> None:
-    """End a lock at once, also for children that have inherited the descriptor, and close it."""
+    """Unlock the file, even if children have inherited the descriptor, and close the descriptor."""
     fcntl.flock(fd, fcntl.LOCK_UN)
     os.close(fd)
 
 
 def is_locked(path: str) -> bool:
-    """Whether a process has locked the file; False if there is no such file or this user may not read it.
+    """Return whether a process has locked the file; False if the file is missing or unreadable.
 
-    This takes a shared lock for an instant, so `acquire` should wait a little where others look.
+    This takes a shared lock for an instant, so `acquire` needs a short time-out on files that are probed.
     """
     try:
-        fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK)
+        fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
     except OSError:
         return False
     try:
-        return not _try(fd, fcntl.LOCK_SH)
+        return not _try_lock(fd, fcntl.LOCK_SH)
     finally:
         os.close(fd)
 
 
 def _open(path: str, flags: int, mode: int) -> int:
-    # O_NONBLOCK: if somebody has put a pipe at this path, opening it must not block.
-    flags |= os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK
+    # O_NONBLOCK: if the path is a named pipe, opening it must not block.
+    flags |= os.O_NOFOLLOW | os.O_NONBLOCK
     try:
-        # In folders like /tmp the kernel refuses O_CREAT for others' files (sysctl fs.protected_regular).
+        # In directories like /tmp the kernel refuses O_CREAT on other users' files (fs.protected_regular).
         fd = os.open(path, flags & ~os.O_CREAT)
     except FileNotFoundError:
         if not flags & os.O_CREAT:
@@ -83,7 +85,7 @@ def _open(path: str, flags: int, mode: int) -> int:
     return fd
 
 
-def _try(fd: int, operation: int) -> bool:
+def _try_lock(fd: int, operation: int) -> bool:
     try:
         fcntl.flock(fd, operation | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -91,7 +93,7 @@ def _try(fd: int, operation: int) -> bool:
     return True
 
 
-def _is_at(fd: int, path: str) -> bool:
+def _is_same_file(fd: int, path: str) -> bool:
     try:
         return os.path.samestat(os.fstat(fd), os.stat(path, follow_symlinks=False))
     except FileNotFoundError:

@@ -1,6 +1,6 @@
-"""Tells what a machine lacks when an operation fails for want of memory, files, processes or disk space.
+"""Recognizes errors that mean the machine has run out of memory, file descriptors, processes or disk space.
 
-Such a failure can happen anywhere, even during an import, and is no bug.
+Such an error can occur anywhere, even during an import, and is not a bug.
 """
 
 import errno
@@ -17,7 +17,7 @@ _TASKS = (
     "free memory, or raise the limits: ulimit -u and -v, or TasksMax= and MemoryMax= of the service",
 )
 _DISK = "the disk is full", "free some space"
-_OF_NUMBER = {
+_BY_ERRNO = {
     errno.ENOMEM: _MEMORY,
     errno.EMFILE: _FILES,
     errno.ENFILE: _FILES,
@@ -26,7 +26,7 @@ _OF_NUMBER = {
     errno.EDQUOT: _DISK,
 }
 # Python raises these errors without an errno.
-_OF_TEXT = {
+_BY_MESSAGE = {
     "can't start new thread": _TASKS,
     "Too many open files": _FILES,
     "Cannot allocate memory": _MEMORY,
@@ -35,33 +35,33 @@ _OF_TEXT = {
 
 
 def shortage(error: BaseException) -> Unfit | None:
-    """Return an error that names what was lacking; None if `error` has another reason."""
+    """Return an error that names the exhausted resource, or None if `error` has another cause."""
     found = _MEMORY if isinstance(error, MemoryError) else None
     if isinstance(error, OSError):
-        found = _OF_NUMBER.get(error.errno or 0)
+        found = _BY_ERRNO.get(error.errno or 0)
     elif isinstance(error, RuntimeError | ImportError):
-        found = next((lack for text, lack in _OF_TEXT.items() if text in str(error)), None)
+        found = next((resource for text, resource in _BY_MESSAGE.items() if text in str(error)), None)
     if found is None:
         return None
-    what, hint = found
+    message, hint = found
     name = getattr(error, "filename", None)
-    return Unfit(f"{what}: {name}" if name and found is _DISK else what, hint=hint)
+    return Unfit(f"{message}: {name}" if name and found is _DISK else message, hint=hint)
 
 
 def end_on_shortage() -> None:
-    """Have a shortage in any thread end the process, which its service manager then starts again.
+    """Make the process exit when a thread dies of a shortage, so that its service manager restarts it.
 
-    Without this, a service would go on without one of its parts.
+    Otherwise the service would keep running without that thread.
     """
-    otherwise = threading.excepthook
+    previous_hook = threading.excepthook
 
-    def end(failed: threading.ExceptHookArgs) -> None:
-        lack = None if failed.exc_value is None else shortage(failed.exc_value)
-        if lack is None:
-            otherwise(failed)
+    def excepthook(failed: threading.ExceptHookArgs) -> None:
+        error = None if failed.exc_value is None else shortage(failed.exc_value)
+        if error is None:
+            previous_hook(failed)
             return
         if sys.stderr is not None:
-            os.write(2, f"polity: {lack}\n  {lack.hint}\n".encode())
-        os._exit(lack.exit_code)
+            os.write(2, f"polity: {error}\n  {error.hint}\n".encode())
+        os._exit(error.exit_code)
 
-    threading.excepthook = end
+    threading.excepthook = excepthook

@@ -1,7 +1,7 @@
-"""Signals that ask a process to end, and waiting for them."""
+"""The signals that ask a process to stop, and how services wait for them."""
 
-import _thread
 import os
+import queue
 import signal
 import threading
 from collections.abc import Callable
@@ -12,20 +12,27 @@ _SERVICE_STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 
 def on_stop_signal(stop: Callable[[int], object]) -> None:
-    """Call `stop` with the number of a signal that asks this process to end, in a thread of its own.
+    """Call `stop(number)` in a background thread for each SIGINT and SIGTERM. `stop` must not block.
 
-    Python runs signal handlers in the main thread, between any two instructions. If that thread waits for a
-    `threading.Event`, it may be holding the event's lock, and a handler that sets the event would wait for
-    ever.
+    Python runs signal handlers in the main thread, between any two instructions. The main thread may be
+    holding a lock just then, such as the lock of the `threading.Event` that it waits for, so a handler that
+    sets the event would deadlock. Starting a thread takes locks too, but `SimpleQueue.put` is reentrant.
     """
+    received: queue.SimpleQueue[int] = queue.SimpleQueue()
+
+    def dispatch() -> None:
+        while True:
+            stop(received.get())
+
+    threading.Thread(target=dispatch, name="stop-signals", daemon=True).start()
     for number in _SERVICE_STOP_SIGNALS:
-        signal.signal(number, lambda number, _: _thread.start_new_thread(stop, (number,)) and None)
+        signal.signal(number, lambda number, _: received.put(number))
 
 
 class StopSignal:
-    """Waits for a signal that asks this process to end. `number` is 0 until one arrives.
+    """Waits for SIGINT or SIGTERM. `number` is 0 until a signal arrives.
 
-    A second signal ends the process at once.
+    A second signal makes the process exit immediately.
     """
 
     def __init__(self) -> None:
@@ -40,5 +47,5 @@ class StopSignal:
         self._received.set()
 
     def wait(self, seconds: float) -> bool:
-        """Wait for the signal, at most this long, and return whether it has arrived."""
+        """Wait up to `seconds` for a signal, and return whether a signal has arrived."""
         return self._received.wait(seconds)

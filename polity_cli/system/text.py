@@ -1,10 +1,10 @@
-"""The text of files, as people save them on Linux, Macs and Windows."""
+"""Decodes text files that were saved on Linux, macOS or Windows."""
 
 RICH_TEXT = "it is Rich Text, not plain text"
 
 
 def decoded(data: bytes) -> str:
-    """Return the content of a file in UTF-8 or UTF-16, without byte-order mark, with the line ends of Linux.
+    """Decode UTF-8 or UTF-16, drop the byte-order mark, and convert all line endings to line feeds.
 
     Raises UnicodeDecodeError, also for Rich Text, which editors on Macs save.
     """

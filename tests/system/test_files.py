@@ -1,7 +1,5 @@
 """Durable file writes. The tests of the guard and of the outbox check the order of the steps."""
 
-from __future__ import annotations
-
 import errno
 import os
 

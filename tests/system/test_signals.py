@@ -1,6 +1,4 @@
-"""Signals that ask a process to end."""
-
-from __future__ import annotations
+"""Signals that ask a process to stop."""
 
 import os
 import signal
@@ -10,10 +8,12 @@ import threading
 
 import pytest
 
-from polity_cli.system.signals import ENDING, on_stop_signal
+from polity_cli.system.signals import on_stop_signal
+
+SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 
-@pytest.mark.parametrize("number", ENDING)
+@pytest.mark.parametrize("number", SIGNALS)
 def test_a_signal_can_set_the_event_that_the_main_thread_waits_for(number):
     stopped, received = threading.Event(), []
 
@@ -21,7 +21,7 @@ def test_a_signal_can_set_the_event_that_the_main_thread_waits_for(number):
         received.append(number)
         stopped.set()
 
-    before = {each: signal.getsignal(each) for each in ENDING}
+    before = {each: signal.getsignal(each) for each in SIGNALS}
     on_stop_signal(stop)
     try:
         # `wait` holds this lock for an instant. A handler that sets the event then would wait for ever.

@@ -1,7 +1,5 @@
 """Files mean the same, whichever editor has saved them."""
 
-from __future__ import annotations
-
 import codecs
 import os
 
