@@ -1,1 +1,1 @@
-"""`polity guard`: a resource refuses terms older than the newest it has seen."""
+"""`polity guard`: a resource refuses terms lower than the highest it has seen."""

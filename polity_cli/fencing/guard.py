@@ -1,24 +1,25 @@
 """The guard of a resource: it remembers the highest term it has seen, and refuses lower ones.
 
-A holder that was replaced may not know that yet, so the resource itself has to refuse it. The guard does so
-for everything that commands on the resource's own host can touch. It needs neither a clock nor the network,
-only a state FILE and two files beside it that are locked and never replaced:
+A holder that was replaced may not know it yet, so the resource itself has to refuse the holder. The guard
+protects anything that commands on the resource's own host can touch. It needs no clock and no network, only a
+state FILE and two lock files next to it, which are never replaced:
 
 - FILE.lock is held for the milliseconds in which FILE is read, checked and replaced.
-- FILE.running is held while a command runs. Its content is information for people and for waiting guards. No
-  decision about safety depends on it.
+- FILE.running is held while a command runs. Its content only informs people and waiting guards; safety does
+  not depend on the content.
 
-The guard records a term before it waits for a command that still runs. So a replaced holder starts nothing
-more from then on, even if its last command takes long. The term is checked again when FILE.running is locked,
-just before the command starts, because a higher one may have come meanwhile.
+The guard records a term before it waits for a running command. From then on a replaced holder can start no
+new command, however long its last command takes. A higher term may arrive during the wait, so the guard
+checks the term again once it has locked FILE.running, just before it starts the command.
 
-The guard guarantees this, even if any process is killed or the power fails:
+The guard guarantees the following, even if any process is killed or the power fails:
 
 1. Once a command of term N has started, no command of a lower term starts.
 2. Two commands never run at once, whatever their terms.
 """
 
 import contextlib
+import errno
 import os
 import signal
 from collections.abc import Callable, Sequence
@@ -32,10 +33,10 @@ from polity_cli.fencing import state_file
 from polity_cli.fencing.state_file import GuardState
 from polity_cli.system import files, locks, processes
 
-_LEAST_WAIT_S = 0.2
-"""With --wait 0 too, wait until `polity guard --show` has unlocked FILE.running again."""
+_MIN_WAIT_S = 0.2
+"""Even with --wait 0, wait long enough for `polity guard --show` to unlock FILE.running."""
 _LOCK_TIMEOUT_S = 10.0
-"""FILE.lock is held longer than some milliseconds only if its holder was stopped or the disk hangs."""
+"""FILE.lock is held longer than a few milliseconds only if its holder was stopped or the disk hangs."""
 _LOCK_MODE = 0o660
 """Only the owner and the group may open the lock files, because opening is enough to lock them."""
 _ANNOUNCE_WAIT_S = 0.5
@@ -50,7 +51,7 @@ _FORWARDED = (
     signal.SIGUSR2,
 )
 _RUNNING_BYTES = 64
-"""The fixed length of FILE.running. So a new content needs no room on the disk."""
+"""The fixed length of FILE.running, so that overwriting it needs no free disk space."""
 
 
 class Running(NamedTuple):
@@ -65,7 +66,7 @@ class Running(NamedTuple):
 
 
 def running(state: str) -> Running | None:
-    """The command that runs under the guard, or None if there is none or this user may not read the file."""
+    """Return the command running under the guard; None if there is no command or the file is unreadable."""
     path = _running_path(os.path.realpath(state))
     if locks.is_locked(path):
         with contextlib.suppress(OSError), open(path, "rb") as file:
@@ -76,7 +77,7 @@ def running(state: str) -> Running | None:
 def check(
     state: str, term: int, role: str | None, *, wait_s: float, on_wait: Callable[[str], None]
 ) -> tuple[GuardState | None, GuardState]:
-    """Check and record a term without a command. Returns the state before and after that.
+    """Check and record a term without a command. Returns the old and the new state.
 
     Returns when the term is on the disk and no command of a lower term runs any more. A command of the same
     term may still run. Raises TermRefused; GuardBusy after `wait_s` seconds, with the term recorded;
@@ -100,10 +101,10 @@ def run(
     wait_s: float,
     on_wait: Callable[[str], None],
 ) -> int:
-    """Run a command under the guard. Returns its exit code, or 128 + N if signal N ended it.
+    """Run a command under the guard. Returns its exit code, or 128 + N if signal N killed it.
 
     Call this in the main thread of a process that does nothing else, because it takes over the signals.
-    Raises the errors of `check`, and NotStarted; then the command was not started.
+    Raises the errors of `check`, and NotStarted. After any of these errors the command has not run.
     """
     if os.getpid() == 1:  # the first process of a container gets only the signals that it handles
         for number in _FORWARDED:
@@ -133,7 +134,7 @@ def _real_path(state: str) -> str:
 
 
 def _record(path: str, term: int, role: str | None) -> tuple[GuardState | None, GuardState]:
-    """Check a term under FILE.lock, and make it durable. Returns the state before and after that."""
+    """Check a term under FILE.lock, and make it durable. Returns the old and the new state."""
     if not 1 <= term <= MAX_TERM:
         raise BadInput(f"invalid term {term}", hint=f"terms are whole numbers from 1 to {MAX_TERM}")
     if role is not None:
@@ -150,11 +151,13 @@ def _record(path: str, term: int, role: str | None) -> tuple[GuardState | None, 
         try:
             before = state_file.read(path)
             _check(before, path, term, role)
-            now = GuardState(term, _new_name(role) if before is None or before.role is None else before.role)
+            now = GuardState(
+                term, _stored_name(role) if before is None or before.role is None else before.role
+            )
             if now != before:
                 state_file.write(path, now)
             else:
-                # The guard that wrote it may have been killed before the data was on the disk.
+                # The guard that wrote the file may have been killed before the data was on the disk.
                 files.sync(path)
             return before, now
         finally:
@@ -163,10 +166,10 @@ def _record(path: str, term: int, role: str | None) -> tuple[GuardState | None, 
         raise state_file.explain(error, path) from error
 
 
-def _new_name(role: str | None) -> str | None:
-    """Return the name under which a state file keeps a role. Raises BadInput for one that is mistyped."""
+def _stored_name(role: str | None) -> str | None:
+    """Return the role name to store in a state file. Raises BadInput for a mistyped name."""
     if role is None or role == os.environ.get("POLITY_ROLE"):
-        return role  # `polity run` has set it, so nodes hold the role under this name
+        return role  # set by `polity run`, so the cluster already uses exactly this name
     return composed(check_visible(role, "role name"))
 
 
@@ -185,7 +188,7 @@ def _check(state: GuardState | None, path: str, term: int, role: str | None) -> 
             f"term {term}{of} is refused: {path} has seen term {state.term}",
             term=term,
             highest=state.term,
-            hint=f"the holder of term {term} was replaced and must stop. To see the new one: `polity who "
+            hint=f"the holder of term {term} was replaced and must stop. To see the new holder: `polity who "
             f"{'ROLE' if state.role is None else state.role}` on a node of the cluster",
         )
 
@@ -202,7 +205,7 @@ def _lock_running(
     """Wait until no command runs, and return the descriptor of FILE.running, locked.
 
     Returns None if `may_share_term` and a command of this term runs. Polling cannot starve a higher term:
-    lower terms are refused as soon as the higher one is recorded.
+    lower terms are refused as soon as the higher term is recorded.
     """
     started = monotonic()
     is_announced = False
@@ -223,7 +226,7 @@ def _lock_running(
         return False
 
     try:
-        fd = locks.acquire(_running_path(path), max(wait_s, _LEAST_WAIT_S), mode=_LOCK_MODE, give_up=give_up)
+        fd = locks.acquire(_running_path(path), max(wait_s, _MIN_WAIT_S), mode=_LOCK_MODE, give_up=give_up)
     except OSError as error:
         raise state_file.explain(error, path) from error
     if fd is None and not is_shared():
@@ -247,12 +250,11 @@ def _read_running(fd: int) -> Running:
 
 
 def _write_running(fd: int, text: str) -> None:
-    """Overwrite FILE.running."""
     os.pwrite(fd, text.ljust(_RUNNING_BYTES).encode(), 0)
 
 
 def _replace_running(fd: int, path: str, term: int) -> None:
-    """Replace the term of an earlier command in FILE.running, so that nobody thinks that it still runs."""
+    """Overwrite the earlier command's term in FILE.running, so that no reader thinks it is still running."""
     try:
         _write_running(fd, f"{term}\n")
     except OSError:
@@ -263,31 +265,34 @@ def _replace_running(fd: int, path: str, term: int) -> None:
 
 
 def _run(lock: int, term: int, role: str | None, command: Sequence[str]) -> int:
-    """Start the command, forward signals to it, and wait for its end. Returns the exit code."""
+    """Start the command, forward signals to it, and return its exit code."""
+    if not command[0]:  # posix_spawnp would raise ValueError
+        raise processes.not_started(OSError(errno.ENOENT, os.strerror(errno.ENOENT)), "")
     env = {**os.environ, "POLITY_TERM": str(term)}
     if role is not None:
         env["POLITY_ROLE"] = role
-    # A lock of flock(2) lasts until the last descriptor of the opened file is closed. The command inherits
-    # one, so the lock outlasts a kill -9 of the guard. The guard keeps its own, in case the command closes
-    # all inherited descriptors.
+    # A flock(2) lock lasts until the last descriptor of the open file is closed. The command inherits a
+    # descriptor, so the lock survives a kill -9 of the guard. The guard keeps its own descriptor open, in
+    # case the command closes all inherited descriptors.
     os.set_inheritable(lock, True)
     # Signals that were ignored before, for example by nohup, stay ignored by the command too.
     forwarded = {number for number in _FORWARDED if signal.getsignal(number) is not signal.SIG_IGN}
-    chld = signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if ignored, the exit code would be lost
-    # Signals are blocked from before the start. So each one either ends the guard before the command exists,
-    # or waits to be forwarded.
+    sigchld_handler = signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if ignored, the exit code would be lost
+    # Block the signals before starting the command. Each signal then either kills the guard before the
+    # command exists, or stays pending until the guard forwards it.
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, {*forwarded, signal.SIGCHLD})
     try:
         if signal.sigpending() & forwarded:
-            signal.pthread_sigmask(signal.SIG_SETMASK, mask)  # a pending signal usually ends the process
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)  # a pending signal usually kills the guard
             signal.pthread_sigmask(signal.SIG_BLOCK, {*forwarded, signal.SIGCHLD})
         try:
+            # subprocess cannot restore the signal mask in the child, except by the unsafe preexec_fn.
             process = os.posix_spawnp(
                 command[0],
                 list(command),
                 env,
                 setsigmask=mask,
-                # Python ignores these two, which the command would inherit.
+                # Python ignores these two signals, and the command would inherit that.
                 setsigdef=[signal.SIGPIPE, signal.SIGXFSZ],
             )
         except OSError as error:
@@ -295,19 +300,19 @@ def _run(lock: int, term: int, role: str | None, command: Sequence[str]) -> int:
         with contextlib.suppress(OSError):  # the file has the term already
             _write_running(lock, f"{term} {process}\n")
         code = _await(process, forwarded)
-        # Discard signals that came too late. They would end the guard before it returns the exit code.
+        # Discard signals that came too late. They would kill the guard before it returns the exit code.
         while signal.sigtimedwait(forwarded, 0):
             pass
         return code
     finally:
-        signal.signal(signal.SIGCHLD, signal.SIG_DFL if chld is None else chld)
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL if sigchld_handler is None else sigchld_handler)
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
 
 def _await(process: int, forwarded: set[signal.Signals]) -> int:
-    """Wait for a child, and forward these signals to it, which must be blocked. Returns its exit code."""
+    """Forward signals to the child until it exits, and return its exit code. The signals must be blocked."""
     while True:
-        # This also polls, because SIGCHLD is lost if the kernel gives it to another thread of this process.
+        # Poll as well, because SIGCHLD is lost if the kernel delivers it to another thread of this process.
         received = signal.sigtimedwait({*forwarded, signal.SIGCHLD}, _POLL_CHILD_S)
         if received is None or received.si_signo == signal.SIGCHLD:
             done, status = os.waitpid(process, os.WNOHANG)
@@ -315,7 +320,7 @@ def _await(process: int, forwarded: set[signal.Signals]) -> int:
                 code = os.waitstatus_to_exitcode(status)
                 return code if code >= 0 else 128 - code
         elif received.si_code <= 0:
-            # A process sent this signal. One from the kernel, such as Ctrl-C at a terminal, has reached the
-            # command already, because it is in the same process group.
+            # A process sent this signal. A signal from the kernel, such as Ctrl-C at a terminal, has already
+            # reached the command, which is in the same process group.
             with contextlib.suppress(PermissionError):  # sudo(8) runs as root
                 os.kill(process, received.si_signo)

@@ -21,10 +21,10 @@ from polity_cli.errors import GuardError
 from polity_cli.system import files
 from polity_cli.system.text import decoded
 
-_HEAD = "polity guard "
+_HEADER = "polity guard "
 _VERSION = 1
 _MAX_BYTES = 1024
-"""More than a file with the longest role takes."""
+"""Larger than a state file with the longest role name."""
 
 
 class GuardState(NamedTuple):
@@ -35,7 +35,7 @@ class GuardState(NamedTuple):
 
 
 def read(state: str) -> GuardState | None:
-    """Read a state file. Returns None if it does not exist, because then the guard has seen no term.
+    """Read a state file. Returns None if the file does not exist, which means that no term was seen yet.
 
     Raises GuardError if the file is damaged, was not written by the guard, or cannot be read.
     """
@@ -50,7 +50,7 @@ def read(state: str) -> GuardState | None:
 def _load(path: str) -> bytes | None:
     try:
         # Without O_NONBLOCK this would hang on a pipe, which is refused below.
-        fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
+        fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
     except FileNotFoundError:
         folder = os.path.dirname(path)
         if not os.path.isdir(folder):
@@ -62,7 +62,8 @@ def _load(path: str) -> bytes | None:
     try:
         if not stat.S_ISREG(os.fstat(fd).st_mode):
             raise GuardError(
-                f"{path} is not a regular file", hint="name one with --state; it need not exist yet"
+                f"{path} is not a regular file",
+                hint="name a regular file with --state; it need not exist yet",
             )
         return os.read(fd, _MAX_BYTES + 1)
     finally:
@@ -70,7 +71,7 @@ def _load(path: str) -> bytes | None:
 
 
 def _encode(state: GuardState) -> bytes:
-    lines = [f"{_HEAD}{_VERSION}", f"term {state.term}"]
+    lines = [f"{_HEADER}{_VERSION}", f"term {state.term}"]
     if state.role is not None:
         lines.append(f"role {state.role}")
     body = "".join(f"{line}\n" for line in lines).encode()
@@ -79,10 +80,10 @@ def _encode(state: GuardState) -> bytes:
 
 def _parse(data: bytes) -> GuardState | None:
     """Return the state if `_encode` would write exactly these bytes, else None."""
-    head, *lines = data.decode("utf-8", "replace").split("\n")
+    header, *lines = data.decode("utf-8", "replace").split("\n")
     fields = dict(line.split(" ", 1) for line in lines if " " in line)
     number = fields.get("term", "")
-    if head == f"{_HEAD}{_VERSION}" and len(number) < 20 and number.isascii() and number.isdigit():
+    if header == f"{_HEADER}{_VERSION}" and len(number) < 20 and number.isascii() and number.isdigit():
         state = GuardState(int(number), fields.get("role"))
         if 1 <= state.term <= MAX_TERM and _encode(state) == data:
             return state
@@ -92,8 +93,8 @@ def _parse(data: bytes) -> GuardState | None:
 def _decode(data: bytes, path: str) -> GuardState:
     """Parse a state file. Raises GuardError, which names the reason.
 
-    An editor may have saved the file with other line ends, without the last one, or in another encoding. The
-    sum still proves the content.
+    An editor may have saved the file with other line endings, without the final newline, or in another
+    encoding. The checksum still verifies the content.
     """
     state = _parse(data)
     if state is None:
@@ -103,32 +104,32 @@ def _decode(data: bytes, path: str) -> GuardState:
     if state is not None:
         return state
     text = data.decode("utf-8", "replace")
-    head = text.partition("\n")[0]
-    version = head.removeprefix(_HEAD)
-    if head.startswith(_HEAD) and version.isdecimal() and int(version[:9]) > _VERSION:
+    header = text.partition("\n")[0]
+    version = header.removeprefix(_HEADER)
+    if header.startswith(_HEADER) and version.isdecimal() and int(version[:9]) > _VERSION:
         raise GuardError(
             f"{path} has version {version}, and this polity reads only up to version {_VERSION}",
             hint="install the newer polity that wrote the file; do not change the file",
         )
-    what = "was not written by polity guard"
+    problem = "was not written by polity guard"
     if not data:
-        what = "is empty"
-    elif text.startswith(_HEAD):
-        what = "is damaged"
+        problem = "is empty"
+    elif text.startswith(_HEADER):
+        problem = "is damaged"
     raise GuardError(
-        f"{path} {what}, so the highest term is not known",
+        f"{path} {problem}, so the highest term is not known",
         hint="if the file is not the guard's, name another one. Otherwise move it away, and record the "
         f"current term, which `polity who` shows: polity guard --state {path} --term N",
     )
 
 
 def write(path: str, state: GuardState) -> None:
-    """Replace the state file. After a crash either the old or the new one exists. Raises OSError."""
+    """Replace the state file. After a crash either the old or the new file exists. Raises OSError."""
     files.replace(path, _encode(state), 0o666)
 
 
 def explain(error: OSError, path: str) -> GuardError:
-    """The error for the operator if a state file, or a lock beside it, cannot be used."""
+    """Return the error to report when a state file or one of its lock files cannot be used."""
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
         return GuardError(
             f"{path} cannot be written: the disk is full",

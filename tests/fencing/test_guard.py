@@ -1,7 +1,5 @@
 """The guard refuses lower terms, and never runs two commands at once."""
 
-from __future__ import annotations
-
 import errno
 import os
 import pty
@@ -122,9 +120,9 @@ def test_after_a_timeout_the_higher_term_stays_recorded(place: Place) -> None:
     assert "Term 9 is recorded" in hint
     assert first.poll() is None
     # The refusal comes at once, not after a wait.
-    begun = time.monotonic()
+    started_s = time.monotonic()
     assert place.run(7, "touch", str(place.log)).returncode == 3
-    assert time.monotonic() - begun < 20
+    assert time.monotonic() - started_s < 20
     assert not place.log.exists()
     assert json_of(place.run(9, options=("--json", "--wait", "0")))["outcome"] == "busy"
 
@@ -168,14 +166,14 @@ def test_the_term_of_an_earlier_command_misleads_nobody(
     guard.run(str(place.state), 13, None, ["true"], wait_s=0, on_wait=ignore)
     place.state.unlink()
     real = guard._record
-    looked: list[int] = []
+    recorded: list[int] = []
 
     def record(path: str, term: int, role: str | None) -> Any:
-        if len(looked) == 1:  # the command of term 1 has the lock, and is about to be checked again
-            looked.append(0)
+        if len(recorded) == 1:  # the command of term 1 has the lock, and is about to be checked again
+            recorded.append(0)
             with pytest.raises(GuardBusy, match=r"^a command of term 1 still runs"):
                 guard.check(path, 3, None, wait_s=0, on_wait=ignore)
-        looked.append(term)
+        recorded.append(term)
         return real(path, term, role)
 
     monkeypatch.setattr(guard, "_record", record)
@@ -256,9 +254,9 @@ def test_background_processes_of_a_command_keep_the_lock(place: Place) -> None:
 
 
 def test_commands_of_many_guards_run_in_the_order_of_their_terms(place: Place) -> None:
-    """Thirty guards start at once. Each command appends a line when it begins and when it ends."""
-    drawn = random.Random(7)
-    terms = [drawn.randint(1, 12) for _ in range(30)]
+    """Thirty guards start at once. Each command appends a line when it starts and when it exits."""
+    rng = random.Random(7)
+    terms = [rng.randint(1, 12) for _ in range(30)]
     script = 'echo "begin $POLITY_TERM" >> "$0"; sleep 0.05; echo "end $POLITY_TERM" >> "$0"'
     started = [
         (term, place.start(term, "sh", "-c", script, str(place.log), options=("--wait", "100")))
@@ -266,12 +264,12 @@ def test_commands_of_many_guards_run_in_the_order_of_their_terms(place: Place) -
     ]
     codes = [(term, one.wait(120)) for term, one in started]
     events = [line.split() for line in place.log.read_text().splitlines()]
-    begun = [int(term) for word, term in events if word == "begin"]
-    assert begun == sorted(begun)
-    assert [word for word, _ in events] == ["begin", "end"] * len(begun)
-    assert sorted(begun) == sorted(term for term, code in codes if code == 0)
+    started_terms = [int(term) for word, term in events if word == "begin"]
+    assert started_terms == sorted(started_terms)
+    assert [word for word, _ in events] == ["begin", "end"] * len(started_terms)
+    assert sorted(started_terms) == sorted(term for term, code in codes if code == 0)
     assert {code for _, code in codes} <= {0, 3}
-    assert max(terms) in begun
+    assert max(terms) in started_terms
     assert place.seen() == max(terms)
 
 
@@ -359,6 +357,12 @@ def test_a_failed_start_has_the_exit_code_of_env(place: Place) -> None:
         assert done.stderr.startswith(f"polity: '{command}' cannot be started: ")
     # The failed start does not leave the resource locked.
     assert place.run(7, "true", options=("--wait", "0")).returncode == 0
+
+
+def test_an_empty_command_name_is_not_found(place: Place) -> None:
+    """As in `polity guard -- "$UNSET"`."""
+    done = place.run(7, "")
+    assert (done.returncode, done.stderr.startswith("polity: '' cannot be started: ")) == (127, True)
 
 
 def test_a_lack_of_processes_exits_with_125(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,7 +1,5 @@
 """The guard never forgets a term, although processes are killed and disks fail."""
 
-from __future__ import annotations
-
 import codecs
 import errno
 import os

@@ -1,7 +1,5 @@
 """The names and signatures that the library of an earlier version documented."""
 
-from __future__ import annotations
-
 import inspect
 import json
 from importlib import import_module

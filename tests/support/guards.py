@@ -1,7 +1,5 @@
 """A guard with its own state file, and the processes that run under it."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -36,8 +34,15 @@ class Place:
         self._started: list[subprocess.Popen[str]] = []
 
     def words(self, term: int | None, *command: str, options: tuple[str, ...] = ()) -> list[str]:
-        said = [] if term is None else ["--term", str(term)]
-        return [*POLITY, "--state", str(self.state), *said, *options, *(("--", *command) if command else ())]
+        term_option = [] if term is None else ["--term", str(term)]
+        return [
+            *POLITY,
+            "--state",
+            str(self.state),
+            *term_option,
+            *options,
+            *(("--", *command) if command else ()),
+        ]
 
     def run(
         self, term: int | None, *command: str, options: tuple[str, ...] = (), **env: str
@@ -91,8 +96,8 @@ class Place:
         return False
 
     def seen(self) -> int:
-        memory = state_file.read(str(self.state))
-        return 0 if memory is None else memory.term
+        state = state_file.read(str(self.state))
+        return 0 if state is None else state.term
 
     def close(self) -> None:
         found = guard.running(str(self.state))
@@ -122,8 +127,8 @@ def json_of(done: subprocess.CompletedProcess[str]) -> dict[str, Any]:
 
 @pytest.fixture
 def place(tmp_path: Path) -> Iterator[Place]:
-    made = Place(tmp_path)
+    place = Place(tmp_path)
     try:
-        yield made
+        yield place
     finally:
-        made.close()
+        place.close()
