@@ -5,7 +5,7 @@
         cluster["n1"].kill()
         cluster.wait_converged()
 
-They need Linux, which has all of 127.0.0.0/8 and abstract sockets.
+Local clusters need Linux, which routes all of 127.0.0.0/8 to loopback and has abstract sockets.
 """
 
 from polity_cli.devcluster.cluster import DevCluster

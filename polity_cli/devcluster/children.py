@@ -1,21 +1,21 @@
-"""Child processes that end with their parent, also after an exception, Ctrl-C, SIGTERM or kill -9.
+"""Child processes that die with their parent, even after an exception, Ctrl-C, SIGTERM or kill -9.
 
-A killed parent cannot clean up, so a second process does: the reaper, a shell script of a few lines. It reads
-from a pipe whose writing end only the parent has. The parent writes its list of children to that pipe. When
-the parent ends, for whatever reason, the pipe closes, and the reaper kills the children in the last list.
-Three details make this complete:
+A killed parent cannot clean up, so a second process does: the reaper, a short shell script. The parent writes
+its current list of children to the reaper through a pipe, and holds the pipe's only write end. When the
+parent exits, for whatever reason, the pipe closes and the reaper kills the children in the last list. Three
+details close the remaining gaps:
 
 - Each child waits for a line from the parent before it starts its program. The parent sends that line only
   after it has sent the new list to the reaper. If the parent is killed in between, the child sees its pipe
   close and exits.
-- The list has process groups, so that programs started by a child end too: Serf starts event handlers.
-  SIGKILL also ends processes that are stopped. Every child has a session of its own, so Ctrl-C in the
-  terminal reaches only the parent, which then ends its children in its own order.
-- The parent checks children without reaping them (`waitid` with WNOWAIT). The kernel gives the number of a
-  process to another one only after it was reaped, so no other process is ever killed.
+- The list names process groups, so the programs that a child starts, such as Serf's event handlers, are
+  killed too. SIGKILL also kills stopped processes. Every child has its own session, so Ctrl-C in the terminal
+  reaches only the parent, which then stops its children in its own order.
+- The parent polls children without reaping them (`waitid` with WNOWAIT). The kernel reuses a process ID only
+  after the process was reaped, so no unrelated process is ever killed.
 
 Linux can also signal a child when its parent dies (PR_SET_PDEATHSIG). But it does so when the *thread* that
-started the child ends, and only the child itself gets the signal.
+started the child exits, and only the child itself gets the signal.
 """
 
 import contextlib
@@ -41,10 +41,10 @@ while read -r line; do groups=$line; done
 
 
 class Children:
-    """Starts child processes and ends them. Methods may be called from any thread.
+    """Starts and kills child processes. Thread-safe.
 
-    `cleanup` is a folder that is removed after the last child has ended; it need not exist yet. `held` are
-    descriptors that stay open until then.
+    The folder `cleanup` is removed after the last child has exited; it need not exist yet. The descriptors in
+    `held` stay open until then.
     """
 
     def __init__(self, *, cleanup: Path | None = None, held: Sequence[int] = ()) -> None:
@@ -60,6 +60,11 @@ class Children:
             cwd="/",
             text=True,
         )
+
+    @property
+    def pid(self) -> int:
+        """The process ID of the reaper."""
+        return self._reaper.pid
 
     def spawn(
         self,
@@ -110,7 +115,7 @@ class Children:
             self._update_reaper()
 
     def close(self) -> None:
-        """End all children, then the reaper, which removes the `cleanup` folder. May be called twice."""
+        """Kill all children and stop the reaper, which removes the `cleanup` folder. Idempotent."""
         if self._reaper.returncode is not None:
             return
         try:
@@ -128,7 +133,7 @@ class Children:
 
 
 def alive(child: subprocess.Popen[str]) -> bool:
-    """Whether the child still exists, running or stopped. Does not reap it."""
+    """Return whether the child still exists, running or stopped. Does not reap it."""
     if child.returncode is not None:
         return False
     try:
@@ -138,14 +143,14 @@ def alive(child: subprocess.Popen[str]) -> bool:
 
 
 def signal_group(child: subprocess.Popen[str], number: signal.Signals) -> None:
-    """Signal the child and the processes it started. Does nothing after it was reaped."""
+    """Signal the child and the processes it started. Does nothing once the child was reaped."""
     if child.returncode is None:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(child.pid, number)
 
 
 def stop_group(child: subprocess.Popen[str]) -> None:
-    """Send SIGSTOP to the child and the processes it started, and wait until the child stops or ends."""
+    """Send SIGSTOP to the child and the processes it started, and wait until the child stops or exits."""
     signal_group(child, signal.SIGSTOP)
     if child.returncode is None:
         os.waitid(os.P_PID, child.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)

@@ -1,4 +1,4 @@
-"""A local cluster: nodes with a folder each, on a loopback network of their own."""
+"""A local cluster: Serf nodes on their own loopback network, each with its own folder."""
 
 import contextlib
 import random
@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 
 from polity_cli.devcluster.children import Children
 from polity_cli.devcluster.loopback import MAX_NODES, LoopbackNetwork, claim_network
@@ -24,17 +24,17 @@ T = TypeVar("T")
 _ATTEMPTS = 3
 _GOSSIP_TICK_S = 0.2
 _JOIN_AGAIN_S = 5.0
-# How many nodes a new one joins. One is enough unless it dies at that moment.
+# How many nodes a new node joins. One seed is enough, unless that seed dies at the same moment.
 _SEEDS = 3
 
 
 class DevCluster:
-    """A cluster of `size` nodes, named `name_prefix` and a number from 1. They run inside a `with`.
+    """A cluster of `size` nodes, named `name_prefix` plus a number from 1. A `with` block runs them.
 
-    Without `folder`, the nodes use a temporary folder, which is removed at the end. A given folder stays:
-    nodes that start there again keep their ledgers. For the other arguments see `Settings`.
+    Without `folder`, the nodes use a temporary folder, which is removed at the end. A given folder is
+    kept, so nodes that start there again keep their ledgers. For the other arguments see `Settings`.
 
-    All processes end with the process that started them, however it ends (see `children.py`).
+    All processes die with the process that started them, even if it is killed (see `children.py`).
     """
 
     def __init__(
@@ -72,7 +72,7 @@ class DevCluster:
         self._network: LoopbackNetwork | None = None
         self._children: Children | None = None
 
-    def __enter__(self) -> "DevCluster":
+    def __enter__(self) -> Self:
         self.start()
         return self
 
@@ -82,7 +82,7 @@ class DevCluster:
         self.stop()
 
     def __getitem__(self, name: str) -> DevNode:
-        """The node with this name. Raises KeyError."""
+        """Return the node with this name. Raises KeyError."""
         for node in self.nodes:
             if node.name == name:
                 return node
@@ -103,8 +103,8 @@ class DevCluster:
     def start(self, *, timeout_s: float = 30) -> None:
         """Start all nodes and wait until each sees all others alive.
 
-        Raises Unfit if Serf is missing or an agent dies, with the end of its log, and SerfTimeout after
-        `timeout_s` seconds. In both cases all processes are ended first.
+        Raises Unfit if Serf is missing or an agent dies (the error quotes its log), and SerfTimeout after
+        `timeout_s` seconds. In both cases all processes are killed first.
         """
         if self._children is not None:
             raise RuntimeError("the cluster is started already")
@@ -112,7 +112,7 @@ class DevCluster:
             try:
                 self._start(timeout_s)
             except PortTaken:
-                # Another program took a port after the check and before Serf.
+                # Another program took a port between our check and the start of Serf.
                 self.stop()
                 if attempt == _ATTEMPTS:
                     raise
@@ -123,7 +123,7 @@ class DevCluster:
                 return
 
     def stop(self) -> None:
-        """Kill all nodes and remove the temporary folder. May be called twice."""
+        """Kill all nodes and remove the temporary folder. Idempotent."""
         children, self._children = self._children, None
         network, self._network = self._network, None
         self._folder = None
@@ -133,14 +133,14 @@ class DevCluster:
             network.release()
 
     def add_node(self, *, voters: Voters | None = None) -> DevNode:
-        """Start another node and join it. The other nodes see it after some gossip: see `wait_converged`."""
+        """Start a new node and join it to the cluster. `wait_converged` waits until all nodes see it."""
         settings = self.settings if voters is None else replace(self.settings, voters=voters)
         node = self._add(settings)
         node.start()
         return node
 
     def heal(self, *, timeout_s: float = 30) -> None:
-        """Resume paused nodes, start those that are down, and wait until all nodes see each other."""
+        """Resume paused nodes, restart dead nodes, and wait until all nodes see each other."""
         for node in self.nodes:
             node.resume()
         for node in self.nodes:
@@ -148,14 +148,14 @@ class DevCluster:
         self.wait_converged(timeout_s=timeout_s)
 
     def wait_for(self, predicate: Callable[[], T], timeout_s: float, what: str) -> T:
-        """Call the function `wait_for`."""
+        """Poll `predicate` until it returns a true value, like the function `wait_for`."""
         return wait_for(predicate, timeout_s, what)
 
     def wait_converged(self, *, timeout_s: float = 30) -> None:
         """Wait until every running agent sees exactly the running nodes alive. Raises SerfTimeout.
 
-        Serf takes 5 to 7 seconds to call a killed or paused node failed. It repairs a lost join only after
-        half a minute, so agents that miss a node join it again.
+        Serf takes 5 to 7 seconds to mark a killed or paused node as failed. It repairs a lost join only after
+        half a minute, so this method makes an agent rejoin any node that the agent does not see.
         """
         join_at_s = time.monotonic() + _JOIN_AGAIN_S
 
@@ -239,7 +239,7 @@ class DevCluster:
 
 
 def _alive_for(node: DevNode) -> set[str] | None:
-    """The names of the nodes that this node sees alive; None if it does not answer."""
+    """Return the names of the nodes that this node sees alive, or None if its agent does not answer."""
     with contextlib.suppress(SerfError):
         return {name for name, status in node.members().items() if status == "alive"}
     return None

@@ -4,22 +4,21 @@ Linux answers for all of 127.0.0.0/8. Each cluster claims a /24 network, and eac
 there: n1 is 127.77.1.1, n2 is 127.77.1.2. So all nodes can use Serf's standard ports.
 
 A claim is an abstract Unix socket named after the network. Only one process can bind that name, and a child
-that inherits the socket keeps it bound. The kernel frees the name when the last of these processes ends, and
+that inherits the socket keeps it bound. The kernel frees the name when the last of these processes exits, and
 leaves no file behind. Names are separate for each network namespace, as loopback addresses are.
 
-Claims keep only clusters apart. Other programs may listen on a port on *all* addresses, as a Serf agent does
-by default, so the ports of a network are tried before it is used.
+A claim only keeps out other local clusters. Another program may listen on a port on *all* addresses, as a
+Serf agent does by default, so a network's ports are probed before the network is used.
 """
 
 import itertools
 import socket
-from collections.abc import Iterator
 from dataclasses import dataclass
 
 from polity_cli.errors import Unfit
 
 MAX_NODES = 250
-"""The most nodes in one network."""
+"""The maximum number of nodes in one network."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +34,7 @@ PORTS = (STANDARD, Ports(17946, 17373), Ports(27946, 27373))
 
 
 class LoopbackNetwork:
-    """A claimed network. It is free again after `release`, or when all processes with `fileno` have ended."""
+    """A claimed network. The claim lasts until `release`, or until all holders of `fileno` have exited."""
 
     def __init__(self, second: int, third: int, ports: Ports, claim: socket.socket) -> None:
         self.ports = ports
@@ -44,13 +43,13 @@ class LoopbackNetwork:
         self._claim = claim
 
     def address(self, index: int) -> str:
-        """The address of a node; the first node has index 1."""
+        """Return the address of a node; the first node has index 1."""
         if not 1 <= index <= MAX_NODES:
             raise ValueError(f"{self.network} has addresses for nodes 1 to {MAX_NODES}, not for {index}")
         return f"{self._prefix}.{index}"
 
     def fileno(self) -> int:
-        """The descriptor of the claim. A child that inherits it keeps the network claimed."""
+        """Return the descriptor of the claim. A child that inherits it keeps the network claimed."""
         return self._claim.fileno()
 
     def release(self) -> None:
@@ -58,8 +57,9 @@ class LoopbackNetwork:
 
 
 def claim_network(size: int) -> LoopbackNetwork:
-    """Claim a network in which the ports of nodes 1 to `size` are free. Raises Unfit if there is none."""
-    for second, third in _networks():
+    """Claim a network in which the ports of nodes 1 to `size` are free. Raises Unfit if none is free."""
+    # The order is fixed, so that a lone cluster always gets the same addresses.
+    for second, third in itertools.product(range(77, 81), range(1, 255)):
         claim = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         try:
             claim.bind(f"\0polity-devcluster-127.{second}.{third}")
@@ -78,11 +78,6 @@ def claim_network(size: int) -> LoopbackNetwork:
     )
 
 
-def _networks() -> Iterator[tuple[int, int]]:
-    """Second and third octets in a fixed order, so that a single cluster always has the same addresses."""
-    return itertools.product(range(77, 81), range(1, 255))
-
-
 def _is_free(address: str, ports: Ports) -> bool:
     needed = (
         (socket.SOCK_STREAM, ports.gossip),
@@ -95,7 +90,7 @@ def _is_free(address: str, ports: Ports) -> bool:
 def _can_bind(kind: socket.SocketKind, address: str, port: int) -> bool:
     with socket.socket(socket.AF_INET, kind) as probe:
         if kind == socket.SOCK_STREAM:
-            # Serf sets this too. Closing connections of an earlier cluster then do not matter.
+            # Serf sets this option too, so an earlier cluster's lingering connections do not block the port.
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             probe.bind((address, port))

@@ -1,7 +1,7 @@
 """A node of a local cluster: a real `serf agent` and its voter.
 
 A node's folder has `serf.json`, `serf.snapshot`, `serf.log`, `voter.log` and `state`, polity's state
-directory. With the snapshot, Serf's logical clocks do not fall back when the agent restarts.
+directory. With the snapshot, Serf's logical clocks do not go backwards when the agent restarts.
 """
 
 import contextlib
@@ -30,7 +30,11 @@ class PortTaken(Unfit):
 
 
 class DevNode:
-    """A node of a `DevCluster`, which creates it. `peers` returns the gossip addresses to join."""
+    """A node of a `DevCluster`, which creates it.
+
+    `children` starts the node's processes; `guard` is the former name of that argument. `peers` returns the
+    gossip addresses to join.
+    """
 
     def __init__(
         self,
@@ -40,9 +44,13 @@ class DevNode:
         rpc_addr: str,
         folder: Path,
         settings: Settings,
-        children: Children,
+        children: Children | None = None,
+        guard: Children | None = None,
         peers: "Callable[[DevNode], Sequence[str]]",
     ) -> None:
+        children = children or guard
+        if children is None:
+            raise TypeError("DevNode() needs the keyword argument 'children' or 'guard'")
         self.name = name
         self.bind_addr = bind_addr
         self.rpc_addr = rpc_addr
@@ -82,16 +90,16 @@ class DevNode:
 
     @property
     def serf_pid(self) -> int | None:
-        """The process id of the Serf agent; None if it does not exist."""
+        """The process ID of the Serf agent; None if there is no such process."""
         return self._serf.pid if self._serf is not None and alive(self._serf) else None
 
     @property
     def voter_pid(self) -> int | None:
-        """The process id of `polity agent`; None if it does not exist."""
+        """The process ID of `polity agent`; None if there is no such process."""
         return self._voter.pid if self._voter is not None and alive(self._voter) else None
 
     def members(self) -> dict[str, str]:
-        """The status of each node as this node sees it: alive, failed, leaving or left.
+        """Return the status of each node as this node sees it: alive, failed, leaving or left.
 
         Raises SerfError if the agent does not answer.
         """
@@ -99,7 +107,7 @@ class DevNode:
             return {member.name: member.status for member in serf.members()}
 
     def serf(self, *, timeout_s: float = 10) -> SerfClient:
-        """A client for the agent's RPC, which `with` connects. `timeout_s` limits each call."""
+        """Return an RPC client for the agent, to use in a `with` block. `timeout_s` limits each call."""
         return SerfClient(
             self.rpc_addr,
             auth_key=self.settings.rpc_auth,
@@ -110,11 +118,11 @@ class DevNode:
     # Starting
 
     def start(self, *, timeout_s: float = 10) -> None:
-        """Start the agent and the voter unless they run, and join the running nodes.
+        """Start the agent and the voter unless they are running, and join the running nodes.
 
-        Returns when the agent answers and has joined. The other nodes see it after some gossip: see
-        `wait_converged`. Raises Unfit if the agent dies, with the end of its log, and SerfTimeout if it does
-        not answer.
+        Returns when the agent answers and has joined. The other nodes learn of it by gossip: see
+        `wait_converged`. Raises Unfit if the agent dies (the error quotes its log), and SerfTimeout if the
+        agent does not answer.
         """
         if self.serf_pid is None:
             self.spawn_serf()
@@ -127,7 +135,7 @@ class DevNode:
     def spawn_serf(self) -> None:
         """Start the agent's process without waiting for it."""
         if self._serf is not None:
-            self._end(self._serf)
+            self._kill(self._serf)
         self._log_start = self.serf_log.stat().st_size if self.serf_log.exists() else 0
         self._serf = self._spawn(["serf", "agent", f"-config-file={self._config}"], self.serf_log)
 
@@ -141,10 +149,10 @@ class DevNode:
         )
 
     def start_voter(self) -> None:
-        """Start `polity agent`, if it is this node's voter and does not run."""
+        """Start `polity agent`, if it is this node's voter and is not running."""
         if self.settings.voters == "agent" and self.voter_pid is None:
             if self._voter is not None:
-                self._end(self._voter)
+                self._kill(self._voter)
             self._voter = self._spawn(self.settings.agent_command, self.voter_log)
 
     def join(self, peers: Sequence[str], *, timeout_s: float = 15) -> None:
@@ -152,32 +160,29 @@ class DevNode:
         with self.serf(timeout_s=timeout_s) as serf:
             serf.join(peers)
 
-    # Ending
+    # Stopping
 
     def kill(self) -> None:
-        """Kill the agent, the voter and all processes they started with SIGKILL, and wait for their end."""
-        self._end(*self._processes())
+        """Kill the agent, the voter and all processes they started with SIGKILL, and wait for them."""
+        self._kill(*self._processes())
 
     def kill_serf(self) -> None:
         """Kill the agent and its event handlers with SIGKILL, but not `polity agent`."""
-        self._end(*filter(None, [self._serf]))
+        self._kill(*filter(None, [self._serf]))
 
     def kill_voter(self) -> None:
         """Kill `polity agent` with SIGKILL, but not the Serf agent."""
-        self._end(*filter(None, [self._voter]))
+        self._kill(*filter(None, [self._voter]))
 
     def terminate(self, *, timeout_s: float = 5) -> None:
-        """End the voter, then the agent, by SIGTERM. The agent does not leave: other nodes see it fail."""
-        self._ask_to_end(self._voter, signal.SIGTERM, timeout_s)
-        self._ask_to_end(self._serf, signal.SIGTERM, timeout_s)
+        """Stop the voter, then the agent, with SIGTERM. The agent does not leave, so peers see it fail."""
+        self._stop(self._voter, signal.SIGTERM, timeout_s)
+        self._stop(self._serf, signal.SIGTERM, timeout_s)
 
     def leave(self, *, timeout_s: float = 10) -> None:
-        """End the agent by SIGINT, as Debian's unit does.
-
-        It leaves the cluster, and the other nodes see that.
-        """
-        self._ask_to_end(self._voter, signal.SIGTERM, timeout_s)
-        self._ask_to_end(self._serf, signal.SIGINT, timeout_s)
+        """Stop the agent with SIGINT, as Debian's unit does. Its peers see it leave the cluster."""
+        self._stop(self._voter, signal.SIGTERM, timeout_s)
+        self._stop(self._serf, signal.SIGINT, timeout_s)
 
     def restart(self) -> None:
         """Kill the node and start it again."""
@@ -185,15 +190,15 @@ class DevNode:
         self.start()
 
     def pause(self) -> None:
-        """Stop the agent, its event handlers and the voter with SIGSTOP, and wait until they have stopped."""
+        """Pause the agent, its event handlers and the voter with SIGSTOP, and wait until they are paused."""
         self._pause(*self._processes())
 
     def pause_serf(self) -> None:
-        """Stop the agent and its event handlers with SIGSTOP."""
+        """Pause the agent and its event handlers with SIGSTOP."""
         self._pause(*filter(None, [self._serf]))
 
     def pause_voter(self) -> None:
-        """Stop `polity agent` with SIGSTOP."""
+        """Pause `polity agent` with SIGSTOP."""
         self._pause(*filter(None, [self._voter]))
 
     def resume(self) -> None:
@@ -217,7 +222,7 @@ class DevNode:
     def popen(self, *args: str) -> Iterator[subprocess.Popen[str]]:
         """Start `polity ARGS` on this node, with pipes for stdout and stderr.
 
-        The end of the `with` kills it.
+        Leaving the `with` block kills the command.
         """
         argv = [sys.executable, "-m", "polity_cli", *args]
         command = self._children.spawn(argv, env=self.env, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
@@ -227,7 +232,7 @@ class DevNode:
             self._children.end(command)
 
     def log_tail(self, lines: int = 15) -> str:
-        """The last lines of the agent's log since its last start."""
+        """Return the last lines of the agent's log since its last start."""
         try:
             log = self.serf_log.read_bytes()[self._log_start :]
         except FileNotFoundError:
@@ -257,7 +262,7 @@ class DevNode:
     def _processes(self) -> list[subprocess.Popen[str]]:
         return [process for process in (self._voter, self._serf) if process is not None]
 
-    def _end(self, *processes: subprocess.Popen[str]) -> None:
+    def _kill(self, *processes: subprocess.Popen[str]) -> None:
         self._children.end(*processes)
         self._paused.difference_update(process.pid for process in processes)
 
@@ -266,15 +271,13 @@ class DevNode:
             stop_group(process)
             self._paused.add(process.pid)
 
-    def _ask_to_end(
-        self, process: subprocess.Popen[str] | None, number: signal.Signals, timeout_s: float
-    ) -> None:
+    def _stop(self, process: subprocess.Popen[str] | None, number: signal.Signals, timeout_s: float) -> None:
         if process is None or not alive(process):
             return
-        # Its event handlers get no signal. A paused process must continue to handle the signal.
+        # Signal only the process, not its event handlers. A paused process needs SIGCONT to react.
         os.kill(process.pid, number)
         signal_group(process, signal.SIGCONT)
         try:
-            wait_for(lambda: not alive(process), timeout_s, f"process {process.pid} of {self.name} to end")
+            wait_for(lambda: not alive(process), timeout_s, f"process {process.pid} of {self.name} to exit")
         finally:
-            self._end(process)
+            self._kill(process)

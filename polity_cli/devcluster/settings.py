@@ -33,7 +33,7 @@ class Settings:
     env: Mapping[str, str] = field(default_factory=dict)
 
     def agent_config(self, name: str, *, bind_addr: str, rpc_addr: str, snapshot: Path) -> dict[str, Any]:
-        """The JSON object for `serf agent -config-file`.
+        """Return the JSON object for `serf agent -config-file`.
 
         Raises Unfit if polity-hook is needed but missing.
         """
@@ -54,13 +54,13 @@ class Settings:
         return config | dict(self.serf_config)
 
     def environment(self, *, rpc_addr: str, state_dir: Path) -> dict[str, str]:
-        """The environment in which commands, hook and agent use this node.
+        """Return the environment in which commands, hook and agent use this node.
 
-        Variables of Serf and polity are not inherited, so a developer's own settings change no test.
+        Variables of Serf and polity are not inherited, so a developer's own settings do not affect tests.
         """
         inherited = {k: v for k, v in os.environ.items() if not k.startswith(("SERF_", "POLITY_"))}
         scripts = str(Path(sys.executable).parent)
-        mine = {
+        node_variables = {
             "PATH": os.pathsep.join([scripts, inherited.get("PATH", os.defpath)]),
             "SERF_RPC_ADDR": rpc_addr,
             "POLITY_STATE_DIR": str(state_dir),
@@ -70,8 +70,8 @@ class Settings:
             "POLITY_TEND": "0",
         }
         if self.rpc_auth is not None:
-            mine["SERF_RPC_AUTH"] = self.rpc_auth
-        return inherited | mine | dict(self.env)
+            node_variables["SERF_RPC_AUTH"] = self.rpc_auth
+        return inherited | node_variables | dict(self.env)
 
 
 def _installed_hook() -> str:

@@ -8,8 +8,8 @@ from polity_cli.errors import SerfTimeout
 
 T = TypeVar("T")
 
-# Poll often at first, later after another twentieth of the time waited so far. Serf takes seconds to call a
-# node failed, and each poll costs the agents something.
+# Poll quickly at first, then sleep for a twentieth of the time waited so far. Serf takes seconds to mark a
+# node as failed, and each poll is work for the agents.
 _SHORTEST_S = 0.01
 _LONGEST_S = 0.1
 _FRACTION = 0.05
@@ -20,8 +20,8 @@ def wait_for(
 ) -> T:
     """Call `predicate`, at least once, until it returns a true value, and return that value.
 
-    Raises SerfTimeout after `timeout_s` seconds; its text names `what` and the state that `seen` returns.
-    Exceptions of `predicate` end the wait.
+    Raises SerfTimeout after `timeout_s` seconds; the message includes `what` and the result of `seen`.
+    Exceptions from `predicate` propagate.
     """
     started = time.monotonic()
     deadline = started + timeout_s

@@ -1,7 +1,5 @@
 """What the tests of local clusters start, and how they find it again."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """The processes of a local cluster end with their owner, however it ends."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess
@@ -112,7 +110,7 @@ def test_nothing_is_left_when_the_owner_is_killed_while_it_starts(tmp_path: Path
         seen.add(len(marked(mark)))
         owner.kill()
         owner.communicate()
-        wait_for(lambda mark=mark: not marked(mark), 5, f"everything to end, killed after {delay_ms} ms")  # type: ignore[misc]
+        wait_for(lambda mark=mark: not marked(mark), 5, f"everything to end, killed after {delay_ms} ms")
     wait_for(lambda: not list(tmp_path.iterdir()), 5, "the folders to go")
     assert len(seen) > 2, "the owner should have been killed at different points of its start"
 

@@ -1,7 +1,5 @@
 """A local cluster starts, converges and grows, and a failed start leaves nothing."""
 
-from __future__ import annotations
-
 import uuid
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Each cluster gets a network of its own, on free ports."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A node of a local cluster is killed, paused and started again, and runs commands."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time
@@ -10,8 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.devcluster import DevCluster, DevNode, wait_for
+from polity_cli.devcluster import DevCluster, DevNode, Settings, wait_for
+from polity_cli.devcluster.guard import Guard
+from polity_cli.devcluster.loopback import claim_network
 from polity_cli.errors import SerfError, Unfit
+from polity_cli.system.processes import is_running
 from tests.devcluster.processes import SLEEPER, marked
 
 pytestmark = pytest.mark.serf
@@ -19,6 +20,29 @@ pytestmark = pytest.mark.serf
 
 def pids(node: DevNode) -> list[int | None]:
     return [node.serf_pid, node.voter_pid]
+
+
+@pytest.mark.parametrize("keyword", ["guard", "children"])
+def test_a_node_dies_with_the_guard_that_it_was_given(tmp_path, keyword):
+    network, guard = claim_network(1), Guard()
+    try:
+        node = DevNode(
+            "n1",
+            bind_addr=f"{network.address(1)}:{network.ports.gossip}",
+            rpc_addr=f"{network.address(1)}:{network.ports.rpc}",
+            folder=tmp_path,
+            settings=Settings(voters="none"),
+            peers=lambda node: [],
+            **{keyword: guard},
+        )
+        node.start()
+        assert node.members() == {"n1": "alive"}
+        started = [node.serf_pid, guard.pid]
+        assert all(map(is_running, started))
+    finally:
+        guard.close()
+        network.release()
+    assert not any(map(is_running, started))
 
 
 def test_without_serf_the_error_says_how_to_install_it(tmp_path: Path) -> None:

@@ -1,7 +1,5 @@
 """The configuration and the environment that the nodes of a local cluster get."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Waiting for a condition."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.devcluster import wait_for

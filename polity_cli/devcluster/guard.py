@@ -1,0 +1,6 @@
+"""The former name of `children.py`, for programs that pass a `Guard` to `DevNode`."""
+
+from polity_cli.devcluster.children import Children as Guard
+from polity_cli.devcluster.children import alive, signal_group, stop_group
+
+__all__ = ["Guard", "alive", "signal_group", "stop_group"]
