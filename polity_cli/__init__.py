@@ -1,7 +1,7 @@
 """Elect one node into a role over HashiCorp Serf, with strong consensus.
 
-The library consists of the names below. Each is imported when it is first used, because `polity-hook` imports
-this package for every query and needs none of them.
+The library consists of the names below. Each name is imported on first use, because `polity-hook` imports
+this package for every query and does not need the library.
 """
 
 from importlib import import_module
@@ -26,7 +26,7 @@ _MODULES = {
     "SlotTaken": "polity_cli.errors",
 }
 
-if TYPE_CHECKING:
+if TYPE_CHECKING:  # type checkers and editors cannot follow `__getattr__`
     from polity_cli.api import Election as Election
     from polity_cli.api import Polity as Polity
     from polity_cli.consensus.quorum import QuorumPercentage as QuorumPercentage

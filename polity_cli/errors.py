@@ -1,40 +1,40 @@
-"""Every error that polity raises, with its exit code and a hint what to do next.
+"""Every error that polity raises, with its exit code and a hint about what to do next.
 
     PolityError                    1  unexpected
     ├── BadInput                   2  a role name, a quorum rule or an option that cannot be used
     ├── LostElection               3  decided: another node holds the role
     ├── GuardFailed                3  decided: the role has another holder or term than the given one
-    ├── SlotTaken                  3  decided: this slot was used already, or a later one
+    ├── SlotTaken                  3  decided: this slot or a later slot was already used
     ├── SlotFailed                 3  decided: the latest slot has no command that succeeded
     ├── TermRefused                3  decided: `polity guard` has seen a higher term
-    ├── Busy                       3  another process on this node is doing the same
+    ├── Busy                       3  another process on this node is already doing the same thing
     ├── RoleUnfilled               4  decided: the role is vacant
     ├── NoQuorum                   5  too few voters answered, and nothing can take effect later
     ├── GuardBusy                  5  another command still runs under `polity guard`
-    ├── OutcomeUnknown             6  it may have taken effect, or may still do so
-    ├── ElectionAborted          130  the caller gave up; the error says whether it may still take effect
-    ├── SerfError                  7  the Serf agent
-    │   ├── SerfUnreachable           nothing listens there, or the connection was lost
-    │   ├── SerfTimeout               it did not answer in time
-    │   ├── SerfAuthError             it requires a token, or another one
-    │   ├── SerfProtocolError         its answer is not Serf's RPC
-    │   └── SerfRequestError          it refused the request
+    ├── OutcomeUnknown             6  the operation may have taken effect, or may still do so
+    ├── ElectionAborted          130  the caller gave up; the error says whether the operation may take effect
+    ├── SerfError                  7  a problem with the Serf agent
+    │   ├── SerfUnreachable           nothing listens at its address, or the connection was lost
+    │   ├── SerfTimeout               the agent did not answer in time
+    │   ├── SerfAuthError             the agent requires a token, or a different token
+    │   ├── SerfProtocolError         the answer is not Serf's RPC
+    │   └── SerfRequestError          the agent refused the request
     ├── NotStarted               126  a command could not be started; 127: not found, 125: no memory
-    └── Unfit                      8  this node or the electorate
-        ├── LedgerError               damaged, full, not writable, of a newer version, or of another node
-        ├── GuardError                the state file of `polity guard`: damaged, not writable, or another file
+    └── Unfit                      8  a problem with this node or the electorate
+        ├── LedgerError               damaged, full, not writable, too new, or another node's
+        ├── GuardError                the guard's state file is damaged, not writable, or not a guard's
         ├── FoundingRefused           a node is missing, or another founding is in the way
         ├── NotFounded                there is no polity yet
         ├── TwoPolities               two separate polities meet in one Serf cluster
-        └── BadConfiguration          the configuration file or the environment
+        └── BadConfiguration          the configuration file or the environment is invalid
 
-The errors marked "decided" are answers, and always true. A time-out never raises one of them: it is NoQuorum
-or OutcomeUnknown.
+The errors marked "decided" are definite answers. A time-out never raises a decided error; it raises
+NoQuorum or OutcomeUnknown.
 """
 
 
 class PolityError(Exception):
-    """The base of all errors. `hint` says what to do next. Commands end with `exit_code`."""
+    """The base of all errors. `hint` says what to do next. Commands exit with `exit_code`."""
 
     exit_code = 1
 
@@ -43,7 +43,7 @@ class PolityError(Exception):
         self.hint = hint
 
     def __reduce__(self) -> tuple[object, ...]:
-        """Let errors cross process pools. The default calls `__init__` without its keyword arguments."""
+        """Make errors picklable. By default pickle would call `__init__` without its keyword arguments."""
         return type(self).__new__, (type(self),), {**vars(self), "args": self.args}
 
 
@@ -52,7 +52,7 @@ class BadInput(PolityError, ValueError):
 
 
 class SlotTaken(PolityError):
-    """`is_news` is True if the user has to know: the slot is lost, or may be the wrong one."""
+    """`is_news` is True if the user must be notified: the slot is lost, or may be the wrong slot."""
 
     exit_code = 3
 
@@ -66,7 +66,7 @@ class SlotFailed(PolityError):
 
 
 class LostElection(PolityError):
-    """`holder` holds the role in the term `term`. `is_gone`: Serf does not show that node as alive."""
+    """`holder` holds the role in term `term`. `is_gone` is True unless Serf shows the holder alive."""
 
     exit_code = 3
 
@@ -103,7 +103,7 @@ class RoleUnfilled(PolityError):
 
 
 class NoQuorum(PolityError):
-    """`lack` says what is missing for a quorum, whatever it was asked."""
+    """`lack` says what is missing for a quorum, without naming the operation that needed it."""
 
     exit_code = 5
 
@@ -155,7 +155,7 @@ class SerfRequestError(SerfError):
 
 
 class NotStarted(PolityError):
-    """`exit_code` is the one that env(1) uses for the same reason."""
+    """`exit_code` is the code that env(1) uses for the same failure."""
 
     exit_code = 126
 

@@ -1,7 +1,5 @@
 """The hierarchy of errors, and their exit codes."""
 
-from __future__ import annotations
-
 import pickle
 import re
 
@@ -13,14 +11,14 @@ CLASSES = {name: kind for name, kind in vars(errors).items() if isinstance(kind,
 
 
 def test_the_tree_in_the_docstring_has_each_error_with_its_base_and_its_exit_code():
-    drawn, branch = {}, []
+    listed, branch = {}, []
     for indent, name, code in re.findall(
         r"^    ([│├└─ ]*)([A-Z]\w+) {2,}(\d*)", errors.__doc__, re.MULTILINE
     ):
         branch[len(indent) // 4 :] = [name]
         base = branch[-2] if indent else "Exception"
-        drawn[name] = base, int(code) if code else drawn[base][1]
-    assert drawn == {name: (kind.__bases__[0].__name__, kind.exit_code) for name, kind in CLASSES.items()}
+        listed[name] = base, int(code) if code else listed[base][1]
+    assert listed == {name: (kind.__bases__[0].__name__, kind.exit_code) for name, kind in CLASSES.items()}
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,5 @@
 """The table [direct] of the configuration file."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.config import settings

@@ -1,7 +1,5 @@
 """The table [http] of the configuration file."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.config import settings

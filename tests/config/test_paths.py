@@ -1,7 +1,5 @@
 """Paths in settings, as people write them."""
 
-from __future__ import annotations
-
 import os
 
 import pytest
@@ -9,7 +7,7 @@ import pytest
 from polity_cli.config import environment, settings
 
 
-def test_paths_in_the_file_begin_at_the_home_or_beside_the_file(tmp_path, monkeypatch):
+def test_paths_in_the_file_are_relative_to_the_home_or_to_the_file(tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", "/home/me")
     monkeypatch.chdir(tmp_path)
     folder = tmp_path / "etc"
@@ -30,7 +28,7 @@ def test_paths_in_the_file_begin_at_the_home_or_beside_the_file(tmp_path, monkey
     assert settings.load(config=str(config), environ={}).watch.secret_file == str(folder / "secret")
 
 
-def test_options_and_variables_may_begin_at_the_home(tmp_path, monkeypatch):
+def test_options_and_variables_expand_the_home_directory(tmp_path, monkeypatch):
     """No shell expands the `~` in `--config=~/polity.toml`."""
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / "polity.toml").write_text('namespace = "team"')

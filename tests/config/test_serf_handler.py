@@ -1,7 +1,5 @@
 """Where the event handler for Serf is found."""
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -1,7 +1,5 @@
 """Where settings come from, in which order, and the errors for invalid ones."""
 
-from __future__ import annotations
-
 import builtins
 import os
 import tomllib
@@ -114,7 +112,7 @@ def test_the_file_of_the_option_then_of_the_environment_then_of_the_user(
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         ('namespac = "x"', "unknown setting 'namespac'"),
         ('[namespace]\nname = "x"', "namespace must be a string"),
@@ -127,8 +125,8 @@ def test_the_file_of_the_option_then_of_the_environment_then_of_the_user(
         (b"\xff\xfe\x00n", "is not valid TOML"),
     ],
 )
-def test_an_error_names_the_file_and_the_problem(tmp_path: Path, text: str | bytes, said: str) -> None:
-    with pytest.raises(BadConfiguration, match=said) as caught:
+def test_an_error_names_the_file_and_the_problem(tmp_path: Path, text: str | bytes, message: str) -> None:
+    with pytest.raises(BadConfiguration, match=message) as caught:
         load_text(tmp_path, text)
     assert str(tmp_path / "polity.toml") in str(caught.value)
     assert caught.value.exit_code == 8
@@ -194,18 +192,18 @@ def test_the_token_comes_from_the_option_then_the_environment_then_the_file(
 
 
 @pytest.mark.parametrize(
-    ("content", "said"), [(None, "cannot read"), (b"\xff", "cannot read"), (b" \n", "is empty")]
+    ("content", "message"), [(None, "cannot read"), (b"\xff", "cannot read"), (b" \n", "is empty")]
 )
 @pytest.mark.parametrize("by_flag", [True, False])
 def test_a_token_file_without_a_token_is_an_error(
-    tmp_path: Path, content: bytes | None, said: str, by_flag: bool
+    tmp_path: Path, content: bytes | None, message: str, by_flag: bool
 ) -> None:
     path = tmp_path / "token"
     if content is not None:
         path.write_bytes(content)
     config = tmp_path / "polity.toml"
     config.write_text("" if by_flag else f'rpc_auth_file = "{path}"')
-    with pytest.raises(BadConfiguration, match=said) as caught:
+    with pytest.raises(BadConfiguration, match=message) as caught:
         settings.load(rpc_auth_file=str(path) if by_flag else None, config=str(config), environ={})
     assert str(path) in str(caught.value)
 

@@ -1,7 +1,5 @@
 """The table [watch] of the configuration file, and webhook URLs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest
