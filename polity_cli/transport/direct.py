@@ -1,9 +1,9 @@
 """Reaches the voters through this node's agent, and with Serf queries where that is not enough.
 
-A message goes to the agent first, which passes it on directly (see `exchange.py`). A Serf query with the same
-message follows if a voter has not answered after 20 ms, or after 2 s if the message is about many roles. It
-follows at once if the agent can reach no majority, or none of the silent voters. Voters handle a message any
-number of times, so it does not matter which answer arrives first.
+A message first goes to the agent, which forwards it over its direct connections (see `exchange.py`). A Serf
+query with the same message follows if a voter has not answered after 20 ms, or after 2 s if the message is
+about many roles. The query follows at once if the agent cannot reach a majority, or cannot reach any of the
+voters that have yet to answer. A voter may safely handle a message twice, so either answer may arrive first.
 """
 
 import select
@@ -33,15 +33,15 @@ from polity_cli.wire.frames import MAX_BYTES, REPLY_BYTES, frame, take_frame
 
 QUERY_AFTER_S = 0.02
 _MANY_QUERY_AFTER_S = 2.0
-"""For messages about many roles, which take longer. An answer by Serf has room for a few roles only, so that
-one Serf query would lead to hundreds."""
+"""The delay for messages about many roles, which take longer to answer. An answer by Serf has room for only a
+few roles, so one Serf query would lead to hundreds more."""
 _MANY = (ListBallots, ListRegisters, PrepareMany, AcceptMany)
 _SEND_TIMEOUT_S = 1.0
-_MEMBERS_S = 1.0
+_MEMBERS_CACHE_S = 1.0
 
 
 def connect(serf: SerfClient, namespace: str, path: str) -> "DirectNetwork | SerfNetwork":
-    """The way to the voters: through this node's agent if it has a socket at `path`, and by Serf."""
+    """Return a transport that uses Serf, and also this node's agent if that listens at `path`."""
     by_serf = SerfNetwork(serf, namespace)
     try:
         return DirectNetwork(AgentLink(path), by_serf)
@@ -55,7 +55,7 @@ class AgentLink:
     def __init__(self, path: str) -> None:
         self._path = path
         self._socket = socket.socket(socket.AF_UNIX)
-        # A hanging agent accepts nothing, and `connect` would then wait for it.
+        # A blocking `connect` would wait forever for an agent that hangs and accepts no connections.
         self._socket.setblocking(False)
         try:
             with socket_address(path) as address:
@@ -75,15 +75,16 @@ class AgentLink:
         self._socket.close()
 
     def ask(self, data: bytes, nodes: list[str] | None) -> int:
-        """Send a message to the voters on `nodes`, or to all if that is empty.
+        """Send a message to the voters on `nodes`, or to all voters if the list is empty.
 
-        Returns the number that the answers repeat. With None it is an announcement, without answers.
+        If `nodes` is None, the message is an announcement and gets no answers. Returns the request's number,
+        which its answers carry.
         """
         self._number = (self._number + 1) % 2**32
-        payload = pack([nodes, data])
-        message = frame(self._number, payload)
+        message = frame(self._number, pack([nodes, data]))
         if nodes is None:
-            # Not on this connection: if it is closed while answers are on their way, the agent reads no more.
+            # Use a separate connection. If this process closes the main connection while answers are still
+            # arriving, the agent stops reading from it and would miss the announcement.
             with suppress(OSError), closing(AgentLink(self._path)) as other:
                 other._send(message)
         else:
@@ -104,12 +105,12 @@ class AgentLink:
         The bytes are None if the agent cannot reach the node.
         """
         while self.is_open:
-            # The agent adds a node's name to the longest answer.
+            # The limit is above MAX_BYTES, because the agent adds the node's name to each answer.
             if (message := take_frame(self._received, 2 * MAX_BYTES)) is not None:
                 node, answer = msgpack.unpackb(message[1])
                 return message[0], node, answer
             try:
-                data = self._socket.recv(1 << 16)  # much larger buffers take longer than the rest
+                data = self._socket.recv(1 << 16)
             except BlockingIOError:
                 return None
             except OSError:
@@ -120,8 +121,8 @@ class AgentLink:
         return None
 
 
-class _Sent:
-    """A message that was given to the agent. `asked` are the nodes that are alive and should answer."""
+class _Request:
+    """A message that was sent to the agent. `asked` are the nodes that are alive and should answer."""
 
     def __init__(self, message: Query, again: bool, asked: set[str], now_s: float) -> None:
         self.message = message
@@ -129,15 +130,15 @@ class _Sent:
         self.asked = asked
         self.silent = set(asked)
         self.unreachable: set[str] = set()
-        self.at_s = now_s
+        self.sent_at_s = now_s
         if isinstance(message, _MANY):
             self.query_at_s = now_s + _MANY_QUERY_AFTER_S
         else:
             self.query_at_s = now_s if again else now_s + QUERY_AFTER_S
         self.is_queried = False
 
-    def note(self, node: str, has_answered: bool) -> None:
-        """`has_answered` is False if no direct answer is expected from this node."""
+    def record(self, node: str, has_answered: bool) -> None:
+        """Record that a node has answered, or else that no direct answer can be expected from it."""
         if has_answered:
             self.silent.discard(node)
         else:
@@ -147,7 +148,7 @@ class _Sent:
 
 
 class DirectNetwork:
-    """Implements `Network` with this node's agent and with Serf queries. Not to be shared between threads."""
+    """Implements `Network` with this node's agent and with Serf queries. Not thread-safe."""
 
     def __init__(
         self, link: AgentLink, by_serf: SerfNetwork, *, clock: Callable[[], float] = monotonic
@@ -155,9 +156,9 @@ class DirectNetwork:
         self._link = link
         self._by_serf = by_serf
         self._clock = clock
-        self._sent: dict[int, _Sent] = {}
-        self._answered_after_s: dict[str, float] = {}
-        """How long each node took for its latest direct answer, unless it was silent since then."""
+        self._requests: dict[int, _Request] = {}
+        self._latency_s: dict[str, float] = {}
+        """The latency of each node's latest direct answer. A node is removed when it fails to answer."""
         self._members_until_s = 0.0
         self._reached: set[str] = set()
         """The nodes that have answered directly, and can still be reached."""
@@ -183,17 +184,17 @@ class DirectNetwork:
         number = self._link.ask(codec.encode_with_serials(message, self.serial_entries(), REPLY_BYTES), nodes)
         if not self.last_members:
             self.members()
-        self._sent[number] = _Sent(message, again, set(nodes) or self._voters(), self._clock())
+        self._requests[number] = _Request(message, again, set(nodes) or self._voters(), self._clock())
 
     def forget(self) -> None:
-        for sent in self._sent.values():
-            for node in sent.silent:
-                self._answered_after_s.pop(node, None)
-        self._sent.clear()
+        for request in self._requests.values():
+            for node in request.silent:
+                self._latency_s.pop(node, None)
+        self._requests.clear()
         self._by_serf.forget()
 
     def _ask_by_serf(self, message: Query, again: bool) -> None:
-        with suppress(codec.TooLong):  # it is lost then, and operations expect that of messages
+        with suppress(codec.TooLong):  # the message counts as lost, which operations tolerate
             self._by_serf.ask(message, again=again)
 
     def listen(self, timeout_s: float) -> Received | None:
@@ -205,19 +206,19 @@ class DirectNetwork:
             self.undecodable += self._by_serf.undecodable
             self._by_serf.undecodable = 0
             if received is not None:
-                return received  # it may make a query superfluous
+                return received  # before any query is sent: this answer may make it unnecessary
             now_s = self._clock()
-            for sent in self._sent.values():
-                if now_s >= sent.query_at_s and not sent.is_queried:
-                    sent.is_queried = True
-                    self._ask_by_serf(sent.message, sent.again)
+            for request in self._requests.values():
+                if now_s >= request.query_at_s and not request.is_queried:
+                    request.is_queried = True
+                    self._ask_by_serf(request.message, request.again)
             if now_s >= deadline_s:
                 return None
-            due_s = (sent.query_at_s for sent in self._sent.values() if not sent.is_queried)
+            due_s = (request.query_at_s for request in self._requests.values() if not request.is_queried)
             self._wait(min([deadline_s, *due_s]))
 
     def _wait(self, until_s: float) -> None:
-        """Wait for an answer on either way, or until this time."""
+        """Wait until the agent or Serf has an answer, but no longer than `until_s`."""
         readable = select.poll()
         if self._by_serf.is_asked and self._by_serf.fileno() >= 0:
             readable.register(self._by_serf, select.POLLIN)
@@ -228,16 +229,16 @@ class DirectNetwork:
     def _next_direct(self) -> Received | None:
         while (found := self._link.next()) is not None:
             number, node, answer = found
-            sent = self._sent.get(number)
-            if sent is not None:
-                sent.note(node, bool(answer))
-                if not sent.silent:
-                    del self._sent[number]
+            request = self._requests.get(number)
+            if request is not None:
+                request.record(node, bool(answer))
+                if not request.silent:
+                    del self._requests[number]
             if not answer:
                 self._reached.discard(node)
                 continue
-            if sent is not None:
-                self._answered_after_s[node] = self._clock() - sent.at_s
+            if request is not None:
+                self._latency_s[node] = self._clock() - request.sent_at_s
             try:
                 received = Received(node, codec.decode_reply(answer, MAX_BYTES))
                 self._reached.add(node)
@@ -248,19 +249,19 @@ class DirectNetwork:
 
     @property
     def answer_s(self) -> float:
-        """The median of how long each node took for its latest answer: directly, if most voters do so."""
-        taken_s = sorted(self._answered_after_s.values())
-        is_known = 2 * len(taken_s) > len(self._voters())
-        return taken_s[len(taken_s) // 2] if is_known else self._by_serf.answer_s
+        """The median latency of the direct answers if most voters answer directly, or else Serf's."""
+        latencies_s = sorted(self._latency_s.values())
+        is_known = 2 * len(latencies_s) > len(self._voters())
+        return latencies_s[len(latencies_s) // 2] if is_known else self._by_serf.answer_s
 
     @property
     def message_bytes(self) -> int:
-        """Long messages reach only the voters that have a direct way."""
+        """Messages may exceed the size of a Serf query only if all voters answer directly."""
         is_direct = self._link.is_open and self._voters() <= self._reached
         return REPLY_BYTES if is_direct else self._by_serf.message_bytes
 
     def _voters(self) -> set[str]:
-        """The nodes whose voters should answer."""
+        """Return the nodes that have the voter's tag and are alive."""
         return {node.name for node in self.last_members if node.votes and node.status == "alive"}
 
     def announce(self, news: Announce) -> None:
@@ -275,8 +276,8 @@ class DirectNetwork:
         return self._by_serf.last_members
 
     def members(self) -> tuple[Node, ...]:
-        """Return the nodes as Serf has shown them within the last second. Each election asks for them."""
+        """Return Serf's members. They are cached for a second, because every election asks for them."""
         if self._clock() >= self._members_until_s:
             self._by_serf.members()
-            self._members_until_s = self._clock() + _MEMBERS_S
+            self._members_until_s = self._clock() + _MEMBERS_CACHE_S
         return self.last_members

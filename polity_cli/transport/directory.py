@@ -1,6 +1,6 @@
-"""The agents that Serf shows, and this agent's own entry among them.
+"""Finds the other agents among Serf's members, and publishes this agent's endpoint in a tag.
 
-The entry is a tag, which Serf drops when it restarts or reloads its configuration.
+Serf drops the tag when it restarts or reloads its configuration, so every poll checks the tag.
 """
 
 from collections.abc import Callable, Mapping
@@ -8,32 +8,40 @@ from typing import NamedTuple, TypeVar
 
 from polity_cli.errors import SerfError, SerfRequestError
 from polity_cli.serf.client import SerfClient
-from polity_cli.system.log import logger, should_log
-from polity_cli.transport.endpoint import Endpoint, tag_name
+from polity_cli.system.log import logger, occurrence
+from polity_cli.transport.endpoint import Endpoint, Peer, tag_name
 from polity_cli.transport.serf_queries import VOTER_TAG
 
 T = TypeVar("T")
 
 ASK_STATUS = b"status of "
-"""The beginning of a message that asks another agent how its Serf shows a node; the node's name follows.
+"""This prefix and a node's name ask another agent for the status of that node in its Serf.
 
-No message to a voter begins like this. Agents of earlier versions do not answer it.
+No message to a voter starts with the prefix. Agents of earlier versions do not answer the request.
 """
+_MAX_LINKED_NON_VOTERS = 16
+"""Up to this many agents without the voter's tag are linked like voters, since a node stays in the electorate
+for a while after its tag is removed. More would cost too much: a TLS connection takes 300 KB in asyncio."""
 
 
-class Seen(NamedTuple):
-    """`address` is the address of this node, and `places` has those of the other agents that listen.
-
-    `unlinked` are voters that have no agent, or one without direct connections.
-    """
+class ClusterView(NamedTuple):
+    """The result of a poll."""
 
     address: str
-    places: Mapping[str, tuple[str, Endpoint]]
+    """This node's address in Serf."""
+    peers: Mapping[str, Peer]
+    """The other agents that accept direct connections, by node."""
     unlinked: frozenset[str]
+    """The voters that run no agent, or an agent without direct connections."""
+    non_voters: frozenset[str]
+    """The agents that were never seen with the voter's tag, this agent included; empty if there are few.
+
+    They get only messages that are addressed to them, and their connections are closed soon after use.
+    """
 
 
 class Directory:
-    """Asks Serf, and connects again after an error. Not to be shared between threads.
+    """Makes the exchange's calls to Serf, and reconnects after an error. Not thread-safe.
 
     Every method may raise SerfError.
     """
@@ -44,16 +52,17 @@ class Directory:
         self._node = node
         self._serf: SerfClient | None = None
         self._refusals = 0
+        self._ever_tagged: set[str] = set()
 
     def close(self) -> None:
         if self._serf is not None:
             self._serf.close()
         self._serf = None
 
-    def look(self, own: Endpoint | None) -> Seen | None:
-        """Find the other agents, and set this agent's tag if it is missing.
+    def poll(self, own: Endpoint | None) -> ClusterView | None:
+        """Find the other agents, and publish `own` in this node's tag if it is missing there.
 
-        Returns None if Serf does not show this node.
+        Returns None if this node is not among Serf's members.
         """
         members = self._call(lambda serf: serf.members())
         me = next((member for member in members if member.name == self._node), None)
@@ -62,7 +71,9 @@ class Directory:
         tag = tag_name(self._namespace)
         if own is not None and me.tags.get(tag) != str(own):
             self._set_tag(tag, str(own))
-        places = {}
+        tagged = {member.name for member in members if member.tags.get(self._namespace) == VOTER_TAG}
+        self._ever_tagged = tagged | self._ever_tagged.intersection(member.name for member in members)
+        peers = {}
         unlinked = set()
         for member in members:
             endpoint = Endpoint.of(member.tags.get(tag, ""))
@@ -70,19 +81,24 @@ class Directory:
                 continue
             if endpoint is not None:
                 # Serf may be down on a node whose agent still answers.
-                places[member.name] = (endpoint.host or member.addr, endpoint)
-            elif member.status == "alive" and member.tags.get(self._namespace) == VOTER_TAG:
+                peers[member.name] = Peer(endpoint.host or member.addr, endpoint)
+            elif member.status == "alive" and member.name in tagged:
                 unlinked.add(member.name)
-        return Seen(me.addr, places, frozenset(unlinked))
+        non_voters = {me.name, *peers} - self._ever_tagged
+        if len(non_voters) <= _MAX_LINKED_NON_VOTERS:
+            non_voters.clear()
+        return ClusterView(me.addr, peers, frozenset(unlinked), frozenset(non_voters))
 
     def status_of(self, node: bytes) -> bytes:
         """Return the status and address that Serf shows for a node."""
         name = node.decode(errors="replace")
-        members = self._call(lambda serf: serf.members())
-        return next((f"{it.status} at {it.addr}" for it in members if it.name == name), "nowhere").encode()
+        for member in self._call(lambda serf: serf.members()):
+            if member.name == name:
+                return f"{member.status} at {member.addr}".encode()
+        return b"nowhere"
 
     def announce(self, message: bytes) -> None:
-        """Send a user event: it also reaches hooks, watchers and nodes without a voter."""
+        """Send a user event, which also reaches hooks, watchers and nodes without a voter."""
         self._call(lambda serf: serf.event(self._namespace, message))
 
     def _set_tag(self, name: str, value: str) -> None:
@@ -90,13 +106,17 @@ class Directory:
             self._call(lambda serf: serf.tags({name: value}))
         except SerfRequestError as error:  # for example if other tags leave no room for it
             self._refusals += 1
-            if should_log(self._refusals):
-                logger.warning(f"other agents cannot find this one, as Serf refuses its tag {name}: {error}")
+            logger.warning(
+                "other agents cannot find this agent, because Serf refuses its tag %s: %s",
+                name,
+                error,
+                extra=occurrence(self._refusals),
+            )
 
-    def _call(self, ask: Callable[[SerfClient], T]) -> T:
+    def _call(self, request: Callable[[SerfClient], T]) -> T:
         self._serf = serf = self._serf or self._connect()
         try:
-            return ask(serf)
+            return request(serf)
         except SerfError:
             self.close()
             raise

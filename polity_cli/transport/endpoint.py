@@ -1,5 +1,4 @@
-"""Where an agent can be reached: by other agents at a port, which a tag in Serf publishes, and by the
-processes of its own node at a unix socket."""
+"""An agent's addresses: a TCP port for other agents, published in a Serf tag, and a local unix socket."""
 
 import os
 from collections.abc import Iterator
@@ -10,7 +9,7 @@ from polity_cli.serf.client import SerfClient
 
 
 class Endpoint(NamedTuple):
-    """How to reach an agent: the value of its tag. Without a host, use the address that Serf shows."""
+    """The value of an agent's tag. An empty host means the node's address in Serf."""
 
     port: int
     token: str
@@ -23,19 +22,26 @@ class Endpoint(NamedTuple):
 
     @classmethod
     def of(cls, tag: str) -> "Endpoint | None":
-        """The endpoint in a tag; None if this version cannot read it."""
+        """Parse the value of a tag. Returns None if this version cannot read it."""
         port, token, fingerprint, host = (*tag.split(":", 3), "", "", "", "")[:4]
-        good = port.isascii() and port.isdigit() and 0 < int(port) < 65536 and token and fingerprint
-        return cls(int(port), token, fingerprint, host) if good else None
+        is_valid = port.isascii() and port.isdigit() and 0 < int(port) < 65536 and token and fingerprint
+        return cls(int(port), token, fingerprint, host) if is_valid else None
+
+
+class Peer(NamedTuple):
+    """Another agent: the host to connect to, and the endpoint from its tag."""
+
+    host: str
+    endpoint: Endpoint
 
 
 def tag_name(namespace: str) -> str:
-    """The name of the tag. It contains the namespace, since a node may run an agent for each of several."""
+    """Return the tag's name. It contains the namespace, because a node may run one agent per namespace."""
     return f"{namespace}-direct"
 
 
 def withdraw(serf: SerfClient, namespace: str, node: str) -> None:
-    """Remove the tag that an earlier agent of this node has left. Raises SerfError."""
+    """Remove the tag that an earlier agent of this node has left behind. Raises SerfError."""
     tag = tag_name(namespace)
     if any(member.name == node and tag in member.tags for member in serf.members()):
         serf.tags(delete=[tag])
@@ -43,7 +49,7 @@ def withdraw(serf: SerfClient, namespace: str, node: str) -> None:
 
 @contextmanager
 def socket_address(path: str) -> Iterator[str]:
-    """An address for the unix socket at `path`, which may be longer than the 108 bytes of an address."""
+    """Yield a short address for the unix socket at `path`, which may exceed the limit of 108 bytes."""
     folder, name = os.path.split(path)
     directory = os.open(folder, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:

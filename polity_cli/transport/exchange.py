@@ -1,60 +1,64 @@
-"""The direct way between voters: agents pass messages to each other by TLS, instead of by Serf's gossip.
+"""Direct connections between voters: agents pass messages to each other over TLS, not by Serf's gossip.
 
     command, library ── unix socket ── agent of this node ──┬── TLS ── agent of another voter
                                                             └── TLS ── agent of another voter
 
-Each agent sets a tag in Serf with its port, the fingerprint of its certificate and a token; certificate and
-token are new at each start. An agent that connects sends a hash of the token, checks the fingerprint, and
-shows the token itself. So the nodes that see the tags of Serf's members can talk to the voters, and no
-others: the same as by Serf queries.
+Each agent publishes a Serf tag with its port, the fingerprint of its certificate and a token. Certificate and
+token are new at each start, and the handshake in `connection.py` checks both. So exactly the nodes that can
+read the tags of Serf's members can talk to the voters, as with Serf queries.
 
-A message may get lost here, as in Serf. If a connection fails or its reader is too slow, messages are
-dropped. The process that asked sends them by Serf as well (see `direct.py`).
+Messages may get lost here, as in Serf: they are dropped if a connection fails or its reader is too slow. The
+process that sent a message then sends it by Serf as well (see `direct.py`).
 """
 
-import hmac
-import os
-import select
-from collections.abc import Callable, Generator, Mapping
-from contextlib import suppress
+import asyncio
+import secrets
+import socket
+import ssl
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from functools import partial
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 import msgpack
 
 from polity_cli.errors import LedgerError, SerfError, Unfit
 from polity_cli.serf.client import SerfClient
-from polity_cli.system.log import logger, report_bug
+from polity_cli.system.log import logger
+from polity_cli.system.shortage import shortage
+from polity_cli.transport.connection import IDLE_S, PEER_ERRORS, Connection, authenticate_peer, contain_errors
 from polity_cli.transport.direct import AgentLink
-from polity_cli.transport.directory import ASK_STATUS, Directory, Seen
+from polity_cli.transport.directory import ASK_STATUS, ClusterView, Directory
 from polity_cli.transport.endpoint import Endpoint
-from polity_cli.transport.link import HELLO_TIMEOUT_S, Link, knock, prepare
-from polity_cli.transport.listener import EVERYWHERE, listen, listen_locally
-from polity_cli.transport.loop import Channel, Conversation, Loop
-from polity_cli.transport.tls import SECRET_BYTES, as_text, client_context, server_context
-from polity_cli.transport.worker import Worker
+from polity_cli.transport.link import Link
+from polity_cli.transport.listener import ALL_ADDRESSES, listen, listen_locally
+from polity_cli.transport.tls import SECRET_BYTES, client_context, server_context
 from polity_cli.wire.codec import is_about_many
 from polity_cli.wire.fields import pack
 from polity_cli.wire.frames import REPLY_BYTES
+
+T = TypeVar("T")
+
+_POLL_EVERY_S = 5.0
+_ACCEPT_RETRY_S = 1.0
+_NON_VOTER_IDLE_S = 2.0
+"""Replaces IDLE_S for links from and to `ClusterView.non_voters`. Longer than any answer takes."""
+_MAX_UNAUTHENTICATED = 64
+"""How many peers may be in the handshake at a time. A few more can wait in the kernel's backlog."""
+_MAX_QUEUED = 100
+"""How many messages may wait for a background thread. More are dropped."""
 
 
 class Voter(Protocol):
     def answer(self, message: bytes, reply_bytes: int) -> bytes | None: ...
 
 
-_LOOK_EVERY_S = 5.0
-_MAX_STRANGERS = 64
-"""Connections at a time that have not shown the token yet. The kernel lets a few more wait."""
-_FULL_S = 0.01
-_MAX_WAITING = 100
-"""How many messages may wait for a worker thread. More are dropped."""
-
-
 class Exchange:
     """Answers other agents, and passes messages between them and the processes of this node.
 
-    `open_voter` opens the voter that answers; each thread that needs one calls it. `listen_on` is a host and
-    a port; without a host this listens where Serf shows the node.
+    `path` is the unix socket for those processes. `open_voter` is called once by each thread that answers
+    messages. `listen_on` is a host and a port; an empty host means this node's address in Serf.
     """
 
     def __init__(
@@ -69,248 +73,279 @@ class Exchange:
     ) -> None:
         self._node = node
         self._path = path
-        self._voter = _Voter(open_voter)
-        self._patient_voter = _Voter(open_voter)
-        self._patient_thread = Worker("exchange-many-roles")
         self._listen_on = listen_on
-        self._token = as_text(os.urandom(SECRET_BYTES))
-        self._client_context = client_context()
+        self._voter = _LazyVoter(open_voter)
+        self._bulk_voter = _LazyVoter(open_voter)
+        self._bulk_thread = _BackgroundThread("exchange-many-roles")
         self._directory = Directory(connect, namespace, node)
-        self._directory_thread = Worker("exchange-directory")
-        self._own: Endpoint | None = None
-        self._address: str | None = None
-        """Where Serf showed this node when this began to listen."""
-        self._listener: Channel | None = None
+        self._directory_thread = _BackgroundThread("exchange-directory")
+        self._token = secrets.token_urlsafe(SECRET_BYTES)
+        self._client_context = client_context()
         self._links: dict[str, Link] = {}
         self._unlinked: frozenset[str] = frozenset()
-        self._loop = Loop()
+        self._non_voters: frozenset[str] = frozenset()
+        self._poll_now = asyncio.Event()
+        self._tasks = asyncio.TaskGroup()
+        self._loop = asyncio.new_event_loop()
+        self._main = self._loop.create_task(self._serve())
 
     def stop(self) -> None:
-        """End all connections. Does not wait for that."""
-        self._loop.call(self._loop.stop)
+        """Make `run` close all connections and return. May be called from any thread, and does not wait."""
+        with suppress(RuntimeError):  # `run` has already returned and closed the loop
+            self._loop.call_soon_threadsafe(self._main.cancel)
 
     def run(self) -> None:
-        """Work until `stop` is called in another thread."""
+        """Serve until another thread calls `stop`. After a failure the agent works on with Serf alone."""
         try:
-            self._server_context, self._fingerprint = server_context()
-            self._begin()
-            self._loop.run()
+            with suppress(asyncio.CancelledError):
+                self._loop.run_until_complete(self._main)
         except (OSError, Unfit) as error:
             hint = f"; {error.hint}" if isinstance(error, Unfit) and error.hint else ""
             logger.warning(
-                f"no direct connections to other voters, so messages travel by Serf: {error}{hint}"
+                "no direct connections to other voters, so messages travel by Serf: %s%s", error, hint
             )
-        except Exception:  # noqa: BLE001 - the agent can do without this
-            report_bug()
-            logger.warning(
+        except Exception as error:
+            if shortage(error):
+                raise
+            logger.exception(
                 "messages to other voters travel by Serf until this agent is restarted, because of a bug"
             )
         finally:
             self._loop.close()
-            self._directory_thread.call(self._directory.close)
-            self._directory_thread.stop()
-            self._patient_thread.stop()
+            self._bulk_thread.stop()
+            self._directory_thread.stop(then=self._directory.close)
 
-    def _begin(self) -> None:
-        """Serve the processes of this node, unless another agent does. This one takes over later."""
+    async def _serve(self) -> None:
+        context, fingerprint = server_context()
+        while _is_served(self._path):  # by another agent of this node; take over when that agent stops
+            await asyncio.sleep(_POLL_EVERY_S)
         try:
-            AgentLink(self._path).close()
-        except OSError:
-            self._loop.start(listen_locally(self._path), self._accept(self._serve_process))
-            self._look()
-        else:
-            self._loop.call_later(_LOOK_EVERY_S, self._begin)
+            with listen_locally(self._path) as listener:
+                async with self._tasks:
+                    self._tasks.create_task(self._follow_cluster(context, fingerprint))
+                    while True:
+                        self._tasks.create_task(self._serve_process(await _accept(listener)))
+        except ExceptionGroup as group:
+            raise group.exceptions[0] from None
 
-    def _look(self, *, is_regular: bool = True) -> None:
-        """Ask Serf for the other agents, in another thread. With `is_regular`, do so again later."""
+    # Other agents
 
-        def look() -> None:
-            seen = None
-            try:
-                with suppress(SerfError):
-                    seen = self._directory.look(self._own)
-            finally:  # look again later, even after a bug
-                self._loop.call(lambda: self._take(seen, is_regular))
+    async def _follow_cluster(self, context: ssl.SSLContext, fingerprint: str) -> None:
+        """Poll Serf: keep the links up to date, listen at this node's address, and publish the endpoint."""
+        address = endpoint = accepting = None
+        while True:
+            self._poll_now.clear()
+            view = await self._directory_thread.run(partial(self._directory.poll, endpoint))
+            if view is not None:
+                self._update_links(view)
+            if view is not None and view.address != address:
+                if accepting is not None:
+                    accepting.cancel()
+                    await asyncio.wait([accepting])  # frees the port
+                address = view.address
+                listener, endpoint = self._listen(address, fingerprint)
+                accepting = self._tasks.create_task(self._accept_agents(listener, context))
+                continue  # the next poll publishes the endpoint
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_POLL_EVERY_S):
+                    await self._poll_now.wait()
 
-        self._directory_thread.call(look)
-
-    def _take(self, seen: Seen | None, is_regular: bool) -> None:
-        """Update the links, and listen where Serf shows this node."""
-        if seen is not None:
-            self._set_links(seen.places, seen.unlinked)
-            if seen.address != self._address:
-                self._listen(seen.address)
-                self._look(is_regular=is_regular)  # sets the tag
-                return
-        if is_regular:
-            self._loop.call_later(_LOOK_EVERY_S, self._look)
-
-    def _listen(self, address: str) -> None:
-        if self._listener is not None:
-            self._listener.close()
+    def _listen(self, address: str, fingerprint: str) -> tuple[socket.socket, Endpoint]:
         listener = listen(*self._listen_on, address)
         host, port = listener.getsockname()[:2]
-        is_elsewhere = host not in (*EVERYWHERE, address)
-        self._address = address
-        self._own = Endpoint(port, self._token, self._fingerprint, host if is_elsewhere else "")
-        self._listener = self._loop.start(listener, self._accept(self._serve_agent))
         instead = "" if port == self._listen_on[1] else f" instead of {self._listen_on[1]}"
-        logger.warning(f"listening for other agents at {host}, TCP port {port}{instead}")
+        logger.info("listening for other agents at %s, TCP port %d%s", host, port, instead)
+        is_at_serf_address = host in (*ALL_ADDRESSES, address)
+        return listener, Endpoint(port, self._token, fingerprint, "" if is_at_serf_address else host)
 
-    def _set_links(self, places: Mapping[str, tuple[str, Endpoint]], unlinked: frozenset[str]) -> None:
+    def _update_links(self, view: ClusterView) -> None:
         for node, link in list(self._links.items()):
-            # A Serf agent that restarts shows no place until the agent beside it has set that again.
-            if places.get(node) == link.place or (node in unlinked and link.responds):
-                link.close_if_idle()
+            # A restarted Serf agent lacks the endpoint's tag until the polity agent beside it sets it again.
+            if view.peers.get(node) == link.peer or (node in view.unlinked and link.is_responsive):
+                is_temporary = node in view.non_voters or self._node in view.non_voters
+                link.close_if_idle(_NON_VOTER_IDLE_S if is_temporary else IDLE_S)
             else:
                 link.close()
                 del self._links[node]
-        for node, place in places.items():
+        for node, peer in view.peers.items():
             if node not in self._links:
-                self._links[node] = Link(place, self._client_context, self._loop)
-        self._unlinked = unlinked - self._links.keys()
+                self._links[node] = Link(peer, self._client_context, self._tasks)
+        self._unlinked = view.unlinked.difference(self._links)
+        self._non_voters = view.non_voters
 
-    def _accept(self, serve: Conversation) -> Conversation:
-        """Return the conversation of a listener, which begins another one with each client."""
-
-        def accept(listener: Channel) -> Generator[int, None, None]:
-            strangers: list[Channel] = []
+    async def _accept_agents(self, listener: socket.socket, context: ssl.SSLContext) -> None:
+        permits = asyncio.Semaphore(_MAX_UNAUTHENTICATED)
+        with listener:
             while True:
-                strangers = [it for it in strangers if not (it.is_open or it.is_closed)]
-                if len(strangers) >= _MAX_STRANGERS:
-                    yield from listener.pause(_FULL_S)
-                    continue
-                try:
-                    connection, _ = yield from listener.when_ready(listener.socket.accept)
-                except OSError:  # for example if this process has too many files open
-                    yield from listener.pause(1.0)
-                    continue
-                strangers.append(self._loop.start(connection, serve))
-                self._loop.call_later(HELLO_TIMEOUT_S, strangers[-1].close_unless_open)
+                await permits.acquire()
+                self._tasks.create_task(self._serve_agent(await _accept(listener), context, permits))
 
-        return accept
-
-    def _serve_agent(self, channel: Channel) -> Generator[int, None, None]:
-        """Answer another agent if it knows the token."""
-        prepare(channel.socket)
-        knocked = yield from channel.receive(SECRET_BYTES)
-        if not hmac.compare_digest(knocked, knock(self._token)):
-            return
-        yield from channel.start_tls(self._server_context, server_side=True)
-        _, token = yield from channel.read(2 * SECRET_BYTES)
-        if not hmac.compare_digest(token, self._token.encode()):
-            return
-        channel.open()
-        while True:
-            number, message = yield from channel.read()
-            self._answer(message, partial(channel.send, number))
-            if channel.has_unread:
-                yield select.EPOLLOUT  # now it is the turn of the other connections
-            while channel.has_unsent:
-                yield select.EPOLLOUT
+    async def _serve_agent(
+        self, sock: socket.socket, context: ssl.SSLContext, permits: asyncio.Semaphore
+    ) -> None:
+        """Authenticate another agent, release the permit for its handshake, and answer its messages."""
+        with contain_errors(*PEER_ERRORS):
+            try:
+                connection = await authenticate_peer(sock, self._token, context)
+            finally:
+                permits.release()
+            with closing(connection):
+                while True:
+                    number, message = await connection.receive()
+                    self._answer(message, partial(connection.send, number))
+                    await connection.drain()
+                    await asyncio.sleep(0)  # a peer with many buffered messages must not starve the others
 
     # Processes of this node
 
-    def _serve_process(self, channel: Channel) -> Generator[int, None, None]:
-        """Send the messages of a process to all voters, or to some, and return their answers."""
+    async def _serve_process(self, sock: socket.socket) -> None:
+        """Send the messages of a local process to the voters, and forward their answers to the process."""
 
-        def pass_on(number: int, node: str, answer: bytes | None) -> None:
-            channel.send(number, pack([node, answer]))
+        def forward(number: int, node: str, answer: bytes | None) -> None:
+            connection.send(number, pack([node, answer]))
 
-        channel.open()
-        while True:
-            number, data = yield from channel.read()
-            nodes, message = msgpack.unpackb(data)
-            if nodes is None:
-                self._announce(message)
-            else:
-                self._ask(nodes, message, partial(pass_on, number))
+        with contain_errors(*PEER_ERRORS):
+            connection = Connection(*await asyncio.open_unix_connection(sock=sock))
+            with closing(connection):
+                while True:
+                    number, data = await connection.receive()
+                    nodes, message = msgpack.unpackb(data)
+                    if nodes is None:
+                        self._offload(self._directory_thread, partial(self._directory.announce, message))
+                    elif nodes:
+                        self._ask_nodes(nodes, message, partial(forward, number))
+                    else:
+                        self._ask_all(message, partial(forward, number))
+                    await asyncio.sleep(0)  # a process with many buffered messages must not starve the others
 
-    def _ask(self, nodes: list[str], message: bytes, pass_on: Callable[[str, bytes | None], None]) -> None:
-        """Send a message to the voters on `nodes`, or to all if that is empty.
+    def _ask_all(self, message: bytes, forward: Callable[[str, bytes | None], None]) -> None:
+        """Send a message to all voters.
 
-        If few others answer directly, this node's own voter comes last. Serf's queries reach the others
-        later, and then each of several candidates would have its own node's vote, and none enough of the
-        others; see `SerfNetwork.ask`.
+        If no majority can be reached directly, this node's voter is asked only after another voter has
+        answered. Serf's queries reach the other voters later, so otherwise every candidate would get its own
+        vote first, and the vote would split; see `SerfNetwork.ask`.
         """
-
-        def ask_own() -> None:
-            self._answer(message, partial(pass_on, self._node))
-
-        last = [] if nodes or self._reaches_majority() else [ask_own]
+        links = {node: link for node, link in self._links.items() if node not in self._non_voters}
+        others = [*links, *self._unlinked]
+        is_own_deferred = 2 * sum(link.is_responsive for link in links.values()) < len(others)
 
         def on_answer(node: str, answer: bytes | None) -> None:
-            pass_on(node, answer)
-            if answer and last:
-                last.pop()()
+            nonlocal is_own_deferred
+            forward(node, answer)
+            if answer and is_own_deferred:
+                is_own_deferred = False
+                self._answer(message, partial(forward, self._node))
 
-        links = (self._links.get(node) for node in nodes if node != self._node)
-        if not all(link and link.responds for link in links) and not self._directory_thread.waiting:
-            self._look(is_regular=False)  # an agent may have restarted, with another token
-        for node in nodes or [*self._links, *self._unlinked]:
-            link = self._links.get(node)
-            if link is not None:
-                if link.seems_lost:
-                    pass_on(node, None)  # the process asks by Serf at once; a direct answer still counts
-                link.ask(message, partial(on_answer, node))
-            elif node != self._node:
-                pass_on(node, None)
-        if self._node in nodes or (not nodes and not last):
-            ask_own()
+        for node in others:
+            self._ask_peer(node, message, partial(on_answer, node))
+        if not is_own_deferred:
+            self._answer(message, partial(forward, self._node))
 
-    def _reaches_majority(self) -> bool:
-        others = len(self._links) + len(self._unlinked)
-        return 2 * sum(link.responds for link in self._links.values()) >= others
+    def _ask_nodes(
+        self, nodes: list[str], message: bytes, forward: Callable[[str, bytes | None], None]
+    ) -> None:
+        for node in nodes:
+            if node == self._node:
+                continue
+            if node not in self._links or not self._links[node].is_responsive:
+                self._poll_now.set()  # its agent may have restarted, with a new token
+            self._ask_peer(node, message, partial(forward, node))
+        if self._node in nodes:
+            self._answer(message, partial(forward, self._node))
 
-    def _announce(self, message: bytes) -> None:
-        def announce() -> None:
-            with suppress(SerfError):
-                self._directory.announce(message)
+    def _ask_peer(self, node: str, message: bytes, on_answer: Callable[[bytes | None], None]) -> None:
+        """Send a message to another agent. `on_answer(None)` makes the process fall back to Serf at once."""
+        link = self._links.get(node)
+        if link is None or link.seems_lost:
+            on_answer(None)
+        if link is not None:
+            link.ask(message, on_answer)  # a late direct answer still counts
 
-        if self._directory_thread.waiting < _MAX_WAITING:
-            self._directory_thread.call(announce)
+    # This node's answers
 
-    def _answer(self, message: bytes, pass_on: Callable[[bytes], object]) -> None:
-        """Pass this node's answer on, which is empty if there is none.
+    def _answer(self, message: bytes, reply: Callable[[bytes], object]) -> None:
+        """Call `reply` with this node's answer to a message, or with empty bytes if there is no answer.
 
-        A message about many roles is answered in another thread. Other messages are answered in this one,
-        because a change of threads takes longer than most answers. So a slow disk delays all connections, and
-        the senders then ask by Serf.
+        A message about many roles is answered in a background thread. Other messages to the voter are
+        answered on the event loop, because switching threads takes longer than most answers. A slow disk
+        therefore delays all connections, and the senders fall back to Serf.
         """
-
-        def answer_patiently() -> None:
-            answer = self._patient_voter.answer(message)
-            self._loop.call(lambda: pass_on(answer))
-
-        def tell_status() -> None:
-            status = b""
-            with suppress(SerfError):
-                status = self._directory.status_of(message.removeprefix(ASK_STATUS))
-            self._loop.call(lambda: pass_on(status))
-
         if message.startswith(ASK_STATUS):
-            if self._directory_thread.waiting < _MAX_WAITING:
-                self._directory_thread.call(tell_status)
-            else:
-                pass_on(b"")
-        elif not is_about_many(message):
-            pass_on(self._voter.answer(message))
-        elif self._patient_thread.waiting < _MAX_WAITING:
-            self._patient_thread.call(answer_patiently)
+            node = message.removeprefix(ASK_STATUS)
+            self._offload(self._directory_thread, partial(self._directory.status_of, node), reply)
+        elif is_about_many(message):
+            self._offload(self._bulk_thread, partial(self._bulk_voter.answer, message), reply)
         else:
-            pass_on(b"")
+            reply(self._voter.answer(message))
+
+    def _offload(
+        self,
+        thread: "_BackgroundThread",
+        work: Callable[[], bytes | None],
+        reply: Callable[[bytes], object] = lambda answer: None,
+    ) -> None:
+        """Run `work` in a thread. `reply` gets the result, or empty bytes if `work` fails or is dropped."""
+
+        async def run() -> None:
+            answer = await thread.run(work) if thread.unfinished <= _MAX_QUEUED else None
+            reply(answer or b"")
+
+        self._tasks.create_task(run())
 
 
-class _Voter:
-    """Answers messages in one thread, which opens the ledger with the first one."""
+class _BackgroundThread:
+    """Runs blocking calls for the event loop, one after the other."""
+
+    def __init__(self, name: str) -> None:
+        self._executor = ThreadPoolExecutor(max_workers=1, thread_name_prefix=name)
+        self.unfinished = 0
+
+    async def run(self, work: Callable[[], T]) -> T | None:
+        """Return the result of `work`, or None after a SerfError or a bug."""
+        result = None
+        self.unfinished += 1
+        with contain_errors(SerfError):
+            result = await asyncio.get_running_loop().run_in_executor(self._executor, work)
+        self.unfinished -= 1
+        return result
+
+    def stop(self, then: Callable[[], None] | None = None) -> None:
+        """Let the thread finish its call, run `then` and exit. Does not wait: Serf or a disk may hang."""
+        if then is not None:
+            with suppress(RuntimeError):  # the interpreter is exiting, or cannot start a thread
+                self._executor.submit(then)
+        self._executor.shutdown(wait=False)
+
+
+class _LazyVoter:
+    """A voter for a single thread, which opens the ledger when the first message arrives."""
 
     def __init__(self, open_voter: Callable[[], Voter]) -> None:
-        self._open = open_voter
+        self._open_voter = open_voter
         self._voter: Voter | None = None
 
     def answer(self, message: bytes) -> bytes:
-        with suppress(LedgerError):  # the voter that answers by Serf reports it
+        with suppress(LedgerError):  # the agent's other voter, which answers Serf's queries, logs the error
             if self._voter is None:
-                self._voter = self._open()
+                self._voter = self._open_voter()
             return self._voter.answer(message, REPLY_BYTES) or b""
         return b""
+
+
+def _is_served(path: str) -> bool:
+    try:
+        AgentLink(path).close()
+    except OSError:
+        return False
+    return True
+
+
+async def _accept(listener: socket.socket) -> socket.socket:
+    listener.setblocking(False)
+    while True:
+        try:
+            sock, _ = await asyncio.get_running_loop().sock_accept(listener)
+        except OSError:  # for example, too many open files
+            await asyncio.sleep(_ACCEPT_RETRY_S)
+        else:
+            return sock

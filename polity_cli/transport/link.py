@@ -1,111 +1,112 @@
-"""The connection to another agent, and the messages on it."""
+"""The link to another agent: connects on demand, and matches each answer to its request."""
 
-import socket
+import asyncio
 import ssl
-from collections.abc import Callable, Generator
-from hashlib import sha256
+from collections.abc import Callable
+from contextlib import closing
+from math import inf
 from time import monotonic
 
-from polity_cli.transport.endpoint import Endpoint
-from polity_cli.transport.loop import Channel, Loop
-from polity_cli.transport.tls import SECRET_BYTES, fingerprint
+from polity_cli.transport.connection import (
+    MAX_UNSENT_BYTES,
+    PEER_ERRORS,
+    Connection,
+    connect_to_peer,
+    contain_errors,
+)
+from polity_cli.transport.endpoint import Peer
 
-HELLO_TIMEOUT_S = 5.0
-_IDLE_S = 600
-"""A connection without messages is closed after this time."""
-_HANGS_AFTER_S = 0.1
+_UNRESPONSIVE_AFTER_S = 0.1
 _LOST_AFTER_S = 2.0
-"""Longer than any answer takes, also one about many roles."""
+"""Longer than any answer takes, even an answer about many roles."""
 _RETRY_S = 60.0
-"""A port that did not answer is tried again after this time, or when its agent has a new token."""
-_UNACKNOWLEDGED_MS = 5000
-"""TCP alone would take a quarter of an hour to notice that the other machine is gone."""
+"""The back-off after a failed attempt to connect. An agent with a new token gets a new link at once."""
 
 
 class Link:
-    """The connection to the agent at `place`. It opens with the next message whenever there is none."""
+    """Sends requests to `peer`. A request opens a connection, in a task of `tasks`, if there is none."""
 
-    def __init__(self, place: tuple[str, Endpoint], context: ssl.SSLContext, loop: Loop) -> None:
-        self.place = place
+    def __init__(self, peer: Peer, context: ssl.SSLContext, tasks: asyncio.TaskGroup) -> None:
+        self.peer = peer
         self._context = context
-        self._loop = loop
-        self._channel: Channel | None = None
-        self._waiting: dict[int, Callable[[bytes | None], None]] = {}
+        self._tasks = tasks
+        self._task: asyncio.Task[None] | None = None
+        self._connection: Connection | None = None
+        self._backlog: dict[int, bytes] = {}
+        """The requests that wait for the handshake, by number."""
+        self._pending: dict[int, Callable[[bytes | None], None]] = {}
+        """The callback of each unanswered request, by number."""
         self._number = 0
-        self._used_s = 0.0
-        self._silent_since_s = float("inf")
-        """Since when an answer is due: the time of the question, or of the last answer. Infinity if none."""
+        self._last_used_s = 0.0
+        self._silent_since_s = inf
+        """The time of the last answer, or of the first request after it. Infinity if no answer is due."""
         self._retry_at_s = 0.0
 
     @property
-    def responds(self) -> bool:
-        """Whether there is a connection, and the agent does not keep messages waiting."""
-        is_open = self._channel is not None and self._channel.is_open
-        return is_open and monotonic() - self._silent_since_s < _HANGS_AFTER_S
+    def is_responsive(self) -> bool:
+        """Whether the link is connected, and the peer answers promptly."""
+        return self._connection is not None and monotonic() - self._silent_since_s < _UNRESPONSIVE_AFTER_S
 
     @property
     def seems_lost(self) -> bool:
-        """Whether an answer is overdue, as behind a firewall that drops packets. TCP notices that later."""
+        """Whether an answer is overdue, as behind a firewall that drops packets. TCP is slower to notice."""
         return monotonic() - self._silent_since_s >= _LOST_AFTER_S
 
     def close(self) -> None:
-        if self._channel is not None:
-            self._channel.close()
+        if self._task is not None:
+            self._task.cancel()
+            self._reset()
 
-    def close_if_idle(self) -> None:
-        if monotonic() > self._used_s + _IDLE_S:
+    def close_if_idle(self, idle_s: float) -> None:
+        if monotonic() > self._last_used_s + idle_s:
             self.close()
 
     def ask(self, message: bytes, on_answer: Callable[[bytes | None], None]) -> None:
-        """Send a message. `on_answer` gets the answer, or None if the agent cannot be reached."""
-        self._used_s = monotonic()
-        if self._channel is None and self._used_s >= self._retry_at_s:
-            family = socket.AF_INET6 if ":" in self.place[0] else socket.AF_INET
-            self._channel = self._loop.start(socket.socket(family), self._talk, self._end)
-            self._channel.send(0, self.place[1].token.encode())
-            self._loop.call_later(HELLO_TIMEOUT_S, self._channel.close_unless_open)
+        """Send a request. `on_answer` gets the answer, or None if the peer cannot be reached."""
+        self._last_used_s = monotonic()
+        if self._task is None and self._last_used_s >= self._retry_at_s:
+            self._task = self._tasks.create_task(self._run())
         self._number = (self._number + 1) % 2**32
-        if self._channel is not None and self._channel.send(self._number, message):
-            self._waiting[self._number] = on_answer
-            self._silent_since_s = min(self._silent_since_s, self._used_s)
+        if self._send(self._number, message):
+            self._pending[self._number] = on_answer
+            self._silent_since_s = min(self._silent_since_s, self._last_used_s)
         else:
             on_answer(None)
 
-    def _talk(self, channel: Channel) -> Generator[int, None, None]:
-        host, endpoint = self.place
-        prepare(channel.socket)
-        yield from channel.connect((host, endpoint.port))
-        channel.socket.send(knock(endpoint.token))
-        certificate = yield from channel.start_tls(self._context, server_side=False)
-        if certificate is None or fingerprint(certificate) != endpoint.fingerprint:
-            return
-        channel.open()
+    def _send(self, number: int, message: bytes) -> bool:
+        """Send a request, or queue it until the handshake is done. Returns False if it was dropped."""
+        if self._connection is not None:
+            return self._connection.send(number, message)
+        if self._task is None or sum(map(len, self._backlog.values())) > MAX_UNSENT_BYTES:
+            return False
+        self._backlog[number] = message
+        return True
+
+    async def _run(self) -> None:
+        with contain_errors(*PEER_ERRORS):
+            self._connection = await connect_to_peer(*self.peer, self._context)
+            with closing(self._connection):
+                await self._converse(self._connection)
+        self._reset()  # not reached after `close`, which has done this already
+
+    async def _converse(self, connection: Connection) -> None:
+        """Send the backlog, then deliver answers until the connection fails."""
+        for number, message in self._backlog.items():
+            if not connection.send(number, message):
+                self._pending.pop(number)(None)
+        self._backlog.clear()
         while True:
-            number, answer = yield from channel.read()
-            self._waiting.pop(number)(answer)
-            self._silent_since_s = monotonic() if self._waiting else float("inf")
+            number, answer = await connection.receive()
+            self._pending.pop(number)(answer)
+            self._silent_since_s = monotonic() if self._pending else inf
 
-    def _end(self) -> None:
-        if self._channel is not None and not self._channel.is_open:
+    def _reset(self) -> None:
+        """Forget the connection, and fail the requests that it has left unanswered."""
+        if self._connection is None:
             self._retry_at_s = monotonic() + _RETRY_S
-        self._channel = None
-        self._silent_since_s = float("inf")
-        waiting, self._waiting = self._waiting, {}
-        for on_answer in waiting.values():
+        self._task = self._connection = None
+        self._backlog.clear()
+        self._silent_since_s = inf
+        pending, self._pending = self._pending, {}
+        for on_answer in pending.values():
             on_answer(None)
-
-
-def knock(token: str) -> bytes:
-    """What an agent sends before the TLS handshake. So strangers are refused before that costly step.
-
-    It is a hash of the token and not the token itself, because anybody on the way can read it.
-    """
-    return sha256(token.encode()).digest()[:SECRET_BYTES]
-
-
-def prepare(connection: socket.socket) -> None:
-    """Send messages at once, and end the connection if the other machine does not acknowledge them."""
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _UNACKNOWLEDGED_MS)
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _IDLE_S)

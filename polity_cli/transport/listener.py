@@ -1,4 +1,4 @@
-"""Sockets at which an agent listens: for other agents, and for the processes of its node."""
+"""An agent's listening sockets: TCP for other agents, and unix sockets for the processes of its node."""
 
 import os
 import socket
@@ -7,20 +7,20 @@ from contextlib import suppress
 from polity_cli.errors import Unfit
 from polity_cli.transport.endpoint import socket_address
 
-EVERYWHERE = ("::", "0.0.0.0")
+ALL_ADDRESSES = ("::", "0.0.0.0")
 
 
 def listen(host: str, port: int, address: str) -> socket.socket:
-    """Listen at `host`, or without one at `address`, where Serf shows this node. Raises Unfit.
+    """Listen at `host` or, if that is empty, at `address`, this node's address in Serf. Raises Unfit.
 
-    If the port is taken, this takes any free one. If `address` is not of this machine, but perhaps of a
-    router in front of it, this listens at all addresses.
+    If the port is taken, any free port is used. If `address` does not belong to this machine (it may belong
+    to a router in front of it), the socket listens at all addresses.
     """
     reason = ""
-    for place in [host] if host else [address, *EVERYWHERE]:
+    for candidate in [host] if host else [address, *ALL_ADDRESSES]:
         for number in (port, 0):
             try:
-                return _listen(place, number)
+                return _listen(candidate, number)
             except OSError as error:
                 reason = reason or f"{error.strerror}"
     raise Unfit(
@@ -30,10 +30,8 @@ def listen(host: str, port: int, address: str) -> socket.socket:
 
 def _listen(host: str, port: int) -> socket.socket:
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    both = host == "::" and socket.has_dualstack_ipv6()
-    listener = socket.create_server((host, port), family=family, dualstack_ipv6=both)
-    listener.setblocking(False)
-    return listener
+    dual_stack = host == "::" and socket.has_dualstack_ipv6()
+    return socket.create_server((host, port), family=family, dualstack_ipv6=dual_stack)
 
 
 def listen_locally(path: str, kind: int = socket.SOCK_STREAM) -> socket.socket:

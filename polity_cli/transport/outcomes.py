@@ -1,12 +1,12 @@
-"""Processes tell the agent of their node how each operation has ended, so that its metrics can count it.
+"""Processes report the outcome of each operation to the agent of their node, which counts it in its metrics.
 
-Only an agent that answers HTTP has the socket for that. A report is one datagram, which is dropped unless it
-can be sent at once: no operation waits for the metrics, or fails because of them.
+Only an agent that serves HTTP has the socket for these reports. A report is one datagram, which is dropped
+unless it can be sent at once, so no operation waits for the metrics or fails because of them.
 """
 
 import socket
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import suppress
 from math import inf
 
 from polity_cli.consensus.operation import Purpose, Verdict
@@ -20,14 +20,14 @@ def report(path: str, purpose: Purpose, verdict: Verdict, seconds: float) -> Non
     with (
         suppress(OSError),
         socket_address(path) as address,
-        closing(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)) as sender,
+        socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender,
     ):
         sender.setblocking(False)
         sender.sendto(f"{purpose.value} {verdict.value} {seconds}".encode(), address)
 
 
 def reports(receiver: socket.socket) -> Iterator[tuple[Purpose, Verdict, float]]:
-    """Yield the reports as they arrive, except those that this version cannot read."""
+    """Yield the reports as they arrive. Skips reports that this version cannot read."""
     while True:
         with suppress(ValueError):
             purpose, verdict, seconds = receiver.recv(_MAX_BYTES).decode().split()

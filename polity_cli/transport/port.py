@@ -1,13 +1,33 @@
 """How operations reach the voters: the interface that every transport implements.
 
 A transport may lose, delay, reorder and duplicate messages. Operations repeat a message until they have
-enough answers, and voters handle it any number of times. A transport may therefore send one message over two
+enough answers, and handling it twice does no harm. A transport may therefore send one message over two
 paths and return the answers of both.
 """
 
 from typing import NamedTuple, Protocol
 
 from polity_cli.consensus.messages import Announce, Query, Reply
+
+
+class Received(NamedTuple):
+    """An answer, and the node from which the transport received it."""
+
+    node: str
+    reply: Reply
+
+
+class Node(NamedTuple):
+    """A node as the failure detector knows it.
+
+    `status` is Serf's word: alive, leaving, left or failed. `votes` is True if the node has the voters' tag.
+    `address` is the node's gossip address, or empty if unknown.
+    """
+
+    name: str
+    status: str
+    votes: bool
+    address: str = ""
 
 
 class Network(Protocol):
@@ -24,39 +44,19 @@ class Network(Protocol):
 
     @property
     def message_bytes(self) -> int:
-        """How long a message to all voters may be now."""
+        """The current size limit of a message to all voters."""
 
     def ask(self, message: Query, *, again: bool) -> None:
         """Send a message to all voters. `again` is True if it was sent before."""
 
-    def listen(self, timeout_s: float) -> "Received | None":
+    def listen(self, timeout_s: float) -> Received | None:
         """Return the next answer to any message sent, or None after `timeout_s`."""
 
     def forget(self) -> None:
-        """Expect no more answers to earlier messages: their operation has ended."""
+        """Stop expecting answers to earlier messages, because their operation is over."""
 
     def announce(self, news: Announce) -> None:
-        """Tell all voters of a chosen tenure. Nobody answers, and the message may get lost."""
+        """Announce a chosen tenure to all voters. There is no answer, and the message may get lost."""
 
-    def members(self) -> "tuple[Node, ...]":
+    def members(self) -> tuple[Node, ...]:
         """Return the nodes that the failure detector knows. Their status may be wrong."""
-
-
-class Received(NamedTuple):
-    """An answer, and the node from which the transport received it."""
-
-    node: str
-    reply: Reply
-
-
-class Node(NamedTuple):
-    """A node as the failure detector knows it.
-
-    `status` is Serf's word: alive, leaving, left or failed. `votes` is True if the node has the voters' tag.
-    `address` is its gossip address; empty if not known.
-    """
-
-    name: str
-    status: str
-    votes: bool
-    address: str = ""

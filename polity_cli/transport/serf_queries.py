@@ -1,8 +1,8 @@
 """Reaches the voters with queries of the local Serf agent, and announces by user events.
 
 Commands do not listen for announcements, although that would save some waiting. A client that streams events
-can kill the agent when it disconnects (see `subscription.py`), and disconnecting safely takes too long for a
-command.
+can crash the Serf agent when it disconnects (see `subscription.py`), and disconnecting safely takes too long
+for a command.
 """
 
 import os
@@ -27,9 +27,9 @@ QUERY_LIFETIME_S = 15.0
 # 59 of 60 queries then reach a majority of five voters, instead of 55.
 RELAY_FACTOR = 2
 
-# With more nodes than this besides the candidate's, the first gossip message of a stand reaches too few of
-# them to win the election, so nothing is gained by asking the candidate's own voter last.
-_MOST_OTHERS = 8
+# If there are more other nodes than this, the first gossip message of a stand reaches too few of them to win
+# the election, so nothing is gained by asking the candidate's own voter last.
+_MAX_OTHERS = 8
 
 _LOCK_TIMEOUT_S = 0.05
 
@@ -40,9 +40,9 @@ _PAUSE_S = 1.0
 
 
 class SerfNetwork:
-    """Implements `Network` with queries of the local agent. Not to be shared between threads.
+    """Implements `Network` with queries of the local agent. Not thread-safe.
 
-    `serial_entries` returns the reminders to add to each query; see `consensus/rollback.py`.
+    `serial_entries` returns the serial numbers to add to each query; see `consensus/rollback.py`.
     """
 
     def __init__(self, serf: SerfClient, namespace: str) -> None:
@@ -51,13 +51,13 @@ class SerfNetwork:
         self.serial_entries: Callable[[], list[bytes]] = list
         self._sent_s: dict[Stream[QueryRecord], float] = {}
         """The queries that may still be answered, and when each was sent."""
-        self._answered_after_s: dict[str, float] = {}
-        """How long each node took for its latest answer."""
+        self._latency_s: dict[str, float] = {}
+        """The latency of each node's latest answer."""
         self._last_active_s = self._active_since_s = 0.0
-        """When this last sent or listened, and since when it has done so without a pause."""
+        """The time of the last query or `listen`, and the end of the last pause between such calls."""
         self._nodes: tuple[Node, ...] = ()
         self._own_vote: tuple[Stream[QueryRecord], str, bytes] | None = None
-        """A stand to send to the candidate's own voter later: the query to the others, candidate, payload."""
+        """The stand that the candidate's own voter gets later: (query to the others, candidate, payload)."""
         self.undecodable = 0
 
     @property
@@ -73,30 +73,32 @@ class SerfNetwork:
         self.forget()
 
     def forget(self) -> None:
-        """Stop listening. Serf still delivers the queries under way, which does no harm."""
+        """Stop listening. Serf still delivers the queries in flight, which does no harm."""
         for query in self._sent_s:
             query.stop()
         self._sent_s.clear()
         self._own_vote = None
 
     def ask(self, message: Query, *, again: bool) -> None:
-        """Send a message as a new query. Serf does not repeat lost ones.
+        """Send a message as a new query. Serf does not resend lost queries.
 
         A query reaches its own node at once and leaves it at the next gossip tick. If several candidates
-        stood at the same time, each would therefore get its own node's vote, and none enough of the others.
-        So a stand goes to the other nodes first, and to the candidate's own voter when one of them has
-        answered. The candidate with the earliest tick then gets its own vote and those of all nodes that its
-        first gossip message reaches.
+        stood at the same time, each would therefore get its own vote first, and the vote would split. So a
+        stand goes to the other nodes first, and to the candidate's own voter once another node has answered.
+        The candidate with the earliest tick then gets its own vote and the votes of all nodes that its first
+        gossip message reaches.
         """
         serial_entries = self.serial_entries()
         self._own_vote = None
         if isinstance(message, Stand) and not again and message.tenure.holder is not None:
             candidate = message.tenure.holder
             others = [node for node in self._nodes if node.name != candidate]
-            names = max(sum(len(node.name.encode()) + 3 for node in others), len(candidate.encode()) + 3)
-            room = codec.QUERY_BYTES - names
+            filter_bytes = max(
+                sum(len(node.name.encode()) + 3 for node in others), len(candidate.encode()) + 3
+            )
+            room = codec.QUERY_BYTES - filter_bytes
             has_voter = any(node.votes and node.status == "alive" for node in others)
-            if has_voter and len(others) <= _MOST_OTHERS and len(codec.encode(message)) <= room:
+            if has_voter and len(others) <= _MAX_OTHERS and len(codec.encode(message)) <= room:
                 data = codec.encode_with_serials(message, serial_entries, room)
                 self._own_vote = self._query(data, nodes=[node.name for node in others]), candidate, data
                 return
@@ -115,11 +117,11 @@ class SerfNetwork:
                 relay_factor=relay_factor,
                 timeout_s=QUERY_LIFETIME_S,
             )
-        self._sent_s[query] = self._resume()
+        self._sent_s[query] = self._mark_active()
         return query
 
-    def _resume(self) -> float:
-        """Note the time of this activity, and return it."""
+    def _mark_active(self) -> float:
+        """Record that the transport is in use now, and return the time."""
         now_s = monotonic()
         if now_s > self._last_active_s + _PAUSE_S:
             self._active_since_s = now_s
@@ -127,15 +129,15 @@ class SerfNetwork:
         return now_s
 
     def _ask_own_voter(self, answered: Stream[QueryRecord]) -> None:
-        """Send a stand to the candidate's own voter if this query sent it to the others."""
+        """Send the deferred stand to the candidate's own voter, if `answered` is that stand's query."""
         if self._own_vote is not None and self._own_vote[0] is answered:
             _, candidate, data = self._own_vote
             self._own_vote = None
             self._query(data, nodes=[candidate])
 
     def listen(self, timeout_s: float) -> Received | None:
-        """Return the next answer to any query sent from here. Answers that cannot be decoded are counted."""
-        deadline = self._resume() + timeout_s
+        """Return the next answer to any open query. Undecodable answers are counted and skipped."""
+        deadline = self._mark_active() + timeout_s
         while True:
             ready = self._serf.wait_any(list(self._sent_s), max(0.0, deadline - monotonic()))
             self._last_active_s = monotonic()
@@ -149,7 +151,7 @@ class SerfNetwork:
                 record = Done()
             if isinstance(record, Response):
                 if self._sent_s[ready] >= self._active_since_s:
-                    self._answered_after_s[record.node] = self._last_active_s - self._sent_s[ready]
+                    self._latency_s[record.node] = self._last_active_s - self._sent_s[ready]
                 self._ask_own_voter(ready)
                 try:
                     return Received(record.node, codec.decode_reply(record.payload))
@@ -160,12 +162,12 @@ class SerfNetwork:
 
     @property
     def answer_s(self) -> float:
-        """The median of how long each node took for its latest answer, but at least one gossip tick.
+        """The median latency of the nodes' latest answers, but at least one gossip tick.
 
-        An answer may come sooner if the tick was near, and the next one will not.
+        A query that was sent just before a tick is answered sooner, but the next query may not be so lucky.
         """
-        taken_s = sorted(self._answered_after_s.values())
-        return max(_GOSSIP_TICK_S, taken_s[len(taken_s) // 2]) if taken_s else 0.0
+        latencies_s = sorted(self._latency_s.values())
+        return max(_GOSSIP_TICK_S, latencies_s[len(latencies_s) // 2]) if latencies_s else 0.0
 
     @property
     def message_bytes(self) -> int:
@@ -199,14 +201,14 @@ def _one_query_at_a_time(addr: str) -> Iterator[None]:
     """Make the processes of this machine send their queries to an agent one by one.
 
     The agent may give the same Lamport time to two queries that arrive at the same moment. All answers to one
-    of them are then lost. If the lock is not available in time the query is sent anyway, since a lost query
-    is repeated.
+    of the two are then lost. If the lock is not available in time, the query is sent anyway, because
+    operations repeat lost queries.
     """
     name = "".join(c if c.isalnum() else "-" for c in addr)
     path = os.path.join(os.environ.get("TMPDIR") or "/tmp", f"polity-query-{name}.lock")
     fd = None
     with suppress(OSError):
-        # Another user may have made the file: reading it is enough to lock it.
+        # Open read-only, which is enough for the lock, because the file may belong to another user.
         fd = locks.acquire(path, _LOCK_TIMEOUT_S, flags=os.O_RDONLY | os.O_CREAT, mode=0o644)
     try:
         yield

@@ -1,6 +1,6 @@
 """A subscription to the events of the local Serf agent, which survives restarts of the agent.
 
-It ends with a safe disconnect, because a client that stops streaming at the wrong moment kills its agent.
+A client that stops streaming at the wrong moment crashes its agent, so a subscription disconnects with care.
 The agent hands each event to its handlers one after the other, from a list that it copies beforehand. Each
 streaming client is one handler, and all scripts together are another. If a client disconnects while a script
 that precedes it in the list is running, the agent then sends the event to a closed channel and panics (seen
@@ -10,18 +10,20 @@ A client that precedes the scripts is safe at the moment when an event reaches i
 the list for the following event no longer contains the client. Therefore:
 
 - The client finds out the order by sending its own node a query that a script answers. When the query reaches
-  the client's stream, the client answers it too. Serf takes one answer from each node. If it takes the
-  client's, the scripts have not finished yet, so the client precedes them.
-- If the scripts come first, the client adds a handler, because each change of the handlers draws a new order.
+  the client's stream, the client answers it too. Serf takes one answer from each node. If Serf accepts the
+  client's answer, the scripts have not finished yet, so the client precedes them.
+- If the scripts come first, the client adds a handler, because each change of the handlers reshuffles them.
   The added stream filters out every event, so it can be closed at any time.
 - Go iterates over a small map (up to 8 entries) from a random slot and wraps around. The more streams were
-  opened between the scripts and ours, the likelier ours precedes the scripts: 6 to 2 with five of them.
+  opened between the scripts and the client's real stream, the likelier that stream precedes the scripts. With
+  five empty streams the odds are 6 to 2.
 
-A script that does not answer queries looks like no script at all. A client that is killed cannot disconnect
+This method cannot detect a script that answers no queries. A client that is killed cannot disconnect
 safely.
 """
 
 import os
+import random
 import threading
 from collections.abc import Callable
 from contextlib import closing
@@ -39,9 +41,9 @@ from polity_cli.wire import codec
 
 DISCONNECT_TIMEOUT_S = 10.0
 _HANGS_AFTER_S = 1.0
-_ASK_AGAIN_S = 1.0
+_PROBE_EVERY_S = 1.0
 _EMPTY_STREAMS = 5
-# Nobody sends this event. If somebody did, closing an empty stream would be as risky as closing a real one.
+# This event is never sent. Otherwise closing an empty stream would be as risky as closing a real stream.
 _NO_EVENT = "user:polity-parting-blank"
 
 
@@ -61,8 +63,8 @@ def subscribe(
     `more` are further filters for Serf's event stream.
 
     `handle` gets the client that received the event, and None as the event after `tick_s` of silence. Events
-    go on arriving during the disconnect. A lost connection is reported to `on_change` and opened again; the
-    events of the meantime are lost. `votes` says that `handle` answers queries. Raises what `follow` raises.
+    keep arriving during the disconnect. A lost connection is reported to `on_change` and opened again; events
+    in between are lost. `votes` is True if `handle` answers queries. Raises the errors of `follow`.
     """
     is_connected = False
     disconnect: SafeDisconnect | None = None
@@ -77,7 +79,7 @@ def subscribe(
         [f"query:{namespace}", f"user:{namespace}", *more],
         # While there is a connection, only a safe disconnect ends the subscription.
         wait=lambda timeout_s: not is_connected and stop.wait(timeout_s),
-        draw=lambda: int.from_bytes(os.urandom(4), "big") / 2**32,
+        draw=random.random,
         on_change=changed,
         tick_s=tick_s,
     )
@@ -86,24 +88,24 @@ def subscribe(
             try:
                 if stop.is_set():
                     if disconnect is None or disconnect.client is not client:
-                        disconnect = _begin_disconnect(client, namespace, votes=votes)
+                        disconnect = _start_disconnect(client, namespace, votes=votes)
                     if disconnect is None or disconnect.is_safe(event):
                         return
-                if disconnect is None or not disconnect.is_question(event):
+                if disconnect is None or not disconnect.is_probe(event):
                     handle(client, event)
             except (SerfUnreachable, SerfTimeout, SerfProtocolError):
                 continue  # `follow` notices, reports the error and connects again
 
 
-def _begin_disconnect(client: SerfClient, namespace: str, *, votes: bool) -> "SafeDisconnect | None":
-    """Begin a safe disconnect. Returns None if the client may disconnect at any moment."""
+def _start_disconnect(client: SerfClient, namespace: str, *, votes: bool) -> "SafeDisconnect | None":
+    """Start a safe disconnect. Returns None if the client may disconnect at any moment."""
     try:
         stats = client.stats(timeout_s=_HANGS_AFTER_S)
     except SerfTimeout:
         return None  # the agent hangs, so there is nothing to protect
-    # Without scripts any moment is safe, and to find the order by a query could take long. But the agent does
-    # not show scripts that it got by a reload. So a voter does not rely on this: its own answer to the query
-    # shows the order quickly.
+    # Without scripts any moment is safe, and finding the order by a query could take long. But the statistics
+    # omit scripts that were added by a reload. A voter therefore always sends the query: its own answer
+    # reveals the order quickly.
     if not votes and not stats.get("event_handlers"):
         return None
     return SafeDisconnect(client, namespace, stats["agent"]["name"])
@@ -132,26 +134,26 @@ class SafeDisconnect:
         self._node = node
         self._deadline = monotonic() + DISCONNECT_TIMEOUT_S
         self._empty_stream: Stream[Event] | None = None
-        self._questions: set[bytes] = set()
-        self._asked_s = float("-inf")
+        self._probes: set[bytes] = set()
+        self._probed_s = float("-inf")
 
-    def is_question(self, event: Event | None) -> TypeGuard[QueryEvent]:
-        """True for a query sent from here, which only a script should answer."""
-        return isinstance(event, QueryEvent) and event.payload in self._questions
+    def is_probe(self, event: Event | None) -> TypeGuard[QueryEvent]:
+        """Return whether `event` is one of this object's queries, which the subscriber must not answer."""
+        return isinstance(event, QueryEvent) and event.payload in self._probes
 
     def is_safe(self, event: Event | None) -> bool:
-        """True if the connection must be closed now; `event` has just arrived, or is None.
+        """Return whether to close the connection now. After DISCONNECT_TIMEOUT_S the answer is always yes.
 
-        Must be given every event. After DISCONNECT_TIMEOUT_S it is True in any case.
+        Call this with every event as it arrives, and with None while no events arrive.
         """
         try:
-            if self.is_question(event):
+            if self.is_probe(event):
                 if self._is_first_to_answer(event):
                     return True
-                self._draw_new_order()
-                self._ask()
-            elif monotonic() >= self._asked_s + _ASK_AGAIN_S:
-                self._ask()
+                self._reshuffle_handlers()
+                self._send_probe()
+            elif monotonic() >= self._probed_s + _PROBE_EVERY_S:
+                self._send_probe()
         except SerfTimeout:
             return True  # the agent hangs, so there is nothing to protect
         return monotonic() >= self._deadline
@@ -163,15 +165,13 @@ class SafeDisconnect:
             return False
         return True
 
-    def _ask(self) -> None:
-        question = codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0))
-        self._questions.add(question)  # earlier ones may still arrive
-        self._asked_s = monotonic()
-        self.client.query(
-            self._namespace, question, filter_nodes=[self._node], timeout_s=DISCONNECT_TIMEOUT_S
-        )
+    def _send_probe(self) -> None:
+        probe = codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0))
+        self._probes.add(probe)  # earlier probes may still arrive
+        self._probed_s = monotonic()
+        self.client.query(self._namespace, probe, filter_nodes=[self._node], timeout_s=DISCONNECT_TIMEOUT_S)
 
-    def _draw_new_order(self) -> None:
+    def _reshuffle_handlers(self) -> None:
         if self._empty_stream is not None:
             self._empty_stream.stop()
         self._empty_stream = self.client.stream(_NO_EVENT)

@@ -3,8 +3,6 @@
 Two clusters of five agents in network namespaces take turns. Needs root.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -74,8 +72,8 @@ def _election_s(cluster, candidates, role, after_s):
                 stack.enter_context(Session(serf, namespace="polity", state_dir=str(node.state_dir)))
             )
         wait_for_moment(cluster["n1"], after_s)
-        begun_s = time.perf_counter()
+        started_s = time.perf_counter()
         verdicts = list(pool.map(lambda session: session.elect(role, retry=True).verdict, sessions))
-        took_s = time.perf_counter() - begun_s
+        took_s = time.perf_counter() - started_s
     assert (verdicts.count(Verdict.WON), verdicts.count(Verdict.LOST)) == (1, len(candidates) - 1), verdicts
     return took_s

@@ -1,7 +1,5 @@
 """Agents that reach each other directly: whatever is lost, one of five candidates wins."""
 
-from __future__ import annotations
-
 import json
 
 import pytest
@@ -31,9 +29,9 @@ def finding(it, node):
 
 
 def connected(field, *asking):
-    """Five nodes of which these, by default n1, reach all others directly.
+    """Return five nodes, once the `asking` nodes (by default n1) reach all others directly.
 
-    After a failure an agent tries another one again a minute later.
+    An agent retries a failed connection after a minute.
     """
     it = field(5)
     for node in asking or ("n1",):

@@ -1,12 +1,8 @@
 """Exchanges in threads, with a Serf and voters that the tests control."""
 
-from __future__ import annotations
-
 import ssl
 import threading
 from contextlib import contextmanager, suppress
-
-import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.serf.types import Member
@@ -31,12 +27,13 @@ class FakeSerf:
     def __init__(self, *nodes):
         self.tags_of = {node: {"polity": "voter"} for node in nodes}
         self.events = []
+        self.address = "127.0.0.1"
 
     def connect(self, node):
         class Client:
             def members(_):
                 return [
-                    Member(name, "127.0.0.1", 7946, dict(tags), "alive", 0, 0, 0, 0, 0, 0)
+                    Member(name, self.address, 7946, dict(tags), "alive", 0, 0, 0, 0, 0, 0)
                     for name, tags in self.tags_of.items()
                 ]
 
@@ -63,7 +60,7 @@ class Voter:
 
 
 @contextmanager
-def agents(serf, tmp_path, *nodes, has_tag=True):
+def agents(serf, tmp_path, *nodes, has_tag=True, listen_on=("127.0.0.1", 0)):
     started = {}
     for node in nodes:
         (tmp_path / node).mkdir(exist_ok=True)
@@ -75,7 +72,7 @@ def agents(serf, tmp_path, *nodes, has_tag=True):
             path=str(tmp_path / node / "socket"),
             open_voter=lambda node=node: Voter(node),
             connect=lambda node=node: serf.connect(node),
-            listen_on=("127.0.0.1", 0),
+            listen_on=listen_on,
         )
         started[exchange] = threading.Thread(target=exchange.run)
         started[exchange].start()
@@ -91,7 +88,7 @@ def agents(serf, tmp_path, *nodes, has_tag=True):
 
 
 def answers(link, count, number=None):
-    """So many answers, by node."""
+    """Wait for `count` answers, and return them by node."""
     found = {}
 
     def next_one():
@@ -102,8 +99,3 @@ def answers(link, count, number=None):
 
     wait_for(next_one, 20, f"{count} answers")
     return found
-
-
-@pytest.fixture
-def fast(monkeypatch):
-    monkeypatch.setattr("polity_cli.transport.exchange._LOOK_EVERY_S", 0.05)

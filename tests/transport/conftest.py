@@ -1,5 +1,8 @@
 """The fixtures that the tests of this folder share."""
 
-from __future__ import annotations
+import pytest
 
-from tests.transport.agents import fast as fast
+
+@pytest.fixture
+def fast(monkeypatch):
+    monkeypatch.setattr("polity_cli.transport.exchange._POLL_EVERY_S", 0.05)

@@ -1,7 +1,5 @@
 """A Serf agent whose queries the tests answer."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A message goes to the agent, and by Serf if that is not enough."""
 
-from __future__ import annotations
-
 import os
 import socket
 from contextlib import ExitStack
@@ -136,9 +134,9 @@ def test_a_query_follows_if_a_voter_is_silent(network, link, serf):
     link.answers.append((1, "n1", codec.encode(answer("n1"))))
     assert network.listen(1.0).node == "n1"
     assert serf.asked == []
-    began = monotonic()
+    started_s = monotonic()
     assert network.listen(2 * QUERY_AFTER_S) is None
-    assert monotonic() - began >= QUERY_AFTER_S
+    assert monotonic() - started_s >= QUERY_AFTER_S
     assert serf.asked == [(READ, False)]
     serf.answers.append(Received("n2", answer("n2")))
     assert network.listen(1.0).node == "n2"

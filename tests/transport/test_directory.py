@@ -1,12 +1,10 @@
 """What an agent reads from the members of Serf, and its own tag among them."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.errors import SerfRequestError, SerfUnreachable
 from polity_cli.serf.types import Member
-from polity_cli.transport.directory import Directory, Seen
+from polity_cli.transport.directory import _MAX_LINKED_NON_VOTERS, ClusterView, Directory
 from polity_cli.transport.endpoint import Endpoint, tag_name
 
 TAG = tag_name("polity")
@@ -45,16 +43,11 @@ def member(name, *, status="alive", endpoint=None, votes=True):
     return Member(name, f"10.0.0.{name[1:]}", 7946, tags, status, 0, 0, 0, 0, 0, 0)
 
 
-@pytest.fixture
-def logged():
-    return []
+def poll(serf, own=OWN):
+    return Directory(serf.connect, "polity", "n1").poll(own)
 
 
-def look(serf, logged, own=OWN):
-    return Directory(serf.connect, "polity", "n1").look(own)
-
-
-def test_other_agents_are_found(logged):
+def test_other_agents_are_found():
     serf = Serf(
         member("n1", endpoint=OWN),
         member("n2", endpoint=OTHER),
@@ -65,44 +58,53 @@ def test_other_agents_are_found(logged):
         member("n7", status="left", endpoint=OTHER),
         member("n8", status="failed"),
     )
-    places = {
+    peers = {
         "n2": ("10.0.0.2", OTHER),
         "n3": ("10.1.0.3", OTHER._replace(host="10.1.0.3")),
         "n6": ("10.0.0.6", OTHER),
     }
-    assert look(serf, logged) == Seen("10.0.0.1", places, frozenset({"n4"}))
+    assert poll(serf) == ClusterView("10.0.0.1", peers, frozenset({"n4"}), frozenset())
     assert serf.set == []
 
 
 @pytest.mark.parametrize("tag", [None, OTHER], ids=["none", "an old one"])
-def test_the_own_tag_is_set_where_serf_has_another(logged, tag):
+def test_the_own_tag_is_set_where_serf_has_another(tag):
     serf = Serf(member("n1", endpoint=tag))
-    look(serf, logged)
+    poll(serf)
     assert serf.set == [{TAG: str(OWN)}]
 
 
-def test_without_its_own_member_there_is_nothing_to_see(logged):
-    assert look(Serf(member("n2", endpoint=OTHER)), logged) is None
+def test_without_its_own_member_there_is_nothing_to_see():
+    assert poll(Serf(member("n2", endpoint=OTHER))) is None
 
 
-def test_a_refused_tag_is_logged_once_and_does_not_hide_the_others(logged):
+def test_a_refused_tag_is_logged_sparingly_and_does_not_hide_the_others(caplog):
     serf = Serf(member("n1"), member("n2", endpoint=OTHER))
     serf.refusal = SerfRequestError("Encoded length of tags exceeds limit of 512 bytes")
     directory = Directory(serf.connect, "polity", "n1")
     for _ in range(3):
-        assert directory.look(OWN).places == {"n2": ("10.0.0.2", OTHER)}
-    assert len(logged) == 2, "the 1st and the 2nd time, not the 3rd"
-    assert "exceeds limit of 512 bytes" in logged[0]
+        assert directory.poll(OWN).peers == {"n2": ("10.0.0.2", OTHER)}
+    assert len(caplog.records) == 2, "the 1st and the 2nd time, not the 3rd"
+    assert "exceeds limit of 512 bytes" in caplog.text
 
 
-def test_after_an_error_it_connects_again(logged):
+def test_many_agents_without_the_tag_are_non_voters_unless_they_once_had_it():
+    untagged = [member(f"n{i}", endpoint=OTHER, votes=False) for i in range(3, 4 + _MAX_LINKED_NON_VOTERS)]
+    serf = Serf(member("n1", endpoint=OWN), member("n2", endpoint=OTHER), *untagged[1:])
+    directory = Directory(serf.connect, "polity", "n1")
+    assert directory.poll(OWN).non_voters == set()
+    serf.members_now = (member("n1", endpoint=OWN), member("n2", endpoint=OTHER, votes=False), *untagged)
+    assert directory.poll(OWN).non_voters == {node.name for node in untagged}
+
+
+def test_the_directory_reconnects_after_an_error():
     serf = Serf()
     serf.members_now = SerfUnreachable("gone")
     directory = Directory(serf.connect, "polity", "n1")
     for _ in range(2):
         with pytest.raises(SerfUnreachable):
-            directory.look(OWN)
+            directory.poll(OWN)
     serf.members_now = (member("n1", endpoint=OWN),)
     for _ in range(2):
-        assert directory.look(OWN).address == "10.0.0.1"
+        assert directory.poll(OWN).address == "10.0.0.1"
     assert serf.connected == 3

@@ -1,6 +1,4 @@
-"""The tag that tells where an agent listens, and the address of its unix socket."""
-
-from __future__ import annotations
+"""The tag with an agent's endpoint, and the address of its unix socket."""
 
 from types import SimpleNamespace
 

@@ -1,9 +1,8 @@
-"""Agents that pass messages to each other: who may, what gets lost, and what is reported then."""
+"""Agents that pass messages to each other: who may connect, what gets lost, and what is reported."""
 
-from __future__ import annotations
-
+import asyncio
 import socket
-import sys
+import struct
 import threading
 from contextlib import ExitStack, suppress
 from queue import SimpleQueue
@@ -12,28 +11,115 @@ import pytest
 
 from polity_cli.consensus.messages import ListBallots
 from polity_cli.devcluster import wait_for
+from polity_cli.transport.connection import authenticate_peer, preamble
 from polity_cli.transport.direct import AgentLink
-from polity_cli.transport.directory import ASK_STATUS
+from polity_cli.transport.directory import ASK_STATUS, ClusterView
 from polity_cli.transport.endpoint import Endpoint
-from polity_cli.transport.exchange import _MAX_STRANGERS, Exchange
-from polity_cli.transport.link import knock
+from polity_cli.transport.exchange import _MAX_QUEUED, _MAX_UNAUTHENTICATED, Exchange
 from polity_cli.transport.tls import client_context
 from polity_cli.wire import codec
 from polity_cli.wire.frames import frame
 from tests.transport.agents import TAG, FakeSerf, Voter, agents, answers, client_hello
 
+MANY = codec.encode(ListBallots(b"attempt1", b"polity-1", 1, ""))
 
-def test_a_bug_leaves_the_voters_to_serf_and_is_reported(fast, tmp_path, monkeypatch, capsys):
-    reported = []
-    monkeypatch.setattr(
-        "polity_cli.transport.exchange.report_bug", lambda: reported.append(sys.exc_info()[1])
-    )
+
+def logged_bugs(caplog):
+    return [record.exc_info[0] for record in caplog.records if record.exc_info]
+
+
+def test_a_bug_leaves_the_voters_to_serf_and_is_logged(fast, tmp_path, monkeypatch, caplog):
+    with agents(FakeSerf("n1"), tmp_path, "n1") as (agent,):
+        monkeypatch.setattr(agent, "_update_links", lambda view: 1 // 0)
+        wait_for(lambda: logged_bugs(caplog), 20, "the log line")
+        with pytest.raises(ConnectionRefusedError):
+            AgentLink(str(tmp_path / "n1" / "socket"))
+    assert logged_bugs(caplog) == [ZeroDivisionError]
+    assert "travel by Serf until this agent is restarted" in caplog.text
+
+
+@pytest.mark.parametrize("message", [b"hello", MANY], ids=["on the loop", "in a thread"])
+def test_a_shortage_reaches_the_hook_that_stops_the_agent(fast, tmp_path, monkeypatch, message):
+    def answer(*_):
+        raise MemoryError
+
+    raised = SimpleQueue()
+    monkeypatch.setattr(threading, "excepthook", lambda failed: raised.put(failed.exc_type))
+    monkeypatch.setattr(Voter, "answer", answer)
+    with agents(FakeSerf("n1"), tmp_path, "n1"):
+        link = AgentLink(str(tmp_path / "n1" / "socket"))
+        link.ask(message, [])
+        assert raised.get(timeout=20) is MemoryError
+
+
+@pytest.mark.parametrize(
+    ("data", "bugs"),
+    [(b"x" * 20, []), (frame(1, b"\xc1"), []), (frame(1, b"\x92\x90\x05"), [AttributeError])],
+    ids=repr,
+)
+def test_malformed_data_closes_only_the_connection_that_sent_it(fast, tmp_path, caplog, data, bugs):
+    with agents(FakeSerf("n1"), tmp_path, "n1"):
+        link, faulty = (AgentLink(str(tmp_path / "n1" / "socket")) for _ in range(2))
+        faulty._send(data)
+        wait_for(lambda: faulty.next() or not faulty.is_open, 20, "the connection to close")
+        link.ask(b"hello", [])
+        assert answers(link, 1) == {"n1": b"n1:hello"}
+    assert logged_bugs(caplog) == bugs
+
+
+def test_a_reset_during_the_handshake_disturbs_no_other_connection(fast, tmp_path, caplog):
+    serf = FakeSerf("n1", "n2")
+    with agents(serf, tmp_path, "n1", "n2") as (first, _):
+        wait_for(lambda: first._links, 20, "the first agent to find the other")
+        endpoint = Endpoint.of(serf.tags_of["n2"][TAG])
+        for _ in range(_MAX_UNAUTHENTICATED + 10):
+            with socket.create_connection(("127.0.0.1", endpoint.port)) as peer:
+                peer.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+                peer.sendall(preamble(endpoint.token) + client_hello())
+        link = AgentLink(str(tmp_path / "n1" / "socket"))
+        link.ask(b"hello", ["n2"])
+        assert answers(link, 1) == {"n2": b"n2:hello"}
+    assert logged_bugs(caplog) == []
+
+
+def test_a_hanging_thread_drops_the_excess_messages_and_does_not_delay_the_stop(fast, tmp_path, monkeypatch):
+    resume = threading.Event()
+    monkeypatch.setattr(Voter, "answer", lambda *_: resume.wait(60) and b"late")
+    try:
+        with agents(FakeSerf("n1"), tmp_path, "n1"):
+            link = AgentLink(str(tmp_path / "n1" / "socket"))
+            numbers = [link.ask(MANY, []) for _ in range(_MAX_QUEUED + 2)]
+            assert wait_for(link.next, 20, "the refusal") == (numbers[-1], "n1", b"")
+    finally:
+        resume.set()
+
+
+def test_an_agent_listens_again_on_the_same_port_when_its_address_changes(fast, tmp_path):
+    with socket.create_server(("127.0.0.1", 0)) as unused:
+        port = unused.getsockname()[1]
     serf = FakeSerf("n1")
-    with agents(serf, tmp_path, "n1") as (agent,):
-        agent._loop.call(lambda: 1 // 0)
-        wait_for(lambda: reported, 20, "the report")
-    assert isinstance(reported[0], ZeroDivisionError)
-    assert "travel by Serf until this agent is restarted" in capsys.readouterr().out
+    with agents(serf, tmp_path, "n1", listen_on=("127.0.0.1", port)):
+        serf.address = "127.0.0.2"
+        wait_for(lambda: Endpoint.of(serf.tags_of["n1"][TAG]).host == "127.0.0.1", 20, "the new tag")
+        assert Endpoint.of(serf.tags_of["n1"][TAG]).port == port
+
+
+def test_among_many_non_voters_only_voters_stay_connected(fast, tmp_path, monkeypatch):
+    monkeypatch.setattr("polity_cli.transport.directory._MAX_LINKED_NON_VOTERS", 0)
+    monkeypatch.setattr("polity_cli.transport.exchange._NON_VOTER_IDLE_S", 0.5)
+    serf = FakeSerf("n1", "n2")
+    serf.tags_of["n3"] = {}
+    with agents(serf, tmp_path, "n1", "n2", "n3") as (voter, _, non_voter):
+        wait_for(lambda: len(voter._links) == len(non_voter._links) == 2, 20, "the agents to find each other")
+        at_voter, at_non_voter = (AgentLink(str(tmp_path / node / "socket")) for node in ("n1", "n3"))
+        assert answers(at_voter, 2, at_voter.ask(b"all", [])) == {"n1": b"n1:all", "n2": b"n2:all"}
+        assert voter._links["n3"]._number == 0, "a message to all voters skips the non-voter"
+        for _ in range(2):
+            assert answers(at_voter, 1, at_voter.ask(b"you", ["n3"])) == {"n3": b"n3:you"}
+            assert all(answers(at_non_voter, 3, at_non_voter.ask(b"all", [])).values())
+            temporary = [voter._links["n3"], *non_voter._links.values()]
+            wait_for(lambda links=temporary: not any(link._task for link in links), 20, "the links to close")
+        assert voter._links["n2"].is_responsive
 
 
 def test_a_process_asks_all_voters_through_its_agent(fast, tmp_path):
@@ -51,11 +137,10 @@ def test_a_process_asks_all_voters_through_its_agent(fast, tmp_path):
 
 
 def test_a_message_about_many_roles_delays_no_other(fast, tmp_path, monkeypatch):
-    many = codec.encode(ListBallots(b"attempt1", b"polity-1", 1, ""))
     done = threading.Event()
 
     def answer(voter, message, reply_bytes):
-        assert message != many or done.wait(20)
+        assert message != MANY or done.wait(20)
         return voter.node.encode()
 
     monkeypatch.setattr(Voter, "answer", answer)
@@ -63,7 +148,7 @@ def test_a_message_about_many_roles_delays_no_other(fast, tmp_path, monkeypatch)
     with agents(serf, tmp_path, "n1", "n2") as (first, _):
         wait_for(lambda: first._links, 20, "the first agent to find the other")
         link = AgentLink(str(tmp_path / "n1" / "socket"))
-        link.ask(many, [])
+        link.ask(MANY, [])
         link.ask(b"hello", [])
         assert answers(link, 2, 2) == {"n1": b"n1", "n2": b"n2"}
         done.set()
@@ -71,12 +156,12 @@ def test_a_message_about_many_roles_delays_no_other(fast, tmp_path, monkeypatch)
 
 
 def test_a_node_that_sends_many_messages_does_not_delay_the_others(fast, tmp_path, monkeypatch):
-    handled, has_begun, may_go_on = [], threading.Event(), threading.Event()
+    handled, started, resume = [], threading.Event(), threading.Event()
 
     def answer(voter, message, reply_bytes):
         handled.append(message)
-        has_begun.set()
-        assert may_go_on.wait(20)
+        started.set()
+        assert resume.wait(20)
         return message
 
     monkeypatch.setattr(Voter, "answer", answer)
@@ -85,14 +170,14 @@ def test_a_node_that_sends_many_messages_does_not_delay_the_others(fast, tmp_pat
         busy, other = (AgentLink(str(tmp_path / node / "socket")) for node in ("n1", "n2"))
         for _ in range(200):
             busy.ask(b"one of many", ["n2"])
-        assert has_begun.wait(20)
+        assert started.wait(20)
         other.ask(b"hello", ["n2"])
-        may_go_on.set()
+        resume.set()
         assert answers(other, 1) == {"n2": b"hello"}
         assert handled.index(b"hello") < 20
 
 
-def test_a_voter_without_a_direct_way_is_reported_at_once(fast, tmp_path):
+def test_a_voter_without_direct_connections_is_reported_at_once(fast, tmp_path):
     serf = FakeSerf("n1", "hook")
     with agents(serf, tmp_path, "n1") as (agent,):
         wait_for(lambda: agent._unlinked, 20, "the agent to see the other voter")
@@ -102,21 +187,25 @@ def test_a_voter_without_a_direct_way_is_reported_at_once(fast, tmp_path):
 
 
 def test_a_connection_outlives_the_restart_of_the_other_serf_agent(fast, tmp_path):
-    """Serf forgets where the other agent listens, until that agent tells it again."""
+    """Serf forgets where the other agent listens, until that agent sets its tag again."""
     with agents(FakeSerf("n1", "n2"), tmp_path, "n1", "n2") as (first, _):
         wait_for(lambda: first._links, 20, "the first agent to find the other")
         link = AgentLink(str(tmp_path / "n1" / "socket"))
         link.ask(b"hello", ["n2"])
         assert answers(link, 1) == {"n2": b"n2:hello"}
 
-        for unlinked in ({"n2"}, set()):  # a node that has left Serf has no place in the cluster
-            kept = SimpleQueue()
-            first._loop.call(lambda unlinked=unlinked: first._set_links({}, frozenset(unlinked)))
-            first._loop.call(lambda kept=kept: kept.put(set(first._links)))
-            assert kept.get(timeout=5) == unlinked
+        async def links_after_poll(unlinked):
+            first._update_links(ClusterView("127.0.0.1", {}, frozenset(unlinked), frozenset()))
+            return set(first._links)
+
+        for unlinked in ({"n2"}, set()):  # the second time, n2 has left Serf
+            assert (
+                asyncio.run_coroutine_threadsafe(links_after_poll(unlinked), first._loop).result(5)
+                == unlinked
+            )
 
 
-def test_an_agent_tells_how_its_serf_shows_a_node(fast, tmp_path):
+def test_an_agent_reports_the_status_of_a_node_in_its_serf(fast, tmp_path):
     serf = FakeSerf("n1", "n2")
     with agents(serf, tmp_path, "n1", "n2") as (first, _):
         wait_for(lambda: first._links, 20, "the first agent to find the other")
@@ -126,7 +215,7 @@ def test_an_agent_tells_how_its_serf_shows_a_node(fast, tmp_path):
             assert answers(link, 1, number) == {"n2": status}
 
 
-def test_the_status_of_a_node_is_newer_than_the_last_look(tmp_path):
+def test_the_status_of_a_node_is_newer_than_the_last_poll(tmp_path):
     serf = FakeSerf("n1")
     with agents(serf, tmp_path, "n1"):
         serf.tags_of["n3"] = {}
@@ -142,7 +231,7 @@ def test_an_announcement_becomes_a_user_event(fast, tmp_path):
     assert serf.events == [("n1", "polity", b"news")]
 
 
-def test_an_announcement_survives_the_end_of_the_process_that_made_it(fast, tmp_path):
+def test_an_announcement_survives_the_exit_of_the_process_that_made_it(fast, tmp_path):
     serf = FakeSerf("n1", "n2", "n3", "n4")
     count = 100
     with agents(serf, tmp_path, "n1", "n2", "n3", "n4") as (first, *_):
@@ -157,15 +246,15 @@ def test_an_announcement_survives_the_end_of_the_process_that_made_it(fast, tmp_
         wait_for(lambda: len(serf.events) == count, 5, "all events")
 
 
-def test_an_agent_that_started_anew_is_found_again(fast, tmp_path):
+def test_an_agent_that_restarted_is_found_again(fast, tmp_path):
     serf = FakeSerf("n1", "n2")
     with agents(serf, tmp_path, "n1") as (agent,):
         link = AgentLink(str(tmp_path / "n1" / "socket"))
         for _ in range(2):
             with agents(serf, tmp_path, "n2"):
-                place = ("127.0.0.1", Endpoint.of(serf.tags_of["n2"][TAG]))
+                peer = ("127.0.0.1", Endpoint.of(serf.tags_of["n2"][TAG]))
                 wait_for(
-                    lambda place=place: "n2" in agent._links and agent._links["n2"].place == place,
+                    lambda peer=peer: "n2" in agent._links and agent._links["n2"].peer == peer,
                     20,
                     "the new tag to be seen",
                 )
@@ -180,14 +269,12 @@ def test_a_tag_that_serf_dropped_is_set_again(fast, tmp_path):
         wait_for(lambda: serf.tags_of["n1"].get(TAG) == tag, 20, "the tag to come back")
 
 
-def test_an_agent_looks_again_after_a_bug(fast, tmp_path, monkeypatch):
-    reported = SimpleQueue()
-    monkeypatch.setattr(threading, "excepthook", lambda failed: reported.put(failed.exc_type))
+def test_an_agent_polls_again_after_a_bug(fast, tmp_path, monkeypatch, caplog):
     serf = FakeSerf("n1")
     with agents(serf, tmp_path, "n1") as (agent,):
         with monkeypatch.context() as patch:
-            patch.setattr(agent._directory, "look", lambda own: 1 // 0)
-            assert reported.get(timeout=20) is ZeroDivisionError
+            patch.setattr(agent._directory, "poll", lambda own: 1 // 0)
+            assert wait_for(lambda: logged_bugs(caplog), 20, "the log line")[0] is ZeroDivisionError
         serf.tags_of["n1"].pop(TAG)
         wait_for(lambda: TAG in serf.tags_of["n1"], 20, "the tag to come back")
 
@@ -195,15 +282,15 @@ def test_an_agent_looks_again_after_a_bug(fast, tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     "data", [b"GET / HTTP/1.1\r\n\r\n", bytes(16) + client_hello(), b"short"], ids=["http", "tls", "short"]
 )
-def test_a_stranger_gets_not_a_byte(fast, tmp_path, monkeypatch, data):
-    monkeypatch.setattr("polity_cli.transport.exchange.HELLO_TIMEOUT_S", 0.1)
+def test_an_unauthenticated_peer_gets_no_data(fast, tmp_path, monkeypatch, data):
+    monkeypatch.setattr("polity_cli.transport.connection.HANDSHAKE_TIMEOUT_S", 0.1)
     serf = FakeSerf("n1")
     with agents(serf, tmp_path, "n1"):
         port = Endpoint.of(serf.tags_of["n1"][TAG]).port
-        with socket.create_connection(("127.0.0.1", port), timeout=20) as stranger:
-            stranger.sendall(data)
+        with socket.create_connection(("127.0.0.1", port), timeout=20) as peer:
+            peer.sendall(data)
             with suppress(ConnectionError):
-                assert stranger.recv(100) == b""
+                assert peer.recv(100) == b""
 
 
 @pytest.mark.parametrize("token", [b"guess", b"", b"x" * 1000], ids=["wrong", "empty", "too long"])
@@ -212,34 +299,35 @@ def test_the_hash_of_the_token_is_not_enough(fast, tmp_path, token):
     with agents(serf, tmp_path, "n1"):
         endpoint = Endpoint.of(serf.tags_of["n1"][TAG])
         with socket.create_connection(("127.0.0.1", endpoint.port), timeout=20) as raw:
-            raw.sendall(knock(endpoint.token))
-            with client_context().wrap_socket(raw) as stranger:
-                stranger.sendall(frame(0, token) + frame(1, b"hello"))
+            raw.sendall(preamble(endpoint.token))
+            with client_context().wrap_socket(raw) as peer:
+                peer.sendall(frame(0, token) + frame(1, b"hello"))
                 with suppress(ConnectionError):
-                    assert stranger.recv(100) == b""
+                    assert peer.recv(100) == b""
 
 
-def test_silent_strangers_do_not_keep_agents_out(fast, tmp_path, monkeypatch):
-    monkeypatch.setattr("polity_cli.transport.exchange.HELLO_TIMEOUT_S", 1.0)
+def test_silent_unauthenticated_peers_do_not_keep_agents_out(fast, tmp_path, monkeypatch):
+    monkeypatch.setattr("polity_cli.transport.connection.HANDSHAKE_TIMEOUT_S", 1.0)
+    handshakes = []
+    monkeypatch.setattr(
+        "polity_cli.transport.exchange.authenticate_peer",
+        lambda *args: handshakes.append(args) or authenticate_peer(*args),
+    )
     serf = FakeSerf("n1", "n2")
-    with agents(serf, tmp_path, "n1", "n2") as (first, second), ExitStack() as strangers:
+    with agents(serf, tmp_path, "n1", "n2") as (first, _), ExitStack() as peers:
         wait_for(lambda: first._links, 20, "the first agent to find the other")
         port = Endpoint.of(serf.tags_of["n2"][TAG]).port
-        own = len(second._loop._channels)
-        for _ in range(_MAX_STRANGERS + 10):
-            strangers.enter_context(socket.create_connection(("127.0.0.1", port)))
-        wait_for(
-            lambda: len(second._loop._channels) >= own + _MAX_STRANGERS, 20, "the strangers to be accepted"
-        )
-        assert len(second._loop._channels) == own + _MAX_STRANGERS
+        for _ in range(_MAX_UNAUTHENTICATED + 10):
+            peers.enter_context(socket.create_connection(("127.0.0.1", port)))
+        wait_for(lambda: len(handshakes) >= _MAX_UNAUTHENTICATED, 20, "the peers to be accepted")
+        assert len(handshakes) == _MAX_UNAUTHENTICATED
         link = AgentLink(str(tmp_path / "n1" / "socket"))
         link.ask(b"hello", ["n2"])
         assert answers(link, 1) == {"n2": b"n2:hello"}
 
 
-def test_without_openssl_the_agent_says_what_to_install(tmp_path, monkeypatch):
+def test_without_openssl_the_agent_says_what_to_install(tmp_path, monkeypatch, caplog):
     monkeypatch.setenv("PATH", "")
-    logged = []
     exchange = Exchange(
         node="n1",
         namespace="polity",
@@ -249,8 +337,9 @@ def test_without_openssl_the_agent_says_what_to_install(tmp_path, monkeypatch):
         listen_on=("127.0.0.1", 7374),
     )
     exchange.run()
-    assert "messages travel by Serf" in logged[0]
-    assert "install the package openssl" in logged[0]
+    assert "messages travel by Serf" in caplog.text
+    assert "install the package openssl" in caplog.text
+    exchange.stop()  # the agent calls this in any case
 
 
 @pytest.fixture
@@ -273,8 +362,8 @@ def test_a_closed_port_is_reported_at_once(fast, tmp_path, closed_port):
 
 def test_an_agent_whose_answer_is_overdue_is_not_waited_for_but_still_heard(fast, tmp_path, monkeypatch):
     monkeypatch.setattr("polity_cli.transport.link._LOST_AFTER_S", 0.05)
-    goes_on, shipped = threading.Event(), Voter.answer
-    monkeypatch.setattr(Voter, "answer", lambda *args: goes_on.wait(20) and shipped(*args))
+    resume, shipped = threading.Event(), Voter.answer
+    monkeypatch.setattr(Voter, "answer", lambda *args: resume.wait(20) and shipped(*args))
     with agents(FakeSerf("n1", "n2"), tmp_path, "n1", "n2") as (first, _):
         wait_for(lambda: first._links, 20, "the first agent to find the other")
         link = AgentLink(str(tmp_path / "n1" / "socket"))
@@ -282,21 +371,25 @@ def test_an_agent_whose_answer_is_overdue_is_not_waited_for_but_still_heard(fast
         wait_for(lambda: first._links["n2"].seems_lost, 20, "the answer to be overdue")
         second = link.ask(b"two", ["n2"])
         assert wait_for(link.next, 5, "word that n2 is not to be waited for") == (second, "n2", None)
-        goes_on.set()
+        resume.set()
         assert [wait_for(link.next, 20, "an answer")[2] for _ in range(2)] == [b"n2:one", b"n2:two"]
         assert not first._links["n2"].seems_lost
 
 
-def test_a_second_agent_of_a_node_takes_over_when_the_first_one_ends(fast, tmp_path):
+def test_a_second_agent_of_a_node_takes_over_when_the_first_stops(fast, tmp_path, monkeypatch):
     serf = FakeSerf("n1")
     path = str(tmp_path / "n1" / "socket")
     with ExitStack() as second:
         with agents(serf, tmp_path, "n1"):
             first_tag = serf.tags_of["n1"][TAG]
-            (agent,) = second.enter_context(agents(serf, tmp_path, "n1", has_tag=False))
-            wait_for(lambda: agent._loop._later, 20, "the second one to see the first")
+            probes = []
+            monkeypatch.setattr(
+                "polity_cli.transport.exchange.AgentLink", lambda path: probes.append(path) or AgentLink(path)
+            )
+            second.enter_context(agents(serf, tmp_path, "n1", has_tag=False))
+            wait_for(lambda: len(probes) > 1, 20, "the second agent to see the first")
             assert serf.tags_of["n1"][TAG] == first_tag
-        wait_for(lambda: serf.tags_of["n1"][TAG] != first_tag, 20, "the second one to set its tag")
+        wait_for(lambda: serf.tags_of["n1"][TAG] != first_tag, 20, "the second agent to set its tag")
         link = AgentLink(path)
         link.ask(b"hello", [])
         assert answers(link, 1) == {"n1": b"n1:hello"}
@@ -312,9 +405,9 @@ def test_the_own_voter_comes_last_while_the_others_do_not_answer(fast, tmp_path,
         link.ask(b"vote for me", [])
         assert answers(link, 2) == {"n2": None, "n3": None}
         with agents(serf, tmp_path, "n2"):
-            place = ("127.0.0.1", Endpoint.of(serf.tags_of["n2"][TAG]))
+            peer = ("127.0.0.1", Endpoint.of(serf.tags_of["n2"][TAG]))
             wait_for(
-                lambda: "n2" in first._links and first._links["n2"].place == place,
+                lambda: "n2" in first._links and first._links["n2"].peer == peer,
                 20,
                 "the new tag to be seen",
             )

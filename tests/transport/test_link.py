@@ -1,122 +1,106 @@
-"""The connection to another agent: what it keeps while that does not read, and when it closes."""
+"""The link to another agent: what it buffers while the peer does not read, and when it closes."""
 
-from __future__ import annotations
-
+import asyncio
 import socket
-import threading
-from contextlib import contextmanager
+from contextlib import asynccontextmanager, closing, suppress
+from functools import wraps
 
 import pytest
 
-from polity_cli.devcluster import wait_for
-from polity_cli.transport.endpoint import Endpoint
-from polity_cli.transport.link import _IDLE_S, Link, knock
-from polity_cli.transport.loop import Loop
+from polity_cli.transport.connection import IDLE_S, PEER_ERRORS, authenticate_peer
+from polity_cli.transport.endpoint import Endpoint, Peer
+from polity_cli.transport.link import Link
 from polity_cli.transport.tls import client_context, server_context
 
 TOKEN = "token"
 MEGABYTE = bytes(1 << 20)
 
 
-@pytest.fixture(scope="module")
-def certificate():
-    return server_context()
+def in_event_loop(test):
+    return wraps(test)(lambda **fixtures: asyncio.run(asyncio.wait_for(test(**fixtures), 20)))
 
 
-class Agent:
-    """An agent that reads what arrives only if it `reads`, and answers each message with itself."""
+class EchoAgent:
+    def __init__(self):
+        self.context, self.fingerprint = server_context()
+        self.reads = True
+        self.accepted = self.authenticated = 0
 
-    def __init__(self, certificate, *, reads=True):
-        self.context, self.fingerprint = certificate
-        self.reads = reads
-        self.connections = 0
-        self.tokens = []
-
-    def accept(self, listener):
+    async def serve(self, listener):
         while True:
-            connection, _ = yield from listener.when_ready(listener.socket.accept)
-            self.connections += 1
-            listener._loop.start(connection, self.serve)
-
-    def serve(self, channel):
-        assert (yield from channel.receive(16)) == knock(TOKEN)
-        yield from channel.start_tls(self.context, server_side=True)
-        self.tokens.append((yield from channel.read())[1])
-        channel.open()
-        if not self.reads:
-            yield from channel.pause(60)
-        while True:
-            channel.send(*(yield from channel.read()))
+            sock, _ = await asyncio.get_running_loop().sock_accept(listener)
+            self.accepted += 1
+            with (
+                suppress(*PEER_ERRORS),
+                closing(await authenticate_peer(sock, TOKEN, self.context)) as client,
+            ):
+                self.authenticated += 1
+                while self.reads:
+                    client.send(*await client.receive())
+                await asyncio.sleep(60)
 
 
-@contextmanager
-def link_to(agent):
-    """A link to the agent, and a function that asks it in the thread of both and returns the answers."""
-    loop = Loop()
-    listener = socket.create_server(("127.0.0.1", 0))
-    link = Link(
-        ("127.0.0.1", Endpoint(listener.getsockname()[1], TOKEN, agent.fingerprint)), client_context(), loop
-    )
-    loop.start(listener, agent.accept)
-    thread = threading.Thread(target=loop.run)
-    thread.start()
-
-    def ask(*messages, then=lambda: None):
-        answers = []
-
-        def send():
-            for message in messages:
-                link.ask(message, answers.append)
-            then()
-
-        loop.call(send)
-        return answers
-
-    try:
-        yield link, ask
-    finally:
-        loop.call(loop.stop)
-        thread.join(10)
-        loop.close()
+@pytest.fixture
+def agent():
+    return EchoAgent()
 
 
-def answer(ask, message, **options):
-    answers = ask(message, **options)
-    wait_for(lambda: answers, 20, "an answer")
-    return answers[0]
+@asynccontextmanager
+async def link_to(agent):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.setblocking(False)
+        peer = Peer("127.0.0.1", Endpoint(listener.getsockname()[1], TOKEN, agent.fingerprint))
+        async with asyncio.TaskGroup() as tasks:
+            server = tasks.create_task(agent.serve(listener))
+            with closing(Link(peer, client_context(), tasks)) as link:
+                yield link
+            server.cancel()
 
 
-def test_messages_for_an_agent_that_does_not_read_are_dropped(certificate):
-    with link_to(Agent(certificate, reads=False)) as (link, ask):
-        answers = ask(*[MEGABYTE] * 50)
-        wait_for(lambda: len(link._waiting) + len(answers) == 50, 20, "all messages to be sent or dropped")
-        assert answers.count(None) > 20
-        assert len(link._channel._unsent) < 6 << 20
+def ask(link, message):
+    answer = asyncio.get_running_loop().create_future()
+    link.ask(message, answer.set_result)
+    return answer
 
 
-def test_an_idle_connection_is_closed_and_opened_again(certificate):
-    agent = Agent(certificate)
-    with link_to(agent) as (link, ask):
+@pytest.mark.parametrize("is_connected", [False, True])
+@in_event_loop
+async def test_messages_for_an_agent_that_does_not_read_are_dropped(agent, is_connected):
+    agent.reads = False
+    async with link_to(agent) as link:
+        ask(link, b"hello")
+        while is_connected and not agent.authenticated:
+            await asyncio.sleep(0.01)
+        answers = [ask(link, MEGABYTE) for _ in range(50)]
+        assert sum(answer.done() and answer.result() is None for answer in answers) >= 40
+
+
+@in_event_loop
+async def test_an_idle_connection_is_closed_and_opened_again(agent):
+    async with link_to(agent) as link:
         for _ in range(2):
-            assert answer(ask, b"hello") == b"hello"
-            ask(then=link.close_if_idle)
-        assert agent.connections == 1
-        link._used_s -= 2 * _IDLE_S
-        ask(then=link.close_if_idle)
-        assert answer(ask, b"hello") == b"hello"
-        assert agent.connections == 2
-        assert agent.tokens == [TOKEN.encode()] * 2
+            assert await ask(link, b"hello") == b"hello"
+            link.close_if_idle(IDLE_S)
+        assert agent.accepted == 1
+        link._last_used_s -= 2 * IDLE_S
+        link.close_if_idle(IDLE_S)
+        assert await ask(link, b"hello") == b"hello"
+        assert agent.accepted == agent.authenticated == 2
 
 
-def test_an_agent_with_another_certificate_gets_neither_token_nor_message(certificate):
-    agent = Agent(certificate)
-    with link_to(agent) as (link, ask):
-        host, endpoint = link.place
-        link.place = host, endpoint._replace(fingerprint="A" * 22)
-        assert answer(ask, b"secret") is None
-        assert (agent.connections, agent.tokens) == (1, [])
+@in_event_loop
+async def test_an_agent_with_another_certificate_gets_no_token_and_no_second_attempt(agent):
+    agent.fingerprint = "A" * 22
+    async with link_to(agent) as link:
+        for _ in range(2):
+            assert await ask(link, b"secret") is None
+        await asyncio.sleep(0.1)  # for the agent to read whatever was sent
+        assert (agent.accepted, agent.authenticated) == (1, 0)
 
 
-def test_a_lost_connection_leaves_no_question_open(certificate):
-    with link_to(Agent(certificate)) as (link, ask):
-        assert answer(ask, b"hello", then=link.close) is None
+@in_event_loop
+async def test_closing_a_link_fails_its_unanswered_requests(agent):
+    async with link_to(agent) as link:
+        answer = ask(link, b"hello")
+        link.close()
+        assert await answer is None

@@ -1,7 +1,5 @@
 """Where an agent listens if its port is taken or its address is foreign, and who may reach its socket."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

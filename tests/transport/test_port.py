@@ -1,7 +1,5 @@
 """What operations rely on, whichever way their messages take."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.consensus import messages as m

@@ -1,7 +1,5 @@
 """The transport by Serf queries, with an agent that the tests control."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest
@@ -25,7 +23,7 @@ EVERYBODY: tuple[str, ...] = ()
 
 def network_of(*names: str) -> tuple[Agent, SerfNetwork]:
     agent = Agent(*names)
-    network = SerfNetwork(agent, "polity")  # type: ignore[arg-type]
+    network = SerfNetwork(agent, "polity")
     network.members()
     return agent, network
 
@@ -135,7 +133,7 @@ def test_a_candidate_that_is_the_only_voter_alive_does_not_wait_for_others() -> 
         assert asked_of(agent) == [EVERYBODY]
 
 
-def test_every_query_has_reminders() -> None:
+def test_every_query_has_serial_numbers() -> None:
     agent, network = network_of("n1", "n2", "n3")
     kept = [bytes([at]) * SERIAL_ENTRY_BYTES for at in range(60)]
     network.serial_entries = lambda: kept

@@ -1,7 +1,5 @@
 """Subscriptions to a scripted agent; `tests/cluster/test_voter_processes.py` disconnects from real ones."""
 
-from __future__ import annotations
-
 import threading
 from types import SimpleNamespace
 
@@ -113,7 +111,7 @@ def test_a_client_before_the_scripts_disconnects_when_its_query_arrives(now):
     assert disconnect.is_safe(query(agent.asked[0]))
 
 
-def test_a_client_after_the_scripts_draws_a_new_order_and_asks_again(now):
+def test_a_client_after_the_scripts_reshuffles_the_handlers_and_probes_again(now):
     agent = Agent()
     agent.scripts_come_first = True
     disconnect = SafeDisconnect(agent, "polity", "n1")

@@ -1,7 +1,5 @@
 """The certificates of agents."""
 
-from __future__ import annotations
-
 import ssl
 from contextlib import suppress
 

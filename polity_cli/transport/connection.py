@@ -1,0 +1,145 @@
+"""An agent's asyncio connections: numbered messages in both directions, and the handshake between agents.
+
+The handshake has three steps. Certificate and token are those of the agent that listens (the server).
+
+1. The client sends the preamble, a hash of the token. The server checks it before the costly TLS handshake.
+2. Both sides start TLS, and the client compares the certificate with the fingerprint in the server's tag.
+3. The client sends the token itself as its first message.
+"""
+
+import asyncio
+import hmac
+import socket
+import ssl
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from hashlib import sha256
+
+from polity_cli.system.log import logger
+from polity_cli.system.shortage import shortage
+from polity_cli.transport.endpoint import Endpoint
+from polity_cli.transport.tls import SECRET_BYTES, fingerprint
+from polity_cli.wire.frames import HEAD, MAX_BYTES, frame
+
+HANDSHAKE_TIMEOUT_S = 5.0
+IDLE_S = 600
+"""A client closes a connection that has been unused for this long, and TCP starts to probe it."""
+MAX_UNSENT_BYTES = 4 << 20
+"""While more than this waits for a slow reader, further messages are dropped."""
+PEER_ERRORS = (OSError, EOFError, ValueError, TypeError, LookupError)
+"""What is raised when a peer disconnects, fails the handshake or sends malformed data."""
+_UNACKNOWLEDGED_MS = 5000
+"""By default TCP takes a quarter of an hour to notice that the other machine is gone."""
+
+
+class Connection:
+    """Sends and receives messages in the frames of `wire/frames.py`."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._reader = reader
+        self._writer = writer
+
+    def close(self) -> None:
+        """Close at once. An orderly shutdown would wait for a peer that may hang."""
+        self._writer.transport.abort()
+
+    def send(self, number: int, data: bytes) -> bool:
+        """Send a message without waiting. Returns False if it was dropped: the peer is gone or too slow."""
+        if self._writer.is_closing() or self._writer.transport.get_write_buffer_size() > MAX_UNSENT_BYTES:
+            return False
+        self._writer.write(frame(number, data))
+        return True
+
+    async def drain(self) -> None:
+        await self._writer.drain()
+
+    async def receive(self, max_bytes: int = MAX_BYTES) -> tuple[int, bytes]:
+        """Return the next message's number and bytes. Raises EOFError, and ValueError if it is too long."""
+        size, number = HEAD.unpack(await self._reader.readexactly(HEAD.size))
+        if size > max_bytes:
+            raise ValueError(f"{size} bytes, {max_bytes} at most")
+        return number, await self._reader.readexactly(size)
+
+
+async def connect_to_peer(host: str, endpoint: Endpoint, context: ssl.SSLContext) -> Connection:
+    """Connect to another agent, as the client of the handshake. Raises one of PEER_ERRORS."""
+    loop = asyncio.get_running_loop()
+    async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
+        with ExitStack() as on_error:
+            sock = on_error.enter_context(socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET))
+            _configure(sock)
+            await loop.sock_connect(sock, (host, endpoint.port))
+            await loop.sock_sendall(sock, preamble(endpoint.token))
+            on_error.pop_all()  # from here on asyncio closes the socket
+        reader, writer = await asyncio.open_connection(sock=sock, ssl=context, server_hostname="")
+    connection = Connection(reader, writer)
+    certificate = writer.get_extra_info("ssl_object").getpeercert(binary_form=True)
+    if certificate is None or fingerprint(certificate) != endpoint.fingerprint:
+        connection.close()
+        raise PermissionError("the certificate does not match the fingerprint")
+    connection.send(0, endpoint.token.encode())
+    return connection
+
+
+async def authenticate_peer(sock: socket.socket, token: str, context: ssl.SSLContext) -> Connection:
+    """Take over an accepted socket, as the server of the handshake. Raises one of PEER_ERRORS."""
+    loop = asyncio.get_running_loop()
+    async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
+        with ExitStack() as on_error:
+            on_error.enter_context(sock)
+            _configure(sock)
+            if not hmac.compare_digest(await _read_preamble(sock), preamble(token)):
+                raise PermissionError("wrong preamble")
+            on_error.pop_all()  # from here on asyncio closes the socket
+        reader = asyncio.StreamReader()
+        protocol = asyncio.StreamReaderProtocol(reader)
+        transport, _ = await loop.connect_accepted_socket(lambda: protocol, sock, ssl=context)
+        connection = Connection(reader, asyncio.StreamWriter(transport, protocol, reader, loop))
+        with ExitStack() as on_error:
+            on_error.callback(connection.close)
+            _, presented = await connection.receive(2 * SECRET_BYTES)
+            if not hmac.compare_digest(presented, token.encode()):
+                raise PermissionError("wrong token")
+            on_error.pop_all()
+    return connection
+
+
+def preamble(token: str) -> bytes:
+    """Return what a client sends before TLS: a hash of the token, since an eavesdropper can read it."""
+    return sha256(token.encode()).digest()[:SECRET_BYTES]
+
+
+async def _read_preamble(sock: socket.socket) -> bytes:
+    """Read from the bare socket, because a stream would also consume the start of the TLS handshake."""
+    received = b""
+    while len(received) < SECRET_BYTES:
+        part = await asyncio.get_running_loop().sock_recv(sock, SECRET_BYTES - len(received))
+        if not part:
+            raise EOFError
+        received += part
+    return received
+
+
+def _configure(sock: socket.socket) -> None:
+    """Make TCP send messages at once, and give up soon if the other machine does not acknowledge them."""
+    sock.setblocking(False)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _UNACKNOWLEDGED_MS)
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, IDLE_S)
+
+
+@contextmanager
+def contain_errors(*expected: type[Exception]) -> Iterator[None]:
+    """Ignore the expected errors and log all others, so that one failing task does not stop the rest.
+
+    A shortage of memory or threads is raised again: it must stop the agent (`system/shortage.py`).
+    """
+    try:
+        yield
+    except expected:
+        pass
+    except Exception as error:
+        if shortage(error):
+            raise
+        logger.exception("a bug in the direct connections between agents")
