@@ -15,7 +15,7 @@ from pathlib import Path
 import msgpack
 import pytest
 
-from polity_cli.config.settings import load_for_voter
+from polity_cli.config.environment import load_for_voter
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import ZERO, Ballot

@@ -15,8 +15,8 @@ import sys
 import time
 from contextlib import suppress
 
+from polity_cli.config.environment import load_for_voter
 from polity_cli.config.paths import file_of
-from polity_cli.config.settings import has_roles, is_candidate, load_for_voter
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.rollback import NO_CHECK
 from polity_cli.system.locks import is_locked
@@ -50,6 +50,8 @@ def _handle_event(state_dir: str, namespace: str, node: str) -> bytes | None:
         raise RuntimeError("this is an event handler for serf agent; see `polity serf-config`")
     if kind.startswith("member-"):
         try:
+            from polity_cli.config.settings import has_roles  # noqa: PLC0415 - queries need no TOML parser
+
             if has_roles():
                 _start_failover(state_dir, namespace, kind)
         finally:  # a bad configuration file must not hide that a node is back
@@ -77,16 +79,15 @@ def _read_stdin(limit: int) -> bytes:
 
 
 def _announces_vacancy(message: m.Message, ledger: Ledger) -> bool:
-    """Return whether the message announces that a role is vacant for which this node is a candidate.
+    """Return whether the message announces a vacancy in a role for which this node is a candidate.
 
     The ledger shows whether the announcement is the newest one, and belongs to this polity.
     """
-    return (
-        isinstance(message, m.Announce)
-        and message.tenure.is_vacant
-        and ledger.register(message.role).confirmed == message.tenure
-        and is_candidate(message.role)
-    )
+    if not isinstance(message, m.Announce) or not message.tenure.is_vacant:
+        return False
+    from polity_cli.config.settings import is_candidate  # noqa: PLC0415 - queries need no TOML parser
+
+    return ledger.register(message.role).confirmed == message.tenure and is_candidate(message.role)
 
 
 def _triggers_reconciling(message: m.Message, serial_entries: bytes) -> bool:
