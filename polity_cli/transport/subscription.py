@@ -23,7 +23,6 @@ safely.
 """
 
 import os
-import random
 import threading
 from collections.abc import Callable
 from contextlib import closing
@@ -79,7 +78,6 @@ def subscribe(
         [f"query:{namespace}", f"user:{namespace}", *more],
         # While there is a connection, only a safe disconnect ends the subscription.
         wait=lambda timeout_s: not is_connected and stop.wait(timeout_s),
-        draw=random.random,
         on_change=changed,
         tick_s=tick_s,
     )
