@@ -26,7 +26,17 @@ LAYERS = [
 LAYER_OF = {name: len(LAYERS) - at for at, names in enumerate(LAYERS) for name in names}
 
 # The consensus package may not use the clock, random numbers, files or the network.
-PURE = {"__future__", "collections", "collections.abc", "enum", "typing", "unicodedata"}
+PURE = {
+    "collections",
+    "collections.abc",
+    "enum",
+    "functools",
+    "itertools",
+    "math",
+    "statistics",
+    "typing",
+    "unicodedata",
+}
 
 
 def imports(tree):

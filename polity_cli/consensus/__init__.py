@@ -1,1 +1,1 @@
-"""The rules of the protocol: pure functions, without clock, chance, input or output."""
+"""The rules of the protocol, as pure functions: no clock, no randomness, no input or output."""

@@ -1,31 +1,36 @@
-"""The acceptor of a Fast CASPaxos register: what a voter remembers and what it answers.
+"""The acceptor of a Fast CASPaxos register: what a voter stores and what it replies.
 
-`receive` is a pure function. Its caller must save the returned register before it sends the reply. The rules,
-with b the base of a stand and B its ballot:
+`receive` is a pure function. Its caller must save the returned register before it sends the reply.
+
+A *stand* is a fast-round proposal and a prepare in one message. Its *base* is the ballot at which the vacancy
+that it wants to fill was accepted. These are the rules, with B the ballot of the message and b the base:
 
     read      changes nothing
     prepare   if B > promised: promised = B
-    accept    if B >= promised: promised = accepted = B, take the tenure
-    stand     1. accept the vacancy of the base again, for a voter that missed it
+    accept    if B >= promised: promised = accepted = B, store the tenure
+    stand     1. accept the vacancy at b again, in case this voter missed it
               2. if a tenure with a holder is confirmed at c, b < c < B, and nothing newer is accepted:
-                 answer NO, and stop here
-              3. if accepted == b and promised <= b.fast: promised = accepted = b.fast, take the tenure
+                 reply NO, and stop here
+              3. if accepted == b and promised <= b.fast: promised = accepted = b.fast, store the tenure
               4. if B > promised: promised = B
-    announce  if newer: confirmed = the tenure; then accept it as above
+    announce  if B is above the confirmed ballot: confirmed = the tenure; then accept the tenure as above
 
-A vote (3) raises `promised` twice. It is raised to b.fast, so that a late copy of the base cannot undo the
-vote, and to B (4), so that no decision below B can contain the vote. NO requires c < B for the same reason: a
-tenure decided above B may have followed the tenure of this candidate.
+A stand that gets a vote raises `promised` twice: to b.fast (3), so that a late duplicate of the accept at b
+cannot undo the vote, and to B (4), so that no decision below B can contain the vote. NO requires c < B for
+the same reason: a tenure decided above B may have followed this candidate's tenure.
 
-Changes of the electorate need two more rules. After the first epoch, a voter that is asked to promise or
-accept anything for a role that nobody uses, or is told that it is in use, first promises what it has promised
-for the electorate (`horizon.py`). A voter that enters another epoch takes back its fast votes of older epochs
-(`on_entering`).
+Changes of the electorate need two more rules:
 
-The register of the electorate decides, in each epoch, which record is the next one. Its tenures have the
-epoch of that record as their term, and its digest as their holder. The founding (`bootstrap.py`) is its first
-decision, made before a polity exists. Each change of the electorate (`reconfiguration.py`) makes two more.
-Voters vote on roles only after they know that their polity is founded, and nobody can stand in a joint epoch.
+- After the first epoch, an unused role inherits the promise of the electorate's register (`horizon.py`). The
+  voter applies that promise before it handles a prepare, accept or stand for the role, or an announcement
+  that the role is in use.
+- A voter that enters another epoch withdraws its fast votes of older epochs (`on_entering`).
+
+In each epoch, the electorate's register decides which record of the electorate comes next. In its tenures,
+the term is the epoch of that record, and the holder is the record's digest. The founding (`bootstrap.py`) is
+the first decision, made before a polity exists. Each change of the electorate (`reconfiguration.py`) makes
+two more. A voter votes on roles only once it knows that its polity is founded. A joint epoch allows no
+stands.
 """
 
 from collections.abc import Collection
@@ -57,9 +62,9 @@ from polity_cli.consensus.tenure import ELECTORATE, Tenure, is_joint_epoch
 
 
 class VoterIdentity(NamedTuple):
-    """The id of a voter, and the record that it has entered. `polity` is empty before the founding.
+    """A voter's id, and the record of the electorate that the voter has entered.
 
-    `serial` grows with each change of the ledger; see `rollback.py`.
+    `polity` is empty before the founding. `serial` grows with each change of the ledger; see `rollback.py`.
     """
 
     voter: bytes
@@ -70,9 +75,10 @@ class VoterIdentity(NamedTuple):
 
 
 class Reaction(NamedTuple):
-    """The register to save, and the reply to send after that; None for an announcement.
+    """The register to save, and the reply to send afterwards. An announcement gets no reply.
 
-    The reply has the old serial. Saving the register changes the serial, so the caller must update it.
+    The reply carries the old serial number. Saving the register changes that number, so the caller must
+    update the reply.
     """
 
     register: Register
@@ -86,21 +92,22 @@ def receive(
     held: Collection[bytes] = (),
     promised: Ballot = ZERO,
 ) -> Reaction:
-    """Handle a message about the role with this register.
+    """Apply a message to the register of its role.
 
-    `held` are the digests of the complete records that may follow the current one. Only the register of the
-    electorate needs them. `promised` is what that register has promised, and only roles need it.
+    `held` matters only for the electorate's register: the digests of the proposed next records that the voter
+    has stored completely. `promised` matters only for roles: the promise in the electorate's register.
     """
     reason = _refusal(me, register, message, held)
     if isinstance(message, Announce):
         if reason:
             return Reaction(register, None)
         if me.epoch > 1 and register.tenure.is_unused and not message.tenure.is_unused:
-            # Otherwise late news of an old holder would free the voter from this promise.
+            # Otherwise a late announcement of an old holder would release the voter from this promise.
             register = _promise(register, promised)
         return Reaction(_announce(register, message), None)
     if reason:
-        return Reaction(register, Refusal(message.attempt, *me[:4], reason, me.serial))
+        refusal = Refusal(message.attempt, me.voter, me.polity, me.epoch, me.digest, reason, me.serial)
+        return Reaction(register, refusal)
     if me.epoch > 1 and register.tenure.is_unused and not isinstance(message, Read):
         register = _promise(register, promised)
     match message:
@@ -108,7 +115,8 @@ def receive(
             register = _promise(register, ballot)
         case Accept(ballot=ballot, tenure=tenure):
             if message.role == ELECTORATE and not is_joint_epoch(me.epoch):
-                # If an earlier version entered this epoch, the horizon is only in the tenure that goes now.
+                # If an earlier version entered this epoch, the only copy of the horizon is in the tenure that
+                # this accept overwrites.
                 register = horizon.entered(register)
             register = _accept(register, ballot, tenure)
         case Stand():
@@ -120,7 +128,7 @@ def receive(
 
 
 def is_no(reply: State | Register, base: Ballot, ballot: Ballot) -> bool:
-    """True if a voter with this state answers NO to a stand on `base` with `ballot` (rule 2)."""
+    """True if a voter in this state replies NO to a stand on `base` with `ballot` (rule 2)."""
     return (
         not reply.confirmed.is_vacant
         and base < reply.confirmed_ballot < ballot
@@ -193,31 +201,31 @@ def _stand(register: Register, stand: Stand) -> Register:
     return _promise(register, stand.ballot)
 
 
-def _announce(register: Register, news: Announce) -> Register:
-    if news.ballot > register.confirmed_ballot:
-        register = register._replace(confirmed_ballot=news.ballot, confirmed=news.tenure)
-    return _accept(register, news.ballot, news.tenure)
+def _announce(register: Register, message: Announce) -> Register:
+    if message.ballot > register.confirmed_ballot:
+        register = register._replace(confirmed_ballot=message.ballot, confirmed=message.tenure)
+    return _accept(register, message.ballot, message.tenure)
 
 
 def on_entering(me: VoterIdentity, epoch: int, register: Register) -> Register:
     """The register of a role after the voter has entered the record of `epoch`.
 
-    A fast vote counts in the epoch in which it was cast and in the joint epoch that follows it, by the roll
-    of its own epoch. Everything that such votes decided is then carried over at a higher ballot. In any other
-    epoch the vote is taken back, and the register shows the vacancy on which it was cast. Otherwise the vote
-    might be enough for a decision among other voters.
+    A fast vote counts in the epoch in which it was cast, and in the joint epoch that follows, where the old
+    roll still judges it. The joint epoch carries over everything that such votes decided, at a higher ballot.
+    In any other epoch the voter withdraws the vote, and the register shows again the vacancy that the vote
+    was to fill. Otherwise the vote might complete a fast quorum of a different set of voters.
     """
-    is_its_joint_epoch = is_joint_epoch(epoch) and epoch == me.epoch + 1
-    if not register.accepted.is_fast or is_its_joint_epoch:
+    is_next_joint_epoch = is_joint_epoch(epoch) and epoch == me.epoch + 1
+    if not register.accepted.is_fast or is_next_joint_epoch:
         return register
     return register._replace(accepted=register.accepted.classic, tenure=register.tenure.vacancy_before())
 
 
 def may_enter(me: VoterIdentity, founding: Register, record: Electorate) -> bool:
-    """True if a voter may enter `record`, which is chosen. `founding` is its register of the electorate.
+    """True if the voter may enter the chosen `record`. `founding` is the voter's register of the electorate.
 
-    A voter that has accepted a founding record may be the last one that this founding needs. Before it
-    belongs to a polity it therefore enters only a record that lists it.
+    A voter that has accepted a founding record may be the last voter that this founding needs. So until it
+    belongs to a polity, such a voter enters only a record that lists it.
     """
     if me.polity == NO_POLITY:
         return founding.accepted == ZERO or record.node_of(me.voter) is not None

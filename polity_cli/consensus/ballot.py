@@ -1,9 +1,9 @@
-"""Ballots: an ordered number for each proposal, either classic or fast.
+"""Ballots: the totally ordered numbers of proposals, either classic or fast.
 
 Ballots are ordered by round, then by the proposer's id, then by kind. So `b < b.fast`, and no ballot lies
-between the two. Each attempt has a new random proposer id. A classic ballot therefore has one proposer and,
-as an attempt sends one value for each role, one value in each register. (Lamport, Fast Paxos, 2006, describes
-the two kinds.)
+between the two. Each attempt has a new random proposer id, and sends one value for each role. A classic
+ballot therefore has one proposer, and one value in each register. (Lamport, Fast Paxos, 2006, describes the
+two kinds.)
 """
 
 from typing import NamedTuple
@@ -15,16 +15,16 @@ ID_BYTES = 8
 """The length of all random ids: of proposers, claims, voters and polities."""
 
 MAX_ROUND = 2**62
-"""The highest round in a message. The next one still fits into the integers of SQLite and msgpack."""
+"""The highest round in a message. The round after it still fits into the integers of SQLite and msgpack."""
 
 MAX_JUMP = 2**43
 """How far one message may raise a voter's round. Without a limit, a few messages could use up all rounds."""
 
 MAX_TIME_ROUND = 3 * 2**40
-"""The highest round that is taken from the time of day in milliseconds, which passes it in the year 2074.
+"""The highest round that is derived from the time of day in milliseconds, which reaches it in 2074.
 
-It is well below `MAX_JUMP`, and below the 2**42 of earlier versions, because the rounds that follow it must
-also be accepted by a voter that missed it.
+A voter that missed this round must still accept the rounds that follow. So the value is well below
+`MAX_JUMP`, and below 2**42, the limit of earlier versions.
 """
 
 
@@ -41,12 +41,12 @@ class Ballot(NamedTuple):
 
     @property
     def fast(self) -> "Ballot":
-        """The fast ballot right after this one."""
+        """The fast ballot of the same round and proposer."""
         return Ballot(self.round, self.proposer, FAST)
 
     @property
     def classic(self) -> "Ballot":
-        """The classic ballot right before this one."""
+        """The classic ballot of the same round and proposer."""
         return Ballot(self.round, self.proposer, CLASSIC)
 
     def __str__(self) -> str:

@@ -1,21 +1,21 @@
 """The founding of a polity, as a state machine: classic Paxos whose quorum is every voter of the record.
 
-    ROLL_CALL  sends a prepare to all nodes that should vote; all must answer
-    LEARN      fetches the records that some of them accepted in an earlier founding
-    OFFER      sends the record to all
-    ACCEPT     all accept it
-    ENTER      it is chosen: all are told, and enter it
-    YIELD      another node is founding a polity: waits for a random time, then begins with a new ROLL_CALL
+    ROLL_CALL  sends a prepare to all nodes that are to vote; all of them must promise
+    LEARN      fetches the records that some nodes accepted in an earlier founding
+    OFFER      sends the record to all nodes
+    ACCEPT     asks all nodes to accept the record
+    ENTER      the record is chosen: asks all nodes to enter it
+    YIELD      another node is founding a polity: backs off for a random time, then starts a new ROLL_CALL
     DONE       has an outcome
 
-A record R of an earlier founding may have been chosen, unless one of its voters promised our ballot and has
-not accepted R: then R cannot be chosen any more. If R may have been chosen and its voters are the same as
-ours, we complete that founding. If its voters differ, we stop and report both lists. So of two foundings
-whose voters overlap, at most one completes. If they do not overlap both may complete, and their polity ids
-tell the two polities apart should the clusters be joined.
+A record R of an earlier founding may have been chosen, unless one of R's voters promised our ballot without
+having accepted R: then R can never be chosen. If R may have been chosen and has the same voters as our
+record, we complete the earlier founding. If R has other voters, we stop and report both lists. So of two
+foundings whose voters overlap, at most one completes. Two foundings without a common voter may both complete;
+if their clusters are joined later, the polity ids distinguish the two polities.
 
-The value of the register is a tenure of term 1. Its holder is the digest of the record in hex, and its claim
-is the polity's id. The record itself is sent separately, as it may not fit into one message.
+The value of the register is a tenure of term 1, whose holder is the record's digest in hex and whose claim is
+the polity's id. The record itself is sent separately, because it may not fit into one message.
 """
 
 from collections.abc import Collection, Iterable
@@ -32,7 +32,7 @@ from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.reconfiguration_state import ask_again_s
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
 
-# Repeated waits grow up to this many times the first one.
+# Repeated waits grow up to this multiple of the first wait.
 LONGEST_WAIT = 4
 LONGEST_YIELD = 4
 YIELD_S = (1.0, 3.0)
@@ -41,7 +41,7 @@ ENTER_ASKS = 3
 
 
 class BootstrapPhase(Enum):
-    """The values tell an operator what the operation is doing."""
+    """The values are shown to the operator as progress."""
 
     ROLL_CALL = "roll call"
     LEARN = "learning of an earlier founding"
@@ -62,11 +62,11 @@ class BootstrapVerdict(Enum):
 
 
 class BootstrapOutcome(NamedTuple):
-    """What came of a founding that wanted the nodes `mine`.
+    """The result of a founding that wanted the nodes `mine` as voters.
 
-    `record` is the record of the polity founded. If one was founded already, only its `digest` and `polity`
-    are known. `missing` are the nodes that did not answer; for CLONED those that share a voter id, or the one
-    that answered with two. `other` is the record of a founding that is in the way.
+    `record` is the record of the new polity. If a polity existed already, only its `digest` and `polity` are
+    known. `missing` are the nodes that did not reply; for CLONED, the nodes that share a voter id, or the
+    node that replied with two ids. `other` is the record of a conflicting founding.
     """
 
     verdict: BootstrapVerdict
@@ -85,10 +85,10 @@ class BootstrapOutcome(NamedTuple):
 class Bootstrap(NamedTuple):
     """The state of a founding.
 
-    `promises` has the state with which each node answered the roll call. `done_by` are the nodes that have
-    done what the phase asks for. `offer` is the record as messages. `proposed` says that an accept was sent:
-    from then on the polity may be founded without us. Two things are kept for later attempts: the records
-    `found`, by digest, and the digest of the record that all nodes `hold`.
+    `promises` has each node's reply to the roll call. `done_by` are the nodes that have completed the current
+    phase. `offer` is the record, split into messages. `proposed` means that an accept was sent: from then on
+    the polity may be founded without us. Two fields are kept for later attempts: `found`, the fetched records
+    by digest, and `stored_digest`, the digest of the record that all nodes have stored.
     """
 
     nodes: tuple[str, ...]
@@ -104,7 +104,7 @@ class Bootstrap(NamedTuple):
     digest: bytes = b""
     offer: tuple[m.Offer, ...] = ()
     found: tuple[tuple[bytes, Electorate], ...] = ()
-    hold: bytes = b""
+    stored_digest: bytes = b""
     highest_round: int = 0
     roll_calls: int = 0
     proposed: bool = False
@@ -116,17 +116,17 @@ class Bootstrap(NamedTuple):
 
     @property
     def wait_s(self) -> float:
-        """How long to wait for answers before asking again."""
+        """How long to wait for replies before resending a request."""
         return max(ask_again_s(len(self.nodes)), self.pace.ask_again_s)
 
     @property
     def waiting_for(self) -> tuple[str, ...]:
-        """The nodes that have not answered in this phase."""
+        """The nodes that have not replied in this phase."""
         return tuple(node for node in self.nodes if node not in self.done_by)
 
     @property
     def voters(self) -> tuple[Enrolled, ...]:
-        return ()  # their ids are not known, and all must answer, alive or not
+        return ()  # the voters' ids are not known yet, and all nodes must reply, alive or not
 
     @property
     def progress(self) -> Progress:
@@ -149,26 +149,26 @@ def start(
 def on_reply(
     state: Bootstrap, node: str, reply: m.Reply, now_s: float, rng: Randomness, codec: Codec
 ) -> Step[Bootstrap]:
-    """Take the answer of a node. Ignores answers to other attempts, and nodes that are not to vote."""
+    """Handle a node's reply. Ignores replies to other attempts, and nodes that are not to vote."""
     if (
         state.phase in (BootstrapPhase.DONE, BootstrapPhase.YIELD)
         or reply.attempt != state.attempt
         or node not in state.nodes
     ):
         return Step(state)
-    called = dict(state.promises).get(node)
-    if called is not None and called.voter != reply.voter:
-        # Two ledgers are in use on that node, so its promise is worth nothing.
+    promise = dict(state.promises).get(node)
+    if promise is not None and promise.voter != reply.voter:
+        # Two ledgers are in use on that node, so the node's promise is worthless.
         return _done(state, BootstrapVerdict.CLONED, missing=(node,)) if not state.proposed else Step(state)
     if isinstance(reply, m.Refusal):
         if state.phase is BootstrapPhase.ENTER and reply.digest == state.digest:
-            return _answered(state, node, now_s, rng, codec)
+            return _count_node(state, node, now_s, rng, codec)
         if reply.reason == m.FOUNDED:
             return _done(state, BootstrapVerdict.ALREADY, polity=reply.polity, digest=reply.digest)
         if reply.reason == m.NO_RECORD and state.phase is BootstrapPhase.ACCEPT:
             return _enter(state, BootstrapPhase.OFFER, now_s)
         return Step(state)
-    # Replies arrive one by one, so the other voters are probably busy: wait longer before asking again.
+    # Replies arrive one by one, so the other voters are probably busy: wait longer before resending.
     state = state._replace(wake_at_s=max(state.wake_at_s, now_s + state.wait_s))
     if isinstance(reply, m.State):
         state = state._replace(highest_round=max(state.highest_round, reply.promised.round))
@@ -177,15 +177,15 @@ def on_reply(
     match state.phase, reply:
         case BootstrapPhase.ROLL_CALL, m.State(promised=promised) if promised == state.ballot:
             state = state._replace(promises=tuple(sorted({**dict(state.promises), node: reply}.items())))
-            return _answered(state, node, now_s, rng, codec)
+            return _count_node(state, node, now_s, rng, codec)
         case BootstrapPhase.LEARN, m.Page():
-            return _take_page(state, reply, now_s, codec)
+            return _on_page(state, reply, now_s, codec)
         case BootstrapPhase.OFFER, m.Holding(complete=True):
-            return _answered(state, node, now_s, rng, codec)
+            return _count_node(state, node, now_s, rng, codec)
         case BootstrapPhase.ACCEPT, m.State(accepted=accepted) if accepted == state.ballot:
-            return _answered(state, node, now_s, rng, codec)
+            return _count_node(state, node, now_s, rng, codec)
         case BootstrapPhase.ENTER, m.Holding(digest=digest) if digest == state.digest:
-            return _answered(state, node, now_s, rng, codec)
+            return _count_node(state, node, now_s, rng, codec)
     return Step(state)
 
 
@@ -196,22 +196,22 @@ def wake(
     alive: Collection[bytes] | None = None,
     codec: Codec | None = None,
 ) -> Step[Bootstrap]:
-    """Ask again, or begin with a new roll call. `alive` and `codec` are not needed here."""
+    """Resend the request, or start a new roll call. `alive` and `codec` are unused here."""
     if state.phase is BootstrapPhase.DONE:
         return Step(state)
     if state.phase is BootstrapPhase.YIELD:
         return _roll_call(state, now_s, rng)
     if state.phase is BootstrapPhase.ENTER and state.asks >= ENTER_ASKS:
         return _done(state, BootstrapVerdict.FOUNDED, record=state.record)
-    # Wait longer each time, as slow voters only get slower by more questions. In ENTER that is not worth it:
-    # voters that miss the record get it from the next operation.
+    # Wait longer each time, because more requests only make slow voters slower. ENTER is not worth a longer
+    # wait: voters that miss the record get it from the next operation.
     factor = 1 if state.phase is BootstrapPhase.ENTER else min(state.asks, LONGEST_WAIT)
     state = state._replace(asks=state.asks + 1, wake_at_s=now_s + state.wait_s * factor)
     return Step(state, _messages(state), again=True)
 
 
 def give_up(state: Bootstrap) -> Step[Bootstrap]:
-    """End the founding: report who did not answer, and whether the polity may still be founded."""
+    """Stop the founding: report which nodes did not reply, and whether the polity may still be founded."""
     match state.phase:
         case BootstrapPhase.DONE:
             return Step(state)
@@ -267,33 +267,33 @@ def _roll_call(state: Bootstrap, now_s: float, rng: Randomness) -> Step[Bootstra
 
 def _yield(state: Bootstrap, now_s: float, rng: Randomness) -> Step[Bootstrap]:
     low, high = YIELD_S
-    # Each roll call outbids the other nodes. Waiting longer each time lets one of them finish.
+    # Each roll call outbids the other nodes. A growing back-off lets one founder finish.
     wait_s = (low + (high - low) * rng.jitter()) * min(2 ** (state.roll_calls - 1), LONGEST_YIELD)
     wait_s *= state.wait_s / ask_again_s(len(state.nodes))  # slow voters make a founding take longer
     return Step(state._replace(phase=BootstrapPhase.YIELD, wake_at_s=now_s + wait_s))
 
 
-def _answered(state: Bootstrap, node: str, now_s: float, rng: Randomness, codec: Codec) -> Step[Bootstrap]:
-    """Count a node that has done what the phase asks for. When all have, begin the next phase."""
+def _count_node(state: Bootstrap, node: str, now_s: float, rng: Randomness, codec: Codec) -> Step[Bootstrap]:
+    """Count a node that has completed the current phase. When all nodes have, start the next phase."""
     state = state._replace(done_by=state.done_by | {node})
     if state.waiting_for:
         return Step(state)
     match state.phase:
         case BootstrapPhase.ROLL_CALL:
             ids = [promise.voter for _, promise in state.promises]
-            twice = tuple(node for node, promise in state.promises if ids.count(promise.voter) > 1)
-            return (
-                _done(state, BootstrapVerdict.CLONED, missing=twice) if twice else _judge(state, now_s, codec)
-            )
+            clones = tuple(node for node, promise in state.promises if ids.count(promise.voter) > 1)
+            if clones:
+                return _done(state, BootstrapVerdict.CLONED, missing=clones)
+            return _recover(state, now_s, codec)
         case BootstrapPhase.OFFER:
-            return _accept(state._replace(hold=state.digest), now_s)
+            return _accept(state._replace(stored_digest=state.digest), now_s)
         case BootstrapPhase.ACCEPT:
             return _enter(state, BootstrapPhase.ENTER, now_s)
         case _:
             return _done(state, BootstrapVerdict.FOUNDED, record=state.record)
 
 
-def _judge(state: Bootstrap, now_s: float, codec: Codec) -> Step[Bootstrap]:
+def _recover(state: Bootstrap, now_s: float, codec: Codec) -> Step[Bootstrap]:
     """Decide what to propose after all nodes have promised: a record accepted earlier, or our own."""
     known = dict(state.found)
     accepted = [
@@ -324,22 +324,24 @@ def _judge(state: Bootstrap, now_s: float, codec: Codec) -> Step[Bootstrap]:
 def _propose(state: Bootstrap, record: Electorate, now_s: float, codec: Codec) -> Step[Bootstrap]:
     offer = epochs.offers(state.attempt, record, codec, chosen=False)
     state = state._replace(record=record, digest=offer[0].digest, offer=offer)
-    # All nodes may have the record from an earlier attempt. A node that has lost it refuses to accept it.
-    return _accept(state, now_s) if state.digest == state.hold else _enter(state, BootstrapPhase.OFFER, now_s)
+    if state.digest == state.stored_digest:
+        # An earlier attempt has sent the record to all nodes. A node that has lost it refuses the accept.
+        return _accept(state, now_s)
+    return _enter(state, BootstrapPhase.OFFER, now_s)
 
 
 def _accept(state: Bootstrap, now_s: float) -> Step[Bootstrap]:
     return _enter(state._replace(proposed=True), BootstrapPhase.ACCEPT, now_s)
 
 
-def _take_page(state: Bootstrap, page: m.Page, now_s: float, codec: Codec) -> Step[Bootstrap]:
+def _on_page(state: Bootstrap, page: m.Page, now_s: float, codec: Codec) -> Step[Bootstrap]:
     assert state.learning is not None
     learned = state.learning.take(page, codec)
     if learned is None:
         return Step(state)
     if isinstance(learned, epochs.Learning):
         return _enter(state._replace(learning=learned), BootstrapPhase.LEARN, now_s)
-    return _judge(state._replace(found=(*state.found, (page.digest, learned))), now_s, codec)
+    return _recover(state._replace(found=(*state.found, (page.digest, learned))), now_s, codec)
 
 
 def _done(

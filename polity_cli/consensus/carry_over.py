@@ -1,21 +1,26 @@
 """Carries roles over to new voters: decides the current tenure of each role once more, in the joint epoch.
 
-That takes two messages, a prepare and an accept, for many roles at once. They have one ballot, and each
-answer has the registers of all these roles. This decides the same as messages for each role:
+The coordinator sends two messages, a prepare and an accept, for a whole batch of roles. The batch has one
+ballot, and each reply has the registers of all its roles. A batch decides the same as separate messages for
+each role would:
 
 - Registers are independent of each other. A voter handles each part of a message as if it had come alone
-  (`voter/handler.py`), and promises and acceptances are counted for each role.
+  (`voter/handler.py`), and the coordinator counts promises and acceptances per role.
 - In each register, a ballot may have only one value. The coordinator sends one value for each role at its
   ballot. It does not matter that other registers have other values at the same ballot.
-- If a message or an answer is lost, or has not all registers, that is as if single ones were lost.
+- Losing a batched message, a reply, or some registers of a reply is the same as losing single messages.
 
-With agents this happens before the joint epoch too, for the roles that its quorums would not find settled
-(`inventory.py`). Elections take twice as long in a joint epoch, so it should have few roles left.
+Where agents connect directly, roles that the joint quorums would not find settled (`inventory.py`) are also
+carried over before the joint epoch. Elections take twice as long in a joint epoch, so few roles should be
+left for that epoch.
 
-A role for which a voter has promised a higher ballot, probably to an election, is carried over by itself when
-the others are done. Voters of versions before these messages do not answer them. So if a quorum is silent,
-every remaining role is carried over by itself.
+If a voter has promised a higher ballot for a role, probably to an election, that role is carried over alone,
+after the other roles. Voters of earlier versions do not reply to batches. So if a quorum stays silent, every
+remaining role is carried over alone.
 """
+
+from functools import cache
+from itertools import chain
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import tally
@@ -25,50 +30,52 @@ from polity_cli.consensus.reconfiguration_state import Carry, Reconfiguration, R
 from polity_cli.consensus.tenure import Tenure
 
 AT_ONCE = 1
-"""The most messages under way at a time. Elections wait until voters have handled them, and a hook takes long
-for each."""
+"""The most batches in flight. Elections queue behind them, and a hook takes long for each batch."""
 ROLES_AT_ONCE = 64
 """The most roles in one message. Elections wait some milliseconds while a voter saves their registers."""
-_REST = 0.25
-"""After each group of roles, agents rest for this share of the time that it took, so that elections find them
-idle."""
+_PAUSE_SHARE = 0.25
+"""After each batch, pause for this share of the batch's duration, so that elections find the agents idle."""
 ASKS = 5
-"""If a quorum is still silent after this many repetitions, its versions probably do not know the message."""
+"""If a quorum is still silent after this many requests, its voters are probably too old to know batches."""
 
 _LONGEST_WAIT = 8
 _HEAD_BYTES = 64
-"""More than a message or an answer takes without its roles."""
+"""An upper bound for the size of a request or reply without its roles."""
 _REGISTER_BYTES = 90
-"""What a role usually takes in an answer, without names and slots. In a message it takes less."""
+"""The usual size of a role in a reply, without names and slots. In a request a role is smaller."""
 
 
 def start(change: Reconfiguration, now_s: float, rng: Randomness) -> Step[Reconfiguration]:
-    """Begin to carry over more roles, unless enough messages are under way."""
+    """Start the next batches, unless enough are in flight."""
     if not change.roles and not change.carries:
         change = change._replace(roles=change.apart, apart=(), message_bytes=0)
     send: list[m.Query] = []
     while change.roles and len(change.carries) < AT_ONCE:
-        some = change.roles[: _how_many(change.roles, change.message_bytes)]
-        carry = Carry(tuple(role for _, role in some), max(known for known, _ in some))
-        if now_s < change.rests_until_s:
-            carry = carry._replace(wake_at_s=change.rests_until_s)
+        batch = change.roles[: _batch_size(change.roles, change.message_bytes)]
+        carry = Carry(tuple(role for _, role in batch), max(number for number, _ in batch))
+        if now_s < change.paused_until_s:
+            carry = carry._replace(wake_at_s=change.paused_until_s)
         else:
             carry = _prepare(change, carry, now_s, rng)
             send += messages(change, carry)
-        change = change._replace(roles=change.roles[len(some) :], carries=(*change.carries, carry))
-    return Step(_with_alarm(change), tuple(send))
+        change = change._replace(roles=change.roles[len(batch) :], carries=(*change.carries, carry))
+    return Step(_with_wake_time(change), tuple(send))
 
 
 def on_reply(
     change: Reconfiguration, answer: m.State | m.RegisterList, now_s: float, rng: Randomness
 ) -> Step[Reconfiguration]:
-    """Count the promises or acceptances in an answer, for each role."""
+    """Count the promises or acceptances in a reply, for each role."""
     before = next((carry for carry in change.carries if carry.attempt == answer.attempt), None)
     if before is None:
         return Step(change)
-    registers = (
-        {before.roles[0]: m.Register(*answer[4:9])} if isinstance(answer, m.State) else dict(answer.registers)
-    )
+    if isinstance(answer, m.State):
+        register = m.Register(
+            answer.promised, answer.accepted, answer.tenure, answer.confirmed_ballot, answer.confirmed
+        )
+        registers = {before.roles[0]: register}
+    else:
+        registers = dict(answer.registers)
     agreed: Registers = {}
     outbid, highest_round = set(before.outbid), before.highest_round
     for role, register in registers.items():
@@ -82,15 +89,15 @@ def on_reply(
     carry = before._replace(
         agreed=tuple(known.items()), outbid=frozenset(outbid), highest_round=highest_round
     )
-    change = _put(change, before, carry)
+    change = _replace_carry(change, before, carry)
     decided = _decided(change, carry)
     if any(role not in decided and role not in outbid for role in carry.roles):
         return Step(change)
-    return _go_on(change, carry, decided, now_s, rng)
+    return _advance(change, carry, decided, now_s, rng)
 
 
 def wake(change: Reconfiguration, now_s: float, rng: Randomness) -> Step[Reconfiguration]:
-    """Repeat messages that are due, and prepare again after the wait for another proposer."""
+    """Resend the requests that are due, and prepare the batches whose back-off or pause is over."""
     send: list[m.Query] = []
     for carry in change.carries:
         if carry.wake_at_s > now_s:
@@ -102,30 +109,32 @@ def wake(change: Reconfiguration, now_s: float, rng: Randomness) -> Step[Reconfi
             and not have_answered
             and change.deciding.is_quorum(change.alive)
         ):
-            left = [(it.highest_round, role) for it in change.carries for role in it.roles]
+            left = [(batch.highest_round, role) for batch in change.carries for role in batch.roles]
             return Step(
                 change._replace(
                     roles=(*left, *change.roles, *change.apart), carries=(), apart=(), message_bytes=0
                 )
             )
         if carry.asks >= ASKS and change.message_bytes and have_answered:
-            # Some registers probably do not fit into the answers.
-            step = _go_on(change, carry, _decided(change, carry), now_s, rng)
+            # Some registers probably do not fit into the replies.
+            step = _advance(change, carry, _decided(change, carry), now_s, rng)
             change, more = step.state, step.send
         else:
             again = _asked(change, carry, now_s) if carry.attempt else _prepare(change, carry, now_s, rng)
-            change, more = _put(change, carry, again), messages(change, again)
+            change, more = _replace_carry(change, carry, again), messages(change, again)
         send += more
-    return Step(_with_alarm(change), tuple(send), again=True)
+    return Step(_with_wake_time(change), tuple(send), again=True)
 
 
 def messages(change: Reconfiguration, carry: Carry) -> tuple[m.Query, ...]:
-    """The messages of a carry: one, unless messages have become shorter since it began."""
+    """The messages of a batch: only one, unless the size limit has dropped since the batch started."""
     head = (carry.attempt, change.electorate.polity, change.electorate.epoch)
     roles, tenures, ballot = carry.roles, carry.tenures, carry.ballot
     if not change.message_bytes:
         if tenures:
-            return tuple(m.Accept(*head, role, ballot, it) for role, it in zip(roles, tenures, strict=True))
+            return tuple(
+                m.Accept(*head, role, ballot, tenure) for role, tenure in zip(roles, tenures, strict=True)
+            )
         return tuple(m.Prepare(*head, role, ballot) for role in roles)
     parts, first, room = [], 0, change.message_bytes - _HEAD_BYTES
     for at, role in enumerate(roles):
@@ -144,11 +153,11 @@ def messages(change: Reconfiguration, carry: Carry) -> tuple[m.Query, ...]:
 def _prepare(change: Reconfiguration, carry: Carry, now_s: float, rng: Randomness) -> Carry:
     attempt = rng.id()
     ballot = Ballot(max(carry.highest_round + 1, rng.round_floor()), attempt)
-    return _asked(change, Carry(carry.roles, ballot.round, attempt, ballot, begun_at_s=now_s), now_s)
+    return _asked(change, Carry(carry.roles, ballot.round, attempt, ballot, started_at_s=now_s), now_s)
 
 
 def _asked(change: Reconfiguration, carry: Carry, now_s: float) -> Carry:
-    """The carry after its messages were sent. Slow voters only get slower by more questions."""
+    """The batch after its messages were sent. The wait grows: more requests only make slow voters slower."""
     asks = carry.asks + 1
     return carry._replace(asks=asks, wake_at_s=now_s + change.wait_s * min(asks, _LONGEST_WAIT))
 
@@ -156,30 +165,32 @@ def _asked(change: Reconfiguration, carry: Carry, now_s: float) -> Carry:
 def _decided(change: Reconfiguration, carry: Carry) -> frozenset[str]:
     """The roles for which quorums of the old and of the new voters agree."""
     deciding = change.deciding
-    if not deciding.is_quorum([v for v, agreed in carry.agreed if agreed]):  # late promises accept nothing
+    if not deciding.is_quorum([v for v, agreed in carry.agreed if agreed]):  # a late promise adds no role
         return frozenset()
     if deciding.is_quorum([v for v, agreed in carry.agreed if len(agreed) == len(carry.roles)]):
         return frozenset(carry.roles)
     voters = {role: frozenset(v for v, agreed in carry.agreed if role in agreed) for role in carry.roles}
-    enough = {some for some in set(voters.values()) if deciding.is_quorum(some)}
-    return frozenset(role for role, some in voters.items() if some in enough)
+    is_quorum = cache(deciding.is_quorum)  # most roles have the same voters
+    return frozenset(role for role in carry.roles if is_quorum(voters[role]))
 
 
-def _go_on(
+def _advance(
     change: Reconfiguration, carry: Carry, decided: frozenset[str], now_s: float, rng: Randomness
 ) -> Step[Reconfiguration]:
-    """Continue with the roles for which enough voters agree, and leave the others for later."""
+    """Continue with the roles for which enough voters agree, and defer the other roles."""
     if not decided and not change.message_bytes:
         wait_s = change.wait_s * (1 + rng.jitter())
         later = Carry(carry.roles, carry.highest_round, wake_at_s=now_s + wait_s)
-        return Step(_with_alarm(_put(change, carry, later)))
+        return Step(_with_wake_time(_replace_carry(change, carry, later)))
     roles = tuple(role for role in carry.roles if role in decided)
-    rest = tuple((carry.highest_round, role) for role in carry.roles if role not in decided)
-    change = change._replace(apart=(*change.apart, *rest))
+    deferred = tuple((carry.highest_round, role) for role in carry.roles if role not in decided)
+    change = change._replace(apart=(*change.apart, *deferred))
     if change.has_room:
-        change = change._replace(rests_until_s=now_s + _REST * (now_s - carry.begun_at_s))
+        change = change._replace(paused_until_s=now_s + _PAUSE_SHARE * (now_s - carry.started_at_s))
     if carry.tenures or not roles:
-        return Step(_with_alarm(_put(change._replace(carried=(*change.carried, *roles)), carry)))
+        return Step(
+            _with_wake_time(_replace_carry(change._replace(carried=(*change.carried, *roles)), carry))
+        )
     tenures = []
     for role in roles:
         promises = {voter: agreed[role] for voter, agreed in carry.agreed if role in agreed}
@@ -190,31 +201,29 @@ def _go_on(
         )
     accept = carry._replace(roles=roles, tenures=tuple(tenures), agreed=(), outbid=frozenset(), asks=0)
     accept = _asked(change, accept, now_s)
-    return Step(_with_alarm(_put(change, carry, accept)), messages(change, accept))
+    return Step(_with_wake_time(_replace_carry(change, carry, accept)), messages(change, accept))
 
 
-def _put(change: Reconfiguration, carry: Carry, *new: Carry) -> Reconfiguration:
-    """Replace a carry."""
-    return change._replace(
-        carries=tuple(it for old in change.carries for it in (new if old is carry else (old,)))
-    )
+def _replace_carry(change: Reconfiguration, carry: Carry, *new: Carry) -> Reconfiguration:
+    """Replace a batch by the `new` batches, or remove it if there are none."""
+    carries = (new if old is carry else (old,) for old in change.carries)
+    return change._replace(carries=tuple(chain.from_iterable(carries)))
 
 
-def _with_alarm(change: Reconfiguration) -> Reconfiguration:
+def _with_wake_time(change: Reconfiguration) -> Reconfiguration:
     return change._replace(
         wake_at_s=min((carry.wake_at_s for carry in change.carries), default=change.wake_at_s)
     )
 
 
 def _size(role: str, tenure: Tenure | None = None) -> int:
-    """An estimate of the bytes that a role adds to a message and to its answer. For the message it is never
-    too low."""
+    """Estimate the bytes that a role adds to a request and its reply. Never too low for the request."""
     texts = [role] if tenure is None else [role, tenure.holder or "", tenure.slot, tenure.after_slot]
     return _REGISTER_BYTES + sum(len(text.encode()) for text in texts)
 
 
-def _how_many(roles: Waiting, most_bytes: int) -> int:
-    """How many of the first roles to carry over together, so that one message and its answer are enough."""
+def _batch_size(roles: Waiting, most_bytes: int) -> int:
+    """How many of the first roles fit into one request and its reply."""
     room = most_bytes - _HEAD_BYTES
     for count, (_, role) in enumerate(roles[:ROLES_AT_ONCE]):
         room -= _size(role)

@@ -1,12 +1,12 @@
 """The record of the electorate: who votes, and which sets of voters are quorums.
 
-A record is stable or joint. A stable record has one roll of voters. A joint record has two, the old and the
-new one, while the electorate changes. In a joint epoch every decision takes a quorum of both rolls, and there
-is no fast round. An epoch number names one record of a polity. Stable records have odd epochs, joint ones
-even epochs.
+A record is stable or joint. A stable record has one roll of voters. While the electorate changes, a joint
+record has two: the old roll and the new roll. In a joint epoch every decision needs a quorum of each roll,
+and there is no fast round. An epoch number names one record of a polity. Stable records have odd epochs, and
+joint records have even epochs.
 
-Voters are known by their ids. The node names tell an operator where a voter is, and tell a voter from a copy
-of its disk on another node.
+Voters are identified by their ids. The node names show an operator where a voter is, and distinguish a voter
+from a copy of its disk on another node.
 """
 
 from collections.abc import Collection
@@ -34,12 +34,12 @@ class Roll(NamedTuple):
 
     @property
     def q(self) -> int:
-        """The votes that decide in a classic round. Raises BadInput if the rule is unsafe for this roll."""
+        """The size of a classic quorum. Raises BadInput if the rule is unsafe for this roll."""
         return classic_quorum(self.n, self.rule)
 
     @property
     def f(self) -> int:
-        """The votes that decide in the fast round."""
+        """The size of a fast quorum."""
         return fast_quorum(self.n, self.q)
 
     def node_of(self, voter: bytes) -> str | None:
@@ -53,7 +53,7 @@ class Roll(NamedTuple):
 
 
 class Electorate(NamedTuple):
-    """`rolls` has one roll, or in a joint record the old and the new one."""
+    """A record of the electorate. `rolls` has one roll, or in a joint record the old and the new roll."""
 
     polity: bytes
     epoch: int
@@ -64,22 +64,22 @@ class Electorate(NamedTuple):
         return len(self.rolls) > 1
 
     def joint_with(self, roll: Roll) -> "Electorate":
-        """The record that follows this stable one when its voters are to become those of `roll`."""
+        """The joint record that follows this stable record in a change to the voters of `roll`."""
         return Electorate(self.polity, self.epoch + 1, (self.current, roll))
 
     def completed(self) -> "Electorate":
-        """The record of the new voters alone, which is the only one that can follow this joint record."""
+        """The record of the new voters alone: the only possible successor of this joint record."""
         return Electorate(self.polity, self.epoch + 1, self.rolls[1:])
 
     def is_followed_by(self, record: "Electorate") -> bool:
-        """True if `record` can be the next one. Stable and joint records alternate."""
+        """True if `record` can be the next record. Stable and joint records alternate."""
         if self.is_joint:
             return record == self.completed()
         return record.is_joint and record == self.joint_with(record.rolls[-1])
 
     @property
     def current(self) -> Roll:
-        """The only roll, or in a joint record the old one, whose voters may still have fast votes."""
+        """The only roll, or in a joint record the old roll, whose voters may still have fast votes."""
         return self.rolls[0]
 
     @property
@@ -90,12 +90,12 @@ class Electorate(NamedTuple):
 
     @property
     def goal(self) -> Roll:
-        """The only roll, or in a joint record the new one."""
+        """The only roll, or in a joint record the new roll."""
         return self.rolls[-1]
 
     @property
     def fast_quorum(self) -> int | None:
-        """The votes that decide in the fast round; None in a joint record."""
+        """The size of a fast quorum; None in a joint record."""
         return None if self.is_joint else self.current.f
 
     def node_of(self, voter: bytes) -> str | None:
@@ -106,7 +106,10 @@ class Electorate(NamedTuple):
         return None
 
     def is_quorum(self, ids: Collection[bytes], *, at_least: int = 0) -> bool:
-        """True if `ids` include a classic quorum of each roll, and `at_least` voters of it or all it has."""
+        """True if `ids` include a classic quorum of each roll.
+
+        `at_least` raises the number of voters needed from each roll, up to the size of that roll.
+        """
         for roll in self.rolls:
             needed = max(roll.q, min(at_least, roll.n)) if at_least else roll.q
             if roll.count(ids) < needed:
@@ -114,14 +117,14 @@ class Electorate(NamedTuple):
         return True
 
     def is_fast_quorum(self, ids: Collection[bytes], *, at_least: int = 0) -> bool:
-        """True if `ids` decide in the fast round, which a joint record does not have."""
+        """True if `ids` include a fast quorum. Always False in a joint record, which has no fast round."""
         return not self.is_joint and self.current.count(ids) >= max(
             self.current.f, min(at_least, self.current.n)
         )
 
 
 def first_record(polity: bytes, voters: Collection[Enrolled], rule: QuorumRule) -> Electorate:
-    """The first record of a polity. Raises BadInput if the rule is unsafe for so many voters."""
+    """The first record of a polity. Raises BadInput if the rule is unsafe for this number of voters."""
     roll = Roll(tuple(sorted(voters)), rule)
     classic_quorum(roll.n, rule)
     return Electorate(polity, 1, (roll,))

@@ -1,7 +1,7 @@
-"""What somebody wants to change about the voters.
+"""A requested change of the voters.
 
-Other nodes may change the electorate first. So a wish names the voters to add and the nodes to remove, and is
-applied to the roll that is current when the change is made.
+Other nodes may change the electorate first. So a `Wish` names the voters to add and the nodes to remove, and
+is applied to whichever roll is current when the change is made.
 """
 
 from typing import NamedTuple
@@ -10,13 +10,13 @@ from polity_cli.consensus.electorate import Enrolled, Roll
 from polity_cli.consensus.quorum import QuorumRule, classic_quorum
 
 MOST_VOTERS = 100
-"""The most voters. Further members with the voters' tag are enrolled when a voter is removed."""
+"""The maximum number of voters. Further members with the voter tag are enrolled when a voter is removed."""
 
 
 class Wish(NamedTuple):
-    """Voters to `enrol`, nodes to `strike` off the roll, and perhaps another quorum rule.
+    """Voters to `enrol`, nodes to `strike` off the roll, and optionally a new quorum rule.
 
-    An enrolled voter replaces the one that its node had before.
+    A newly enrolled voter replaces the previous voter of its node.
     """
 
     enrol: tuple[Enrolled, ...] = ()
@@ -24,7 +24,7 @@ class Wish(NamedTuple):
     rule: QuorumRule | None = None
 
     def applied_to(self, roll: Roll) -> Roll:
-        """The roll after the change. Raises BadInput if the quorum rule is unsafe for so many voters."""
+        """The roll after the change. Raises BadInput if the quorum rule is unsafe for the new roll."""
         gone = self.strike | {e.node for e in self.enrol}
         voters = {e for e in roll.voters if e.node not in gone} | set(self.enrol)
         rule = roll.rule if self.rule is None else self.rule
@@ -35,18 +35,18 @@ class Wish(NamedTuple):
 def wish_of(
     roll: Roll, *, answering: dict[str, bytes], gone: frozenset[str], most: int = MOST_VOTERS
 ) -> Wish:
-    """The change that enrols all voters that answer and strikes off the nodes that are `gone`.
+    """The change that enrols all voters that reply and strikes off the nodes that are `gone`.
 
-    `answering` maps nodes to the voter ids with which they answer. A node that answers with another id than
-    the enrolled one has lost its ledger, so its new voter is enrolled. If there would be more than `most`
-    voters, the first nodes by name are enrolled.
+    `answering` maps each node to the voter id in its reply. A node whose id differs from its enrolled id has
+    lost its ledger, so its new voter is enrolled. If there would be more than `most` voters, the first nodes
+    by name are enrolled.
     """
     ids = list(answering.values())
-    # Nodes that answer with the same id have copies of one ledger, and the original cannot be told apart.
+    # Nodes that reply with the same id have copies of one ledger, and nothing shows which is the original.
     answering = {node: voter for node, voter in answering.items() if ids.count(voter) == 1}
     enrolled = {e.node: e.voter for e in roll.voters}
     strike = gone & frozenset(enrolled) - frozenset(answering)
-    anew = [node for node in answering if node in enrolled and enrolled[node] != answering[node]]
+    replaced = [node for node in answering if node in enrolled and enrolled[node] != answering[node]]
     seats = most - len(enrolled) + len(strike)
     new = sorted(node for node in answering if node not in enrolled)[: max(0, seats)]
-    return Wish(tuple(Enrolled(answering[node], node) for node in sorted([*anew, *new])), strike)
+    return Wish(tuple(Enrolled(answering[node], node) for node in sorted([*replaced, *new])), strike)

@@ -1,33 +1,27 @@
 """Passes records of the electorate between an operation and voters that are in different epochs.
 
-A voter answers only in the epoch of the record that it has entered. If a message is of an older epoch the
-voter refuses it and names its own record: the operation fetches that record and continues in its epoch. If a
-message is of a newer epoch the voter says that it is behind: the operation offers its record, which the voter
-enters.
+A voter serves only requests of the epoch that it has entered. It refuses a request of an older epoch and
+names its own record: the operation fetches that record and continues in the newer epoch. It refuses a request
+of a newer epoch and reports that it is behind: the operation offers its own record, and the voter enters that
+record.
 
-Records travel in pages and are named by their digest. A record is offered as chosen only by a node that has
-entered it, got it from such a node, or saw it chosen.
+Records travel in pages and are named by their digest. A node offers a record as chosen only if it has entered
+the record, received it from a node that has, or saw it being chosen.
 """
 
 from collections.abc import Callable
-from typing import NamedTuple, Protocol, Self, TypeVar
+from typing import Any, NamedTuple, Protocol, Self, TypeVar
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Codec, Randomness, Running, Step
 
 
-class MayOffer(Running, Protocol):
-    """The state of an operation that offers its record to voters that are behind."""
+class FollowsEpochs(Running, Protocol):
+    """The fields that this module uses of a `Proposer` or a `Survey`."""
 
     @property
     def has_offered(self) -> bool: ...
-    def _replace(self, *, has_offered: bool = ...) -> Self: ...
-
-
-class MayLearn(MayOffer, Protocol):
-    """The state of an operation that also fetches a newer record, and goes on with that."""
-
     @property
     def electorate(self) -> Electorate: ...
     @property
@@ -36,25 +30,17 @@ class MayLearn(MayOffer, Protocol):
     def learning(self) -> "Learning | None": ...
     @property
     def fetches(self) -> int: ...
-    def _replace(
-        self,
-        *,
-        has_offered: bool = ...,
-        learning: "Learning | None" = ...,
-        fetches: int = ...,
-        wake_at_s: float = ...,
-    ) -> Self: ...
+    def _replace(self, *args: Any, **fields: Any) -> Self: ...
 
 
-Offering = TypeVar("Offering", bound=MayOffer)
-Asking = TypeVar("Asking", bound=MayLearn)
+Asking = TypeVar("Asking", bound=FollowsEpochs)
 
 FETCHES = 4
 """How many times a page of a newer record is requested before the operation continues without it."""
 
 
 def offers(attempt: bytes, record: Electorate, codec: Codec, *, chosen: bool) -> tuple[m.Offer, ...]:
-    """The messages that offer a record to all voters. `chosen` must be False unless it is known to be."""
+    """The messages that offer a record to all voters. Set `chosen` only for a record known to be chosen."""
     data = codec.encode_record(record)
     digest, pages = codec.digest(data), codec.pages(data)
     return tuple(m.Offer(attempt, digest, at, len(pages), page, chosen) for at, page in enumerate(pages))
@@ -76,7 +62,7 @@ def delta(
 
 
 class Learning(NamedTuple):
-    """A record that is being fetched page by page, each page from the first voter that sends it."""
+    """A record that is being fetched page by page, each page from whichever voter sends it first."""
 
     attempt: bytes
     digest: bytes
@@ -88,10 +74,10 @@ class Learning(NamedTuple):
         return m.Fetch(self.attempt, self.digest, len(self.pages))
 
     def take(self, reply: m.Reply, codec: Codec) -> "Learning | Electorate | None":
-        """Add a page: returns the record if it is complete, and None if the reply is not the next page.
+        """Add a page. Returns the record once it is complete, and None if the reply is not the next page.
 
-        If the pages do not match the digest, fetching begins anew. Raises ValueError if this version cannot
-        read the record.
+        If the pages do not match the digest, the fetch starts over. Raises ValueError if this version cannot
+        decode the record.
         """
         if not isinstance(reply, m.Page) or reply.attempt != self.attempt or reply.digest != self.digest:
             return None
@@ -106,30 +92,18 @@ class Learning(NamedTuple):
         return codec.decode_record(data)
 
 
-def offer_and_repeat(
-    state: Offering, offered: tuple[m.Query, ...], questions: tuple[m.Query, ...]
-) -> Step[Offering]:
-    """Offer a record that a voter lacks, and repeat the questions; at most once in each wait.
-
-    The offer goes to all voters. With a separate one for each of many voters they could not keep up.
-    """
-    if state.has_offered:
-        return Step(state)
-    return Step(state._replace(has_offered=True), (*offered, *questions), again=True)
-
-
 def on_reply(
     state: Asking,
     node: str,
     reply: m.Reply,
-    question: m.Query | None,
+    request: m.Query | None,
     enter: Callable[[Asking, Electorate], Step[Asking]],
     rng: Randomness,
     codec: Codec,
 ) -> Step[Asking]:
-    """Take a reply that shows a voter in another epoch, or a page of the record that is being fetched.
+    """Handle a refusal from a voter in another epoch, or a page of the record that is being fetched.
 
-    `question` is repeated once the voters have the record that they lacked; None if nothing is asked now.
+    `request` is resent after the record that a voter lacked; it is None while the operation backs off.
     `enter` continues the operation with a newer record.
     """
     electorate = state.electorate
@@ -140,16 +114,18 @@ def on_reply(
                 return Step(state)
             learning = Learning(rng.id(), reply.digest)
             return Step(state._replace(learning=learning), (learning.message,))
-        case m.Refusal(attempt=state.attempt, reason=m.BEHIND | m.UNFOUNDED) if question is not None:
-            if electorate.node_of(reply.voter) != node:
+        case m.Refusal(attempt=state.attempt, reason=m.BEHIND | m.UNFOUNDED) if request is not None:
+            # Offers go to all voters, so at most one is sent per wait: many voters could not keep up with an
+            # offer for each of them.
+            if state.has_offered or electorate.node_of(reply.voter) != node:
                 return Step(state)
             offered = offers(state.attempt, electorate, codec, chosen=True)
-            return offer_and_repeat(state, offered, (question,))
+            return Step(state._replace(has_offered=True), (*offered, request), again=True)
         case m.Page() if state.learning is not None:
             try:
                 learned = state.learning.take(reply, codec)
             except ValueError:
-                # Probably the record of a newer version. The next refusal has it fetched again.
+                # Probably the record of a newer version. The next refusal starts another fetch.
                 return Step(state._replace(learning=None))
             if learned is None:
                 return Step(state)
@@ -163,9 +139,10 @@ def on_reply(
 
 
 def fetch_again(state: Asking, until_s: float) -> Step[Asking] | None:
-    """Request the current page of a newer record again; None if nothing is fetched, or it takes too long.
+    """Request the current page of a newer record again; None if there is no fetch, or it has taken too long.
 
-    The operation waits `until_s` for it: voters that are silent in its old epoch may be no voters any more.
+    The operation waits for the page until `until_s`, because the nodes that are silent in its old epoch may
+    no longer be voters.
     """
     if state.learning is None or state.fetches >= FETCHES:
         return None

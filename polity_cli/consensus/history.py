@@ -1,16 +1,19 @@
 """The log of a role: its tenures, as far as a quorum of voters has seen them.
 
-A voter writes down each tenure that it accepts or hears to be chosen, with the time by its clock and the
-reason that it was given. The rules of the protocol do not use these entries. Some of these tenures were never
-chosen, and a voter that was away has missed some. Each chosen tenure was accepted by at least one voter of
-every quorum, so the entries of a quorum are complete, except for what its voters have forgotten and what was
-decided before they were enrolled.
+A voter records each tenure that it accepts or learns to be chosen, with the time on its own clock and the
+reason that came with the tenure. The rules of the protocol do not use these entries. Some recorded tenures
+were never chosen, and a voter that was down has missed others. At least one voter of every quorum accepted
+each chosen tenure. So the entries of a quorum are complete, except for entries that its voters have deleted
+and tenures that were decided before these voters were enrolled.
 
-An entry is known to be chosen by an announcement, or because a later chosen tenure names it as one before it.
-The current tenure is known from a query.
+An entry is known to be chosen if it was announced, or if a later chosen tenure names it as a predecessor. The
+current tenure is known from a query.
 """
 
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from itertools import pairwise
+from statistics import median_low
 from typing import NamedTuple
 
 from polity_cli.consensus.ballot import ID_BYTES
@@ -21,9 +24,9 @@ MAX_AT = 2**37
 
 
 class HistoryEntry(NamedTuple):
-    """A tenure that a voter has seen. `at` is the time by its clock, in seconds since 1970.
+    """A tenure that a voter has seen. `at` is the time on the voter's clock, in seconds since 1970.
 
-    `slot` is empty unless the role was filled for it in this tenure. `reason` may be empty.
+    `slot` is empty unless the role was filled for that slot in this tenure. `reason` may be empty.
     """
 
     term: int
@@ -37,22 +40,22 @@ class HistoryEntry(NamedTuple):
 
     @property
     def skips_a_term(self) -> bool:
-        """True if the term before this one never existed: after a transfer, or if the role was forgotten."""
+        """True if the previous term never existed: after a transfer, or if the role was forgotten."""
         is_forgotten = self.holder is None and self.after == self.claim
         return is_forgotten or self.is_transfer
 
     @property
     def is_transfer(self) -> bool:
         """True if the role was transferred, so that there was no vacancy before this tenure."""
-        names_two = len(self.after) == 2 * ID_BYTES  # that of a rescue has only its own claim
-        return self.holder is not None and names_two and self.after[:ID_BYTES] == self.claim
+        has_two_claims = len(self.after) == 2 * ID_BYTES  # a rescued tenure has only its own claim there
+        return self.holder is not None and has_two_claims and self.after[:ID_BYTES] == self.claim
 
 
 def entry_of(tenure: Tenure, at: int, *, is_chosen: bool, reason: str = "") -> HistoryEntry:
     """The entry of a tenure that a voter sees now. The time is limited to the range that can be saved."""
     at = max(0, min(at, MAX_AT))
     slot = "" if tenure.is_vacant or tenure.slot == tenure.after_slot else tenure.slot
-    return HistoryEntry(*tenure[:4], slot, at, is_chosen, reason)
+    return HistoryEntry(tenure.term, tenure.holder, tenure.claim, tenure.after, slot, at, is_chosen, reason)
 
 
 def whole_terms(page: Sequence[HistoryEntry], more: bool) -> Sequence[HistoryEntry]:
@@ -70,13 +73,14 @@ def cut_of(pages: Iterable[tuple[Sequence[HistoryEntry], bool]]) -> int:
 def merged(pages: Iterable[Sequence[HistoryEntry]], current: Tenure | None = None) -> list[HistoryEntry]:
     """The chosen tenures on these pages, newest first. `current` is known to be chosen.
 
-    The time of a tenure is the median of the times at which voters heard that it was chosen, or accepted it.
-    So one wrong clock does no harm. If it has used a slot later, that time counts.
+    The time of a tenure is the median of the times at which voters learned that it was chosen, or else
+    accepted it. So one wrong clock does no harm. If the tenure used a slot later, the time of that use
+    counts.
     """
-    found: dict[tuple[int, bytes], list[HistoryEntry]] = {}
+    found: dict[tuple[int, bytes], list[HistoryEntry]] = defaultdict(list)
     for page in pages:
         for entry in page:
-            found.setdefault((entry.term, entry.claim), []).append(entry)
+            found[entry.term, entry.claim].append(entry)
     chosen: dict[tuple[int, bytes], HistoryEntry] = {}
     for (term, claim), entries in sorted(found.items(), reverse=True):
         slot = max(entry.slot for entry in entries)
@@ -84,16 +88,15 @@ def merged(pages: Iterable[Sequence[HistoryEntry]], current: Tenure | None = Non
         announced = [entry for entry in newest if entry.is_chosen]
         is_chosen = any(entry.is_chosen for entry in entries)
         is_current = current is not None and (term, claim) == (current.term, current.claim)
-        if is_chosen or is_current or any(_names(later, term, claim) for later in chosen.values()):
-            times = sorted(entry.at for entry in announced or newest)
+        if is_chosen or is_current or any(_follows(later, term, claim) for later in chosen.values()):
+            at = median_low(entry.at for entry in announced or newest)
             reason = max(entry.reason for entry in entries)
-            at = times[(len(times) - 1) // 2]
             chosen[term, claim] = newest[0]._replace(at=at, is_chosen=True, reason=reason)
     return list(chosen.values())
 
 
-def _names(later: HistoryEntry, term: int, claim: bytes) -> bool:
-    """True if the chosen tenure `later` names this one as one before it."""
+def _follows(later: HistoryEntry, term: int, claim: bytes) -> bool:
+    """True if the chosen tenure `later` names this term and claim as one of its two predecessors."""
     before = later.after[:ID_BYTES], later.after[ID_BYTES:]
     return later.term - 2 <= term < later.term and before[later.term - term - 1] == claim
 
@@ -104,7 +107,7 @@ def missing(entries: Sequence[HistoryEntry]) -> list[int]:
     A term that was skipped is not missing, as it never existed.
     """
     gaps: list[int] = []
-    for later, earlier in zip(entries, entries[1:], strict=False):  # noqa: RUF007 - the hook imports little
-        passed = {later.term - 1} if later.skips_a_term else set()
-        gaps += [term for term in range(later.term - 1, earlier.term, -1) if term not in passed]
+    for later, earlier in pairwise(entries):
+        skipped = {later.term - 1} if later.skips_a_term else set()
+        gaps += [term for term in range(later.term - 1, earlier.term, -1) if term not in skipped]
     return gaps

@@ -1,13 +1,17 @@
-"""What the voters' lists say of each role, when a change of the electorate begins to carry roles over.
+"""Merges the voters' lists of roles, to find the roles that a change of the electorate must carry over.
 
-A role is *settled* if all voters that list it have accepted it last at the same classic ballot and promised
-no more, and they are quorums of the old and of the new voters. That is all that carrying it over would
-achieve, so it stays as it is. So a second attempt goes on where the first one stopped, and a role is seldom
-carried over again if it has not changed since the last change of the electorate. That does not hold for a
-forgotten role: its old voters have promised more than they list (`horizon.py`), and the new ones may not.
+A role is *settled* if the voters that list it form quorums of the old and of the new voters, and all of them
+last accepted it at the same classic ballot and have promised nothing higher. Carrying the role over would
+achieve exactly that, so a settled role is skipped. A second attempt therefore continues where the first
+stopped, and a role that is unchanged since the last change of the electorate is seldom carried over again.
+
+A forgotten role is never skipped as settled: its old voters have promised more than their lists show
+(`horizon.py`), and the new voters may not have.
 """
 
+from collections import defaultdict
 from collections.abc import Mapping
+from functools import cache
 from typing import NamedTuple
 
 from polity_cli.consensus import horizon, tally
@@ -17,11 +21,12 @@ from polity_cli.consensus.messages import BallotList, RoleBallots, RoleList
 
 
 class ListedRole(NamedTuple):
-    """A role of which a voter has a trace.
+    """A role of which at least one voter has a trace.
 
-    `promised` is the highest round that a voter has promised, and `settled` the ballot at which the role is
-    settled, or None. `forgotten` is the newest term if all voters that list the role say that it was
-    forgotten, otherwise 0. `is_stray` says that only new voters list it. That matters only to a horizon.
+    `promised` is the highest round that any voter has promised. `settled` is the ballot at which the role is
+    settled, or None. `forgotten` is the newest term if all voters that list the role show it as forgotten,
+    otherwise 0. `is_stray` means that only new voters list the role, which matters only if there is a
+    horizon.
     """
 
     role: str
@@ -32,10 +37,10 @@ class ListedRole(NamedTuple):
 
 
 class Page(NamedTuple):
-    """A page of the voters' lists, or several.
+    """One or more merged pages of the voters' lists.
 
-    The next page begins after the name `cut`, or there is none. `promised` is the least that one of
-    these voters has promised for the electorate.
+    The next page starts after the name `cut`; None marks the last page. `promised` is the lowest promise for
+    the electorate among these voters.
     """
 
     roles: tuple[ListedRole, ...]
@@ -47,48 +52,51 @@ EMPTY = Page(())
 
 
 def joined(pages: Page, page: Page) -> Page:
-    """The pages so far with another one."""
+    """Append a page to the pages so far."""
     promised = min(pages.promised, page.promised) if pages != EMPTY else page.promised
     return Page((*pages.roles, *page.roles), page.cut, promised)
 
 
 def wanted(pages: Page, known: Ballot) -> Ballot:
-    """The horizon that covers all forgotten roles, or the `known` one if there are none."""
-    gone = [it for it in pages.roles if it.forgotten]
+    """The horizon that covers all forgotten roles, or the `known` horizon if no role is forgotten."""
+    gone = [entry for entry in pages.roles if entry.forgotten]
     if not gone:
         return known
-    number, term = 1 + max(it.promised for it in gone), 2 + max(it.forgotten for it in gone)
+    number = 1 + max(entry.promised for entry in gone)
+    term = 2 + max(entry.forgotten for entry in gone)
     return horizon.merged(known, horizon.at(number, term))
 
 
 def raised(pages: Page, known: Ballot) -> Ballot:
-    """The wanted horizon, if all voters that list have promised more for the electorate (see `horizon.py`).
+    """The wanted horizon, if all listing voters have promised more than that for the electorate.
 
-    Otherwise the forgotten roles are carried over, and wait for another change.
+    Otherwise the `known` horizon: the forgotten roles are carried over, and wait for another change. See
+    `horizon.py`.
     """
     new = wanted(pages, known)
     return new if new < pages.promised else known
 
 
 def to_carry(pages: Page, above: Ballot, least: int) -> tuple[tuple[int, str], ...]:
-    """The roles that must be decided once more, above this horizon, each behind its highest round.
+    """The roles that must be decided once more, above the horizon `above`, as pairs of round and role.
 
-    That is at least `least`. A role whose rounds are far ahead comes last, because roles that are carried
-    over together share a ballot.
+    The round is the highest that was promised for the role, and at least `least`. A role whose round is far
+    ahead comes last, because the roles of a batch share a ballot.
     """
     waiting = []
-    for it in pages.roles:
-        is_settled = it.settled is not None and it.settled > above and not it.forgotten
-        is_covered = 0 < it.forgotten < horizon.term_of(above) and it.promised < above.round
-        if not is_settled and not is_covered and not (it.is_stray and above == ZERO):
-            waiting.append((max(it.promised, least), it.role))
+    for entry in pages.roles:
+        is_settled = entry.settled is not None and entry.settled > above and not entry.forgotten
+        is_covered = 0 < entry.forgotten < horizon.term_of(above) and entry.promised < above.round
+        if not is_settled and not is_covered and not (entry.is_stray and above == ZERO):
+            waiting.append((max(entry.promised, least), entry.role))
     return tuple(sorted(waiting))
 
 
 def read(answers: Mapping[bytes, RoleList | BallotList], electorate: Electorate) -> Page | None:
-    """The page in these answers; None while too few voters have answered.
+    """Merge these replies into a page; None while too few voters have replied.
 
-    Voters of earlier versions know only lists without ballots. Of those, only the old voters' lists matter.
+    Voters of earlier versions can only send lists without ballots. Of such lists, only the old voters'
+    matter.
     """
     ballots = {voter: answer for voter, answer in answers.items() if isinstance(answer, BallotList)}
     if ballots:
@@ -96,27 +104,21 @@ def read(answers: Mapping[bytes, RoleList | BallotList], electorate: Electorate)
     old = electorate.current
     if old.count(answers) < old.q:
         return None
-    lists = [it for voter, it in answers.items() if isinstance(it, RoleList) and old.node_of(voter)]
+    lists = [reply for voter, reply in answers.items() if isinstance(reply, RoleList) and old.node_of(voter)]
     names, cut = tally.listed(lists)
     return Page(tuple(ListedRole(role) for role in sorted(names, key=str.encode) if role), cut)
 
 
 def _with_ballots(answers: Mapping[bytes, BallotList], electorate: Electorate) -> Page:
-    """Merge the lists up to the end of the shortest one. The rest is asked for again."""
+    """Merge the lists up to the end of the shortest list. The remaining roles are requested again."""
     ends = [answer.roles[-1].role for answer in answers.values() if answer.more and answer.roles]
     cut = min(ends, key=str.encode, default=None)
     old = {voter for voter in answers if electorate.current.node_of(voter) is not None}
-    entries: dict[str, dict[bytes, RoleBallots]] = {}
+    entries: dict[str, dict[bytes, RoleBallots]] = defaultdict(dict)
     for voter, answer in answers.items():
         for entry in answer.roles:
-            entries.setdefault(entry.role, {})[voter] = entry
-    quorums: dict[frozenset[bytes], bool] = {}
-
-    def is_quorum(voters: frozenset[bytes]) -> bool:
-        if voters not in quorums:
-            quorums[voters] = electorate.is_quorum(voters)
-        return quorums[voters]
-
+            entries[entry.role][voter] = entry
+    is_quorum = cache(electorate.is_quorum)  # most roles have the same voters
     found = []
     for role in sorted(entries, key=str.encode):
         if cut is not None and role.encode() > cut.encode():

@@ -1,11 +1,12 @@
-"""Who holds which role, from the lists of registers with which a quorum has answered one question.
+"""Who holds which role, from a quorum's replies to one `ListRegisters` request.
 
-A voter that does not list a role has never heard of it, or has deleted it below its horizon (`horizon.py`).
-In the second case another voter, which was away, may still list a holder that was recalled long ago. So only
-voters without a horizon count for roles that they do not list.
+A voter that does not list a role either never saw the role, or has deleted it below its horizon
+(`horizon.py`). In the second case another voter, which was down, may still list a holder that was recalled
+long ago. So a voter counts for a role that it does not list only if it has no horizon.
 """
 
 from collections.abc import Collection, Mapping, Sequence
+from functools import cache
 from typing import NamedTuple
 
 from polity_cli.consensus import tally
@@ -17,7 +18,7 @@ _UNKNOWN = Register()
 
 
 class Listing(NamedTuple):
-    """The roles up to the name `cut`, or to the end. Each `unsettled` one needs a query of its own."""
+    """The roles up to the name `cut`, or to the end. Each `unsettled` role needs a query of its own."""
 
     tenures: dict[str, Tenure]
     unsettled: list[str]
@@ -31,23 +32,21 @@ def read(
     *,
     most_unsettled: int | None = None,
 ) -> Listing | None:
-    """Merge the answers of a quorum; None if too many roles stay open, or a register fits in no answer."""
+    """Merge a quorum's replies; None if too many roles are unsettled, or a register fits into no reply."""
     if any(answer.more and not answer.registers for answer in answers):
         return None
-    # Beyond its last role, an incomplete answer says nothing.
+    # A truncated reply says nothing about the roles after its last entry.
     cut = min((answer.registers[-1][0] for answer in answers if answer.more), key=str.encode, default=None)
     lists = {answer.voter: dict(answer.registers) for answer in answers}
     found = Listing({}, [], cut)
     # Only a change of the electorate raises a horizon.
     blank = {voter: _UNKNOWN for voter in lists if electorate.epoch == 1 or voter in without_horizon}
-    is_quorum: dict[tuple[bytes, ...], bool] = {}
+    is_quorum = cache(electorate.is_quorum)  # most roles have the same voters
     for role in sorted(set().union(*lists.values()), key=str.encode):
         if cut is not None and role.encode() > cut.encode():
             break
         registers = blank | {voter: known[role] for voter, known in lists.items() if role in known}
-        if (voters := tuple(registers)) not in is_quorum:
-            is_quorum[voters] = electorate.is_quorum(voters)
-        tenure = current(registers, electorate) if is_quorum[voters] else None
+        tenure = current(registers, electorate) if is_quorum(tuple(registers)) else None
         if tenure is None:
             if len(found.unsettled) == most_unsettled:
                 return None
@@ -58,7 +57,7 @@ def read(
 
 
 def current(registers: Mapping[bytes, Register], electorate: Electorate) -> Tenure | None:
-    """The tenure of a role at some instant after the question, or None. `registers` must be a quorum's."""
+    """A role's tenure at some instant after the request, or None. `registers` must come from a quorum."""
     tenure = tally.unanimous([*registers.values()]) or _still_confirmed(registers, electorate)
     if tenure is not None:
         return tenure
@@ -67,15 +66,16 @@ def current(registers: Mapping[bytes, Register], electorate: Electorate) -> Tenu
 
 
 def _still_confirmed(registers: Mapping[bytes, Register], electorate: Electorate) -> Tenure | None:
-    """The newest confirmed tenure, if a quorum has accepted no other one above its ballot.
+    """The newest confirmed tenure, if a quorum has accepted no other tenure at a higher ballot.
 
-    Had a later tenure been chosen, a voter of this quorum would show it or a still later one, because no
-    tenure comes back. Unlike `tally.settled`, this holds after a change of the electorate too, when old
-    voters have accepted every tenure once more, and a new voter knows none.
+    If a later tenure had been chosen, a voter of this quorum would show that tenure or a still later one,
+    because no tenure ever returns. Unlike `tally.settled`, this test also works after a change of the
+    electorate, when the old voters have accepted every tenure once more and a new voter knows of no confirmed
+    tenure.
     """
     newest = tally.confirmed(registers.values())
     if newest is None:
         return None
     ballot, tenure = newest
-    agreeing = {voter for voter, it in registers.items() if it.accepted <= ballot or it.tenure == tenure}
+    agreeing = {v for v, r in registers.items() if r.accepted <= ballot or r.tenure == tenure}
     return tenure if len(agreeing) == len(registers) or electorate.is_quorum(agreeing) else None

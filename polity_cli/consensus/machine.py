@@ -1,19 +1,19 @@
 """What the state machines of all operations have in common.
 
-`proposer`, `survey`, `reconfiguration` and `bootstrap` are modules of pure functions. Each has
+`proposer`, `survey`, `reconfiguration` and `bootstrap` are modules of pure functions. Each module has
 
-    start      starts an operation; its arguments differ
-    on_reply   takes the answer of a node
-    wake       continues when the time `wake_at_s` has come
-    give_up    ends the operation because there is no more time
+    start      starts an operation; the arguments differ between modules
+    on_reply   handles a node's reply
+    wake       continues at the time `wake_at_s`
+    give_up    stops the operation at its deadline
 
-Each function takes an immutable state and returns a `Step`. The caller sends the messages of the step to all
-voters, passes their answers to `on_reply`, and stops when the state has an outcome. Time, randomness and the
-encoding of records are arguments.
+Each function takes an immutable state and returns a `Step`. The caller sends the step's messages to all
+voters, passes their replies to `on_reply`, and stops when the state has an outcome. The time, the source of
+randomness and the encoding of records are arguments.
 """
 
 from collections.abc import Collection
-from typing import Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 from polity_cli.consensus.electorate import Electorate, Enrolled
 from polity_cli.consensus.messages import Query, Reply
@@ -22,11 +22,11 @@ S = TypeVar("S", bound="Running")
 
 
 class Randomness(Protocol):
-    """Chance: `id()` returns a new random id, `jitter()` a number in [0, 1).
+    """`id()` returns a new random id, and `jitter()` a random number in [0, 1).
 
-    New ballots have a round of at least `round_floor()`. Any value is safe. If it grows with time, the
-    ballots of a candidate that missed some terms are still above those terms, so voters answer it with
-    NO or promises, and its operation need not end as unknown.
+    New ballots have a round of at least `round_floor()`. Any floor is safe. If the floor grows with time, a
+    candidate that missed some terms still has a ballot above the ballots of those terms. Voters then reply
+    with NO or with promises, and the operation need not end as unknown.
     """
 
     def id(self) -> bytes: ...
@@ -44,15 +44,8 @@ class Codec(Protocol):
     def delta(self, base: bytes, record: bytes) -> bytes | None: ...
 
 
-class Ended(Protocol):
-    """The outcome of an operation. `may_take_effect`: it may still be decided, or was."""
-
-    @property
-    def may_take_effect(self) -> bool: ...
-
-
 class Progress(NamedTuple):
-    """What an operation waits for: it has `have` of `need` answers, and `silent` nodes have not answered."""
+    """An operation's progress: it has `have` of `need` replies, and waits for the `silent` nodes."""
 
     what: str
     have: int
@@ -61,10 +54,13 @@ class Progress(NamedTuple):
 
 
 class Running(Protocol):
-    """The state of an operation; `outcome` is None until it has ended."""
+    """What the caller reads from the state of any operation."""
 
     @property
-    def outcome(self) -> Ended | None: ...
+    def outcome(self) -> Any:
+        """None while the operation runs. An outcome's `may_take_effect` means that the operation's proposal
+        was decided, or still may be."""
+
     @property
     def wake_at_s(self) -> float: ...
     @property
@@ -74,11 +70,11 @@ class Running(Protocol):
     @property
     def progress(self) -> Progress: ...
     def counts(self, node: str, reply: Reply) -> bool:
-        """True if this answer of a node matters to the operation."""
+        """True if this reply of a node matters to the operation."""
 
 
 class Step(NamedTuple, Generic[S]):
-    """The new state of an operation, and the messages to send; `again` if they were sent before."""
+    """The new state of an operation, and the messages to send. `again` marks a retransmission."""
 
     state: S
     send: tuple[Query, ...] = ()
@@ -86,6 +82,8 @@ class Step(NamedTuple, Generic[S]):
 
 
 class Machine(Protocol[S]):
+    """One of the four modules."""
+
     def on_reply(
         self, state: S, node: str, reply: Reply, now_s: float, rng: Randomness, codec: Codec, /
     ) -> Step[S]: ...

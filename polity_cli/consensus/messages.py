@@ -1,8 +1,8 @@
 """The messages between nodes: queries, their replies, and the announcement.
 
-Each query has the id of its attempt, which every reply repeats. So replies to other attempts can be ignored.
-A query about a role names the polity and the epoch in which it is asked. A `State` is what the voter's ledger
-durably holds *after* the query was handled. The `serial` of a reply grows with each change of the ledger; see
+Each query carries the id of its attempt, and every reply repeats that id, so that replies to other attempts
+can be ignored. A query about a role names its polity and epoch. A `State` is what the voter's ledger durably
+holds *after* the query was handled. The `serial` of a reply grows with each change of the ledger; see
 `rollback.py`.
 """
 
@@ -39,7 +39,7 @@ class Accept(NamedTuple):
     ballot: Ballot
     tenure: Tenure
     reason: str = ""
-    """Why, in words for people. It is kept with the tenure, and the rules do not use it."""
+    """A comment for people. Voters store it with the tenure, and the rules ignore it."""
 
 
 class PrepareMany(NamedTuple):
@@ -90,7 +90,7 @@ class Stand(NamedTuple):
 
 
 class Announce(NamedTuple):
-    """A user event, which says that `tenure` is chosen at `ballot`. It is sent only if that is certain."""
+    """A Serf user event: `tenure` is chosen at `ballot`. It is sent only if that is certain."""
 
     polity: bytes
     epoch: int
@@ -111,7 +111,7 @@ class Offer(NamedTuple):
 
 
 class Delta(NamedTuple):
-    """A record as its difference from the one with the digest `base`; see `wire/electorate_delta.py`."""
+    """A record, as its difference from the record with the digest `base`; see `wire/electorate_delta.py`."""
 
     attempt: bytes
     base: bytes
@@ -129,7 +129,7 @@ class Fetch(NamedTuple):
 
 
 class ListRoles(NamedTuple):
-    """Asks for the roles of which a voter has any trace, in order of name, beginning after `after`."""
+    """Asks for the roles of which a voter has any trace, in order of name, starting after `after`."""
 
     attempt: bytes
     polity: bytes
@@ -138,7 +138,7 @@ class ListRoles(NamedTuple):
 
 
 class ListRegisters(NamedTuple):
-    """Asks for the registers of all roles after `after`, in byte order: as many as fit into the answer."""
+    """Asks for the registers of all roles after `after`, in byte order: as many as fit into the reply."""
 
     attempt: bytes
     polity: bytes
@@ -147,7 +147,7 @@ class ListRegisters(NamedTuple):
 
 
 class ListBallots(NamedTuple):
-    """Asks for the ballots of all roles after `after`, in byte order: as many as fit into the answer."""
+    """Asks for the ballots of all roles after `after`, in byte order: as many as fit into the reply."""
 
     attempt: bytes
     polity: bytes
@@ -166,7 +166,7 @@ class ListTenures(NamedTuple):
 
 
 class AskEnd(NamedTuple):
-    """Asks the voter on `node` for the term in which a command for the role last ended there."""
+    """Asks the voter on `node` for the last term in which a command for the role ended on that node."""
 
     attempt: bytes
     node: str
@@ -176,7 +176,7 @@ class AskEnd(NamedTuple):
 class Renew(NamedTuple):
     """Asks for a lease: a command may run for the role on `node`, in `term`, for `lasts_s` from now on.
 
-    With the electorate's register as the role, this covers all commands with leases of earlier epochs.
+    If `role` is the electorate's register, the lease covers all commands with leases of earlier epochs.
     """
 
     attempt: bytes
@@ -198,7 +198,7 @@ class AskLease(NamedTuple):
 
 
 class Register(NamedTuple):
-    """What a voter remembers of a role. `promised` is never below `accepted`."""
+    """What a voter stores for a role. `promised` is never below `accepted`."""
 
     promised: Ballot = ZERO
     accepted: Ballot = ZERO
@@ -210,7 +210,8 @@ class Register(NamedTuple):
 class Leased(NamedTuple):
     """The lease with the highest term that a voter knows for a role; `node` is None if there is none.
 
-    It ends in `left_s`, and all leases of earlier epochs end in `older_s`, both in whole seconds, rounded up.
+    The lease expires in `left_s`, and all leases of earlier epochs within `older_s`. Both are whole seconds,
+    rounded up.
     """
 
     node: str | None = None
@@ -220,7 +221,7 @@ class Leased(NamedTuple):
 
 
 class State(NamedTuple):
-    """The answer to read, prepare, accept and stand."""
+    """The reply to read, prepare, accept and stand."""
 
     attempt: bytes
     voter: bytes
@@ -254,14 +255,14 @@ REASONS = {
     OTHER_POLITY: "belongs to another polity",
     OLD_EPOCH: "has entered a newer electorate",
     BEHIND: "has not entered this electorate yet",
-    NO_RECORD: "does not hold the record",  # that it is to accept
+    NO_RECORD: "does not hold the record",  # that the query asks it to accept
     UNUSABLE: "finds that the message breaks the rules",  # for example by a ballot that is far too high
     ROLLED_BACK: "knows that its ledger was rolled back",
 }
 
 
 class Page(NamedTuple):
-    """The answer to `Fetch`. `pages` is 0 if the voter does not hold the record."""
+    """The reply to `Fetch`. `pages` is 0 if the voter does not hold the record."""
 
     attempt: bytes
     voter: bytes
@@ -275,7 +276,11 @@ class Page(NamedTuple):
 
 
 class Holding(NamedTuple):
-    """The answer to `Offer` and `Delta`: the entered record, and if the offered one is held completely."""
+    """The reply to `Offer` and `Delta`.
+
+    `digest` names the record that the voter has entered. `complete` means that the voter has stored all of
+    the offered record.
+    """
 
     attempt: bytes
     voter: bytes
@@ -287,9 +292,9 @@ class Holding(NamedTuple):
 
 
 class RoleList(NamedTuple):
-    """The answer to `ListRoles`. With `more`, the list continues after its last name.
+    """The reply to `ListRoles`. With `more`, the list continues after its last name.
 
-    All leases that the voter knows, of all roles, end within `leased_s`.
+    All leases that the voter knows, of all roles, expire within `leased_s`.
     """
 
     attempt: bytes
@@ -303,7 +308,7 @@ class RoleList(NamedTuple):
 
 
 class RegisterList(NamedTuple):
-    """The answer to `ListRegisters`, `PrepareMany` and `AcceptMany`.
+    """The reply to `ListRegisters`, `PrepareMany` and `AcceptMany`.
 
     With `more`, there are further registers, which did not fit.
     """
@@ -330,10 +335,10 @@ class RoleBallots(NamedTuple):
 
 
 class BallotList(NamedTuple):
-    """The answer to `ListBallots`. With `more`, there are further roles, which did not fit.
+    """The reply to `ListBallots`. With `more`, there are further roles, which did not fit.
 
-    `promised` is what the voter has promised for the electorate. All leases that the voter knows end within
-    `leased_s`.
+    `promised` is what the voter has promised for the electorate. All leases that the voter knows expire
+    within `leased_s`.
     """
 
     attempt: bytes
@@ -348,7 +353,7 @@ class BallotList(NamedTuple):
 
 
 class TenureList(NamedTuple):
-    """The answer to `ListTenures`. With `more`, there are further ones with lower terms."""
+    """The reply to `ListTenures`. With `more`, there are further tenures with lower terms."""
 
     attempt: bytes
     voter: bytes
@@ -360,7 +365,7 @@ class TenureList(NamedTuple):
 
 
 class RunEnd(NamedTuple):
-    """The answer to `AskEnd`. The term is 0 if the voter knows of no command that ended there."""
+    """The reply to `AskEnd`. The term is 0 if the voter knows of no command that ended there."""
 
     attempt: bytes
     voter: bytes
@@ -371,7 +376,7 @@ class RunEnd(NamedTuple):
 
 
 class Lease(NamedTuple):
-    """The answer to `Renew` and `AskLease`, with the fields of `Leased`."""
+    """The reply to `Renew` and `AskLease`, with the fields of `Leased`."""
 
     attempt: bytes
     voter: bytes

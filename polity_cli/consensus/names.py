@@ -1,63 +1,64 @@
-"""One form for names that can be typed in several.
+"""Normalises names that can be typed in several Unicode forms.
 
-Linux keyboards give `é` as one character (the composed form, NFC), and file names copied from a Mac as two.
-Earlier versions took these for two roles. So a role keeps the form under which nodes have held it, and the
-composed form is used for new ones.
+Linux keyboards produce `é` as one character (the composed form, NFC), and file names copied from a Mac have
+two characters. Earlier versions treated the two forms as two roles. So a role keeps the form under which
+nodes have held it, and new roles get the composed form.
 
-If nodes have held two forms of one name, elections are for one form only. A holder of the other one keeps the
-role until it gives it back, and nobody is elected meanwhile. Nodes of earlier versions elect for each form.
+If nodes have held two forms of one name, elections use only one form. A holder of the other form keeps the
+role until it gives the role back, and nobody is elected meanwhile. Nodes of earlier versions still hold a
+separate election for each form.
 
-New names have no invisible characters. A role that has one is found by what people see, as long as no role is
-in use under exactly that name (`client/role_names.py`).
+New names must have no invisible characters. An existing role that has such a character is found by its
+visible spelling, as long as no role is in use under exactly that spelling (`client/role_names.py`).
 """
 
 from collections.abc import Collection, Iterable
 from unicodedata import category, name, normalize
 
 _JOINERS = "\u200c\u200d"
-"""They join letters in some scripts, and parts of emoji, but nothing in ASCII."""
+"""Zero-width joiners. Some scripts and emoji need them, but they join nothing in ASCII."""
 TYPOGRAPHIC_QUOTES = "\u2018\u2019\u201a\u201c\u201d\u201e\u00ab\u00bb"
-"""Those of word processors and phones, and those of French and German."""
+"""The quotes of word processors and phones, and of French and German."""
 _QUOTES = "\"'" + TYPOGRAPHIC_QUOTES
 _HYPHENS = "\u2010\u2011"
-"""Word processors write them, and nobody can tell them from the one on the keyboard."""
+"""Hyphens of word processors, which look exactly like the keyboard's hyphen."""
 
 
 def composed(name: str) -> str:
     """Return the name in its composed form."""
-    if name.isascii():
-        return name
-
     return normalize("NFC", name)
 
 
 def known_as(node: str, known: Collection[str]) -> str:
-    """Return the `known` node that is meant, although its name was pasted, or typed in another case."""
+    """Return the `known` node that `node` means, despite invisible characters or a different case."""
     alike = [name for name in known if as_seen(name).lower() == as_seen(node).lower()]
     return alike[0] if node not in known and len(alike) == 1 else node
 
 
 def starts_of(name: str) -> list[str]:
-    """Return up to two texts in ASCII. Each form of the name begins with one of them, and goes on beyond
-    ASCII. A name in ASCII has no other form, and so none."""
+    """Return up to two ASCII prefixes by which all forms of a name can be found.
+
+    Each form starts with one of the prefixes, followed by a character outside ASCII. An ASCII name has no
+    other form, and gets no prefixes.
+    """
     name = composed(name)
     if name.isascii():
         return []
     start = name[: next(place for place, character in enumerate(name) if not character.isascii())]
-    letter = normalize("NFD", name[len(start) :])[0]  # as of the `e` in `é`
+    letter = normalize("NFD", name[len(start) :])[0]  # such as the `e` of `é`
     return [start, start + letter] if letter.isascii() else [start]
 
 
 def forms_of(name: str, stored: Iterable[str]) -> list[str]:
-    """Return the forms of a name among these, the composed one first."""
+    """Return the forms of `name` among the `stored` names, the composed form first."""
     forms = [form for form in stored if composed(form) == composed(name)]
     return sorted(forms, key=lambda form: (form != composed(name), form))
 
 
 def invisible_in(name: str) -> str | None:
-    """Return the first character that a reader cannot see, or takes for a plain blank or hyphen, else None.
+    """Describe the first character that is invisible or looks like a plain blank or hyphen; else None.
 
-    It is described as in `U+200B (zero width space)`.
+    An example is `U+200B (zero width space)`.
     """
     if name.isascii():
         return None
@@ -70,7 +71,7 @@ def invisible_in(name: str) -> str | None:
 
 
 def as_seen(name: str) -> str:
-    """Return what people type who see this name: no invisible characters, and plain blanks and hyphens."""
+    """Return the name as a reader would type it: no invisible characters, and plain blanks and hyphens."""
     if name.isascii():
         return name
     seen = ""
@@ -81,18 +82,18 @@ def as_seen(name: str) -> str:
 
 
 def is_quoted(text: str) -> bool:
-    """Whether a text stands in quotes, straight or typographic ones."""
+    """True if the text is enclosed in straight or typographic quotes."""
     return len(text) > 1 and text[0] in _QUOTES and text[-1] in _QUOTES
 
 
 def look_alikes(name: str, stored: Iterable[str]) -> list[str]:
-    """Return the names among these that are different from `name`, but look the same."""
+    """Return the `stored` names that differ from `name`, but look the same."""
     typed = composed(name)
     return [other for other in stored if not other.isascii() and as_seen(other) == typed != composed(other)]
 
 
 def _typed_for(character: str, before: str) -> str | None:
-    """Return what people type for an invisible or deceptive character, and None for every other one."""
+    """Return what people type for an invisible or deceptive character, and None for any other character."""
     if character in _HYPHENS:
         return "-"
     kind = category(character)
@@ -102,5 +103,5 @@ def _typed_for(character: str, before: str) -> str | None:
 
 
 def described(character: str) -> str:
-    """Return a character's number and name, as `U+00AD (soft hyphen)`."""
+    """Return a character's code point and name, such as `U+00AD (soft hyphen)`."""
     return f"U+{ord(character):04X} ({name(character, 'unnamed').lower()})"

@@ -1,6 +1,6 @@
 """Decides which record of the electorate comes next: the phases READ to ACCEPT of `reconfiguration.py`.
 
-The register of the electorate decides this by classic ballots, once in each epoch.
+This is classic Paxos on the electorate's register, with one decision in each epoch.
 """
 
 from polity_cli.consensus import epochs, horizon, tally
@@ -11,13 +11,13 @@ from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.reconfiguration_state import Reconfiguration
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
-from polity_cli.consensus.reconfiguration_steps import back_off, end, enter, offer_pages
+from polity_cli.consensus.reconfiguration_steps import back_off, enter, finish, offer_pages
 
 Next = Step[Reconfiguration]
 
 
 def prepare(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
-    """Begin a new attempt, at a ballot above all that are known."""
+    """Start a new attempt, at a ballot above all known ballots."""
     attempt = rng.id()
     number = max(change.highest_round + 1, rng.round_floor())
     change = change._replace(
@@ -26,8 +26,8 @@ def prepare(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec
     return enter(change, Phase.PREPARE, now_s, codec)
 
 
-def take_state(change: Reconfiguration, state: m.State, now_s: float, rng: Randomness, codec: Codec) -> Next:
-    """Take the register of the electorate that a voter shows."""
+def on_state(change: Reconfiguration, state: m.State, now_s: float, rng: Randomness, codec: Codec) -> Next:
+    """Handle a reply that shows a voter's register of the electorate."""
     if change.phase not in (Phase.READ, Phase.PREPARE, Phase.ACCEPT):
         return Step(change)
     states = dict(change.states)
@@ -40,17 +40,17 @@ def take_state(change: Reconfiguration, state: m.State, now_s: float, rng: Rando
         change = change._replace(done_by=frozenset(states))
         if not change.electorate.is_quorum(change.done_by):
             return Step(change)
-        is_begun = any(change.has_successor(state) for state in states.values())
-        return prepare(change, now_s, rng, codec) if is_begun else end(change, Verdict.NOTHING)
+        is_started = any(change.has_successor(state) for state in states.values())
+        return prepare(change, now_s, rng, codec) if is_started else finish(change, Verdict.NOTHING)
     if change.phase is Phase.PREPARE:
-        highest = max(it.confirmed_ballot for it in states.values())
+        highest = max(s.confirmed_ballot for s in states.values())
         above = horizon.merged(change.horizon, highest)
         promised = tally.promises(states, change.ballot)
         change = change._replace(done_by=promised, horizon=above, raises_horizon=above > highest)
-        # A voter does not list the roles that it has deleted, and perhaps no other one has its horizon.
+        # A voter does not list the roles that it has deleted, and may be the only voter with its horizon.
         change = change._replace(unheard=change.unheard - {state.voter})
     else:
-        # Only the record that ends a change comes with the horizon. A voter may have missed an earlier one.
+        # Only the last record of a change carries the horizon. A voter may have missed an earlier horizon.
         above = change.horizon if change.electorate.is_joint else ZERO
         knowing = tally.select(states, lambda s: s.confirmed_ballot >= above)
         change = change._replace(done_by=tally.acceptances(states, change.ballot) & knowing)
@@ -64,7 +64,7 @@ def take_state(change: Reconfiguration, state: m.State, now_s: float, rng: Rando
 
 
 def _recover(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
-    """Propose the record that one of the promising voters accepted last; if there is none, the wanted one."""
+    """Propose the record accepted at the highest ballot among the promises, or else the wanted record."""
     accepted = [
         (state.accepted, state.tenure.holder)
         for voter, state in change.states
@@ -74,7 +74,7 @@ def _recover(change: Reconfiguration, now_s: float, rng: Randomness, codec: Code
         if change.electorate.is_joint:
             return _propose(change, change.electorate.completed(), now_s, codec)
         if change.target is None or change.is_as_wanted:
-            return end(change, Verdict.NOTHING)
+            return finish(change, Verdict.NOTHING)
         return _propose(change, change.electorate.joint_with(change.target), now_s, codec)
     digest = bytes.fromhex(max(accepted)[1] or "")
     known = dict(change.found).get(digest)
@@ -83,8 +83,8 @@ def _recover(change: Reconfiguration, now_s: float, rng: Randomness, codec: Code
     return enter(change._replace(learning=epochs.Learning(rng.id(), digest)), Phase.LEARN, now_s, codec)
 
 
-def take_page(change: Reconfiguration, page: m.Page, now_s: float, rng: Randomness, codec: Codec) -> Next:
-    """Take a page of a record that a voter accepted earlier."""
+def on_page(change: Reconfiguration, page: m.Page, now_s: float, rng: Randomness, codec: Codec) -> Next:
+    """Handle a page of a record that a voter accepted earlier."""
     assert change.learning is not None
     try:
         learned = change.learning.take(page, codec)
@@ -106,10 +106,10 @@ def _propose(change: Reconfiguration, record: Electorate, now_s: float, codec: C
     return enter(change._replace(record=record, digest=digest, found=found), Phase.OFFER, now_s, codec)
 
 
-def take_holding(
+def on_holding(
     change: Reconfiguration, holding: m.Holding, now_s: float, rng: Randomness, codec: Codec
 ) -> Next:
-    """Count a voter that holds the record, and send the record to one that could not use the delta."""
+    """Count a voter that has stored the record, or send all pages if a voter could not use the delta."""
     if not holding.complete:
         return offer_pages(change, codec)
     change = change._replace(done_by=change.done_by | {holding.voter})
@@ -117,7 +117,7 @@ def take_holding(
         return Step(change)
     change = change._replace(proposed=change.proposed or not change.electorate.is_joint)
     if change.electorate.is_joint and change.horizon != ZERO:
-        # Late answers to the prepare must not count: a voter may have stored the horizon before its upgrade,
-        # and checks it only when it answers an accept.
+        # Late replies to the prepare must not count: a voter may have stored the horizon before its upgrade,
+        # and checks the horizon only when it handles an accept.
         change = change._replace(attempt=rng.id())
     return enter(change, Phase.ACCEPT, now_s, codec)

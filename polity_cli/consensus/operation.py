@@ -1,4 +1,4 @@
-"""An operation on a role: what is wanted, its state while it runs, and its outcome."""
+"""An operation on a role: its order, its state while it runs, and its outcome."""
 
 from enum import Enum
 from typing import NamedTuple
@@ -20,11 +20,11 @@ class Purpose(Enum):
     FORGET = "forget"
     QUERY = "who"
     USE = "use"
-    """Use a slot in the tenure with the `claim` and `term` of the order, just before its command begins."""
+    """Use a slot in the tenure with the `claim` and `term` of the order, just before its command starts."""
 
 
 class Phase(Enum):
-    LOOK = "look"
+    READ = "look"
     STAND = "stand"
     PREPARE = "prepare"
     ACCEPT = "accept"
@@ -42,7 +42,7 @@ class Verdict(Enum):
     VACANT = "vacant"
     GUARD = "guard"
     TAKEN = "taken"
-    """The wanted slot was already used, or a later one."""
+    """The wanted slot or a later slot was already used."""
     USED = "used"
     ANSWER = "answer"
     NO_QUORUM = "no_quorum"
@@ -55,13 +55,12 @@ _QUICK_ANSWER_S = 0.05
 
 
 class Pace(NamedTuple):
-    """How long to wait, in seconds, and how often to ask.
+    """Time-outs in seconds, and limits for retries. The defaults follow from Serf's gossip tick of 0.2 s.
 
-    The defaults follow from Serf's gossip tick of 0.2 s.
-
-    `ask_again_s` is the wait for answers, `grace_s` the wait for slow voters once a quorum has answered.
-    After `asks` questions an attempt yields, for a time between `yield_min_s` and `yield_max_s`. After
-    `looks` reads that settled nothing an operation completes what is under way.
+    `ask_again_s` is the wait for replies before a request is resent. `grace_s` is the wait for slow voters
+    once a quorum has replied. After `asks` requests an attempt backs off, for a time between `yield_min_s`
+    and `yield_max_s`. After `reads` reads that found no settled tenure, an operation itself completes the
+    proposal that is in flight.
     """
 
     ask_again_s: float = 0.45
@@ -69,14 +68,14 @@ class Pace(NamedTuple):
     yield_min_s: float = 0.25
     yield_max_s: float = 0.6
     asks: int = 4
-    looks: int = 3
+    reads: int = 3
 
     def for_answers_after(self, answer_s: float) -> "Pace":
-        """The pace for voters that need `answer_s` to answer; 0 if that is not known.
+        """The pace for voters that need `answer_s` to reply; pass 0 if that time is not known.
 
-        Each question costs a hook a process. Busy voters that are asked again too early only become busier.
+        A hook starts a process for each request, so resending too early only makes busy voters busier.
         """
-        if 0 < answer_s < _QUICK_ANSWER_S:  # directly; after a collision, rivals are done as quickly
+        if 0 < answer_s < _QUICK_ANSWER_S:  # direct connections: rivals finish just as quickly
             return self._replace(grace_s=0.03, yield_min_s=0.012, yield_max_s=0.03)
         factor = max(1.0, min(answer_s * _SLACK, _LONGEST_ASK_AGAIN_S) / self.ask_again_s)
         return self._replace(
@@ -88,19 +87,22 @@ class Pace(NamedTuple):
 
 
 class Order(NamedTuple):
-    """What is wanted.
+    """What the caller wants of an operation.
 
-    `node` is the candidate, or the node that asks; `claim` is the id of the operation in all its attempts.
-    `holder` and `term` guard a recall or a transfer: it happens only if they match. `to` is the new holder of
-    a transfer; with `anew` a new term begins even if `to` already holds the role. `released` says that the
-    holder itself recalls and that none of its commands run for the role any more. `final` makes a recall end
-    all that its node asked for earlier, so that nothing of it can take effect later. `reason` is kept with
-    the tenure, for people. `at_least` asks for more votes than the electorate's rule does. `retry`
-    operations keep asking while Serf shows too few voters alive.
+    - `node` is the candidate, or the requesting node.
+    - `claim` identifies the operation in all its attempts.
+    - `holder` and `term` guard a recall or a transfer, which happens only if they match the current tenure.
+    - `at_least` demands more votes than the electorate's rule does.
+    - With `retry`, the operation keeps trying while Serf shows too few voters alive.
+    - `to` is the new holder in a transfer. With `anew`, a new term starts even if `to` already holds the
+      role.
+    - `released` means that the holder itself recalls, and that none of its commands for the role still run.
+    - A `final` recall supersedes all earlier operations of its node, so that none can take effect later.
+    - `reason` is a comment for people, stored with the tenure.
 
-    An election with a `slot` is won only if the slot comes after all that were used, and uses it, unless it
-    `spares_slot`. A recall that `spares_slot` frees the slot that the tenure has used. Only the process that
-    won that term may do so, and only if no command has begun, nor will.
+    An election with a `slot` is won only if that slot comes after all used slots. The election then uses the
+    slot, unless `spares_slot` is set. A recall with `spares_slot` frees the slot that the tenure has used.
+    Only the process that won that term may free the slot, and only if no command has started or ever will.
     """
 
     purpose: Purpose
@@ -121,12 +123,12 @@ class Order(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """What is known at the end.
+    """The result of an operation.
 
     `tenure` is None if no tenure is known. `yes` and `no` are voter ids. `required` is the number of votes
-    that decided, or that were missing. `silent` are the nodes of voters that did not answer the last message,
-    if the operation is undecided. `chosen` is set if some voters have not heard of it and it should be
-    announced. `may_take_effect` is True only for UNKNOWN.
+    that the decision needed. If the operation is undecided, `silent` are the nodes whose voters did not reply
+    to the last message. `chosen` is a decision that should be announced, because some voters do not know of
+    it. `may_take_effect` is True only for UNKNOWN.
     """
 
     verdict: Verdict
@@ -145,11 +147,14 @@ class Outcome(NamedTuple):
 class Proposer(NamedTuple):
     """The state of an operation on a role; see `proposer.py`.
 
-    `alive` are the voters that Serf shows alive. `base` is the vacancy that the candidate stands on, `stood`
-    its tenure in the fast round, `proposal` the tenure that was sent last, and `verdict` the one to report if
-    `proposal` is chosen. `states` has the newest state of each voter that answered in this phase, sorted by
-    voter. `pending` is the lowest and the highest term of earlier attempts that may still take effect.
-    `unsettled` counts the reads that settled nothing. For the last three fields see `epochs.py`.
+    - `alive` are the voters that Serf shows alive.
+    - `base` is the vacancy that the candidate stands on, and `stood` the candidate's tenure in the fast
+      round.
+    - `proposal` is the tenure that was sent last, and `verdict` is reported if `proposal` is chosen.
+    - `states` has the newest state of each voter that replied in this phase, sorted by voter.
+    - `pending` is the lowest and the highest term of earlier attempts that may still take effect.
+    - `unsettled` counts the reads that found no settled tenure.
+    - `has_offered`, `learning` and `fetches` belong to `epochs.py`.
     """
 
     order: Order
@@ -179,7 +184,7 @@ class Proposer(NamedTuple):
 
     @property
     def message(self) -> RoleQuery:
-        """The message of the current phase. Asking again sends the same message."""
+        """The message of the current phase. A retry sends the same message."""
         head = (self.attempt, self.electorate.polity, self.electorate.epoch, self.order.role)
         match self.phase:
             case Phase.STAND:

@@ -1,25 +1,25 @@
 """The proposer: an election, a recall, a transfer or a query, as a state machine (see `machine.py`).
 
-    LOOK     reads the role from a quorum; a settled tenure may already be the answer
-    STAND    only the first attempt of an election: asks for votes in the fast round, and for promises
+    READ     reads the role from a quorum; a settled tenure may already be the answer
+    STAND    only in the first attempt of an election: asks for votes in the fast round, and for promises
     PREPARE  collects promises
-    ACCEPT   has recovered the current tenure, applied the operation to it, and sends the result
-    YIELD    other proposers are active or voters are slow: waits for a random time, then LOOKs
+    ACCEPT   has recovered the current tenure and applied the operation to it; sends the result
+    YIELD    other proposers are active or voters are slow: backs off for a random time, then READs
     DONE     has an outcome
 
-    begin ──► LOOK ──► STAND ──► ACCEPT ──► DONE        any phase but DONE and YIELD ──► YIELD ──► LOOK
-      └──────────────►   └──► PREPARE ──┘               LOOK (vacant, or unsettled three times) ──► PREPARE
+    start ──► READ ──► STAND ──► ACCEPT ──► DONE        any phase but DONE and YIELD ──► YIELD ──► READ
+      └──────────────►   └──► PREPARE ──┘               READ (vacant, or unsettled three times) ──► PREPARE
 
 The outcome is always true, because:
 
 - A verdict other than UNKNOWN is reported only if it is certain: q voters accepted the result (ACCEPT), f
-  voters voted for it (STAND), q voters said NO (STAND), or the states of a quorum settle it (LOOK).
-- An attempt that was given up may still take effect (see `verdicts.py`). While that is possible, LOOK reports
-  HELD, LOST or VACANT only if the settled tenure has the one term that all attempts proposed, since a term
-  has one tenure. In all other cases the operation goes through ACCEPT at a ballot above its earlier attempts,
-  which ends them.
-- An attempt belongs to one epoch. If there is a newer one, the operation continues there with a new attempt
-  (`enter_epoch`) and takes along neither ballots nor answers.
+  voters voted for the result (STAND), q voters replied NO (STAND), or a quorum's states settle it (READ).
+- An abandoned attempt may still take effect (see `verdicts.py`). While that is possible, READ reports HELD,
+  LOST or VACANT only if all attempts proposed one term and the settled tenure has that term, since a term has
+  only one tenure. In all other cases the operation goes through ACCEPT at a ballot above its earlier
+  attempts, after which they can no longer take effect.
+- An attempt belongs to one epoch. If there is a newer epoch, the operation continues there with a new attempt
+  (`enter_epoch`), and reuses neither ballots nor replies.
 """
 
 from collections.abc import Collection
@@ -48,60 +48,60 @@ def start(
 ) -> Step[Proposer]:
     """Start an operation.
 
-    `local` is the role's register in this node's own ledger, or None. It saves a round trip and decides
-    nothing. `alive` are the voters that Serf shows alive, or None if that is not known.
+    `local` is the role's register in this node's own ledger, or None. It only saves a round trip, and never
+    decides the outcome. `alive` are the voters that Serf shows alive, or None if that is not known.
     """
     everyone = frozenset(e.voter for e in electorate.voters)
     op = Proposer(order, electorate, pace, everyone if alive is None else everyone & frozenset(alive))
     if local is not None:
         op = op._replace(highest_round=_highest_round(local))
     if not _is_quorum(op, op.alive):
-        return _look(op, now_s, rng)
+        return _read(op, now_s, rng)
     match order.purpose:
         case Purpose.ELECT:
             base = verdicts.local_vacancy(local)
             if base is None or base.tenure.has_had(order.slot):
-                return _look(op, now_s, rng)
+                return _read(op, now_s, rng)
             return _prepare(op, now_s, rng) if electorate.is_joint else _stand(op, base, now_s, rng)
         case Purpose.RECALL | Purpose.TRANSFER | Purpose.USE:
-            doubtful = (
+            seems_needless = (
                 local is not None and not order.final and verdicts.verdict(op, local.tenure) is not None
             )
-            return _look(op, now_s, rng) if doubtful else _prepare(op, now_s, rng)
+            return _read(op, now_s, rng) if seems_needless else _prepare(op, now_s, rng)
         case Purpose.QUERY | Purpose.FORGET:
-            return _look(op, now_s, rng)
+            return _read(op, now_s, rng)
 
 
 def enter_epoch(op: Proposer, electorate: Electorate, now_s: float, rng: Randomness) -> Step[Proposer]:
     """Continue in a newer electorate with a new attempt.
 
-    The answers of the old epoch do not count any more. What was proposed there may still take effect, until
-    its voters have left that epoch; and the change of the electorate may carry it over.
+    Replies of the old epoch no longer count. A proposal of the old epoch may still take effect until its
+    voters have left that epoch, and the change of the electorate may carry the proposal over.
     """
     pending = verdicts.pending_terms(op)
     op = op._replace(
         electorate=electorate, alive=frozenset(e.voter for e in electorate.voters), pending=pending
     )
-    return _look(op, now_s, rng)
+    return _read(op, now_s, rng)
 
 
 def on_reply(
     op: Proposer, node: str, reply: Reply, now_s: float, rng: Randomness, codec: Codec
 ) -> Step[Proposer]:
-    """Take the answer of a node. A voter on another node than its own is ignored: that is a copied ledger."""
+    """Handle a node's reply. Ignores a voter on another node than its own: that is a copied ledger."""
     if op.phase is Phase.DONE:
         return Step(op)
     if isinstance(reply, State):
         is_enrolled = op.electorate.node_of(reply.voter) == node
-        return hear_state(op, reply, now_s, rng) if is_enrolled else Step(op)
-    question = None if op.phase is Phase.YIELD else op.message
+        return on_state(op, reply, now_s, rng) if is_enrolled else Step(op)
+    request = None if op.phase is Phase.YIELD else op.message
     return epochs.on_reply(
-        op, node, reply, question, lambda op, newer: enter_epoch(op, newer, now_s, rng), rng, codec
+        op, node, reply, request, lambda op, newer: enter_epoch(op, newer, now_s, rng), rng, codec
     )
 
 
-def hear_state(op: Proposer, state: State, now_s: float, rng: Randomness) -> Step[Proposer]:
-    """Take the state of a voter. It is ignored if the voter is not enrolled or answers another attempt."""
+def on_state(op: Proposer, state: State, now_s: float, rng: Randomness) -> Step[Proposer]:
+    """Handle a voter's state. Ignores voters that are not enrolled, and replies to other attempts."""
     if (
         op.phase is Phase.DONE
         or state.attempt != op.attempt
@@ -117,18 +117,18 @@ def hear_state(op: Proposer, state: State, now_s: float, rng: Randomness) -> Ste
         highest_round=max(op.highest_round, _highest_round(state)),
     )
     if known is None and op.phase is not Phase.YIELD and not _is_quorum(op, states):
-        # Replies arrive one by one, so the other voters are probably busy: wait longer before asking again.
+        # Replies arrive one by one, so the other voters are probably busy: wait longer before resending.
         op = op._replace(wake_at_s=max(op.wake_at_s, now_s + op.pace.ask_again_s))
     match op.phase:
-        case Phase.LOOK:
-            return _after_look(op, now_s, rng)
+        case Phase.READ:
+            return _after_read(op, now_s, rng)
         case Phase.STAND:
             return _after_stand(op, now_s, rng)
         case Phase.PREPARE:
             return _after_prepare(op, now_s, rng)
         case Phase.ACCEPT:
             return _after_accept(op, now_s, rng)
-        case _:  # YIELD: slow voters may still decide the ballot, unless the last phase was a LOOK
+        case _:  # YIELD: slow voters may still decide the ballot, unless the last phase was a READ
             decided = _decided(op) if op.ballot.proposer == op.attempt else None
             return Step(op) if decided is None else decided
 
@@ -140,7 +140,7 @@ def wake(
     alive: Collection[bytes] | None = None,
     codec: Codec | None = None,
 ) -> Step[Proposer]:
-    """Ask again, continue with the answers so far, or begin a new attempt. `codec` is not needed here."""
+    """Resend the request, continue with the replies so far, or start a new attempt. `codec` is unused."""
     if op.phase is Phase.DONE:
         return Step(op)
     op = op._replace(has_offered=False)
@@ -150,15 +150,15 @@ def wake(
     if alive is not None:
         op = op._replace(alive=frozenset(alive))
     if op.phase is Phase.YIELD:
-        return _look(op, now_s, rng)
+        return _read(op, now_s, rng)
     answered = _is_quorum(op, frozenset(dict(op.states)))
     if not answered and op.asks >= 2 and not op.order.retry and not _is_quorum(op, op.alive):
         return give_up(op)
-    if op.phase is Phase.LOOK and answered:
+    if op.phase is Phase.READ and answered:
         return _not_settled(op, now_s, rng)
     if op.phase is Phase.STAND and _is_quorum(op, tally.promises(dict(op.states), op.ballot)):
         return _accept(op, now_s, rng)
-    if op.asks >= op.pace.asks and op.phase is not Phase.LOOK:
+    if op.asks >= op.pace.asks and op.phase is not Phase.READ:
         return _yield(op, now_s, rng)
     op = op._replace(asks=op.asks + 1)
     op = op._replace(wake_at_s=now_s + op.pace.ask_again_s * _wait_factor(op))
@@ -166,7 +166,7 @@ def wake(
 
 
 def give_up(op: Proposer) -> Step[Proposer]:
-    """End the operation: UNKNOWN if an attempt may still take effect, else NO_QUORUM."""
+    """Stop the operation: UNKNOWN if an attempt may still take effect, else NO_QUORUM."""
     if op.phase is Phase.DONE:
         return Step(op)
     is_pending = verdicts.pending_terms(op) is not None
@@ -180,16 +180,16 @@ def _enter(op: Proposer, phase: Phase, now_s: float) -> Step[Proposer]:
 
 
 def _wait_factor(op: Proposer) -> int:
-    """How many times longer than at first to wait.
+    """The multiple of the first wait that the operation waits now.
 
-    Each question costs a hook a process. Voters that have fallen behind would never catch up if all
-    operations went on asking them as often as at first.
+    A hook starts a process for each request. Voters that have fallen behind would never catch up if all
+    operations kept resending at the initial rate.
     """
     return max(1, min(max(op.attempts, op.asks - 1), _LONGEST_WAIT))
 
 
-def _look(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
-    return _enter(op._replace(attempt=rng.id()), Phase.LOOK, now_s)
+def _read(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
+    return _enter(op._replace(attempt=rng.id()), Phase.READ, now_s)
 
 
 def _new_ballot(op: Proposer, rng: Randomness) -> Proposer:
@@ -213,7 +213,7 @@ def _stand(op: Proposer, base: Chosen, now_s: float, rng: Randomness) -> Step[Pr
 
 
 def _prepare(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
-    # This may outbid another proposer. Look at least twice before doing so again.
+    # This may outbid another proposer. Read at least twice before outbidding again.
     return _enter(_new_ballot(op, rng)._replace(unsettled=1), Phase.PREPARE, now_s)
 
 
@@ -236,7 +236,7 @@ def _yield(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
     return Step(op)
 
 
-def _after_look(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
+def _after_read(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
     states = dict(op.states)
     answered = frozenset(states)
     if not _is_quorum(op, answered):
@@ -250,7 +250,7 @@ def _after_look(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
     if verdicts.has_lost_its_term(op, chosen.tenure):
         op = op._replace(pending=None)
     if op.order.final:
-        # Only an ACCEPT at a ballot above all earlier ones ends earlier operations of this node.
+        # Only an ACCEPT at a higher ballot supersedes the earlier operations of this node.
         return _prepare(op, now_s, rng)
     if verdict is None:
         if op.order.purpose is Purpose.ELECT and not op.attempts and not op.electorate.is_joint:
@@ -258,8 +258,8 @@ def _after_look(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
         return _prepare(op, now_s, rng)
     is_own = verdict in verdicts.DONE.values() or verdict is Verdict.UNKNOWN
     may_report = is_own or op.pending in (None, (chosen.tenure.term, chosen.tenure.term))
-    accepted_it = tally.select(states, lambda s: s.tenure == chosen.tenure)
-    if verdict is Verdict.WON and len(accepted_it) < op.order.at_least:
+    acceptors = tally.select(states, lambda s: s.tenure == chosen.tenure)
+    if verdict is Verdict.WON and len(acceptors) < op.order.at_least:
         may_report = False  # chosen by the electorate's rule, but with fewer votes than this operation wants
     if not may_report:
         return _prepare(op, now_s, rng)
@@ -278,8 +278,8 @@ def _after_look(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
 
 def _not_settled(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
     op = op._replace(unsettled=op.unsettled + 1)
-    # To complete what is under way means to outbid its proposer, so give that one time first.
-    if op.unsettled < op.pace.looks:
+    # Completing a proposal in flight means outbidding its proposer, so first give that proposer time.
+    if op.unsettled < op.pace.reads:
         return _yield(op, now_s, rng)
     return _prepare(op, now_s, rng)
 
@@ -306,7 +306,7 @@ def _after_stand(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
     silent = frozenset(e.voter for e in op.electorate.voters) - frozenset(states)
     promised = tally.promises(states, op.ballot)
     if _is_quorum(op, promised):
-        # The missing votes may still make this or another candidate win: wait for them a little.
+        # The missing votes may still give some candidate a fast quorum: wait briefly for them.
         if not op.electorate.is_fast_quorum(most | (silent & op.alive), at_least=op.order.at_least):
             return _accept(op, now_s, rng)
         return Step(op._replace(wake_at_s=min(op.wake_at_s, now_s + op.pace.grace_s)))
@@ -334,7 +334,7 @@ def _after_accept(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]
 
 
 def _decided(op: Proposer) -> Step[Proposer] | None:
-    """The last step, if enough voters have accepted what was last sent at this ballot; else None."""
+    """The final step if enough voters have accepted the last proposal of this ballot; else None."""
     states = dict(op.states)
     if op.verdict is not None:
         assert op.proposal is not None
@@ -352,13 +352,13 @@ def _decided(op: Proposer) -> Step[Proposer] | None:
 
 
 def _unless_outbid(op: Proposer, outbid: frozenset[bytes], now_s: float, rng: Randomness) -> Step[Proposer]:
-    """Keep waiting while the voters that have not promised more can still be a quorum; else yield."""
+    """Keep waiting while the voters that have promised nothing higher can form a quorum; else back off."""
     others = frozenset(e.voter for e in op.electorate.voters) - outbid
     return Step(op) if _is_quorum(op, others) else _yield(op, now_s, rng)
 
 
 def _is_quorum(op: Proposer, ids: Collection[bytes]) -> bool:
-    """True if `ids` are a quorum, and as many as this operation wants."""
+    """True if `ids` are a quorum, and at least as many voters as the order demands."""
     return op.electorate.is_quorum(ids, at_least=op.order.at_least)
 
 

@@ -1,10 +1,11 @@
-"""Quorum rules, and the number of votes that decide among n voters.
+"""Quorum rules, and the sizes of the quorums among n voters.
 
 All safety arguments use two facts. Any two classic quorums share a voter: 2q > n. Any classic quorum and any
-two fast quorums share one: 2f + q > 2n (Lamport, Fast Paxos, 2006). A rule that breaks the first is refused.
-The choice of f ensures the second.
+two fast quorums share a voter: 2f + q > 2n (Lamport, Fast Paxos, 2006). A rule that violates the first
+inequality is refused. The choice of f ensures the second.
 """
 
+import math
 from typing import NamedTuple
 
 from polity_cli.errors import BadInput
@@ -38,8 +39,8 @@ def QuorumPercentage(share: float, min_votes: int) -> QuorumRule:
         )
     if min_votes < 1:
         raise BadInput(f"a quorum has at least 1 vote, not {min_votes}", hint="use min_votes=1 or more")
-    # Rounded up, except for the error of the float itself, so that more than 5/6 stays more than 5/6.
-    millionths = -int(-round(share * _WHOLE, 3) // 1)
+    # Round up, so that more than 5/6 stays more than 5/6, but first remove the error of the float itself.
+    millionths = math.ceil(round(share * _WHOLE, 3))
     return QuorumRule(millionths, min_votes)
 
 
@@ -48,7 +49,7 @@ SimpleMajority = QuorumPercentage(0.5, 3)
 
 
 def classic_quorum(population: int, rule: QuorumRule) -> int:
-    """q, the votes that decide in a classic round. Raises BadInput if the rule is unsafe or cannot be met."""
+    """q, the size of a classic quorum. Raises BadInput if the rule is unsafe or cannot be met."""
     needed = rule(population)
     majority = population // 2 + 1
     if needed < majority:
@@ -66,5 +67,5 @@ def classic_quorum(population: int, rule: QuorumRule) -> int:
 
 
 def fast_quorum(population: int, classic: int) -> int:
-    """f, the votes that decide in the fast round: the least with 2f + q > 2n, but not below q."""
+    """f, the size of a fast quorum: the smallest number with 2f + q > 2n, but not below q."""
     return max(classic, (2 * population - classic) // 2 + 1)

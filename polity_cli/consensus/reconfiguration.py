@@ -7,41 +7,42 @@
        ACCEPT           LEASE             ACCEPT
        ENTER                              ENTER
 
-    READ     nothing is wanted: checks that a quorum knows of no newer electorate and of no change begun
-    PREPARE  collects promises for the register of the electorate in the current epoch
-    LEARN    fetches a record that a voter accepted there earlier; it may be chosen, so it is proposed again
-    OFFER    sends the record that is to be accepted
-    ACCEPT   voters accept the record as the next one; it is chosen once a quorum has
-    ENTER    tells all voters that it is chosen, until a quorum has entered it
+    READ     no change is wanted: checks that a quorum knows of no newer electorate and no unfinished change
+    PREPARE  collects promises for the electorate's register in the current epoch
+    LEARN    fetches a record that a voter accepted earlier; it may be chosen, so it is proposed again
+    OFFER    sends the proposed record to the voters
+    ACCEPT   asks the voters to accept the record as the next record; a quorum of acceptances chooses it
+    ENTER    sends the record as chosen to all voters, until a quorum has entered it
     LIST     in the joint epoch: collects the roles of which a quorum of the old voters has any trace
-    PROMISE  if roles were forgotten: has the new voters promise their horizon too, and then LISTs again
+    PROMISE  if roles were forgotten: asks the new voters too to promise the horizon, then LISTs again
     CARRY    decides the current tenure of each role once more, by quorums of the old and of the new voters
              (`carry_over.py`), unless the role is settled (`inventory.py`) or forgotten (`horizon.py`)
-    LEASE    if commands may still run by leases (`run/handover.py`): tells both quorums for how long
-    YIELD    another node is changing the electorate: waits for a random time, then PREPAREs
+    LEASE    if commands may still run on leases (`run/handover.py`): records with both quorums for how long
+    YIELD    another node is changing the electorate: backs off for a random time, then PREPAREs
     DONE     has an outcome
 
-The phases READ to ACCEPT are in `next_record.py`. With agents, LIST and CARRY also come first of all: the old
-voters alone decide the roles once more, so that few are left for the joint epoch, in which elections take
-longer. Any operation may do the same, so this is safe, and the change is right without it.
+The phases READ to ACCEPT are in `next_record.py`. Where agents connect directly, LIST and CARRY also run once
+before the first PREPARE: the old voters alone decide the roles once more, so that few roles are left for the
+joint epoch, in which elections take longer. This early pass is safe, because any operation may decide a role
+again, and the change is correct without it.
 
 Why two quorums can never decide independently of each other:
 
-- The register of each epoch decides one successor, by quorums of that epoch's record. So an epoch number
-  names one record.
+- In each epoch the electorate's register decides one successor, by quorums of that epoch's record. So an
+  epoch number names one record.
 - A record is used, passed on and entered only if it is known to be chosen.
-- A decision in the joint epoch takes quorums of both rolls. When LIST is answered, a quorum of the old voters
-  has entered the joint epoch and no longer takes part in older ones. So everything that was or may still be
-  decided in the old epoch has left a trace, at least a promise, with one of the voters that list. CARRY then
+- A decision in the joint epoch needs quorums of both rolls. When LIST is complete, a quorum of the old voters
+  has entered the joint epoch and no longer takes part in older epochs. So everything that was or may still be
+  decided in the old epoch has left a trace, at least a promise, with one of the listing voters. CARRY then
   decides the role at a higher ballot. The old votes are judged by the old roll (`tally.current_of`), and
   nothing older can be decided afterwards. The new voters alone then know everything that was ever decided.
-- Voters take along what they have accepted into later epochs, where other voters may be enough to choose it.
-  Therefore CARRY also recovers what a new voter accepted at a classic ballot. Fast votes end with the joint
-  epoch that follows their own (`acceptor.on_entering`).
-- Each node that proposes the last record has listed the roles itself, and carried over those that need it.
+- Voters keep their accepted tenures in later epochs, where a different set of voters may be enough to choose
+  such a tenure. Therefore CARRY also recovers what a new voter accepted at a classic ballot. Fast votes
+  expire with the joint epoch that follows the epoch of the vote (`acceptor.on_entering`).
+- A node that proposes the last record has itself listed the roles and carried over every role that needs it.
 
-Any node can do all of this, several can do it at once, and each may crash at any step: the register of the
-electorate shows the next node what to complete. Elections continue meanwhile.
+Any node can run all these phases, several nodes can run them at once, and each node may crash at any step:
+the electorate's register shows the next node what to complete. Elections continue meanwhile.
 """
 
 from collections.abc import Collection
@@ -56,8 +57,8 @@ from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as P
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
 from polity_cli.consensus.reconfiguration_steps import (
     back_off,
-    end,
     enter,
+    finish,
     messages,
     offer_missing,
     offer_pages,
@@ -66,7 +67,7 @@ from polity_cli.consensus.reconfiguration_steps import (
 Next = Step[Reconfiguration]
 
 LONGEST_WAIT = 4
-"""Repeated waits grow to so many times the first one."""
+"""Repeated waits grow up to this multiple of the first wait."""
 ASKS = 4
 ENTER_ASKS = 3
 LIST_ASKS = 3
@@ -84,11 +85,11 @@ def start(
     retry: bool = False,
     message_bytes: int = 0,
 ) -> Next:
-    """Start a change to `target`. A change that is already under way is finished first.
+    """Start a change to `target`. A change that is already in progress is completed first.
 
     `alive` are the voters that Serf shows alive, or None if that is not known. With `retry` the operation
-    keeps asking while they are too few. Messages about several roles have `message_bytes` at most; if that is
-    0, there are none.
+    keeps trying while too few voters are alive. `message_bytes` limits the size of a message about several
+    roles; 0 means one message for each role.
     """
     everyone = frozenset(e.voter for e in electorate.voters)
     alive = everyone if alive is None else frozenset(alive)
@@ -107,25 +108,24 @@ def start(
 def on_reply(
     change: Reconfiguration, node: str, reply: m.Reply, now_s: float, rng: Randomness, codec: Codec
 ) -> Next:
-    """Take the answer of a node. It is ignored if it is to another attempt, or from a voter that is enrolled
-    with another node.
+    """Handle a node's reply. Ignores replies to other attempts, and voters enrolled with another node.
 
-    While answers arrive, nothing is repeated: the other voters are probably busy.
+    While replies keep arriving, nothing is resent: the other voters are probably busy.
     """
-    step = _hear(change, node, reply, now_s, rng, codec)
+    step = _dispatch(change, node, reply, now_s, rng, codec)
     is_waiting = step.state.phase is change.phase and change.phase not in (Phase.YIELD, Phase.DONE)
-    is_resting = now_s < step.state.rests_until_s
-    if not is_waiting or is_resting or not change.counts(node, reply):
+    is_paused = now_s < step.state.paused_until_s
+    if not is_waiting or is_paused or not change.counts(node, reply):
         return step
     wake_at_s = max(step.state.wake_at_s, now_s + change.wait_s)
     return step._replace(state=step.state._replace(wake_at_s=wake_at_s))
 
 
-def _hear(
+def _dispatch(
     change: Reconfiguration, node: str, reply: m.Reply, now_s: float, rng: Randomness, codec: Codec
 ) -> Next:
     if isinstance(reply, m.Page) and change.phase is Phase.LEARN:
-        return next_record.take_page(change, reply, now_s, rng, codec)
+        return next_record.on_page(change, reply, now_s, rng, codec)
     if change.phase is Phase.DONE or not change.is_answered_by(reply):
         return Step(change)
     is_enrolled = change.electorate.node_of(reply.voter) == node
@@ -133,7 +133,9 @@ def _hear(
         case m.Refusal(reason=m.OLD_EPOCH):
             if change.phase is Phase.ENTER:
                 return _count_if_entered(change, node, reply, now_s, rng, codec)
-            return end(change, Verdict.OVERTAKEN) if reply.epoch > change.electorate.epoch else Step(change)
+            return (
+                finish(change, Verdict.OVERTAKEN) if reply.epoch > change.electorate.epoch else Step(change)
+            )
         case m.Refusal(reason=m.BEHIND | m.UNFOUNDED) if is_enrolled:
             return offer_missing(change, reply, codec)
         case m.Refusal(reason=m.NO_RECORD) if change.phase is Phase.ACCEPT:
@@ -145,15 +147,15 @@ def _hear(
             is_promised = change.electorate.is_quorum(change.done_by)
             return _list(change, now_s, rng, codec) if is_promised else Step(change)
         case m.State() if is_enrolled:
-            return next_record.take_state(change, reply, now_s, rng, codec)
+            return next_record.on_state(change, reply, now_s, rng, codec)
         case m.Holding() if is_enrolled and change.phase is Phase.OFFER:
-            return next_record.take_holding(change, reply, now_s, rng, codec)
+            return next_record.on_holding(change, reply, now_s, rng, codec)
         case m.Holding(complete=False) if change.phase is Phase.ENTER:
             return offer_pages(change, codec)
         case m.Holding() if change.phase is Phase.ENTER:
             return _count_if_entered(change, node, reply, now_s, rng, codec)
         case m.RoleList() | m.BallotList() if is_enrolled and change.phase is Phase.LIST:
-            return _take_list(change, reply, now_s, rng, codec)
+            return _on_list(change, reply, now_s, rng, codec)
         case m.Lease() if is_enrolled and change.phase is Phase.LEASE:
             change = change._replace(done_by=change.done_by | {reply.voter})
             is_known = change.electorate.is_quorum(change.done_by)
@@ -164,23 +166,23 @@ def _hear(
 def wake(
     change: Reconfiguration, now_s: float, rng: Randomness, alive: Collection[bytes] | None, codec: Codec
 ) -> Next:
-    """Ask again, continue with the answers so far, or begin a new attempt."""
+    """Resend the request, continue with the replies so far, or start a new attempt."""
     if change.phase is Phase.DONE:
         return Step(change)
     change = change._replace(has_offered=False, alive=change.alive if alive is None else frozenset(alive))
     if change.phase is Phase.YIELD:
-        # Voters refuse a higher horizon if somebody has asked for a forgotten role since it was listed. The
-        # list of a voter that does not show its horizon is of no use.
+        # List again in two cases. Voters refuse a higher horizon if an operation has touched a forgotten role
+        # since the list. And a voter's list is useless as long as that voter has not shown its horizon.
         lists_again = change.raises_horizon or change.unheard
         return (_list if lists_again else next_record.prepare)(change, now_s, rng, codec)
     if not change.retry and change.asks >= ENTER_ASKS and not change.electorate.is_quorum(change.alive):
         return give_up(change)
     if (
         change.is_ahead
-        and max([change.asks] if change.phase is Phase.LIST else [it.asks for it in change.carries])
+        and max([change.asks] if change.phase is Phase.LIST else [carry.asks for carry in change.carries])
         >= LIST_ASKS
     ):
-        return _end_ahead(change, now_s, rng, codec)  # not all of these voters answer
+        return _stop_early_pass(change, now_s, rng, codec)  # some of the needed voters do not reply
     if change.phase is Phase.LIST and change.has_room and (page := _page(change)) is not None:
         return _after_page(change, page, now_s, rng, codec)
     if change.phase is Phase.CARRY:
@@ -192,7 +194,7 @@ def wake(
         and change.asks >= LIST_ASKS
         and change.electorate.is_quorum(change.alive)
     ):
-        # Too few voters know this question: the others are of an earlier version.
+        # Too few voters know `ListBallots`: the other voters run an earlier version.
         return _list(change._replace(message_bytes=0), now_s, rng, codec)
     if (
         change.phase is Phase.ENTER
@@ -203,33 +205,33 @@ def wake(
     if change.phase in (Phase.PREPARE, Phase.LEARN, Phase.ACCEPT) and change.asks >= ASKS:
         return back_off(change, now_s, rng)
     change = change._replace(asks=change.asks + 1)
-    # Wait longer each time, as slow voters only get slower by more questions. Do not wait longer for the last
-    # voters to enter a record, as those are probably dead.
+    # Wait longer each time, because more requests only make slow voters slower. Do not wait longer for the
+    # last voters to enter a record: they are probably dead.
     is_waiting_for_the_last = change.phase is Phase.ENTER and change.successor.is_quorum(change.done_by)
     wait_s = change.wait_s * (1 if is_waiting_for_the_last else min(change.asks, LONGEST_WAIT))
-    return Step(change._replace(wake_at_s=now_s + wait_s), messages(change, codec), True)
+    return Step(change._replace(wake_at_s=now_s + wait_s), messages(change, codec), again=True)
 
 
 def give_up(change: Reconfiguration) -> Next:
-    """End the operation because there is no more time."""
+    """Stop the operation at its deadline."""
     if change.phase is Phase.DONE:
         return Step(change)
     if change.phase is Phase.ENTER:
         change = change._replace(electorate=change.successor)
         is_in_force = not change.electorate.is_joint and change.electorate.is_quorum(change.done_by)
-        return end(change, Verdict.CHANGED if is_in_force else Verdict.UNFINISHED)
+        return finish(change, Verdict.CHANGED if is_in_force else Verdict.UNFINISHED)
     if change.electorate.is_joint:
-        return end(change, Verdict.UNFINISHED)
-    return end(change, Verdict.UNKNOWN if change.proposed else Verdict.NO_QUORUM)
+        return finish(change, Verdict.UNFINISHED)
+    return finish(change, Verdict.UNKNOWN if change.proposed else Verdict.NO_QUORUM)
 
 
 def _count_if_entered(
     change: Reconfiguration, node: str, reply: m.Reply, now_s: float, rng: Randomness, codec: Codec
 ) -> Next:
-    """Count a voter if its answer shows that it has entered the record."""
+    """Count a voter if its reply shows that it has entered the record."""
     record = change.successor
     if reply.polity == record.polity and reply.epoch > record.epoch:
-        return end(change, Verdict.OVERTAKEN)
+        return finish(change, Verdict.OVERTAKEN)
     has_entered = (reply.polity, reply.epoch) == (record.polity, record.epoch)
     if not has_entered or record.node_of(reply.voter) != node:
         return Step(change)
@@ -240,12 +242,12 @@ def _count_if_entered(
 
 
 def _entered(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
-    alive = frozenset(e.voter for e in change.successor.voters)  # until `wake` is told more
+    alive = frozenset(e.voter for e in change.successor.voters)  # until `wake` gets Serf's view
     change = change._replace(electorate=change.successor, record=None, attempts=0, alive=alive)
-    return _list(change, now_s, rng, codec) if change.electorate.is_joint else end(change, Verdict.CHANGED)
+    return _list(change, now_s, rng, codec) if change.electorate.is_joint else finish(change, Verdict.CHANGED)
 
 
-# The roles.
+# Listing the roles and carrying them over.
 
 
 def _list(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec, after: str = "") -> Next:
@@ -254,12 +256,12 @@ def _list(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec, 
     return enter(change._replace(attempt=rng.id(), after=after, lists=()), Phase.LIST, now_s, codec)
 
 
-def _take_list(
+def _on_list(
     change: Reconfiguration, answer: m.RoleList | m.BallotList, now_s: float, rng: Randomness, codec: Codec
 ) -> Next:
     lists = dict(change.lists) | {answer.voter: answer}
     change = change._replace(lists=tuple(sorted(lists.items())), done_by=frozenset(lists))
-    # A role is settled only if enough voters say so. Without the last ones, thousands might be carried over.
+    # Wait for all live voters: without their lists, thousands of settled roles might look unsettled.
     is_complete = change.alive <= change.done_by or not change.has_room
     page = _page(change) if is_complete else None
     return Step(change) if page is None else _after_page(change, page, now_s, rng, codec)
@@ -272,10 +274,10 @@ def _page(change: Reconfiguration) -> inventory.Page | None:
 def _after_page(
     change: Reconfiguration, page: inventory.Page, now_s: float, rng: Randomness, codec: Codec
 ) -> Next:
-    """Ask for the next page of the lists, or carry over the roles that need it."""
+    """Ask for the next page of the lists, or start to carry over the listed roles."""
     lists = dict(change.lists)
     leased_s = max(change.leased_s, *(answer.leased_s for answer in lists.values()))
-    # New voters promise the same for roles that they do not know.
+    # New voters apply their promise for the electorate to all roles that they do not know.
     rounds = [answer.promised.round for answer in lists.values() if isinstance(answer, m.BallotList)]
     change = change._replace(
         listed=inventory.joined(change.listed, page),
@@ -289,10 +291,10 @@ def _after_page(
         return _list(change, now_s, rng, codec, page.cut)
     listed, above = change.listed, change.horizon
     if change.is_ahead:
-        listed = listed._replace(roles=tuple(it for it in listed.roles if not it.forgotten))
+        listed = listed._replace(roles=tuple(entry for entry in listed.roles if not entry.forgotten))
     else:
         above, wanted = inventory.raised(listed, above), inventory.wanted(listed, above)
-        # Ask once for each horizon, and for no round beyond those in use: a clock may have been far ahead.
+        # Ask once for each horizon, and never above the rounds in use: a clock may have been far ahead.
         if above < wanted and change.promise.round < wanted.round <= change.highest_round:
             attempt = rng.id()
             change = change._replace(attempt=attempt, promise=Ballot(wanted.round, attempt))
@@ -303,9 +305,9 @@ def _after_page(
 
 
 def _carry_next(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
-    """Carry over more roles. When all are done, propose the next record."""
+    """Carry over more roles. When all roles are done, propose the next record."""
     if change.is_ahead and not (change.has_room and (change.roles or change.carries)):
-        return _end_ahead(change, now_s, rng, codec)
+        return _stop_early_pass(change, now_s, rng, codec)
     if not change.roles and not change.carries and not change.apart:
         if change.leased_s:
             return enter(change._replace(attempt=rng.id()), Phase.LEASE, now_s, codec)
@@ -317,13 +319,13 @@ def _carry_next(change: Reconfiguration, now_s: float, rng: Randomness, codec: C
     return carry_over.start(change, now_s, rng)
 
 
-def _end_ahead(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
-    """Begin the joint epoch, in which the remaining roles are carried over."""
+def _stop_early_pass(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
+    """Stop the early pass and propose the joint record. The joint epoch carries over the remaining roles."""
     change = change._replace(is_ahead=False, roles=(), carries=(), apart=())
     return next_record.prepare(change, now_s, rng, codec)
 
 
 def _after_carry(step: Next, now_s: float, rng: Randomness, codec: Codec) -> Next:
-    """Send what the carries send, and that of the roles that follow."""
+    """Add the messages of the next batch or phase to a step of `carry_over`."""
     then = _carry_next(step.state, now_s, rng, codec)
     return then._replace(send=(*step.send, *then.send), again=step.again)

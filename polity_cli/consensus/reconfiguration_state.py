@@ -13,22 +13,22 @@ from polity_cli.consensus.tenure import Tenure
 
 Registers = dict[str, m.Register]
 Waiting = tuple[tuple[int, str], ...]
-"""Roles that are not carried over yet, each behind the highest round that is known of it."""
+"""Roles that are not carried over yet, as pairs of the role's highest known round and its name."""
 
 _ASK_AGAIN_S = 0.5
 _MANY = 50
-"""With this many voters, questions are repeated half as often. One asker has to process all answers."""
+"""With this many voters, requests are resent half as often, because one node has to process all replies."""
 _MANY_ROLES_BYTES = 10_000
-"""Serf carries much shorter messages."""
+"""Only direct connections carry messages of this size. Serf's messages are much shorter."""
 
 
 def ask_again_s(voters: int) -> float:
-    """How long to wait for the answers of so many voters before asking again."""
+    """How long to wait for the replies of this many voters before resending a request."""
     return _ASK_AGAIN_S * (1 + voters / _MANY)
 
 
 class ReconfigurationPhase(Enum):
-    """The values tell an operator what the operation is waiting for."""
+    """The values are shown to the operator, as what the operation is waiting for."""
 
     READ = "voters of this electorate"
     PREPARE = "promises for the electorate"
@@ -46,24 +46,24 @@ class ReconfigurationPhase(Enum):
 
 class ReconfigurationVerdict(Enum):
     CHANGED = "changed"
-    """The electorate is newer than at the beginning, and no change is under way any more."""
+    """The electorate is newer than at the start, and no change is in progress any more."""
     NOTHING = "nothing to do"
     OVERTAKEN = "another change came first"
-    """The electorate is newer than the one that this change began with. Look at it before a new attempt."""
+    """The electorate is newer than the record that this change started from. Read it before a retry."""
     NO_QUORUM = "no quorum"
     """Nothing of this change can take effect later."""
     UNFINISHED = "unfinished"
-    """A record is chosen, but too few voters are known to have entered it. Any node can finish that."""
+    """A record is chosen, but too few voters are known to have entered it. Any node can finish the change."""
     UNKNOWN = "unknown"
-    """The joint record may be chosen, or not."""
+    """The joint record may or may not be chosen."""
 
 
 class ReconfigurationOutcome(NamedTuple):
-    """`electorate` is the newest record known to be chosen, and `carried` are the roles that were decided
-    anew.
+    """The result of a change of the electorate.
 
-    `silent` are the nodes of voters that did not answer the last message. `may_take_effect` says that a
-    proposed record is chosen, or may be, but is not known to be in force.
+    `electorate` is the newest record known to be chosen. `may_take_effect` means that a proposed record is or
+    may be chosen, but is not known to be in force. `carried` are the roles that were decided again. `silent`
+    are the nodes whose voters did not reply to the last message.
     """
 
     verdict: ReconfigurationVerdict
@@ -74,12 +74,12 @@ class ReconfigurationOutcome(NamedTuple):
 
 
 class Carry(NamedTuple):
-    """Roles that are carried over together, at one ballot.
+    """A batch of roles that are carried over together, at one ballot.
 
-    It first waits for promises, and when it has sent `tenures`, one for each role, for acceptances. `agreed`
-    has the registers with which each voter has given them. `highest_round` is the highest that a voter has
-    promised for one of these roles. Without an attempt, this waits: for another proposer, or to let the
-    voters rest.
+    The batch first waits for promises. Once it has sent `tenures`, one for each role, it waits for
+    acceptances. `agreed` has, for each voter, the registers that show its promise or acceptance.
+    `highest_round` is the highest round that a voter has promised for any of these roles. A batch without an
+    `attempt` is waiting: it backs off for another proposer, or pauses to leave the voters idle.
     """
 
     roles: tuple[str, ...]
@@ -90,25 +90,37 @@ class Carry(NamedTuple):
     agreed: tuple[tuple[bytes, Registers], ...] = ()
     outbid: frozenset[str] = frozenset()
     asks: int = 0
-    begun_at_s: float = 0.0
+    started_at_s: float = 0.0
     wake_at_s: float = 0.0
 
 
 class Reconfiguration(NamedTuple):
     """The state of a change of the electorate; see `reconfiguration.py`.
 
-    `electorate` is the record of the current epoch, and `target` the roll that is wanted. Without a target
-    the operation only finishes a change under way. `record` is the next record, proposed or chosen, and
-    `digest` its digest. `found` has the records that were proposed or fetched, by digest. `proposed` says
-    that a joint record was sent to be accepted. `done_by` are the voters that have done what the phase asks
-    for. With `is_ahead`, roles are carried over before the joint record is proposed. `listed` are the roles
-    that the voters list. Of these, `roles` are still to be carried over, `carries` are being carried over,
-    `apart` are for later, by themselves, and `carried` are done. The next ones begin at `rests_until_s`.
-    `message_bytes` is the length of messages about several roles, or 0 if there are none. `leased_s` is the
-    longest time for which commands may still run by leases that the old voters know of. `horizon` stands for
-    the roles that were forgotten, and `raises_horizon` says that no voter knows it yet. `promise` is the
-    ballot that the voters were asked to promise for it. `unheard` are the old voters whose lists were used,
-    and that have not shown their horizons since.
+    The records:
+
+    - `electorate` is the record of the current epoch.
+    - `target` is the wanted roll. Without a target the operation only completes a change in progress.
+    - `record` is the next record, proposed or chosen, and `digest` is its digest.
+    - `found` has the records that were proposed or fetched, by digest.
+    - `proposed` means that an accept for a joint record was sent.
+    - `done_by` are the voters that have completed the current phase.
+
+    The roles:
+
+    - `is_ahead` marks the early pass, which carries roles over before the joint record is proposed.
+    - `listed` are the roles that the voters list. Of these, `roles` wait to be carried over, `carries` are in
+      flight, `apart` will be carried over later and one by one, and `carried` are done.
+    - `paused_until_s` is the earliest start of the next batch.
+    - `message_bytes` limits the size of a message about several roles; 0 means one message for each role.
+    - `leased_s` is the longest time for which commands may still run on leases that the old voters know of.
+
+    The horizon:
+
+    - `horizon` represents the forgotten roles, and `raises_horizon` means that no voter knows this horizon
+      yet.
+    - `promise` is the ballot that the voters were asked to promise for the horizon.
+    - `unheard` are the old voters whose lists were used, and that have not shown their horizons since.
     """
 
     electorate: Electorate
@@ -139,7 +151,7 @@ class Reconfiguration(NamedTuple):
     roles: Waiting = ()
     carries: tuple[Carry, ...] = ()
     apart: Waiting = ()
-    rests_until_s: float = 0.0
+    paused_until_s: float = 0.0
     carried: tuple[str, ...] = ()
     message_bytes: int = 0
     pace: Pace = Pace()
@@ -159,7 +171,7 @@ class Reconfiguration(NamedTuple):
 
     @property
     def deciding(self) -> Electorate:
-        """The record whose quorums carry roles over: the joint one, even before it is proposed."""
+        """The record whose quorums carry roles over: the joint record, even before it is proposed."""
         if not self.is_ahead:
             return self.electorate
         assert self.target is not None
@@ -167,28 +179,28 @@ class Reconfiguration(NamedTuple):
 
     @property
     def has_room(self) -> bool:
-        """True if a message may be about hundreds of roles, as between agents."""
+        """True if a message has room for hundreds of roles, as on direct connections between agents."""
         return self.message_bytes >= _MANY_ROLES_BYTES
 
     @property
     def is_as_wanted(self) -> bool:
-        """True if the current electorate is the one that is wanted."""
+        """True if the current electorate already has the wanted roll."""
         return self.target in (None, self.electorate.current)
 
     def has_successor(self, state: m.State) -> bool:
-        """True if this voter has accepted a record that follows the current one."""
+        """True if this voter has accepted a record that follows the current record."""
         return state.accepted != ZERO and state.tenure.term == self.electorate.epoch + 1
 
     @property
     def answered(self) -> frozenset[bytes]:
-        """The voters that have done what the phase asks for."""
+        """The voters that have completed the current phase."""
         if self.phase is ReconfigurationPhase.CARRY:
             return frozenset.intersection(*(frozenset(dict(carry.agreed)) for carry in self.carries))
         return self.done_by
 
     @property
     def wait_s(self) -> float:
-        """How long to wait for answers before asking again."""
+        """How long to wait for replies before resending a request."""
         return max(ask_again_s(len(self.voters)), self.pace.ask_again_s)
 
     @property
@@ -204,7 +216,7 @@ class Reconfiguration(NamedTuple):
         return Progress(self.phase.value, len(self.answered), needed, silent)
 
     def is_answered_by(self, reply: m.Reply) -> bool:
-        """True if this is an answer to the current messages."""
+        """True if this is a reply to the current messages."""
         if self.phase is ReconfigurationPhase.CARRY:
             return any(reply.attempt == carry.attempt for carry in self.carries)
         return reply.attempt == self.attempt

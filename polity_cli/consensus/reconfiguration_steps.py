@@ -1,4 +1,4 @@
-"""The messages of each phase of a change of the electorate, and the steps between the phases."""
+"""The messages of each phase of a change of the electorate, and the transitions between the phases."""
 
 from polity_cli.consensus import carry_over, epochs, horizon
 from polity_cli.consensus import messages as m
@@ -10,7 +10,7 @@ from polity_cli.consensus.tenure import ELECTORATE, Tenure
 
 _YIELD_S = (0.5, 2.0)
 _LONGEST_YIELD = 4
-"""Repeated waits for another node grow to so many times the first one."""
+"""Repeated back-offs grow up to this multiple of the first back-off."""
 
 
 def messages(change: Reconfiguration, codec: Codec) -> tuple[m.Query, ...]:
@@ -54,13 +54,13 @@ def _pages(change: Reconfiguration, codec: Codec) -> tuple[m.Offer, ...]:
 
 
 def _delta(change: Reconfiguration, codec: Codec) -> m.Delta | None:
-    """The next record in one message for voters that hold the current one, as most do."""
+    """The next record in one message, for voters that have stored the current record, as most have."""
     is_chosen = change.phase is Phase.ENTER
     return epochs.delta(change.attempt, change.electorate, change.successor, codec, chosen=is_chosen)
 
 
 def enter(change: Reconfiguration, phase: Phase, now_s: float, codec: Codec) -> Step[Reconfiguration]:
-    """Begin a phase: send its messages, and count the answers anew."""
+    """Start a phase: send its messages, and reset the count of replies."""
     change = change._replace(
         phase=phase,
         states=(),
@@ -74,36 +74,43 @@ def enter(change: Reconfiguration, phase: Phase, now_s: float, codec: Codec) -> 
 
 
 def offer_missing(change: Reconfiguration, refusal: m.Refusal, codec: Codec) -> Step[Reconfiguration]:
-    """Offer the record that a voter lacks, and repeat the messages of the phase."""
+    """Offer the record that a voter lacks, and resend the messages of the phase."""
     if change.phase is Phase.YIELD:
         return Step(change)
     if refusal.reason == m.NO_RECORD:
         offered = _pages(change, codec)
     else:
         offered = epochs.offers(refusal.attempt, change.electorate, codec, chosen=True)
-    return epochs.offer_and_repeat(change, offered, messages(change, codec))
+    return _offer_once(change, (*offered, *messages(change, codec)))
 
 
 def offer_pages(change: Reconfiguration, codec: Codec) -> Step[Reconfiguration]:
-    """Offer the whole record to a voter that could not use the delta, as it lacks the current record."""
+    """Offer the whole record to a voter that could not use the delta, because it lacks the current record."""
     if change.asks > 1 or _delta(change, codec) is None:
         return Step(change)
-    return epochs.offer_and_repeat(change, _pages(change, codec), ())
+    return _offer_once(change, _pages(change, codec))
+
+
+def _offer_once(change: Reconfiguration, send: tuple[m.Query, ...]) -> Step[Reconfiguration]:
+    """Send at most one offer per wait. An offer goes to all voters, so it serves every voter that asks."""
+    if change.has_offered:
+        return Step(change)
+    return Step(change._replace(has_offered=True), send, again=True)
 
 
 def back_off(change: Reconfiguration, now_s: float, rng: Randomness) -> Step[Reconfiguration]:
     """Wait for another node that is changing the electorate."""
     low, high = _YIELD_S
-    # Each PREPARE outbids the other nodes. Waiting longer each time lets one of them finish.
+    # Each PREPARE outbids the other nodes. A growing back-off lets one coordinator finish.
     wait_s = (low + (high - low) * rng.jitter()) * min(2 ** (change.attempts - 1), _LONGEST_YIELD)
     return Step(change._replace(phase=Phase.YIELD, wake_at_s=now_s + wait_s))
 
 
-def end(change: Reconfiguration, verdict: Verdict) -> Step[Reconfiguration]:
-    """End the operation with this verdict."""
+def finish(change: Reconfiguration, verdict: Verdict) -> Step[Reconfiguration]:
+    """Finish the operation with this verdict."""
     silent = tuple(e.node for e in change.electorate.voters if e.voter not in change.answered)
     if change.asks <= 1 or change.phase is Phase.YIELD:
-        silent = ()  # the voters had no time to answer
+        silent = ()  # the voters had no time to reply
     is_in_doubt = verdict in (Verdict.UNFINISHED, Verdict.UNKNOWN)
     is_undecided = is_in_doubt or verdict is Verdict.NO_QUORUM
     outcome = ReconfigurationOutcome(

@@ -1,15 +1,15 @@
-"""Recovers the current tenure from a quorum of promises.
+"""Recovers the current tenure from a quorum of promises: the value selection rule of Fast Paxos.
 
-Let q or more voters have promised B, and let k be the highest ballot at which one of them accepted a tenure:
+Suppose q or more voters have promised B, and k is the highest ballot at which any of them accepted a tenure:
 
-- k is classic: its proposer sent one value, which it had recovered from a quorum itself. That value is
+- k is classic: k's proposer sent one value, which it had itself recovered from a quorum. That value is
   current.
 - k is fast: the votes may be split among candidates. A tenure can have been chosen at k only if its votes
-  among these voters, plus one for every other voter, reach the fast quorum f. As 2f + q > 2n, that holds for
-  at most one tenure, which is then current. If it holds for none, the vacancy on which all of them stood is
-  current.
+  among these voters, plus one vote for every other voter, reach the fast quorum f. Because 2f + q > 2n, at
+  most one tenure passes this test, and that tenure is current. If no tenure passes, the vacancy that all the
+  candidates stood on is current.
 
-Two shortcuts look right and can elect two nodes if n >= 4: to take any of the votes, and to assume that the
+Two shortcuts look right, but can elect two nodes if n >= 4: picking any of the votes, and assuming that the
 other voters did not vote.
 """
 
@@ -23,8 +23,8 @@ from polity_cli.consensus.tenure import Tenure
 def recover(promises: Mapping[bytes, State | Register], roll: Roll) -> Tenure:
     """The current tenure, from the states of voters that have promised the same ballot.
 
-    The ballot must be above all that they accepted. `promises` maps voter ids to states. In a joint epoch,
-    pass the old roll and its voters.
+    The promised ballot must be above every ballot that these voters accepted. `promises` maps voter ids to
+    states. In a joint epoch, pass the old roll and its voters.
     """
     highest = max(state.accepted for state in promises.values())
     accepted = [state.tenure for state in promises.values() if state.accepted == highest]

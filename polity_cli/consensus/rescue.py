@@ -1,34 +1,33 @@
-"""Makes one voter the only voter of a new polity, after the majority of the old one is lost for good.
+"""Makes one voter the only voter of a new polity, after the majority of the old polity is lost for good.
 
-Without a majority there is never a quorum again, and a change of the electorate takes a quorum of the old
-voters like everything else. Only a person can know that the lost voters will not come back. So this is not a
-step of the protocol but a founding by one voter, which takes over what its ledger remembers of the old
-polity.
+Without a majority there is never a quorum again, and a change of the electorate also needs a quorum of the
+old voters. Only a person can know that the lost voters will not return. So a rescue is not a step of the
+protocol. It is a founding by one voter, which takes over what its ledger holds of the old polity.
 
-What only the lost voters knew may be lost, as this voter need not have been in the last quorum. But terms
-must still grow, and the two polities must be distinguishable:
+Decisions that only the lost voters knew may be lost, because this voter need not have been in the last
+quorum. But terms must still grow, and the two polities must be distinguishable:
 
-- The polity gets a new id. If the lost voters do come back they may be a quorum of the old polity, which
-  nobody can prevent. But voters of one polity refuse the messages of the other, and an operation that hears
-  of both stops and names them (TwoPolities). With the old id, two different records would have the same name,
-  and both would be followed.
-- The voter gets a new id, and its old ledger is kept as a copy. If the copy is put back it is the voter of
-  the old polity, not a second voter of the new one.
-- Every role of which the ledger has a trace is decided once more by this voter, which is a quorum now: its
-  newest known tenure, at a ballot above all that the voter has seen. The newest tenure is the one accepted at
-  the highest ballot, confirmed or not. If it was never decided, it is as good a choice as any, as nobody is
-  left who knows better.
+- The polity gets a new id. If the lost voters do return, they may form a quorum of the old polity, which
+  nobody can prevent. But voters of one polity refuse the messages of the other, and an operation that gets
+  replies from both stops and names them (TwoPolities). With the old id, two different records would have the
+  same name, and nodes would follow both.
+- The voter gets a new id, and a copy of its old ledger is kept. If the copy is restored, it is the voter of
+  the old polity, not a second voter of the new polity.
+- This voter, now a quorum by itself, decides every role in its ledger once more: the newest known tenure, at
+  a ballot above all ballots that the voter has seen. The newest tenure is the tenure accepted at the highest
+  ballot, confirmed or not. Even if that tenure was never decided, it is as good a choice as any, because no
+  voter is left that knows better.
 - Terms jump by far more than the number of terms that can have passed unseen. A term is a fencing token:
-  storage refuses every term below the highest one it has seen. The lost majority may have filled a role
-  several times since this voter last heard of it. If the next tenure had the next number, a term could be
-  given out twice, and storage could not tell the two holders apart. With the jump, each tenure of the new
-  polity is above each one of the old polity. So the next holder fences off a holder that is unknown here, and
-  everything that the old polity does if it comes back.
-- A role without any trace in this ledger would still begin with term 1. An operator who knows of one names
-  it, and it becomes vacant in a term that is high enough.
+  storage refuses every term below the highest term that it has seen. The lost majority may have filled a role
+  several times without this voter. If the next tenure simply had the next number, a term could be issued
+  twice, and storage could not distinguish the two holders. With the jump, every term of the new polity is
+  above every term of the old polity. So the next holder fences off any holder that is unknown here, and
+  everything that the old polity does if it returns.
+- A role without any trace in this ledger would still start at term 1. An operator who knows of such a role
+  names it, and the role becomes vacant in a term that is high enough.
 
-Ballots need no such care, as ballots of the old polity mean nothing in the new one. They grow nevertheless,
-so that they stay comparable.
+Ballots need no such care, because ballots of the old polity mean nothing in the new polity. They grow
+nevertheless, so that they stay comparable.
 """
 
 from collections.abc import Iterable, Mapping
@@ -54,8 +53,8 @@ PROMISED = "promised"
 class Rescue(NamedTuple):
     """The content of the new ledger.
 
-    `me` has entered `electorate`, whose bytes are `record`. `registers` has the register of each role, by
-    name, and that of the electorate.
+    `me` has entered `electorate`, whose bytes are `record`. `registers` has the electorate's register, and
+    the register of each role by name.
     """
 
     me: VoterIdentity
@@ -65,10 +64,10 @@ class Rescue(NamedTuple):
 
 
 def newest(register: Register) -> tuple[Tenure, str]:
-    """The newest tenure of a role that a voter knows, and how certain it is.
+    """The newest tenure of a role that a voter knows, and how certain that tenure is.
 
-    CONFIRMED: it was decided. ACCEPTED: this voter accepted it or voted for it, and does not know whether it
-    was decided. PROMISED: the voter only knows that somebody proposed something.
+    CONFIRMED: the tenure was decided. ACCEPTED: this voter accepted or voted for the tenure, and does not
+    know whether it was decided. PROMISED: the voter has only promised a ballot.
     """
     if register.confirmed_ballot >= register.accepted:
         known = CONFIRMED if register.confirmed_ballot != ZERO else PROMISED
@@ -115,6 +114,6 @@ def _decided(register: Register, ballot: Ballot, claim: bytes, jump: int) -> Reg
     after = b"" if tenure.is_vacant else claim
     if tenure.is_forgotten:
         claim = forgetting_claim(claim)
-    # There may have been a later holder, so it is not known whether the last one released the role.
+    # There may have been a later holder, so it is not known whether the last holder released the role.
     again = tenure._replace(term=term, claim=claim, after=after, released=False)
     return Register(ballot, ballot, again, ballot, again)

@@ -1,31 +1,33 @@
 """Detects voters whose ledger was rolled back: replaced by an old copy, a snapshot or an old volume.
 
-Every ledger has a serial, which grows by a random step in each transaction that changes the ledger, and every
-answer shows it. An answer proves that its ledger was rolled back if its serial is lower than one that the
-same voter had shown *before the question was first sent*:
+Every ledger has a serial number, which grows by a random step in each transaction that changes the ledger.
+Every reply shows that number. A reply proves a rollback if its serial number is lower than a number that the
+same voter had shown *before the request was first sent*:
 
-- A voter saves before it answers, so a serial is on its disk before any answer shows it. It only grows.
-- Each question has a random id, which its answers repeat. So an answer is made after its question, and must
-  show at least the serials that were shown before.
+- A voter saves before it replies, so a serial number is on disk before any reply shows it. The number only
+  grows.
+- Each request has a random id, which its replies repeat. So a reply is made after its request, and must show
+  at least the serial numbers that were shown before the request.
 
 A voter that was never rolled back is therefore never refused, even if the network loses, duplicates, delays
-or reorders messages. Answers to one question are not compared with each other, and answers to earlier
-questions prove nothing. A serial belongs to a voter's id *on a node*: a copy of the ledger on another node
+or reorders messages. Replies to one request are not compared with each other, and replies to earlier requests
+prove nothing. A serial number belongs to a voter's id *on one node*: a copy of the ledger on another node
 says nothing about the original.
 
-A ledger that was rolled back continues to change. Its serial may be high again before the next question of a
-node that knows better. Therefore each question also *reminds* voters of the highest serials that they have
-shown, as many as there is room for. A ledger keeps its latest serials. As the steps are random, a ledger that
-was rolled back does not reach the same serials again. If it is reminded of a serial above its own, or of a
-missing one from the range that it keeps, the voter knows that it was rolled back. It saves that, and takes
-part in nothing any more. A voter that was never rolled back is safe from this too, as each serial it is
-reminded of was on its disk before the question was sent.
+A rolled-back ledger continues to change, so its serial number may have caught up before the next request from
+a node that saw the higher number. Therefore each request also carries the highest serial number that each
+voter has shown, for as many voters as fit. A ledger keeps its latest serial numbers. Because the steps are
+random, a rolled-back ledger does not reach the same numbers again. So a voter knows that it was rolled back
+if a request carries a number above its own, or a number that is missing from the range that it keeps. The
+voter saves that fact, and takes no further part in anything. This check is also safe for a voter that was
+never rolled back: each number in a request was on that voter's disk before the request was sent.
 
-A voter that was found rolled back is refused for good, even when its serial exceeds the known one: it cannot
-recover what it has forgotten. Putting the newer ledger back does not help either: it lacks what the older
-one has promised meanwhile. The way out is a new ledger, which is another voter.
+A voter that was found rolled back is refused for good, even once its serial number exceeds the known number,
+because it cannot recover the promises that it has lost. Restoring the newer ledger does not help either: the
+newer ledger lacks what the older ledger has promised meanwhile. The remedy is a new ledger, which is a new
+voter.
 
-A rollback is only detected if somebody had seen a higher serial.
+A rollback is detected only if some node had seen a higher serial number.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -37,22 +39,22 @@ Source = tuple[str, bytes]
 """A node's name, and the id of the voter on it."""
 
 ROLLED_BACK = MAX_SERIAL + 1
-"""Saved in place of the serial of a voter that was rolled back. It is higher than every serial."""
+"""Saved in place of the serial number of a rolled-back voter. It is higher than every serial number."""
 
 SERIAL_ENTRY_BYTES = 16
 NO_CHECK = b"no check".ljust(SERIAL_ENTRY_BYTES)
-"""Sent among the reminders, it keeps hooks from checking the electorate. Earlier versions ignore it there."""
+"""A special serial entry that keeps hooks from checking the electorate. Earlier versions ignore it."""
 _TAG_BYTES = 8
 _PRIME = 2**61 - 1
 
 
 def serial_entry(source: Source, serial: int) -> bytes:
-    """The bytes that remind a voter of a serial that it has shown."""
+    """Encode a serial number that a voter has shown, to be sent with a request."""
     return _tag(source) + serial.to_bytes(SERIAL_ENTRY_BYTES - _TAG_BYTES)
 
 
 def serials_for(source: Source, serial_entries: bytes) -> Iterator[int]:
-    """The serials in `serial_entries` that are meant for this voter."""
+    """The serial numbers in `serial_entries` that are meant for this voter."""
     tag = _tag(source)
     for at in range(0, len(serial_entries), SERIAL_ENTRY_BYTES):
         if serial_entries.startswith(tag, at):
@@ -60,36 +62,34 @@ def serials_for(source: Source, serial_entries: bytes) -> Iterator[int]:
 
 
 def _tag(source: Source) -> bytes:
-    """A short hash of node and voter. `hashlib` has better ones, but takes the hook too long to import."""
+    """A short hash of node and voter. It is part of the wire format, so it must not change."""
     node, voter = source
     return (int.from_bytes(voter + node.encode()) % _PRIME).to_bytes(_TAG_BYTES)
 
 
 class RollbackDetector:
-    """Knows the serials that voters have shown, beginning with those `remembered` from earlier operations.
+    """Tracks the serial numbers that voters have shown, starting with the `remembered` numbers.
 
-    Not to be shared between threads. `found` maps the nodes whose voters were found rolled back to the ids of
-    these voters.
+    Not thread-safe. `found` maps each node whose voter was found rolled back to that voter's id.
     """
 
     def __init__(self, remembered: Mapping[Source, int]) -> None:
         self._remembered = remembered
-        # Replaced when a serial grows, and never changed in place, because `_before` refers to older
-        # versions.
+        # Copied on each change, never changed in place, because `_before` keeps the older snapshots.
         self._known = dict(remembered)
         self._before: dict[bytes, dict[Source, int]] = {}
         self.found: dict[str, bytes] = {}
 
     def forget(self) -> None:
-        """Expect no more answers to earlier questions."""
+        """Expect no more replies to earlier requests."""
         self._before.clear()
 
-    def asked(self, question: bytes) -> None:
-        """Note that a question with this id is about to be sent, for the first time or again."""
-        self._before.setdefault(question, self._known)
+    def asked(self, request: bytes) -> None:
+        """Note that a request with this id is about to be sent, for the first time or again."""
+        self._before.setdefault(request, self._known)
 
     def check(self, node: str, reply: Reply) -> bool:
-        """Take an answer. False if its ledger was rolled back, so that the answer must not count."""
+        """Record a reply. Returns False if the reply must not count, because its ledger was rolled back."""
         source = (node, reply.voter)
         if (
             reply.serial < self._before.get(reply.attempt, {}).get(source, 0)
@@ -107,11 +107,11 @@ class RollbackDetector:
         return self._known.get((node, voter), 0) == ROLLED_BACK
 
     def serial_entries(self) -> list[bytes]:
-        """A reminder for each voter, of the highest serial that it has shown."""
+        """An entry for each voter, with the highest serial number that the voter has shown."""
         return [serial_entry(s, serial) for s, serial in self._known.items() if 0 < serial < ROLLED_BACK]
 
     def new_serials(self) -> dict[Source, int]:
-        """The serials that were not remembered before, to be saved."""
+        """The serial numbers that are higher than the remembered numbers, and should be saved."""
         return {
             source: serial
             for source, serial in self._known.items()

@@ -1,32 +1,34 @@
-"""Slots: occasions for each of which a role is filled once, such as the times of a cron line.
+"""Slots: occasions, such as the times of a cron line, for each of which a role is filled once.
 
-A tenure carries the newest slot for which the role was ever filled, also through vacancies. A candidate for a
-slot wins only if its slot comes after that one. So each slot is used once, by the node that was decided
-first, however short its tenure was and whatever clocks show.
+A tenure carries the newest slot for which the role was ever filled, and so does a vacancy. A candidate wins
+only if its slot comes after that newest slot. So each slot is used once, by the node that was decided first,
+however short its tenure was and whatever the clocks show.
 
 Slots are compared piece by piece, digits as numbers and everything else as text. `2026-W9` comes before
 `2026-W48`, and `build-7` before `build-12`. A pre-release comes before its release: `v2.0.0-rc1`, `v2.0.0`.
 """
+
+from itertools import groupby
 
 from polity_cli.consensus.names import described
 from polity_cli.errors import BadInput
 
 MAX_SLOT_BYTES = 32
 NO_SLOT = ""
-"""For a role that was not filled for a slot. Every slot comes after it."""
+"""For a role that was not filled for a slot. Every slot comes after this value."""
 
 _PLAIN = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._:+/@,=")
 
 _PRE_RELEASES = frozenset(("alpha", "beta", "dev", "pre", "preview", "rc", "snapshot"))
 
 _PRE_RELEASE, _END, _TEXT, _NUMBER = range(4)
-"""The kinds of pieces, in the order of slots that are equal up to there."""
+"""The kinds of pieces, in sort order: the kind decides between slots whose earlier pieces are equal."""
 
 
 def check_slot(slot: str) -> str:
     """Return a usable slot unchanged; raises BadInput."""
     if not slot or len(slot) > MAX_SLOT_BYTES or not is_plain(slot):
-        # Some dashes, digits and blanks look like others.
+        # Some dashes, digits and blanks look like their ASCII counterparts.
         wrong = next((described(c) for c in slot if not c.isascii()), "")
         raise BadInput(
             f"not a slot: {slot[:40]!r}" + (f" has {wrong}" if wrong else ""),
@@ -42,7 +44,7 @@ def check_slot(slot: str) -> str:
 
 
 def _has_year_last(slot: str) -> bool:
-    """True for a slot that begins with a date such as 30.11.2026, 12/31/2026, or 12/31/26 of `date +%D`."""
+    """True for a slot that starts with a date such as 30.11.2026, 12/31/2026, or 12/31/26 of `date +%D`."""
     for separator in "./-":
         day, month, year = [*slot.split(separator, 2), "", ""][:3]
         is_date = all(0 < len(part) <= 2 and part.isdigit() for part in (day, month))
@@ -70,18 +72,12 @@ def order_of(slot: str) -> tuple[list[tuple[int, int, str]], str]:
 
 def _pieces(slot: str) -> list[tuple[int, int, str]]:
     pieces: list[tuple[int, int, str]] = []
-    at = 0
-    while at < len(slot):
-        is_number = slot[at].isdigit()
-        end = at + 1
-        while end < len(slot) and slot[end].isdigit() == is_number:
-            end += 1
-        text = slot[at:end]
+    for is_number, characters in groupby(slot, str.isdigit):
+        text = "".join(characters)
         if is_number:
             pieces.append((_NUMBER, int(text), ""))
-        elif at and text.strip("-._+").lower() in _PRE_RELEASES:
+        elif pieces and text.strip("-._+").lower() in _PRE_RELEASES:
             pieces.append((_PRE_RELEASE, 0, text))
         else:
             pieces.append((_TEXT, 0, text))
-        at = end
     return [*pieces, (_END, 0, "")]

@@ -1,4 +1,4 @@
-"""A question that a quorum of voters must answer, such as which roles they know. It changes no role."""
+"""A survey: a request that a quorum must answer, such as for the list of roles. It changes no role."""
 
 from collections.abc import Callable, Collection
 from typing import NamedTuple
@@ -10,17 +10,19 @@ from polity_cli.consensus.machine import Codec, Progress, Randomness, Step
 from polity_cli.consensus.operation import Pace
 
 Head = tuple[bytes, bytes, int]
-"""The first fields of a question: attempt, polity and epoch."""
+"""The first fields of a request: attempt, polity and epoch."""
 Answer = m.RoleList | m.RegisterList | m.TenureList | m.Lease | m.State
 
 QUICK_ASKS = 4
-"""This many questions make up for lost packets. Gossip also goes to dead nodes: with three of five nodes
-dead, a living one missed 14 of 90 questions."""
+"""This many quick requests make up for lost packets.
+
+Gossip also goes to dead nodes: with three of five nodes dead, a live node missed 14 of 90 requests.
+"""
 _LONGEST_WAIT = 8
 
 
 class SurveyOutcome(NamedTuple):
-    """The answers of a quorum; or fewer, and then the question has failed."""
+    """The replies. If they are not a quorum's, the survey has failed."""
 
     answers: tuple[Answer, ...]
     is_quorum: bool
@@ -28,7 +30,7 @@ class SurveyOutcome(NamedTuple):
 
 
 class Survey(NamedTuple):
-    """The state of a survey. `ask` makes the question from its first fields."""
+    """The state of a survey. `ask` builds the request from its first fields."""
 
     electorate: Electorate
     ask: Callable[[Head], m.Query]
@@ -74,14 +76,14 @@ def start(
     rng: Randomness,
     pace: Pace = Pace(),  # noqa: B008 - immutable
 ) -> Step[Survey]:
-    """Ask all voters; `kind` is the type of their answers."""
+    """Ask all voters; `kind` is the type of their replies."""
     return _enter_epoch(Survey(electorate, ask, kind, frozenset(alive), pace), electorate, now_s, rng)
 
 
 def on_reply(
     s: Survey, node: str, reply: m.Reply, now_s: float, rng: Randomness, codec: Codec
 ) -> Step[Survey]:
-    """Take the answer of a node."""
+    """Handle a node's reply."""
     if not isinstance(reply, s.kind):
         return epochs.on_reply(
             s, node, reply, s.question, lambda s, newer: _enter_epoch(s, newer, now_s, rng), rng, codec
@@ -89,7 +91,7 @@ def on_reply(
     if reply.attempt != s.attempt or s.electorate.node_of(reply.voter) != node:
         return Step(s)
     answers = dict(s.answers)
-    if reply.voter not in answers:  # others may answer soon
+    if reply.voter not in answers:  # other voters may reply soon
         s = s._replace(wake_at_s=max(s.wake_at_s, now_s + s.pace.ask_again_s))
     answers[reply.voter] = reply
     s = s._replace(answers=tuple(answers.items()))
@@ -99,7 +101,7 @@ def on_reply(
 def wake(
     s: Survey, now_s: float, rng: Randomness, alive: Collection[bytes] | None, codec: Codec | None = None
 ) -> Step[Survey]:
-    """Ask again, unless too few voters are alive."""
+    """Resend the request, unless too few voters are alive."""
     s = s._replace(has_offered=False, alive=s.alive if alive is None else frozenset(alive))
     if (fetch := epochs.fetch_again(s, now_s + s.pace.ask_again_s)) is not None:
         return fetch
@@ -109,15 +111,15 @@ def wake(
 
 
 def give_up(s: Survey) -> Step[Survey]:
-    """End the survey with the answers so far."""
+    """Stop the survey with the replies so far."""
     return _done(s)
 
 
 def wait_factor(asks: int) -> int:
-    """How many times the first wait to wait for answers, after this question was asked `asks` times.
+    """The multiple of the first wait to wait for replies, after a request was sent `asks` times.
 
-    A voter that is silent after the quick ones may have fallen behind. Each question costs a hook a process,
-    so it would never catch up if it were asked as often as at first.
+    A voter that is still silent after the quick requests may have fallen behind. A hook starts a process for
+    each request, so the voter would never catch up at the initial rate.
     """
     return min(2 ** max(0, asks - QUICK_ASKS), _LONGEST_WAIT)
 

@@ -1,8 +1,8 @@
-"""Conclusions from the states with which voters answer an attempt.
+"""Counts votes: what follows from the voters' replies to one attempt.
 
-Each function takes the newest state of each voter, all in answer to one attempt, and returns what is certain
-because of them. If nothing is certain it returns None or False. A voter without an answer may have voted for
-anything.
+Each function takes the newest state of each voter, all in reply to the same attempt, and returns only what
+these states make certain. If nothing is certain, the function returns None or False. A voter that has not
+replied may have voted for anything.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -32,7 +32,7 @@ def select(states: States, test: Callable[[State], bool]) -> frozenset[bytes]:
 
 
 def newer(first: State, second: State) -> State:
-    """The later of two states of one voter. Within an epoch its ballots only grow."""
+    """The later of two states of one voter. Within an epoch a voter's ballots only grow."""
 
     def age(state: State) -> tuple[Ballot, Ballot, Ballot]:
         return state.promised, state.accepted, state.confirmed_ballot
@@ -49,9 +49,10 @@ def confirmed(states: Iterable[State | Register]) -> Chosen | None:
 def settled(states: Mapping[bytes, State | Register], electorate: Electorate) -> Chosen | None:
     """The tenure of the role at some instant after the reads were sent; None if that is not known.
 
-    It is known if a quorum accepted the same ballot (a fast quorum if the ballot is fast), or if a tenure is
-    confirmed and a quorum has accepted nothing newer. Nothing newer can have been chosen before the reads
-    were sent: its quorum would share a voter with this one, and that voter would have shown it.
+    The tenure is known if a quorum accepted the same ballot (a fast quorum, if the ballot is fast), or if the
+    tenure is confirmed and a quorum has accepted nothing newer. No newer tenure can have been chosen before
+    the reads were sent: its quorum would share a voter with the replying quorum, and that voter would have
+    shown the newer tenure.
     """
     chosen = []
     newest = confirmed(states.values())
@@ -66,13 +67,13 @@ def settled(states: Mapping[bytes, State | Register], electorate: Electorate) ->
 
 
 def unanimous(quorum: Sequence[Register]) -> Tenure | None:
-    """The settled tenure if a whole quorum has accepted one ballot, as for most roles of a list; or None."""
+    """The settled tenure if a whole quorum has accepted the same ballot, as for most roles; else None."""
     first = quorum[0]
     for other in quorum:
         if other.accepted != first.accepted or other.confirmed_ballot > first.accepted:
             return None
     if first.confirmed_ballot == first.accepted:
-        return first.confirmed  # its own fast vote may have been for a loser
+        return first.confirmed  # this voter's own fast vote may have been for a loser
     return None if first.accepted.is_fast else first.tenure
 
 
@@ -103,10 +104,11 @@ def acceptances(states: States, ballot: Ballot) -> frozenset[bytes]:
 
 
 def is_void(states: States, electorate: Electorate, ballot: Ballot, tenure: Tenure) -> bool:
-    """True if the tenure of a stand that sent no accept can neither be chosen nor recovered any more.
+    """True if the tenure of a stand that sent no accept can no longer be chosen or recovered.
 
-    More than 2n - q - f voters have promised its ballot without a vote for it, so they never will vote for
-    it. That leaves fewer than f + q - n votes. Even with n - q voters unseen, a recovery does not count f.
+    More than 2n - q - f voters have promised the stand's ballot without voting for the tenure, so they never
+    will vote for it. That leaves fewer than f + q - n votes. Even with n - q voters unseen, a recovery cannot
+    count f votes.
     """
     if electorate.is_joint:
         return False
@@ -118,11 +120,11 @@ def is_void(states: States, electorate: Electorate, ballot: Ballot, tenure: Tenu
 def current_of(states: Mapping[bytes, State | Register], electorate: Electorate, ballot: Ballot) -> Tenure:
     """The current tenure, recovered from a quorum of voters that promised `ballot`.
 
-    In a joint epoch it is recovered from the old voters, unless a new voter accepted a tenure at a classic
-    ballot above all of theirs. That tenure is not chosen, as too few old voters accepted it. But enough new
-    voters may have, who take their votes along into the next epoch and decide there alone. Fast votes count
-    only if they are of old voters: nobody stands in a joint epoch, and a new voter's fast votes of earlier
-    epochs count nowhere.
+    In a joint epoch the tenure is recovered from the old voters, unless a new voter accepted a tenure at a
+    classic ballot above all the old voters' ballots. Such a tenure is not chosen, because too few old voters
+    accepted it. But a quorum of the new voters may have accepted it; they keep their votes in the next epoch,
+    where they decide alone. Only the old voters' fast votes count: a joint epoch has no stands, and a new
+    voter's fast votes of earlier epochs count nowhere.
     """
     promised = {v: s for v, s in states.items() if s.promised == ballot}
     old = {v: s for v, s in promised.items() if electorate.current.node_of(v) is not None}
@@ -135,10 +137,10 @@ def current_of(states: Mapping[bytes, State | Register], electorate: Electorate,
 
 
 def listed(answers: Iterable[RoleList]) -> tuple[set[str], str | None]:
-    """The roles in the answers of a quorum, and the name after which to ask for more, or None.
+    """The roles in a quorum's replies, and the name after which to ask for more, or None.
 
-    A long list is cut at the end of an answer. Up to the earliest cut all lists are complete. Names after
-    that are dropped, and asked for again.
+    A long list is truncated to fit into a reply. All lists are complete up to the earliest cut. Later names
+    are dropped, and requested again.
     """
     answers = list(answers)
     cut = min((a.roles[-1] for a in answers if a.more and a.roles), key=str.encode, default=None)
@@ -147,7 +149,7 @@ def listed(answers: Iterable[RoleList]) -> tuple[set[str], str | None]:
 
 
 def vote_of(message: RoleQuery, state: State) -> str:
-    """How a voter has answered a message, in a word for people; empty for a read."""
+    """A voter's response to a message, in a word for people; empty for a read."""
     match message:
         case Stand(base=base, tenure=tenure, ballot=ballot):
             if votes({b"": state}, base, tenure):
@@ -158,7 +160,7 @@ def vote_of(message: RoleQuery, state: State) -> str:
         case Prepare(ballot=ballot):
             return _yes_or_outbid("promises", state.promised == ballot)
         case Accept(ballot=ballot):
-            # A voter that has promised but not accepted answers an earlier message of the same attempt.
+            # A voter that has promised but not accepted replies to an earlier message of the same attempt.
             late = state.promised == ballot != state.accepted
             return "promises" if late else _yes_or_outbid("accepts", state.accepted == ballot)
     return ""

@@ -1,11 +1,12 @@
-"""Tenures, which are the values of a role, and the names that a role may have.
+"""Tenures, which are the values in a role's register, and the names that a role may have.
 
-The chosen tenures of a role form a chain: vacant term 0, held term 1, vacant term 2, and so on. Each names
-the claim of the tenure before it (`after`), so that a late operation can tell whose term it was. A tenure
-with a holder also carries the other fields of the vacancy that it fills. So a proposer that sees only votes
-for the tenure can restore that vacancy exactly as it was decided. A transfer fills a vacancy that never
-exists: it skips a term, as if there had been a recall and an election in one. A role that is forgotten skips
-one too, as if it had been filled and emptied.
+The chosen tenures of a role form a chain: vacant term 0, held term 1, vacant term 2, and so on. Each tenure
+names the claim of its predecessor (`after`), so that a late operation can find out who had the previous term.
+A tenure with a holder also carries the other fields of the vacancy that it fills. So a proposer that sees
+only votes for the tenure can restore that vacancy exactly as it was decided.
+
+A transfer skips a term: it fills a vacancy that never exists, like a recall and an election in one step.
+Forgetting a role also skips a term, as if the role had been filled and emptied.
 """
 
 from typing import NamedTuple
@@ -24,19 +25,19 @@ ELECTORATE = ""
 """The name of the register that decides the electorate's records. No role can have this name."""
 
 FORGOTTEN = bytes(4)
-"""The claims of vacancies that forgotten roles have begin with this."""
+"""The prefix of the claim in the vacancy of a forgotten role."""
 
 
 class Tenure(NamedTuple):
-    """A period in which one node holds a role, or none does.
+    """A period in which one node holds a role, or the role is vacant.
 
     `term` is the fencing token, `holder` a node name or None, and `claim` the id of the operation that made
-    the tenure. `after` begins with the claim of the tenure before. If there is a holder, the `after` of the
-    vacancy before follows. `released` marks a vacancy that the holder itself made after its commands for the
-    role had ended, and also the tenure that fills such a vacancy.
+    the tenure. `after` starts with the claim of the previous tenure. In a tenure with a holder, the `after`
+    of the previous vacancy follows. `released` marks a vacancy that the holder itself made after its commands
+    for the role had stopped, and also the tenure that fills such a vacancy.
 
-    `slot` is the newest slot that was ever used, and `after_slot` the newest one before this tenure. They may
-    become different after the tenure was decided, just before its command begins.
+    `slot` is the newest slot that was ever used, and `after_slot` the newest slot before this tenure. The two
+    may become different after the tenure was decided, just before its command starts.
     """
 
     term: int
@@ -53,7 +54,7 @@ class Tenure(NamedTuple):
 
     @property
     def is_forgotten(self) -> bool:
-        """True for a vacancy that says that the role was forgotten, and that no node has held it since."""
+        """True for the vacancy of a role that was forgotten, and that no node has held since."""
         return self.holder is None and self.claim.startswith(FORGOTTEN)
 
     @property
@@ -62,12 +63,12 @@ class Tenure(NamedTuple):
         return self.is_forgotten or not self.term
 
     def filled_by(self, node: str, claim: bytes, slot: str = NO_SLOT) -> "Tenure":
-        """The next tenure, in which `node` holds the role, perhaps for a slot. This one must be a vacancy."""
+        """The tenure that follows this vacancy, in which `node` holds the role, optionally for a slot."""
         after = self.claim + self.after
         return Tenure(self.term + 1, node, claim, after, slot or self.slot, self.slot, self.released)
 
     def emptied(self, claim: bytes, *, released: bool = False, spares_slot: bool = False) -> "Tenure":
-        """The next tenure, a vacancy, perhaps as if this one had used no slot."""
+        """The vacancy that follows this tenure. With `spares_slot`, as if this tenure had used no slot."""
         slot = self.after_slot if spares_slot else self.slot
         return Tenure(self.term + 1, None, claim, self.claim, slot, released=released)
 
@@ -76,7 +77,7 @@ class Tenure(NamedTuple):
         return self.emptied(claim).filled_by(node, claim)
 
     def forgotten(self, claim: bytes) -> "Tenure":
-        """The tenure after the next, a vacancy that says that the role is forgotten."""
+        """The tenure after the next, a vacancy that marks the role as forgotten."""
         return Tenure(self.term + 2, None, claim, claim, self.slot, released=self.released)
 
     def vacancy_before(self) -> "Tenure":
@@ -86,11 +87,11 @@ class Tenure(NamedTuple):
 
     @property
     def claim_before(self) -> bytes:
-        """The claim of the tenure before this one; empty for the first vacancy, or if it is not known."""
+        """The claim of the previous tenure; empty for the first vacancy, or if it is not known."""
         return self.after[:ID_BYTES]
 
     def has_had(self, slot: str) -> bool:
-        """True if this slot or a later one was already used; False for NO_SLOT."""
+        """True if this slot or a later slot was already used; False for NO_SLOT."""
         return slot != NO_SLOT and not is_after(slot, self.slot)
 
     def __str__(self) -> str:
@@ -102,7 +103,7 @@ VACANT = Tenure(0, None, b"")
 
 
 def forgetting_claim(claim: bytes) -> bytes:
-    """The claim of an operation that forgets a role, from a random one."""
+    """Turn a random claim into the claim of an operation that forgets a role."""
     return FORGOTTEN + claim[len(FORGOTTEN) :]
 
 
@@ -144,7 +145,7 @@ def check_role(name: str) -> str:
 
 
 def check_visible(name: str, what: str) -> str:
-    """Return a name without invisible characters unchanged; raises BadInput. Names in use may have some."""
+    """Return the name unchanged, or raise BadInput if it has invisible characters, as existing names may."""
     invisible = invisible_in(name)
     if invisible is not None:
         raise BadInput(
@@ -155,7 +156,7 @@ def check_visible(name: str, what: str) -> str:
 
 
 def usable_reason(reason: str) -> str:
-    """Return a reason as one line of at most MAX_REASON_BYTES. No operation fails for its comment."""
+    """Shorten a reason to one line of at most MAX_REASON_BYTES, so that no operation fails because of it."""
     line = " ".join("".join(c if c.isprintable() else " " for c in reason).split())
     if len(line.encode(errors="replace")) > MAX_REASON_BYTES:
         line = line.encode(errors="replace")[: MAX_REASON_BYTES - 3].decode(errors="ignore") + "..."
@@ -163,5 +164,5 @@ def usable_reason(reason: str) -> str:
 
 
 def is_joint_epoch(epoch: int) -> bool:
-    """True if the electorate's record of this epoch is a joint one."""
+    """True if the electorate's record of this epoch is a joint record."""
     return epoch > 0 and epoch % 2 == 0

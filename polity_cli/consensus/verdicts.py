@@ -1,10 +1,10 @@
-"""What the current tenure of a role means for an operation, and which tenure the operation makes of it.
+"""What the current tenure of a role means for an operation, and which tenure the operation proposes next.
 
-An attempt that was given up may still take effect. The operation keeps the lowest and the highest term that
-such attempts proposed (`pending`), and one claim for all attempts, by which it recognises its own success. If
-the current tenure is beyond the lowest of these terms, the operation's tenure may have come before it, so the
-outcome is unknown. The exception is a current tenure of the very next term, because it names the claim of the
-one before it.
+An abandoned attempt may still take effect. So the operation keeps the lowest and the highest term that such
+attempts proposed (`pending`), and uses one claim for all attempts, by which it recognises its own success. If
+the current term is above the lowest pending term, the operation's tenure may have come and gone, so the
+outcome is unknown. The exception is a current tenure of the very next term, because that tenure names the
+claim of its predecessor.
 """
 
 from polity_cli.consensus import tally
@@ -28,7 +28,7 @@ DONE = {
 def local_vacancy(local: Register | None) -> Chosen | None:
     """The vacancy that a candidate can stand on according to its node's own ledger, if there is one.
 
-    It was accepted at a classic ballot, and nothing newer is confirmed.
+    The vacancy must be accepted at a classic ballot, with nothing newer confirmed.
     """
     if local is None or local.accepted.is_fast or not local.tenure.is_vacant:
         return None
@@ -50,13 +50,13 @@ def pending_terms(op: Proposer) -> tuple[int, int] | None:
 
 
 def verdict(op: Proposer, current: Tenure) -> Verdict | None:
-    """The verdict that follows from the current tenure; None if the operation still has to change it."""
+    """The verdict that follows from the current tenure; None if the operation must still change it."""
     order = op.order
     if order.purpose is Purpose.QUERY:
         return Verdict.ANSWER
     if order.purpose is Purpose.USE:
         if (current.claim, current.term) != (order.claim, order.term):
-            return Verdict.GUARD  # the tenure is over: this cannot take effect any more
+            return Verdict.GUARD  # the tenure is over, so it cannot use the slot any more
         if current.slot == order.slot != current.after_slot:
             return Verdict.USED
         return Verdict.TAKEN if current.has_had(order.slot) else None
@@ -70,8 +70,8 @@ def verdict(op: Proposer, current: Tenure) -> Verdict | None:
             return Verdict.HELD
         if not current.is_vacant:
             return Verdict.LOST
-        # A vacancy took the lowest term proposed. A tenure proposed for a higher term may have come before
-        # it.
+        # The vacancy has the lowest pending term. A tenure that was proposed for a higher term may have come
+        # before the vacancy.
         if pending is not None and current.term >= pending[0]:
             return Verdict.UNKNOWN
         return Verdict.TAKEN if current.has_had(order.slot) else None
@@ -88,11 +88,12 @@ def verdict(op: Proposer, current: Tenure) -> Verdict | None:
 
 
 def own_tenure(order: Order, current: Tenure) -> Tenure | None:
-    """The tenure that the operation has made, if it is the current one or the current one tells of it.
+    """The tenure that this operation made, if it is the current tenure or the current tenure names its claim.
 
-    A vacancy names the claim of the holder before, and a tenure with a holder also that of the vacancy which
-    it fills. So a recall finds its vacancy after the next election, and a transfer its holder until somebody
-    holds the role anew. An election does not count such a holder as won: the term is over.
+    A vacancy names the claim of the previous holder, and a tenure with a holder also names the claim of the
+    vacancy that it fills. So a recall still finds its vacancy after the next election, and a transfer still
+    finds its holder during the next vacancy and the tenure that fills that vacancy. An election does not
+    count a past tenure as won, because that term is over.
     """
     if current.claim == order.claim:
         return current
@@ -107,9 +108,9 @@ def own_tenure(order: Order, current: Tenure) -> Tenure | None:
 def has_lost_its_term(op: Proposer, current: Tenure) -> bool:
     """True if another operation got the only term that earlier attempts of this election proposed.
 
-    The current tenure shows that by the claim it names as the one before it. That is certain only if
-    `current` is chosen, or will be when the operation reports its outcome. The election can then continue. A
-    recall cannot: it was not meant for a holder that came later.
+    The current tenure shows this by naming another claim as its predecessor. That is certain only if
+    `current` is chosen, or will be by the time the operation reports its outcome. The election can then
+    continue. A recall cannot continue, because it was not meant for a later holder.
     """
     if (
         op.pending is None
@@ -122,7 +123,7 @@ def has_lost_its_term(op: Proposer, current: Tenure) -> bool:
 
 
 def applied(order: Order, current: Tenure) -> Tenure:
-    """The tenure that the operation proposes to follow the current one."""
+    """The tenure that the operation proposes to follow the current tenure."""
     match order.purpose:
         case Purpose.ELECT:
             slot = NO_SLOT if order.spares_slot else order.slot

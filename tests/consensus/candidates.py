@@ -51,14 +51,14 @@ class Randomness:
 
     def __init__(self, floor: int) -> None:
         self._numbers = count(1)
-        self.drawn = 0.5
+        self.jitter_value = 0.5
         self.floor = floor
 
     def id(self) -> bytes:
         return next(self._numbers).to_bytes(8, "big")
 
     def jitter(self) -> float:
-        return self.drawn
+        return self.jitter_value
 
     def round_floor(self) -> int:
         return self.floor
@@ -113,11 +113,11 @@ class Candidate:
     def answer(self, voter: int, register: Register) -> State:
         return State(self.c.attempt, b"voter%03d" % voter, POLITY, self.electorate.epoch, *register)
 
-    def hear_state(self, state: State) -> None:
-        self._take(proposer.hear_state(self.c, state, self.now_s, self.rng))
+    def on_state(self, state: State) -> None:
+        self._take(proposer.on_state(self.c, state, self.now_s, self.rng))
 
     def on_reply(self, voter: int, register: Register) -> None:
-        self.hear_state(self.answer(voter, register))
+        self.on_state(self.answer(voter, register))
 
     def hear_all(self, *registers: Register) -> None:
         for voter, register in enumerate(registers):
@@ -160,14 +160,14 @@ class Candidate:
         return Register(self.ballot, self.c.base.ballot, self.c.base.tenure)
 
     def settle(self, b: Ballot, tenure: Tenure) -> None:
-        """Three voters' answers to a look, all alike."""
+        """Three voters' answers to a read, all alike."""
         for voter in range(self.electorate.current.q):
             self.on_reply(voter, accepted(b, tenure))
 
 
 def standing(**options: object) -> Candidate:
     """A candidate that has just stood on the vacancy of a fresh role."""
-    c = Candidate(local=FRESH, **options)  # type: ignore[arg-type]
+    c = Candidate(local=FRESH, **options)
     assert c.is_in(Phase.STAND)
     return c
 
@@ -183,18 +183,18 @@ def yielded_after_a_stand(n: int = 3) -> Candidate:
 
 
 def recalling(**options: object) -> Candidate:
-    return Candidate(Purpose.RECALL, local=accepted(B1, OTHERS), **options)  # type: ignore[arg-type]
+    return Candidate(Purpose.RECALL, local=accepted(B1, OTHERS), **options)
 
 
 def giving(to: str = "n2", **options: object) -> Candidate:
-    return Candidate(Purpose.TRANSFER, local=accepted(B1, OTHERS), to=to, **options)  # type: ignore[arg-type]
+    return Candidate(Purpose.TRANSFER, local=accepted(B1, OTHERS), to=to, **options)
 
 
 GIVEN = OTHERS.transferred("n2", MINE)
 
 
 def recall_again() -> Candidate:
-    """A recall of term 1 whose accept was outbid, about to look."""
+    """A recall of term 1 whose accept was outbid, about to read."""
     c = recalling()
     c.hear_all(*[accepted(B1, OTHERS, c.ballot)] * 2)
     c.hear_all(*[Register(Ballot(9, b"x"), B1, OTHERS)] * 3)

@@ -6,8 +6,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from polity_cli.consensus.ballot import MAX_JUMP, MAX_ROUND, ZERO, Ballot
+from tests.support.strategies import builds
 
-classic = st.builds(Ballot, st.integers(0, MAX_ROUND), st.binary(min_size=8, max_size=8))
+classic = builds(Ballot, st.integers(0, MAX_ROUND), st.binary(min_size=8, max_size=8))
 ballots = classic | classic.map(lambda b: b.fast)
 
 

@@ -283,11 +283,11 @@ def test_an_unreadable_earlier_record_stops_a_founding_with_a_hint() -> None:
 
 # The state machine.
 
-DRAWS = Seeded(7)
+RNG = Seeded(7)
 
 
 def begun(size: int = 3) -> Bootstrap:
-    return bootstrap.start(node_names(size), MINE, ONE_IS_ENOUGH, now_s=0.0, rng=DRAWS).state
+    return bootstrap.start(node_names(size), MINE, ONE_IS_ENOUGH, now_s=0.0, rng=RNG).state
 
 
 def promise(f: Bootstrap, number: int, promised: Ballot | None = None) -> m.State:
@@ -307,7 +307,7 @@ def promise(f: Bootstrap, number: int, promised: Ballot | None = None) -> m.Stat
 
 
 def on_reply(f: Bootstrap, number: int, reply: m.Reply) -> Step[Bootstrap]:
-    return bootstrap.on_reply(f, f"n{number}", reply, 0.1, DRAWS, electorate_codec)
+    return bootstrap.on_reply(f, f"n{number}", reply, 0.1, RNG, electorate_codec)
 
 
 def test_the_record_is_offered_after_the_last_promise() -> None:
@@ -334,7 +334,7 @@ def test_answers_to_other_attempts_and_of_other_nodes_are_ignored() -> None:
 def test_busy_voters_are_not_asked_again_while_answers_still_arrive() -> None:
     f = begun()
     late_s = f.wake_at_s - 0.01
-    late = bootstrap.on_reply(f, "n1", promise(f, 1), late_s, DRAWS, electorate_codec).state
+    late = bootstrap.on_reply(f, "n1", promise(f, 1), late_s, RNG, electorate_codec).state
     assert late.wake_at_s == late_s + f.wait_s > f.wake_at_s
     slow = f._replace(pace=Pace().for_answers_after(2.0))
     assert slow.wait_s > 2 * f.wait_s
@@ -348,7 +348,7 @@ def test_a_founding_yields_to_a_higher_promise_and_then_tries_again() -> None:
     low_s, high_s = bootstrap.YIELD_S
     assert 0.1 + low_s <= yielded.wake_at_s <= 0.1 + high_s
     assert on_reply(yielded, 2, promise(yielded, 2)).state is yielded
-    move = bootstrap.wake(yielded, yielded.wake_at_s, DRAWS)
+    move = bootstrap.wake(yielded, yielded.wake_at_s, RNG)
     assert move.state.phase is Phase.ROLL_CALL
     assert move.state.ballot > high
     assert move.state.attempt != f.attempt
@@ -359,8 +359,8 @@ def test_many_nodes_are_asked_less_often() -> None:
     """Without this, a founding with a hundred real voters on two busy cores took more than a minute."""
 
     def third_ask_s(nodes: int) -> float:
-        f = bootstrap.start(node_names(nodes), MINE, SimpleMajority, now_s=0.0, rng=DRAWS).state
-        second = bootstrap.wake(f, f.wake_at_s, DRAWS).state
+        f = bootstrap.start(node_names(nodes), MINE, SimpleMajority, now_s=0.0, rng=RNG).state
+        second = bootstrap.wake(f, f.wake_at_s, RNG).state
         return second.wake_at_s
 
     assert third_ask_s(100) > 2 * third_ask_s(5)
@@ -383,7 +383,7 @@ def test_a_finished_founding_ignores_all_events() -> None:
     assert over.outcome is not None
     assert over.outcome.verdict is Verdict.MISSING
     assert on_reply(over, 1, promise(over, 1)) == Step(over)
-    assert bootstrap.wake(over, 9.0, DRAWS) == Step(over)
+    assert bootstrap.wake(over, 9.0, RNG) == Step(over)
     assert bootstrap.give_up(over) == Step(over)
 
 

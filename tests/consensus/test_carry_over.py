@@ -43,7 +43,7 @@ def test_thousands_of_roles_take_few_long_messages():
     cluster.message_bytes = 1 << 20
     outcome = alter(cluster, record, OTHERS)
     assert carries(cluster) == {"PrepareMany": 16, "AcceptMany": 16}
-    # The 8 other messages take no rest.
+    # The 8 other messages are followed by no pause.
     assert 40 * ROUND_TRIP_S + 0.1 < cluster.now_s < 40 * ROUND_TRIP_S + 0.3
     is_carried(cluster, outcome, roles)
 

@@ -16,7 +16,7 @@ CHAIN = (FIVE, THREE, TWO, ONE)
 RIVAL = VACANT.filled_by("n9", b"claim--9")
 
 
-def told(tenure: Tenure, at: int = 0, reason: str = "") -> HistoryEntry:
+def announced(tenure: Tenure, at: int = 0, reason: str = "") -> HistoryEntry:
     return entry_of(tenure, at, is_chosen=True, reason=reason)
 
 
@@ -29,49 +29,49 @@ def terms(entries: list[HistoryEntry]) -> list[int]:
 
 
 def test_an_announced_tenure_is_in_the_log_and_a_mere_vote_is_not() -> None:
-    assert merged([[told(TWO), taken(ONE)], [taken(RIVAL)]]) == [told(TWO), told(ONE)]
+    assert merged([[announced(TWO), taken(ONE)], [taken(RIVAL)]]) == [announced(TWO), announced(ONE)]
     assert merged([[taken(ONE)], [taken(RIVAL)]]) == []
 
 
 def test_a_chosen_tenure_names_the_two_before_it() -> None:
-    assert merged([[told(THREE)], [taken(TWO)], [taken(ONE), taken(RIVAL)]]) == list(
-        map(told, (THREE, TWO, ONE))
+    assert merged([[announced(THREE)], [taken(TWO)], [taken(ONE), taken(RIVAL)]]) == list(
+        map(announced, (THREE, TWO, ONE))
     )
     # The one before a transfer is two terms lower.
-    assert merged([[told(FIVE)], [taken(THREE)]]) == [told(FIVE), told(THREE)]
+    assert merged([[announced(FIVE)], [taken(THREE)]]) == [announced(FIVE), announced(THREE)]
     other = TWO.filled_by("n4", b"claim--4")
-    assert merged([[told(FIVE)], [taken(other)]]) == [told(FIVE)]
+    assert merged([[announced(FIVE)], [taken(other)]]) == [announced(FIVE)]
 
 
 def test_the_current_tenure_is_known_to_be_chosen_before_anybody_hears_of_it() -> None:
     page = [taken(TWO), taken(ONE), taken(RIVAL)]
-    assert merged([page], TWO) == [told(TWO), told(ONE)]
+    assert merged([page], TWO) == [announced(TWO), announced(ONE)]
     assert merged([page], THREE) == []
-    assert merged([page], RIVAL) == [told(RIVAL)]
+    assert merged([page], RIVAL) == [announced(RIVAL)]
 
 
 def test_the_reason_comes_from_any_voter_and_the_time_is_the_median() -> None:
-    pages = [[taken(ONE, 4, "why")], [told(ONE, 50)], [told(ONE, 10)], [told(ONE, 20)]]
-    assert merged(pages) == [told(ONE, 20, "why")]
-    assert merged([[told(ONE, 3)], [told(ONE, 9)]]) == [told(ONE, 3)]
+    pages = [[taken(ONE, 4, "why")], [announced(ONE, 50)], [announced(ONE, 10)], [announced(ONE, 20)]]
+    assert merged(pages) == [announced(ONE, 20, "why")]
+    assert merged([[announced(ONE, 3)], [announced(ONE, 9)]]) == [announced(ONE, 3)]
 
 
 def test_a_slot_that_was_used_later_counts_with_its_time() -> None:
     """Voters of earlier versions keep the tenure as it was decided, and so do those that missed the use."""
     used = FIVE._replace(slot="8")
-    pages = [[told(FIVE, 5)], [taken(used, 9)], [told(FIVE, 4)]]
-    assert merged(pages) == [told(used, 9)]
+    pages = [[announced(FIVE, 5)], [taken(used, 9)], [announced(FIVE, 4)]]
+    assert merged(pages) == [announced(used, 9)]
 
 
 def test_only_the_tenure_that_was_filled_for_a_slot_shows_it() -> None:
-    assert [told(tenure).slot for tenure in CHAIN] == ["", "", "", "7"]
+    assert [announced(tenure).slot for tenure in CHAIN] == ["", "", "", "7"]
 
 
 def test_unknown_terms_are_missing_but_not_the_one_that_a_transfer_skips() -> None:
-    assert missing(list(map(told, CHAIN))) == []
-    assert missing([told(FIVE), told(ONE)]) == [3, 2]
-    assert missing([told(THREE), told(ONE)]) == [2]
-    assert missing([]) == missing([told(FIVE)]) == []
+    assert missing(list(map(announced, CHAIN))) == []
+    assert missing([announced(FIVE), announced(ONE)]) == [3, 2]
+    assert missing([announced(THREE), announced(ONE)]) == [2]
+    assert missing([]) == missing([announced(FIVE)]) == []
 
 
 @given(st.lists(st.integers(1, 6), max_size=12), st.lists(st.integers(1, 4), min_size=1, max_size=3))
@@ -102,7 +102,7 @@ def test_pages_of_any_length_give_the_complete_log(heights: list[int], sizes: li
 
 
 def test_a_page_ends_between_terms_unless_it_has_only_one() -> None:
-    page = [told(THREE), told(TWO), taken(ONE), taken(RIVAL)]
+    page = [announced(THREE), announced(TWO), taken(ONE), taken(RIVAL)]
     assert whole_terms(page, False) == page
     assert whole_terms(page, True) == page[:2]
     assert whole_terms(page[2:], True) == page[2:]

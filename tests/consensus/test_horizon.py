@@ -73,7 +73,7 @@ def test_a_change_leaves_forgotten_roles_behind_and_no_term_comes_again(after):
     cluster.sent.clear()
     unknown = ask(cluster, changed.electorate, Purpose.QUERY, rest[0], "typo")
     assert unknown.tenure.is_forgotten
-    assert {type(message) for message in cluster.sent} == {m.Read}, "a look writes nothing"
+    assert {type(message) for message in cluster.sent} == {m.Read}, "a read writes nothing"
     back = ask(cluster, changed.electorate, Purpose.ELECT, rest[0], ROLE)
     assert holds(back) == (rest[0], 7)
     assert holds(ask(cluster, changed.electorate, Purpose.QUERY, rest[1], "kept")) == ("n2", 1)

@@ -23,7 +23,7 @@ from tests.consensus.candidates import (
 
 
 def test_a_reason_is_sent_only_with_the_operation_s_own_tenure() -> None:
-    c = giving(holder="n9", reason="why not", alive=[0, 1, 2], pace=PACE._replace(looks=1))
+    c = giving(holder="n9", reason="why not", alive=[0, 1, 2], pace=PACE._replace(reads=1))
     c.hear_all(accepted(B1, OTHERS), Register(B2))
     c.wake()
     c.hear_all(*[accepted(B1, OTHERS, c.ballot)] * 2)

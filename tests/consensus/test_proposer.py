@@ -59,16 +59,16 @@ def test_an_election_stands_on_the_vacancy_in_its_own_ledger() -> None:
 
 
 @pytest.mark.parametrize("purpose", Purpose)
-def test_an_operation_looks_first_if_too_few_voters_are_alive(purpose: Purpose) -> None:
+def test_an_operation_reads_first_if_too_few_voters_are_alive(purpose: Purpose) -> None:
     c = Candidate(purpose, local=FRESH, alive=[1])
-    assert c.is_in(Phase.LOOK)
+    assert c.is_in(Phase.READ)
 
 
 def test_nobody_stands_in_a_joint_electorate() -> None:
     both = Electorate(POLITY, 2, (Roll(voters(0, 1, 2), MAJORITY), Roll(voters(0, 1, 2, 3), MAJORITY)))
     assert Candidate(local=FRESH, electorate=both).is_in(Phase.PREPARE)
     c = Candidate(electorate=both)
-    assert c.is_in(Phase.LOOK)
+    assert c.is_in(Phase.READ)
     c.hear_all(FRESH, FRESH, FRESH)
     assert c.is_in(Phase.PREPARE)
 
@@ -80,14 +80,14 @@ def test_a_recall_prepares_at_once(local: Register | None) -> None:
     assert c.last.ballot == c.ballot > B1 or local is None
 
 
-def test_a_recall_looks_first_if_its_ledger_shows_nothing_to_recall() -> None:
-    assert Candidate(Purpose.RECALL, local=FRESH).is_in(Phase.LOOK)
-    assert Candidate(Purpose.RECALL, local=accepted(B1, OTHERS), holder="n2").is_in(Phase.LOOK)
-    assert Candidate(Purpose.RECALL, local=accepted(B1, OTHERS), term=3).is_in(Phase.LOOK)
+def test_a_recall_reads_first_if_its_ledger_shows_nothing_to_recall() -> None:
+    assert Candidate(Purpose.RECALL, local=FRESH).is_in(Phase.READ)
+    assert Candidate(Purpose.RECALL, local=accepted(B1, OTHERS), holder="n2").is_in(Phase.READ)
+    assert Candidate(Purpose.RECALL, local=accepted(B1, OTHERS), term=3).is_in(Phase.READ)
     assert Candidate(Purpose.RECALL, local=accepted(B1, OTHERS), holder="n1", term=1).is_in(Phase.PREPARE)
 
 
-def test_a_query_looks() -> None:
+def test_a_query_reads() -> None:
     assert isinstance(Candidate(Purpose.QUERY, local=accepted(B1, OTHERS)).last, Read)
 
 
@@ -267,10 +267,10 @@ def test_a_recall_applies_to_the_recovered_tenure() -> None:
 
 
 def test_a_transfer_changes_the_holder_with_one_accept() -> None:
-    c = giving(reason="n1 is to be mended")
+    c = giving(reason="n1 is to be repaired")
     c.hear_all(*[accepted(B1, OTHERS, c.ballot)] * 2)
     assert isinstance(c.last, Accept)
-    assert (c.last.tenure, c.last.reason) == (GIVEN, "n1 is to be mended")
+    assert (c.last.tenure, c.last.reason) == (GIVEN, "n1 is to be repaired")
     c.hear_all(*[accepted(c.ballot, GIVEN)] * 2)
     assert (c.verdict, c.outcome.previous_holder) == (Verdict.TRANSFERRED, "n1")
     assert c.outcome.chosen == Chosen(c.ballot, GIVEN)
@@ -285,7 +285,7 @@ def test_a_transfer_to_the_holder_can_begin_a_new_term() -> None:
 
 
 def test_no_outcome_is_reported_before_a_quorum_has_accepted_it() -> None:
-    c = recalling(holder="n2", alive=[0, 1, 2], pace=PACE._replace(looks=1))
+    c = recalling(holder="n2", alive=[0, 1, 2], pace=PACE._replace(reads=1))
     c.hear_all(accepted(B1, OTHERS), Register(B2))
     c.wake()
     assert c.is_in(Phase.PREPARE)
@@ -316,8 +316,8 @@ def test_no_outcome_is_reported_before_a_quorum_has_accepted_it() -> None:
 def test_every_outcome_goes_through_an_accept_of_the_result(
     purpose: Purpose, current: Tenure, verdict: Verdict, proposal: Tenure
 ) -> None:
-    c = Candidate(purpose, to="n1", pace=PACE._replace(looks=1))
-    if c.is_in(Phase.LOOK):
+    c = Candidate(purpose, to="n1", pace=PACE._replace(reads=1))
+    if c.is_in(Phase.READ):
         c.hear_all(accepted(B1, current), Register(B1))
         c.wake()
     assert c.is_in(Phase.PREPARE)
@@ -405,7 +405,7 @@ def test_a_joint_electorate_needs_both_quorums() -> None:
     assert c.verdict is Verdict.RECALLED
 
 
-# LOOK
+# READ
 
 
 @pytest.mark.parametrize(
@@ -420,7 +420,7 @@ def test_a_joint_electorate_needs_both_quorums() -> None:
 def test_a_settled_tenure_can_be_the_outcome(purpose: Purpose, current: Tenure, verdict: Verdict) -> None:
     c = Candidate(purpose)
     c.on_reply(0, accepted(B1, current))
-    assert c.is_in(Phase.LOOK)
+    assert c.is_in(Phase.READ)
     c.on_reply(1, accepted(B1, current))
     assert (c.verdict, c.outcome.tenure, c.outcome.round_trips) == (verdict, current, 1)
 
@@ -460,34 +460,34 @@ def test_a_settled_tenure_is_announced_if_a_voter_has_missed_it() -> None:
     assert c.outcome.chosen == Chosen(B1, OTHERS)
 
 
-def test_an_unsettled_look_waits_for_slow_voters_and_then_yields() -> None:
+def test_an_unsettled_read_waits_for_slow_voters_and_then_yields() -> None:
     c = Candidate(Purpose.QUERY)
     c.hear_all(accepted(B1, OTHERS), FRESH)
-    assert c.is_in(Phase.LOOK)
+    assert c.is_in(Phase.READ)
     assert c.c.wake_at_s == c.now_s + PACE.grace_s
     c.wake()
     assert c.is_in(Phase.YIELD)
 
 
-def test_an_unsettled_look_yields_at_once_if_all_living_voters_have_answered() -> None:
+def test_an_unsettled_read_yields_at_once_if_all_living_voters_have_answered() -> None:
     c = Candidate(Purpose.QUERY, alive=[0, 1])
     c.hear_all(accepted(B1, OTHERS), FRESH)
     assert c.is_in(Phase.YIELD)
 
 
-def test_a_query_completes_what_is_under_way_after_three_unsettled_looks() -> None:
+def test_a_query_completes_what_is_under_way_after_three_unsettled_reads() -> None:
     c = Candidate(Purpose.QUERY)
     for _ in range(2):
         c.hear_all(*UNSETTLED)
         assert c.is_in(Phase.YIELD)
         c.wake()
-        assert c.is_in(Phase.LOOK)
+        assert c.is_in(Phase.READ)
     c.hear_all(*UNSETTLED)
     assert c.is_in(Phase.PREPARE)
 
 
-def test_a_query_looks_twice_before_it_outbids_others_again() -> None:
-    c = Candidate(Purpose.QUERY, pace=PACE._replace(looks=1))
+def test_a_query_reads_twice_before_it_outbids_others_again() -> None:
+    c = Candidate(Purpose.QUERY, pace=PACE._replace(reads=1))
     c.hear_all(*UNSETTLED)
     assert c.is_in(Phase.PREPARE)
     assert c.c.unsettled == 1
@@ -496,13 +496,13 @@ def test_a_query_looks_twice_before_it_outbids_others_again() -> None:
         c.hear_all(*UNSETTLED)
         if c.is_in(Phase.YIELD):
             c.wake()
-    looks = 0
+    reads = 0
     c.hear_all(*[Register(Ballot(9, b"x"))] * 3)
     while not c.is_in(Phase.PREPARE):
         c.wake()
         c.hear_all(*UNSETTLED)
-        looks += 1
-    assert looks == 2
+        reads += 1
+    assert reads == 2
 
 
 # which answers count
@@ -518,9 +518,9 @@ def test_answers_of_other_voters_epochs_and_attempts_are_ignored() -> None:
         good._replace(attempt=b"attempt0"),
     ):
         before = c.c
-        c.hear_state(bad)
+        c.on_state(bad)
         assert c.c == before, bad
-    c.hear_state(good)
+    c.on_state(good)
     assert len(c.c.states) == 1
 
 
@@ -546,8 +546,8 @@ def test_answers_to_an_earlier_attempt_do_not_count_in_the_next() -> None:
     c.wake()
     assert c.c.attempt != late
     for voter in range(3):
-        c.hear_state(c.answer(voter, FRESH)._replace(attempt=late))
-    assert c.is_in(Phase.LOOK)
+        c.on_state(c.answer(voter, FRESH)._replace(attempt=late))
+    assert c.is_in(Phase.READ)
     assert not c.c.states
 
 
@@ -573,7 +573,7 @@ def test_late_acceptances_decide_what_has_yielded() -> None:
     assert (c.verdict, c.outcome.yes) == (Verdict.RECALLED, ids(0, 2))
 
 
-def test_answers_to_a_look_do_not_decide_an_earlier_ballot() -> None:
+def test_answers_to_a_read_do_not_decide_an_earlier_ballot() -> None:
     c = yielded_after_a_stand()
     vote = c.voted(promised=Ballot(2**40, b"x"))
     c.wake()
@@ -635,18 +635,18 @@ def test_every_phase_asks_again_and_then_yields(phase: Phase) -> None:
     assert c.sent[known_messages:] == [first] * (PACE.asks - 1)
 
 
-def test_a_look_repeats_its_message_until_the_time_limit() -> None:
+def test_a_read_repeats_its_message_until_the_time_limit() -> None:
     c = Candidate(Purpose.QUERY)
     for _ in range(20):
         c.wake()
-    assert c.is_in(Phase.LOOK)
+    assert c.is_in(Phase.READ)
     assert c.sent == [c.sent[0]] * 21
 
 
-@pytest.mark.parametrize(("drawn", "wait_s"), [(0.0, PACE.yield_min_s), (1.0, PACE.yield_max_s)])
-def test_yielding_waits_for_a_random_time(drawn: float, wait_s: float) -> None:
+@pytest.mark.parametrize(("jitter", "wait_s"), [(0.0, PACE.yield_min_s), (1.0, PACE.yield_max_s)])
+def test_yielding_waits_for_a_random_time(jitter: float, wait_s: float) -> None:
     c = standing()
-    c.rng.drawn = drawn
+    c.rng.jitter_value = jitter
     c.hear_all(Register(B4), Register(B4))
     assert c.is_in(Phase.YIELD)
     assert c.c.wake_at_s == pytest.approx(c.now_s + wait_s)
@@ -680,17 +680,17 @@ def test_a_new_attempt_has_a_new_id_and_a_higher_ballot() -> None:
 def test_an_operation_ends_after_two_questions_if_too_few_voters_are_alive() -> None:
     c = Candidate(local=FRESH, alive=[0])
     c.wake([0])
-    assert c.is_in(Phase.LOOK)
+    assert c.is_in(Phase.READ)
     c.wake([0])
     assert c.verdict is Verdict.NO_QUORUM
     assert c.outcome.silent == ("n0", "n1", "n2")
 
 
-def test_a_patient_operation_keeps_asking() -> None:
+def test_an_operation_with_retry_keeps_asking() -> None:
     c = Candidate(local=FRESH, alive=[0], retry=True)
     for _ in range(10):
         c.wake([0])
-    assert c.is_in(Phase.LOOK)
+    assert c.is_in(Phase.READ)
     c.hear_all(FRESH, FRESH)
     assert c.is_in(Phase.STAND)
 
@@ -755,7 +755,7 @@ def pending_in_term_three() -> Candidate:
 
 
 @pytest.mark.parametrize(("current", "verdict"), [(OTHERS, Verdict.LOST), (MY_OLD, Verdict.HELD)])
-def test_a_look_reports_no_outcome_for_a_term_below_the_pending_one(
+def test_a_read_reports_no_outcome_for_a_term_below_the_pending_one(
     current: Tenure, verdict: Verdict
 ) -> None:
     c = pending_in_term_three()
@@ -832,7 +832,7 @@ def test_the_requested_votes_never_lower_the_quorum() -> None:
     assert c.is_in(Phase.STAND)
 
 
-def test_a_look_reports_no_win_with_fewer_than_the_requested_votes() -> None:
+def test_a_read_reports_no_win_with_fewer_than_the_requested_votes() -> None:
     c = standing(at_least=3)
     c.hear_all(c.voted(), c.voted())
     c.wake()
@@ -858,13 +858,13 @@ def test_silent_voters_are_named_if_there_is_no_quorum(number: int) -> None:
 
 
 @pytest.mark.parametrize("slot", ["7", "6"])
-def test_a_used_slot_is_reported_after_an_accept_or_a_look(slot: str) -> None:
+def test_a_used_slot_is_reported_after_an_accept_or_a_read(slot: str) -> None:
     c = Candidate(slot=slot, local=accepted(B1, HAD_7))
-    assert c.is_in(Phase.LOOK), "the own ledger decides nothing"
+    assert c.is_in(Phase.READ), "the own ledger decides nothing"
     c.hear_all(*[known(B1, HAD_7)] * 2)
     assert (c.verdict, c.outcome.tenure) == (Verdict.TAKEN, HAD_7)
     assert c.outcome.no == ids(0, 1)
-    recovering = Candidate(slot=slot, pace=PACE._replace(looks=1), local=accepted(B1, HAD_7))
+    recovering = Candidate(slot=slot, pace=PACE._replace(reads=1), local=accepted(B1, HAD_7))
     recovering.hear_all(accepted(B1, HAD_7), FRESH)
     recovering.wake()
     recovering.hear_all(accepted(B1, HAD_7, recovering.c.ballot), Register(recovering.c.ballot))

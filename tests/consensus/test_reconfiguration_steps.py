@@ -11,7 +11,7 @@ from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.operation import Verdict as Ended
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
-from polity_cli.consensus.reconfiguration_steps import back_off, end
+from polity_cli.consensus.reconfiguration_steps import back_off, finish
 from polity_cli.wire import electorate_codec
 from tests.consensus.changes import GROWING, kinds
 from tests.simulator.calls import alter, ask, holds
@@ -50,13 +50,14 @@ def test_the_wait_for_a_rival_doubles_up_to_a_limit():
 @pytest.mark.parametrize("proposed", [False, True])
 def test_an_overtaken_change_may_take_effect_only_if_it_has_proposed_its_record(proposed):
     assert (
-        end(GROWING._replace(proposed=proposed), Verdict.OVERTAKEN).state.outcome.may_take_effect is proposed
+        finish(GROWING._replace(proposed=proposed), Verdict.OVERTAKEN).state.outcome.may_take_effect
+        is proposed
     )
 
 
 def test_voters_are_named_as_silent_only_if_they_had_time_and_their_silence_matters():
     def silent(verdict, **state):
-        return end(GROWING._replace(**state), verdict).state.outcome.silent
+        return finish(GROWING._replace(**state), verdict).state.outcome.silent
 
     assert silent(Verdict.NO_QUORUM, asks=2) == ("n0", "n1", "n2")
     assert silent(Verdict.NO_QUORUM, asks=1) == ()

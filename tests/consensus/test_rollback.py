@@ -122,7 +122,7 @@ def test_a_voter_that_was_never_rolled_back_is_never_refused(
         under_way += [reply(question, V1, serial)] * 2
         for at in [reply(n.to_bytes(8), V1, serial) for n in range(number)]:
             under_way.append(at)  # the answer to a delayed copy of an earlier question
-        order.shuffle(under_way)  # type: ignore[attr-defined]
+        order.shuffle(under_way)
         for _ in range(heard):
             assert detector.check("n1", under_way.pop())
     assert all(detector.check("n1", answer) for answer in under_way)
@@ -141,7 +141,7 @@ def test_a_rolled_back_voter_is_refused_as_soon_as_it_shows_a_lower_serial(
     assert not detector.check("n1", reply(SECOND, V1, seen + late))
 
 
-def test_voters_are_reminded_only_of_their_own_highest_serials() -> None:
+def test_each_voter_is_sent_only_its_own_highest_serial() -> None:
     detector = asked(FIRST, remembered={("n1", V1): 5, ("n2", V2): ROLLED_BACK})
     detector.check("n1", reply(FIRST, V1, 8))
     detector.check("n3", reply(FIRST, V1, 2**62))

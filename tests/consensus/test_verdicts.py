@@ -46,9 +46,9 @@ from tests.consensus.candidates import (
         (Register(B3, B1, EMPTIED, B2, THIRD), "something newer is confirmed"),
     ],
 )
-def test_an_election_looks_first_if_its_ledger_has_no_vacancy(local: Register | None, why: str) -> None:
+def test_an_election_reads_first_if_its_ledger_has_no_vacancy(local: Register | None, why: str) -> None:
     c = Candidate(local=local)
-    assert c.is_in(Phase.LOOK), why
+    assert c.is_in(Phase.READ), why
     assert isinstance(c.last, Read)
 
 
@@ -77,7 +77,7 @@ def test_an_outbid_transfer_recognises_its_own_tenure(settled: Tenure, verdict: 
 
 
 def test_an_operation_that_ends_while_it_completes_another_cannot_take_effect() -> None:
-    c = recalling(holder="n9", pace=PACE._replace(looks=1))
+    c = recalling(holder="n9", pace=PACE._replace(reads=1))
     c.hear_all(*UNSETTLED)
     c.hear_all(*[accepted(B1, OTHERS, c.ballot)] * 2)
     assert c.is_in(Phase.ACCEPT)
@@ -96,7 +96,7 @@ def test_a_void_stand_is_not_pending() -> None:
     assert c.verdict is Verdict.UNKNOWN
 
 
-def test_a_look_can_find_that_an_earlier_attempt_has_won() -> None:
+def test_a_read_can_find_that_an_earlier_attempt_has_won() -> None:
     c = yielded_after_a_stand()
     mine = VACANT.filled_by("n0", MINE)
     c.wake()
@@ -105,7 +105,7 @@ def test_a_look_can_find_that_an_earlier_attempt_has_won() -> None:
 
 
 @pytest.mark.parametrize(("current", "verdict"), [(OTHERS, Verdict.LOST), (MY_OLD, Verdict.HELD)])
-def test_a_look_can_find_that_the_proposed_term_belongs_to_another_claim(
+def test_a_read_can_find_that_the_proposed_term_belongs_to_another_claim(
     current: Tenure, verdict: Verdict
 ) -> None:
     c = yielded_after_a_stand()

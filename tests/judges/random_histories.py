@@ -47,7 +47,7 @@ def random_history(
         started = free_at[client] + 0.1 * rng.random()
         ended = started + 0.01 + rng.random()
         free_at[client] = ended
-        orders.append(_draw(rng, number, f"n{client}", started, ended, claims, guards))
+        orders.append(_random_order(rng, number, f"n{client}", started, ended, claims, guards))
     instants: list[tuple[float, int, Verdict | None]] = []
     for at, order in enumerate(orders):
         instant = order.started + (order.ended - order.started) * (0.01 + 0.98 * rng.random())
@@ -80,7 +80,7 @@ def random_history(
     return history
 
 
-def _draw(
+def _random_order(
     rng: Random, number: int, node: str, started: float, ended: float, claims: bool, guards: float
 ) -> Operation:
     purpose = rng.choice((Purpose.ELECT, Purpose.ELECT, Purpose.RECALL, Purpose.RECALL, Purpose.QUERY))

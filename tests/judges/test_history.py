@@ -282,7 +282,7 @@ def test_the_order_explains_everything():
     assert names["the unknown recall whose guard fits"] == ["E1", "R2.5", "E5", "R2", "Q9"]
 
 
-def test_with_claims_an_operation_is_told_from_another_of_its_node():
+def test_with_claims_an_operation_is_distinguished_from_another_of_its_node():
     first, second = ONE._replace(claim=b"1", reported_claim=b"1"), query(3, 4, 1, "a")
     assert order_of([first, second._replace(reported_claim=b"1")])
     with pytest.raises(Violation, match="two tenures of term 1"):

@@ -44,12 +44,12 @@ def _report(cases: Sequence[Case], *, processes: int) -> int:
     began = time.monotonic()
     states = transitions = broken = 0
     width = max(len(case.name) for case in cases)
-    print(f"{'case':{width}}     states transitions  L1 runs    looks  seconds   MB  promises")
+    print(f"{'case':{width}}     states transitions  L1 runs    reads  seconds   MB  promises")
     for case, order, result in explore_all(cases, processes=processes):
         states, transitions = states + result.states, transitions + result.transitions
         print(
             f"{case.name:{width}} {result.states:10,} {result.transitions:11,} "
-            f"{result.lone_runs:8,} {result.looks:8,} "
+            f"{result.lone_runs:8,} {result.reads:8,} "
             f"{result.seconds:8.1f} {result.megabytes:4}  {'BROKEN' if result.violation else 'kept'} "
             f"(ballots {case.name_order(order)}{case.bound})",
             flush=True,

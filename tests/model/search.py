@@ -51,8 +51,8 @@ class Result(NamedTuple):
     transitions: int
     lone_runs: int
     """Operations run alone with a quorum, to check L1."""
-    looks: int
-    """Sets of answers that a look may hear, each checked."""
+    reads: int
+    """Sets of answers that a read may hear, each checked."""
     seconds: float
     """Of one core."""
     megabytes: int
@@ -76,7 +76,7 @@ def explore(space: StateSpace, *, traced: bool = False, limit: int | None = None
         len(search.seen),
         search.transitions,
         search.lone_runs,
-        search.looks,
+        search.reads,
         time.process_time() - began,
         resource.getrusage(resource.RUSAGE_SELF).ru_maxrss // 1024,
         violation,
@@ -89,7 +89,7 @@ class Search:
 
     def __init__(self, space: StateSpace, *, traced: bool) -> None:
         self.space = space
-        self.transitions = self.lone_runs = self.looks = 0
+        self.transitions = self.lone_runs = self.reads = 0
         self.seen: set[bytes] = set()
         self._before: dict[State, tuple[State, Any] | None] | None = {} if traced else None
         self._at: State = ()

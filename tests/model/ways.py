@@ -11,17 +11,13 @@ may be lost, so this includes voters that only one way reaches, for a while or f
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from polity_cli.consensus import messages as m
+from polity_cli.consensus.operation import Pace
 from polity_cli.voter import handler
+from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import codec
 from polity_cli.wire.frames import REPLY_BYTES
 from tests.simulator.faults import Route
-
-if TYPE_CHECKING:
-    from polity_cli.consensus import messages as m
-    from polity_cli.consensus.operation import Pace
-    from polity_cli.voter.ledger import Ledger
 
 Ways = tuple[Route, ...]
 

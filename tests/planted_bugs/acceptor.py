@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 
 from polity_cli.consensus import acceptor, proposer, tally
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.machine import Step
+from polity_cli.consensus.machine import Randomness, Step
 from polity_cli.consensus.messages import Register, Stand, State
 from polity_cli.consensus.operation import Proposer
 from polity_cli.consensus.tally import Chosen
@@ -28,9 +26,6 @@ from tests.planted_bugs.checks import Directed, ModelCheck, RandomSchedules
 from tests.planted_bugs.registry import bug, harmless
 from tests.simulation import scenarios
 from tests.simulator.memory_ledger import MemoryTransaction
-
-if TYPE_CHECKING:
-    from polity_cli.consensus.machine import Randomness
 
 Patch = pytest.MonkeyPatch
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from weakref import WeakKeyDictionary
 
 import pytest
@@ -15,7 +15,7 @@ from polity_cli.consensus import acceptor, ballot, proposer
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import CLASSIC, ZERO, Ballot
 from polity_cli.consensus.describe import describe
-from polity_cli.consensus.machine import Step
+from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.operation import Order, Phase, Proposer, Purpose, Verdict
 from polity_cli.consensus.tenure import VACANT, Tenure
@@ -35,9 +35,6 @@ from tests.simulation.monitors import ElectorateMonitor, RoleMonitor
 from tests.simulator.electorates import POLITY, ROLE, THREE, enter, founding_record, voter_id
 from tests.simulator.memory_ledger import MemoryLedger, MemoryTransaction
 from tests.simulator.network import Seeded, SimNet
-
-if TYPE_CHECKING:
-    from polity_cli.consensus.machine import Codec, Randomness
 
 Patch = pytest.MonkeyPatch
 

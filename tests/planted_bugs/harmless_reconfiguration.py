@@ -2,23 +2,18 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import next_record, operation, proposer, reconfiguration
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.machine import Step
+from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.operation import Proposer
 from polity_cli.consensus.reconfiguration_state import Reconfiguration
 from tests.model.reconfiguration.cases import STANDS
 from tests.planted_bugs.checks import ModelCheck, RandomSchedules
 from tests.planted_bugs.reconfiguration import a_second_coordinator_trusts_the_first
 from tests.planted_bugs.registry import harmless
-
-if TYPE_CHECKING:
-    from polity_cli.consensus.machine import Codec, Randomness
 
 Patch = pytest.MonkeyPatch
 
@@ -51,9 +46,9 @@ def a_last_record_that_somebody_accepted_is_not_prepared_for_again(patch: Patch)
 @harmless(*_CHECKS)
 def the_last_record_is_chosen_by_the_new_voters_alone(patch: Patch) -> None:
     """Only one record can follow a joint one."""
-    shipped = next_record.take_state
+    shipped = next_record.on_state
 
-    def take_state(
+    def on_state(
         c: Reconfiguration, state: m.State, now_s: float, rng: Randomness, codec: Codec
     ) -> Step[Reconfiguration]:
         if not c.electorate.is_joint:
@@ -62,7 +57,7 @@ def the_last_record_is_chosen_by_the_new_voters_alone(patch: Patch) -> None:
         step = shipped(c._replace(electorate=alone), state, now_s, rng, codec)
         return step._replace(state=step.state._replace(electorate=c.electorate))
 
-    patch.setattr(next_record, "take_state", take_state)
+    patch.setattr(next_record, "on_state", on_state)
     recover = next_record._recover
 
     def whole(c: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Step[Reconfiguration]:

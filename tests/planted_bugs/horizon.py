@@ -70,9 +70,9 @@ def only_old_voters_promise_the_horizon_before_they_list(patch):
 
 @bug(Directed(reconfiguration_scenarios.a_voter_lists_after_it_deleted_a_role_below_a_horizon_of_its_own))
 def a_coordinator_learns_only_the_horizons_of_those_that_promise(patch):
-    shipped = next_record.take_state
+    shipped = next_record.on_state
     patch.setattr(
-        next_record, "take_state", lambda change, *rest: shipped(change._replace(unheard=frozenset()), *rest)
+        next_record, "on_state", lambda change, *rest: shipped(change._replace(unheard=frozenset()), *rest)
     )
 
 

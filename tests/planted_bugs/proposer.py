@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
 from polity_cli.consensus import operation, proposer, tally, verdicts
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.machine import Step
+from polity_cli.consensus.machine import Randomness, Step
 from polity_cli.consensus.operation import Phase, Proposer, Purpose, Verdict
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import VACANT, Tenure
@@ -25,13 +25,10 @@ from tests.model.operations.small_cases import (
     TWO_ELECTIONS,
     UNDONE,
 )
-from tests.model.operations.transitions import NOT_LOOKS
+from tests.model.operations.transitions import NOT_READS
 from tests.planted_bugs.checks import Directed, ModelCheck, RandomSchedules
 from tests.planted_bugs.registry import bug
 from tests.simulation import scenarios
-
-if TYPE_CHECKING:
-    from polity_cli.consensus.machine import Randomness
 
 Patch = pytest.MonkeyPatch
 
@@ -81,7 +78,7 @@ def a_no_that_names_the_candidate_is_a_loss(patch: Patch) -> None:
 @bug(
     ModelCheck(TWO_ELECTIONS, "S3"),
     RandomSchedules("3"),
-    Directed(scenarios.h8_nothing_is_told_before_a_quorum_accepted_it),
+    Directed(scenarios.h8_nothing_is_reported_before_a_quorum_accepted_it),
 )
 def a_result_is_reported_before_the_accept_quorum(patch: Patch) -> None:
     shipped = proposer._accept
@@ -116,13 +113,13 @@ def a_result_is_reported_from_the_local_ledger(patch: Patch) -> None:
 
 
 @bug(
-    ModelCheck(PENDING_VACANCY, "S3", assume=NOT_LOOKS),
-    Directed(scenarios.a_look_tells_nothing_while_a_higher_term_is_pending),
+    ModelCheck(PENDING_VACANCY, "S3", assume=NOT_READS),
+    Directed(scenarios.a_read_reports_nothing_while_a_higher_term_is_pending),
 )
-def a_look_ignores_that_a_proposal_is_pending(patch: Patch) -> None:
-    shipped = proposer._after_look
+def a_read_ignores_that_a_proposal_is_pending(patch: Patch) -> None:
+    shipped = proposer._after_read
 
-    def after_look(c: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
+    def after_read(c: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
         states = dict(c.states)
         chosen = tally.settled(states, c.electorate)
         if chosen is not None and c.electorate.is_quorum(frozenset(states)):
@@ -131,15 +128,15 @@ def a_look_ignores_that_a_proposal_is_pending(patch: Patch) -> None:
                 return proposer._done(c, verdict, chosen.tenure)
         return shipped(c, now_s, rng)
 
-    patch.setattr(proposer, "_after_look", after_look)
+    patch.setattr(proposer, "_after_read", after_read)
 
 
-@bug(ModelCheck(ELECTION_AND_RECALL, "S3", assume=NOT_LOOKS))
+@bug(ModelCheck(ELECTION_AND_RECALL, "S3", assume=NOT_READS))
 def an_accepted_tenure_is_announced_as_chosen(patch: Patch) -> None:
-    """A look that ends an operation announces the tenure at the highest ballot that it saw, chosen or not."""
-    shipped = proposer._after_look
+    """A read that ends an operation announces the tenure at the highest ballot that it saw, chosen or not."""
+    shipped = proposer._after_read
 
-    def after_look(c: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
+    def after_read(c: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
         step = shipped(c, now_s, rng)
         outcome = step.state.outcome
         if outcome is None:
@@ -148,10 +145,10 @@ def an_accepted_tenure_is_announced_as_chosen(patch: Patch) -> None:
         news = Chosen(highest.accepted, highest.tenure)
         return Step(step.state._replace(outcome=outcome._replace(chosen=news)))
 
-    patch.setattr(proposer, "_after_look", after_look)
+    patch.setattr(proposer, "_after_read", after_read)
 
 
-@bug(ModelCheck(TWO_ELECTIONS, "L1", assume=NOT_LOOKS))
+@bug(ModelCheck(TWO_ELECTIONS, "L1", assume=NOT_READS))
 def a_candidate_never_prepares(patch: Patch) -> None:
     """After a stand without a result it stands again, which some answers make fail for ever."""
     shipped = proposer.wake
@@ -231,15 +228,15 @@ def the_lowest_pending_term_is_ones_own_whatever_its_claim_is(patch: Patch) -> N
     patch.setattr(verdicts, "verdict", judge)
 
 
-@bug(ModelCheck(OUTLIVED, "S3", assume=NOT_LOOKS), Directed(scenarios.h3_a_no_from_above_proves_nothing))
-def a_pending_proposal_is_forgotten_in_a_look(patch: Patch) -> None:
-    shipped = proposer._after_look
+@bug(ModelCheck(OUTLIVED, "S3", assume=NOT_READS), Directed(scenarios.h3_a_no_from_above_proves_nothing))
+def a_pending_proposal_is_forgotten_in_a_read(patch: Patch) -> None:
+    shipped = proposer._after_read
 
-    def after_look(c: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
+    def after_read(c: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
         step = shipped(c._replace(pending=None), now_s, rng)
         return Step(step.state._replace(pending=c.pending), step.send)
 
-    patch.setattr(proposer, "_after_look", after_look)
+    patch.setattr(proposer, "_after_read", after_read)
 
 
 @bug(ModelCheck(UNDONE, "S3"), RandomSchedules("5"), Directed(scenarios.h6_an_election_takes_effect_once))

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 import pytest
 
 from polity_cli.consensus import electorate, listing, proposer, tally
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Electorate, Roll
-from polity_cli.consensus.machine import Step
+from polity_cli.consensus.machine import Randomness, Step
 from polity_cli.consensus.messages import State
 from polity_cli.consensus.operation import Proposer
 from polity_cli.consensus.tally import Chosen
@@ -25,14 +24,11 @@ from tests.model.operations.small_cases import (
     TWO_ELECTIONS,
     TWO_ELECTIONS_OF_FOUR,
 )
-from tests.model.operations.transitions import NOT_ANSWERS, NOT_LOOKS
+from tests.model.operations.transitions import NOT_ANSWERS, NOT_READS
 from tests.model.reconfiguration.cases import ANNOUNCED
 from tests.planted_bugs.checks import Directed, ModelCheck, RandomSchedules
 from tests.planted_bugs.registry import bug, harmless
 from tests.simulation import scenarios
-
-if TYPE_CHECKING:
-    from polity_cli.consensus.machine import Randomness
 
 Patch = pytest.MonkeyPatch
 
@@ -44,7 +40,7 @@ def fast_quorum_is_the_classic_one(patch: Patch) -> None:
 
 @bug(ModelCheck(TWO_ELECTIONS, "S3", assume=NOT_ANSWERS), RandomSchedules("3"))
 def a_voter_counts_twice(patch: Patch) -> None:
-    shipped = proposer.hear_state
+    shipped = proposer.on_state
 
     def on_reply(c: Proposer, state: State, now_s: float, rng: Randomness) -> Step[Proposer]:
         heard = dict(c.states)
@@ -53,17 +49,17 @@ def a_voter_counts_twice(patch: Patch) -> None:
             state = state._replace(voter=silent[0])
         return shipped(c, state, now_s, rng)
 
-    patch.setattr(proposer, "hear_state", on_reply)
+    patch.setattr(proposer, "on_state", on_reply)
 
 
 @bug(Directed(scenarios.replies_to_others_do_not_count))
 def replies_of_other_attempts_count(patch: Patch) -> None:
-    shipped = proposer.hear_state
+    shipped = proposer.on_state
 
     def on_reply(c: Proposer, state: State, now_s: float, rng: Randomness) -> Step[Proposer]:
         return shipped(c, state._replace(attempt=c.attempt), now_s, rng)
 
-    patch.setattr(proposer, "hear_state", on_reply)
+    patch.setattr(proposer, "on_state", on_reply)
 
 
 @bug(
@@ -146,9 +142,9 @@ def _settled_with(
         if electorate.is_quorum(behind) or (any_confirmed and not newest.confirmed.is_vacant):
             chosen.append(Chosen(newest.confirmed_ballot, newest.confirmed))
         for found in {Chosen(s.accepted, s.tenure) for s in states.values()}:
-            same = tally.select(states, lambda s, found=found: (s.accepted, s.tenure) == found)  # type: ignore[misc]
+            same = tally.select(states, lambda s, found=found: (s.accepted, s.tenure) == found)
             if same_tenure:
-                same = tally.select(states, lambda s, found=found: s.tenure == found.tenure)  # type: ignore[misc]
+                same = tally.select(states, lambda s, found=found: s.tenure == found.tenure)
             fast = found.ballot.is_fast and not fast_is_classic
             is_enough = electorate.is_fast_quorum if fast else electorate.is_quorum
             if highest or is_enough(same):
@@ -158,17 +154,17 @@ def _settled_with(
     patch.setattr(tally, "settled", settled)
 
 
-@bug(ModelCheck(TWO_ELECTIONS, "S3", assume=NOT_LOOKS), RandomSchedules("5"))
+@bug(ModelCheck(TWO_ELECTIONS, "S3", assume=NOT_READS), RandomSchedules("5"))
 def settled_by_a_classic_quorum_of_fast_votes(patch: Patch) -> None:
     _settled_with(patch, fast_is_classic=True)
 
 
-@bug(ModelCheck(TWO_ELECTIONS, "S3", assume=NOT_LOOKS), RandomSchedules("5"))
+@bug(ModelCheck(TWO_ELECTIONS, "S3", assume=NOT_READS), RandomSchedules("5"))
 def settled_by_the_highest_accepted(patch: Patch) -> None:
     _settled_with(patch, highest=True)
 
 
-@bug(ModelCheck(QUERY_AFTER_MISSED_RECALL, "S3", assume=NOT_LOOKS), RandomSchedules("3"))
+@bug(ModelCheck(QUERY_AFTER_MISSED_RECALL, "S3", assume=NOT_READS), RandomSchedules("3"))
 def settled_by_any_confirmation(patch: Patch) -> None:
     _settled_with(patch, any_confirmed=True)
 
@@ -182,7 +178,7 @@ def listed_by_any_confirmation(patch: Patch) -> None:
     patch.setattr(listing, "_still_confirmed", confirmed)
 
 
-@bug(ModelCheck(TWO_ELECTIONS, "S3", assume=NOT_LOOKS), RandomSchedules("5"))
+@bug(ModelCheck(TWO_ELECTIONS, "S3", assume=NOT_READS), RandomSchedules("5"))
 def settled_by_one_tenure_at_several_ballots(patch: Patch) -> None:
     _settled_with(patch, same_tenure=True)
 
@@ -205,13 +201,13 @@ def a_stand_is_always_void(patch: Patch) -> None:
 @bug(ModelCheck(TWO_ELECTIONS, "S3"))
 def two_answers_of_a_voter_count_as_two_voters(patch: Patch) -> None:
     """A voter answers twice if both ways reach it, or a copy does; in between it may have promised more."""
-    shipped = proposer.hear_state
+    shipped = proposer.on_state
 
-    def hear_state(c: Proposer, state: State, now_s: float, rng: Randomness) -> Step[Proposer]:
+    def on_state(c: Proposer, state: State, now_s: float, rng: Randomness) -> Step[Proposer]:
         heard = dict(c.states)
         silent = [e.voter for e in c.voters if e.voter not in heard]
         if silent and heard.get(state.voter, state) != state:
             state = state._replace(voter=silent[0])
         return shipped(c, state, now_s, rng)
 
-    patch.setattr(proposer, "hear_state", hear_state)
+    patch.setattr(proposer, "on_state", on_state)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
@@ -20,12 +20,13 @@ from polity_cli.consensus import (
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.electorate import Electorate, Roll
-from polity_cli.consensus.machine import Step
+from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.reconfiguration_state import Reconfiguration
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.recovery import recover
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
 from polity_cli.voter import handler
+from polity_cli.voter.ledger import Ledger
 from tests.model.reconfiguration.cases import (
     BEGUN,
     JOINT,
@@ -41,10 +42,6 @@ from tests.planted_bugs.registry import bug
 from tests.simulation import reconfiguration_scenarios
 from tests.simulator import memory_ledger
 from tests.simulator.memory_ledger import MemoryLedger, MemoryTransaction
-
-if TYPE_CHECKING:
-    from polity_cli.consensus.machine import Codec, Randomness
-    from polity_cli.voter.ledger import Ledger
 
 Patch = pytest.MonkeyPatch
 
@@ -136,7 +133,7 @@ def roles_are_listed_before_the_joint_epoch_is_entered(patch: Patch) -> None:
 
 
 class _Ids:
-    """Draws for a step that has none."""
+    """Randomness for a step that has none."""
 
     def __init__(self, last: bytes) -> None:
         self._last = last
@@ -320,10 +317,10 @@ def what_a_quorum_of_the_old_voters_accepted_is_not_carried_over(patch):
 @bug(ModelCheck(STANDS["1-3"], "S1"), RandomSchedules("1-3", 200))
 def the_new_voters_list_the_roles(patch: Patch) -> None:
     """They need not know all roles."""
-    shipped_list, shipped_carry = reconfiguration._take_list, reconfiguration._carry_next
+    shipped_list, shipped_carry = reconfiguration._on_list, reconfiguration._carry_next
     right: dict[int, Electorate] = {}
 
-    def take_list(
+    def on_list(
         c: Reconfiguration, answer: m.BallotList, now_s: float, rng: Randomness, codec: Codec
     ) -> Step[Reconfiguration]:
         right[c.electorate.epoch] = c.electorate
@@ -334,7 +331,7 @@ def the_new_voters_list_the_roles(patch: Patch) -> None:
     def carry_next(c: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Step[Reconfiguration]:
         return shipped_carry(c._replace(electorate=right[c.electorate.epoch]), now_s, rng, codec)
 
-    patch.setattr(reconfiguration, "_take_list", take_list)
+    patch.setattr(reconfiguration, "_on_list", on_list)
     patch.setattr(reconfiguration, "_carry_next", carry_next)
 
 

@@ -99,12 +99,12 @@ def a_list_of_roles_stops_at_the_first_complete_answer(patch):
 @bug(ModelCheck(CROWD.by(BOTH), "S"))
 def a_second_answer_only_says_whether_a_list_goes_on(patch):
     """The first one came by Serf, and has fewer roles."""
-    shipped = reconfiguration._take_list
+    shipped = reconfiguration._on_list
 
-    def take_list(change, answer, *rest):
+    def on_list(change, answer, *rest):
         return shipped(change, dict(change.lists).get(answer.voter, answer)._replace(more=answer.more), *rest)
 
-    patch.setattr(reconfiguration, "_take_list", take_list)
+    patch.setattr(reconfiguration, "_on_list", on_list)
 
 
 @bug(ModelCheck(CROWD.by(BOTH), "S"))

@@ -229,7 +229,7 @@ def _has_yielded(
 def _in_words(query: bytes, answer: bytes) -> str:
     message, reply = codec.decode_message(query), codec.decode_reply(answer)
     about_role = isinstance(message, m.Read | m.Prepare | m.Accept | m.Stand) and isinstance(reply, m.State)
-    word = tally.vote_of(message, reply) if about_role else ""  # type: ignore[arg-type]
+    word = tally.vote_of(message, reply) if about_role else ""
     return f"{word + ': ' if word else ''}{describe_message(reply)}"
 
 

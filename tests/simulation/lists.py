@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from polity_cli.client import queries
 from polity_cli.client.broadcast import Broadcaster
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.machine import Randomness
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.errors import NoQuorum
 from polity_cli.system.clock import Deadline
 from tests.judges.operation import Violation
-
-if TYPE_CHECKING:
-    from polity_cli.consensus.electorate import Electorate
-    from polity_cli.consensus.machine import Randomness
-    from tests.simulation.checker import Checker
+from tests.simulation.checker import Checker
 
 PATIENCE_S = 1.5
 

@@ -257,7 +257,7 @@ def draw_operations(rng: Random, n: int, size: int, roles: tuple[str, ...]) -> t
     query = some((0.0, 0.1, 0.3))
     stale = some((0.0, 0.0, 0.5))
     death = some((0.0, 0.0, 0.15, 0.4))
-    looks = some((1, 1, 3))
+    reads = some((1, 1, 3))
     fast = some((1.0, 1.0, 1.0, 3.0))
     patience_s = some((1.0, 2.0, 5.0))
     begins = sorted(span_s * rng.random() for _ in range(size))
@@ -284,7 +284,7 @@ def draw_operations(rng: Random, n: int, size: int, roles: tuple[str, ...]) -> t
                 hint=rng.randrange(n) if chance() < stale else None,
                 alive=tuple(rng.sample(range(n), rng.randrange(n + 1))) if chance() < 0.05 else None,
                 at_least=rng.randrange(n + 1) if chance() < 0.1 else 0,
-                pace=Pace(looks=looks, asks=rng.randrange(1, 4)),
+                pace=Pace(reads=reads, asks=rng.randrange(1, 4)),
                 rate=1.0 if chance() < 0.5 else fast,
                 limit_s=patience_s * (0.2 + chance()),
                 dies_after=1 + int(rng.expovariate(0.15)) if chance() < death else None,

@@ -7,6 +7,7 @@ election must succeed for each role, even if they begin with the first electorat
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 from polity_cli.consensus import reconfiguration_state
@@ -15,16 +16,15 @@ from tests.judges.operation import Violation
 from tests.simulation.plan import PlannedChange, PlannedOperation, QuietPhase
 from tests.simulator.electorates import ROLE, enter, founding_record
 
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
+if TYPE_CHECKING:  # that module imports this one
     from tests.simulation.random_schedule import RandomSchedule
+
 
 FIRST_NUMBER = 20
 """Numbers of operations in the quiet phase are from here on, whatever was before."""
 
 ROUND_TRIPS = 8
-"""More than a lone operation needs with a quorum alive: three looks, a stand, two ballots."""
+"""More than a lone operation needs with a quorum alive: three reads, a stand, two ballots."""
 
 ROUND_TRIPS_AFTER_CHANGES = 20
 """An operation may have to learn newer electorates first."""
@@ -144,7 +144,7 @@ def _finish_changes(schedule: RandomSchedule, home: int) -> None:
         target = None if known.is_joint else goal
         planned = PlannedChange(60 + turn, 0.0, home, target, False, 1.0, CHANGE_PATIENCE_S, None)
         op = schedule.begin_change(planned, known)
-        net.run(net.now_s + CHANGE_PATIENCE_S, done=lambda op=op: not op.is_active)  # type: ignore[misc]
+        net.run(net.now_s + CHANGE_PATIENCE_S, done=lambda op=op: not op.is_active)
         outcome = op.outcome
         if outcome is None or outcome.verdict in _UNFINISHED:
             raise Violation(f"L1: a change is stuck, alone with all voters: {outcome}, {op.state.phase}")

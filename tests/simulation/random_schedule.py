@@ -7,11 +7,14 @@ One seed makes one schedule, the same every time. After the faults of a schedule
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING, Protocol
+from collections.abc import Callable, Sequence
+from typing import Protocol
 
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure, forgetting_claim
 from polity_cli.voter import handler
+from polity_cli.voter.ledger import Ledger
 from tests.judges.operation import Violation
 from tests.simulation import lists, quiet_phase
 from tests.simulation.checker import Checker
@@ -38,21 +41,14 @@ from tests.simulator.electorates import (
 )
 from tests.simulator.faults import hits
 from tests.simulator.memory_ledger import MemoryLedger
-from tests.simulator.network import Seeded, SimNet
+from tests.simulator.network import Answer, Seeded, SimNet
 from tests.simulator.operations import SimChange, SimOperation, SimProcess
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from polity_cli.consensus.electorate import Electorate
-    from polity_cli.voter.ledger import Ledger
-    from tests.simulator.network import Answer
 
 FAULTS_S = 8.0
 FAULTS_WITH_CHANGES_S = 14.0
 """How long the faults last: some seconds more than operations begin."""
 
-FAILOVER_LOOKS_S = 0.1
+FAILOVER_POLL_S = 0.1
 FAILOVER_PATIENCE_S = 2.0
 
 
@@ -150,14 +146,14 @@ class RandomSchedule:
         if planned.failover:
             tenure = self.net.ledger(f"n{planned.home}").view(planned.role)[1].confirmed
             if tenure.is_vacant and self.net.now_s < planned.at_s + FAILOVER_PATIENCE_S:
-                later_s = self.net.now_s + FAILOVER_LOOKS_S
+                later_s = self.net.now_s + FAILOVER_POLL_S
                 self.net.call_at(later_s, self.begin, planned, node=f"n{planned.home}")
                 return
             planned = planned.recalling(tenure)
         hint = planned.home if planned.hint is None else planned.hint
         local = self.net.ledger(f"n{hint}").view(planned.role)[1] if hint < self.node_count else None
         alive = None if planned.alive is None else frozenset(voter_id(i) for i in planned.alive)
-        rng = self._draws(planned.number, planned.home)
+        rng = self._randomness(planned.number, planned.home)
         node = f"n{planned.home}"
         claim = rng.id()
         if planned.purpose is Purpose.FORGET:
@@ -197,7 +193,7 @@ class RandomSchedule:
         """Begin the second part of a failover, or of an election that has spared its slot."""
         op, planned = first
         if op.is_active:
-            later_s = self.net.now_s + FAILOVER_LOOKS_S
+            later_s = self.net.now_s + FAILOVER_POLL_S
             self.net.call_at(later_s, self._go_on, first, node=op.home)
         elif op.outcome is not None and op.outcome.verdict is Verdict.RECALLED:
             self.begin(planned.electing())
@@ -215,7 +211,7 @@ class RandomSchedule:
             None if planned.target is None else self.electorates[planned.target].roll,
             name=planned.name,
             home=f"n{planned.home}",
-            rng=self._draws(planned.number, planned.home),
+            rng=self._randomness(planned.number, planned.home),
             rate=planned.rate,
             limit_s=planned.limit_s,
             dies_after=planned.dies_after,
@@ -225,7 +221,7 @@ class RandomSchedule:
         op.begin(retry=True)
         return op
 
-    def _draws(self, number: int, home: int) -> Seeded:
+    def _randomness(self, number: int, home: int) -> Seeded:
         return Seeded(self.plan.seed * 64 + number, self._clock_of(home))
 
     def _clock_of(self, home: int) -> Callable[[], float]:

@@ -31,10 +31,10 @@ _STOPS = ((), *[(Phase.YIELD,)] * 3, *[(Phase.YIELD, Phase.ACCEPT)] * 3, (Phase.
 """The phases in which operations stop. Most have only one ballot, since a second one would be a high one."""
 
 
-def run_script(seed: int, *, tells: bool = False) -> RandomScript:
-    """Raises Violation. If it `tells`, the transcript has the conversation."""
+def run_script(seed: int, *, verbose: bool = False) -> RandomScript:
+    """Raises Violation. With `verbose`, the transcript has the conversation."""
     script = RandomScript(seed)
-    if not tells:
+    if not verbose:
         script.checker.transcript = None
     try:
         script.play()
@@ -209,4 +209,4 @@ class RandomScript(Script):
 
 
 if __name__ == "__main__":
-    print(*run_script(int(sys.argv[1]), tells=True).transcript, sep="\n")
+    print(*run_script(int(sys.argv[1]), verbose=True).transcript, sep="\n")

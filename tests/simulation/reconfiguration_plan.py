@@ -48,10 +48,10 @@ def draw_reconfiguration_plan(seed: int, shape: str, callers: Callable[[], Seque
         it._replace(at_s=2 * it.at_s, stale=rng.random() < 0.4)
         for it in draw_operations(rng, n, rng.choice((3, 4, 5, 6)) + len(roles) - 1, roles)
     )
-    changes = _draw_changes(rng, n, len(electorates))
+    changes = _random_changes(rng, n, len(electorates))
     voters = {voter for each in electorates for voter in each.numbers}
     replaced = frozenset(node_of(voter) for voter in voters if voter >= REPLACED)
-    events = draw_events(rng, n, 0) + _draw_losses(rng, replaced)
+    events = draw_events(rng, n, 0) + _random_losses(rng, replaced)
     faults = draw_faults(rng, n, callers)
     if rng.random() < 0.5:
         faults = tuple(fault for fault in faults if not _loses_queries_or_answers(fault))
@@ -62,23 +62,23 @@ def draw_reconfiguration_plan(seed: int, shape: str, callers: Callable[[], Seque
     goal = rng.randrange(len(electorates))
     clocks = draw_clocks(rng, n)
     if rng.random() < 0.4:
-        operations = _draw_forgetting(rng, n, roles)
+        operations = _random_forgetting(rng, n, roles)
         changes = tuple(it._replace(at_s=1.0 + 2 * it.at_s) for it in changes)
         if rng.random() < 0.8:  # roles are left behind only if their ballots are below those of the change
             clocks = tuple(PlannedClock(0.0, node, 1.0) for node in range(n + 1))
-    lists = _draw_lists(rng, n)
+    lists = _random_lists(rng, n)
     if lists and rng.random() < 0.5:  # Serf then needs several pages for a list
         roles = tuple(role.ljust(MAX_ROLE_BYTES, ".") for role in roles)
         operations = tuple(it._replace(role=it.role.ljust(MAX_ROLE_BYTES, ".")) for it in operations)
     return Plan(seed, shape, roles, None, operations, events, faults, quiet, changes, goal, clocks, lists)
 
 
-def _draw_lists(rng: Random, n: int) -> tuple[PlannedList, ...]:
+def _random_lists(rng: Random, n: int) -> tuple[PlannedList, ...]:
     times_s = sorted(2 * SPAN_S * rng.random() for _ in range(rng.choice((0, 0, 3))))
     return tuple(PlannedList(FIRST_LIST + i, at_s, rng.randrange(n + 1)) for i, at_s in enumerate(times_s))
 
 
-def _draw_forgetting(rng: Random, n: int, roles: tuple[str, ...]) -> tuple[PlannedOperation, ...]:
+def _random_forgetting(rng: Random, n: int, roles: tuple[str, ...]) -> tuple[PlannedOperation, ...]:
     """Each role is filled, emptied and forgotten in turn, so that its name comes back after a change."""
     turns = (Purpose.ELECT, Purpose.RECALL, Purpose.FORGET) * 2
     pause_s, change_s = rng.choice((0.3, 0.6)), rng.choice((0.0, 2.0, 4.0))
@@ -92,7 +92,7 @@ def _draw_forgetting(rng: Random, n: int, roles: tuple[str, ...]) -> tuple[Plann
     return tuple(operations)
 
 
-def _draw_losses(rng: Random, nodes: Collection[int]) -> tuple[PlannedEvent, ...]:
+def _random_losses(rng: Random, nodes: Collection[int]) -> tuple[PlannedEvent, ...]:
     """Most of these nodes lose their ledger."""
     events: list[PlannedEvent] = []
     for node in nodes:
@@ -107,7 +107,7 @@ def _loses_queries_or_answers(fault: Fault) -> bool:
     return isinstance(fault, Only) and fault.what is not Way.NEWS
 
 
-def _draw_changes(rng: Random, n: int, electorates: int) -> tuple[PlannedChange, ...]:
+def _random_changes(rng: Random, n: int, electorates: int) -> tuple[PlannedChange, ...]:
     deaths = rng.choice((0.0, 0.3, 0.7))
     return tuple(
         PlannedChange(

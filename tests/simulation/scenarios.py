@@ -100,7 +100,7 @@ def candidate_dies_and_is_completed_by_another(script: Script) -> None:
 
 
 @scenario("5")
-def a_look_does_not_settle_a_candidacy_in_doubt(script: Script) -> None:
+def a_read_does_not_settle_a_candidacy_in_doubt(script: Script) -> None:
     """Voters that missed the election answer truly that the role is vacant; others know of it."""
     e = script.elect(0)
     script.reach(e, 0, 1, back=False)
@@ -263,7 +263,7 @@ def h6_a_recall_knows_its_own_vacancy(script: Script) -> None:
 
 @scenario("3")
 def h7_a_mixture_of_answers_is_no_dead_end(script: Script) -> None:
-    """One voter promises, one answers NO, one is down: no quorum of either, so the candidate looks again."""
+    """One voter promises, one answers NO, one is down: no quorum of either, so the candidate reads again."""
     holder = script.finish(script.elect(2), 1, 2)
     script.announce(holder, 2)
     r = script.recall(3)
@@ -276,7 +276,7 @@ def h7_a_mixture_of_answers_is_no_dead_end(script: Script) -> None:
 
 
 @scenario("3")
-def h8_nothing_is_told_before_a_quorum_accepted_it(script: Script) -> None:
+def h8_nothing_is_reported_before_a_quorum_accepted_it(script: Script) -> None:
     """n2 sees that n0 may have won; before a quorum accepts that, a recall sees that n0 has not."""
     dead = script.elect(0)
     script.reach(dead, 0, 1, back=False)
@@ -291,7 +291,7 @@ def h8_nothing_is_told_before_a_quorum_accepted_it(script: Script) -> None:
 
 
 @scenario("3")
-def a_look_tells_nothing_while_a_higher_term_is_pending(script: Script) -> None:
+def a_read_reports_nothing_while_a_higher_term_is_pending(script: Script) -> None:
     """Term 1 is settled, but this election may still win term 3, so it must not report that it lost."""
     script.finish(script.elect(1), 1, 2)
     r = script.recall(1)
@@ -303,7 +303,7 @@ def a_look_tells_nothing_while_a_higher_term_is_pending(script: Script) -> None:
     script.reach(e, 0)
     script.wake_until_it_yields(e)
     script.wake(e)
-    assert e.state.phase is Phase.LOOK
+    assert e.state.phase is Phase.READ
     script.reach(e, 1, 2)
     script.reach(e, 1, 2, nth=stand, back=False)
     script.finish(e, 1, 2)

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from random import Random
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.electorate import Electorate
@@ -39,11 +39,8 @@ from tests.simulator.electorates import (
     voter_id,
 )
 from tests.simulator.faults import Parcel, Way
-from tests.simulator.network import SimNet
+from tests.simulator.network import Answer, SimNet
 from tests.simulator.operations import SimChange, SimOperation, SimProcess
-
-if TYPE_CHECKING:
-    from tests.simulator.network import Answer
 
 
 class Scenario(NamedTuple):
@@ -70,7 +67,7 @@ TURNS = 12
 """How often `finish` and `talk` wake an operation that waits in vain."""
 
 
-class _Draws:
+class _Randomness:
     """Ids rise as they are drawn: of two ballots of one round, the later one is higher."""
 
     def __init__(self) -> None:
@@ -112,7 +109,7 @@ class Script:
         self.transcript: list[str] = []
         self.checker.transcript = self.transcript
         self._node_count = node_count(shape)
-        self._draws = _Draws()
+        self._rng = _Randomness()
         self._under_way: list[Parcel] = []
 
     # Operations.
@@ -148,8 +145,8 @@ class Script:
         if local is None and hint and has_voter:
             local = self.net.ledger(f"n{home}").view(role)[1]
         entered = entered_record(self.net.ledger(f"n{home}")) if has_voter else None
-        self._draws.floor = floor
-        claim = self._draws.id()
+        self._rng.floor = floor
+        claim = self._rng.id()
         if purpose is Purpose.FORGET:
             claim = FORGOTTEN + claim[: len(FORGOTTEN)]
         op = SimOperation(
@@ -158,12 +155,12 @@ class Script:
             entered or self.first,
             name=f"{purpose.value[0].upper()}{len(self.checker.operations)}",
             home=f"n{home}",
-            rng=self._draws,
+            rng=self._rng,
             on_step=self.checker.moved,
         )
         self.checker.began(op)
-        op.begin(local=local, pace=Pace(looks=1))
-        self._draws.floor = 0
+        op.begin(local=local, pace=Pace(reads=1))
+        self._rng.floor = 0
         return op
 
     def change(
@@ -171,14 +168,14 @@ class Script:
     ) -> SimChange:
         """Begin to change the voters to the second electorate or another one, or finish the change under way
         in `known`. All ballots have a round of `floor` at least from then on."""
-        self._draws.floor = floor
+        self._rng.floor = floor
         op = SimChange(
             self.net,
             known or self.first,
             None if known else self.electorates[target].roll,
             name=f"C{len(self.checker.changes)}",
             home=f"n{home}",
-            rng=self._draws,
+            rng=self._rng,
             on_step=self.checker.change_moved,
         )
         self.checker.change_began(op)
@@ -187,7 +184,7 @@ class Script:
 
     def set_clocks(self, floor: int) -> None:
         """Give the next ballots a round of `floor` at least, until another operation begins."""
-        self._draws.floor = floor
+        self._rng.floor = floor
 
     def list_roles(self, home: int, *voters: int) -> None:
         """List all roles, by the answers of these voters, and judge the list."""
@@ -195,7 +192,7 @@ class Script:
         self.net.clear()  # alarms: here operations wake only when the test says so
         self.net.faults = [lambda parcel, _: (parcel,) if parcel.target in names else ()]
         known = entered_record(self.net.ledger(f"n{home}")) or self.first
-        lists.list_roles(self.checker, f"n{home}", known, self._draws)
+        lists.list_roles(self.checker, f"n{home}", known, self._rng)
         self.net.faults = [self._hold]
 
     def wake(self, op: SimProcess) -> None:

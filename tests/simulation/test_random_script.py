@@ -23,7 +23,7 @@ def test_no_promise_is_broken_while_voters_know_different_horizons(seeds):
 
 
 def test_one_seed_makes_one_script():
-    assert run_script(3, tells=True).transcript == run_script(3, tells=True).transcript
+    assert run_script(3, verbose=True).transcript == run_script(3, verbose=True).transcript
 
 
 def test_the_judge_accepts_a_term_above_the_horizon_that_only_its_recall_has_chosen():

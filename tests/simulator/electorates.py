@@ -6,17 +6,15 @@ Voter 2 runs on node n2. If that node loses its ledger, voter 102 takes the plac
 from __future__ import annotations
 
 from functools import cache
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from polity_cli.consensus import epochs
 from polity_cli.consensus.electorate import Electorate, Enrolled, Roll, first_record
+from polity_cli.consensus.messages import Offer
 from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule, SimpleMajority
 from polity_cli.voter import handler
+from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import electorate_codec
-
-if TYPE_CHECKING:
-    from polity_cli.consensus.messages import Offer
-    from polity_cli.voter.ledger import Ledger
 
 ROLE = "leader"
 POLITY = b"a polity"

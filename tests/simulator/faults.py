@@ -232,7 +232,7 @@ def hits(faults: Iterable[Fault]) -> Counter[str]:
         while isinstance(fault, Only | During):
             fault = fault.fault
         if getattr(fault, "hits", 0):
-            found[getattr(fault, "kind", type(fault).__name__)] += fault.hits  # type: ignore[attr-defined]
+            found[getattr(fault, "kind", type(fault).__name__)] += fault.hits
     return found
 
 

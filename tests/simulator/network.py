@@ -7,7 +7,7 @@ Messages travel in the wire format, and voters answer with the function that is 
     net = SimNet(handler.answer, seed=7, faults=[Drop(0.1), Duplicate(0.1)])
     net.add("n1", ledger)                       a node with a voter; without a ledger, a node that only asks
     port = net.port("n1")                       a port like `SerfNetwork`, for an `Broadcaster`
-    Broadcaster(port, clock=net.clock, draws=Seeded(7)).run(...)
+    Broadcaster(port, clock=net.clock, rng=Seeded(7)).run(...)
 
 Listening at a port lets the time pass for all nodes. To run several operations at once, use `SimOperation`
 (`operations.py`): its steps are events like all others.
@@ -27,23 +27,21 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable, Iterable
 from random import Random
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from polity_cli.consensus.ballot import ID_BYTES, round_of_time
+from polity_cli.consensus.messages import Reply
 from polity_cli.errors import LedgerError
+from polity_cli.transport.direct import DirectNetwork
 from polity_cli.transport.port import Node
+from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import codec
 from polity_cli.wire.frames import REPLY_BYTES
 from tests.simulator.crashes import Crash, Point, crashing
 from tests.simulator.faults import Caller, Fault, Parcel, Route, Way, fault_for
 from tests.simulator.ports import SimPort
 
-if TYPE_CHECKING:
-    from polity_cli.consensus.messages import Reply
-    from polity_cli.transport.direct import DirectNetwork
-    from polity_cli.voter.ledger import Ledger
-
-    Answer = Callable[..., bytes | None]
+Answer = Callable[..., bytes | None]
 
 DETECTION_S = 5.0
 """The time after which the failure detector reports a node that is down; Serf takes 5 to 6.5 s."""
@@ -56,7 +54,7 @@ UNNOTICED_S = 0.5
 
 
 class Seeded:
-    """The `Draws` of operations, from a seed; `clock` is the time of day in seconds, as the node has it."""
+    """The `Randomness` of operations, from a seed; `clock` is the node's time of day in seconds."""
 
     def __init__(self, seed: int, clock: Callable[[], float] = lambda: 0.0) -> None:
         self._chance = Random(seed)

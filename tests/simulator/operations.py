@@ -60,7 +60,7 @@ class SimProcess:
         self.started = 0
         self.ended: int | None = None
         self.stopped = False
-        self._draws = rng
+        self._rng = rng
         self._rate = rate
         self._limit_s = limit_s
         self._dies_after = dies_after
@@ -95,7 +95,7 @@ class SimProcess:
                 assert heard is not None
                 self.net.observer.heard(self, *heard)
                 self._take(
-                    self.machine.on_reply(self.state, *heard, self._now_s, self._draws, electorate_codec)
+                    self.machine.on_reply(self.state, *heard, self._now_s, self._rng, electorate_codec)
                 )
         except Later as later:
             if later.until_s < self._listens_at_s:
@@ -109,7 +109,7 @@ class SimProcess:
     def wake(self, alive: Collection[bytes] | None = None) -> None:
         """Continue, as the wait is over."""
         if self.is_active:
-            self._take(self.machine.wake(self.state, self._now_s, self._draws, alive, electorate_codec))
+            self._take(self.machine.wake(self.state, self._now_s, self._rng, alive, electorate_codec))
             self._listen()
 
     def give_up(self) -> None:
@@ -189,7 +189,7 @@ class SimOperation(SimProcess):
             local=local,
             alive=alive,
             now_s=self._now_s,
-            rng=self._draws,
+            rng=self._rng,
             pace=pace,
         )
         self._take(begun)
@@ -226,7 +226,7 @@ class SimChange(SimProcess):
             node=self.home,
             alive=alive,
             now_s=self._now_s,
-            rng=self._draws,
+            rng=self._rng,
             codec=electorate_codec,
             retry=retry,
             message_bytes=self.network.message_bytes,

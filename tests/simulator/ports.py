@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from polity_cli.consensus.messages import Announce, Query
 from polity_cli.transport.direct import DirectNetwork
 from polity_cli.transport.port import Node, Received
 from polity_cli.wire import codec
 from tests.simulator.faults import Caller, Parcel, Route, Way
 
-if TYPE_CHECKING:
-    from polity_cli.consensus.messages import Announce, Query
+if TYPE_CHECKING:  # that module imports this one
     from tests.simulator.network import SimNet
 
 
@@ -49,7 +49,7 @@ class SimPort:
         if self._net.agent(self.home) is None:
             return self
         self.link = SimLink(self._net, self.home, self._caller)
-        return _BothWays(self.link, self, clock=self._net.clock)  # type: ignore[arg-type]
+        return _BothWays(self.link, self, clock=self._net.clock)
 
     def receive(self, parcel: Parcel) -> None:
         if self.link is None or parcel.route is Route.SERF:
@@ -140,7 +140,7 @@ class SimLink:
 class _BothWays(DirectNetwork):
     """The shipped choice of the way, which waits as its port does."""
 
-    _by_serf: SimPort  # type: ignore[assignment]
+    _by_serf: SimPort
 
     def _wait(self, until_s: float) -> None:
         self._by_serf.wait(until_s)

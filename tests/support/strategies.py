@@ -6,6 +6,7 @@ Names and numbers reach the limits of the protocol, and extreme values are frequ
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from hypothesis import strategies as st
 from hypothesis.strategies import SearchStrategy
@@ -22,6 +23,14 @@ from polity_cli.consensus.tenure import MAX_NODE_BYTES, MAX_REASON_BYTES, MAX_RO
 from polity_cli.wire import codec
 
 MAX_EPOCH = 2**32
+
+
+def builds(target, *args, **kwargs):
+    """Like `st.builds`, but the fields without a strategy keep their defaults.
+
+    Given a NamedTuple itself, hypothesis fills its optional fields too, with any value of their types.
+    """
+    return st.builds(partial(target), *args, **kwargs)
 
 
 def numbers(most: int) -> SearchStrategy[int]:
@@ -48,19 +57,19 @@ nodes = texts(1, MAX_NODE_BYTES)
 page_data = st.binary(max_size=codec.PAGE_BYTES)
 seconds = numbers(2**32 - 1)
 
-ballots: SearchStrategy[Ballot] = st.builds(
+ballots: SearchStrategy[Ballot] = builds(
     Ballot, numbers(MAX_ROUND), ids_or_none, st.sampled_from((CLASSIC, FAST))
 )
 afters: SearchStrategy[bytes] = ids_or_none | st.binary(min_size=16, max_size=16)
 slots: SearchStrategy[str] = st.just("") | st.text("0123456789:-TZW", max_size=MAX_SLOT_BYTES)
-tenures: SearchStrategy[Tenure] = st.builds(
+tenures: SearchStrategy[Tenure] = builds(
     Tenure, numbers(MAX_TERM), st.one_of(st.none(), nodes), ids_or_none, afters, slots, slots, st.booleans()
 )
-vacancies: SearchStrategy[Tenure] = st.builds(
+vacancies: SearchStrategy[Tenure] = builds(
     Tenure, numbers(MAX_TERM), st.none(), ids_or_none, afters, slots, released=st.booleans()
 )
 reasons = texts(0, MAX_REASON_BYTES)
-seen: SearchStrategy[HistoryEntry] = st.builds(
+seen: SearchStrategy[HistoryEntry] = builds(
     HistoryEntry,
     numbers(MAX_TERM),
     st.one_of(st.none(), nodes),
@@ -71,7 +80,7 @@ seen: SearchStrategy[HistoryEntry] = st.builds(
     st.booleans(),
     reasons,
 )
-selves: SearchStrategy[VoterIdentity] = st.builds(VoterIdentity, ids, ids_or_none, epochs, digests_or_none)
+selves: SearchStrategy[VoterIdentity] = builds(VoterIdentity, ids, ids_or_none, epochs, digests_or_none)
 
 
 @st.composite
@@ -91,7 +100,7 @@ def registers(draw: st.DrawFn) -> m.Register:
 def electorate_registers(draw: st.DrawFn) -> m.Register:
     """Valid registers of the electorate: nobody votes on it in a fast round, and its confirmed part is a
     horizon (see `consensus/horizon.py`)."""
-    horizons = st.just(ZERO) | st.builds(horizon.at, st.integers(1, 9), st.integers(1, 9))
+    horizons = st.just(ZERO) | builds(horizon.at, st.integers(1, 9), st.integers(1, 9))
     confirmed, accepted = sorted((draw(horizons), draw(horizons)))
     register = draw(registers())
     return register._replace(
@@ -107,10 +116,10 @@ def electorate_registers(draw: st.DrawFn) -> m.Register:
 _few_roles = st.lists(texts(1, 40), max_size=12).map(tuple)
 
 QUERIES: dict[type, SearchStrategy[m.Query]] = {
-    m.Read: st.builds(m.Read, ids, ids_or_none, epochs, roles_or_none),
-    m.Prepare: st.builds(m.Prepare, ids, ids_or_none, epochs, roles_or_none, ballots),
-    m.Accept: st.builds(m.Accept, ids, ids_or_none, epochs, roles_or_none, ballots, tenures, reasons),
-    m.PrepareMany: st.builds(
+    m.Read: builds(m.Read, ids, ids_or_none, epochs, roles_or_none),
+    m.Prepare: builds(m.Prepare, ids, ids_or_none, epochs, roles_or_none, ballots),
+    m.Accept: builds(m.Accept, ids, ids_or_none, epochs, roles_or_none, ballots, tenures, reasons),
+    m.PrepareMany: builds(
         m.PrepareMany,
         ids,
         ids_or_none,
@@ -118,7 +127,7 @@ QUERIES: dict[type, SearchStrategy[m.Query]] = {
         ballots,
         st.lists(texts(1, 40), min_size=1, max_size=12).map(tuple),
     ),
-    m.AcceptMany: st.builds(
+    m.AcceptMany: builds(
         m.AcceptMany,
         ids,
         ids_or_none,
@@ -126,56 +135,54 @@ QUERIES: dict[type, SearchStrategy[m.Query]] = {
         ballots,
         st.lists(st.tuples(roles, tenures), min_size=1, max_size=1).map(tuple),
     ),
-    m.Stand: st.builds(
-        m.Stand, ids, ids_or_none, epochs, roles, ballots, vacancies, tenures, ballots, reasons
-    ),
-    m.Offer: st.builds(m.Offer, ids, digests_or_none, small, small, page_data, st.booleans()),
-    m.Delta: st.builds(m.Delta, ids, digests_or_none, digests_or_none, page_data, st.booleans()),
-    m.Fetch: st.builds(m.Fetch, ids, digests_or_none, small),
-    m.ListRoles: st.builds(m.ListRoles, ids, ids_or_none, epochs, roles_or_none),
-    m.ListRegisters: st.builds(m.ListRegisters, ids, ids_or_none, epochs, roles_or_none),
-    m.ListBallots: st.builds(m.ListBallots, ids, ids_or_none, epochs, roles_or_none),
-    m.ListTenures: st.builds(m.ListTenures, ids, ids_or_none, epochs, roles, numbers(MAX_TERM)),
-    m.AskEnd: st.builds(m.AskEnd, ids, nodes, roles),
-    m.Renew: st.builds(m.Renew, ids, ids_or_none, epochs, roles, nodes, numbers(MAX_TERM), seconds),
-    m.AskLease: st.builds(m.AskLease, ids, ids_or_none, epochs, roles),
+    m.Stand: builds(m.Stand, ids, ids_or_none, epochs, roles, ballots, vacancies, tenures, ballots, reasons),
+    m.Offer: builds(m.Offer, ids, digests_or_none, small, small, page_data, st.booleans()),
+    m.Delta: builds(m.Delta, ids, digests_or_none, digests_or_none, page_data, st.booleans()),
+    m.Fetch: builds(m.Fetch, ids, digests_or_none, small),
+    m.ListRoles: builds(m.ListRoles, ids, ids_or_none, epochs, roles_or_none),
+    m.ListRegisters: builds(m.ListRegisters, ids, ids_or_none, epochs, roles_or_none),
+    m.ListBallots: builds(m.ListBallots, ids, ids_or_none, epochs, roles_or_none),
+    m.ListTenures: builds(m.ListTenures, ids, ids_or_none, epochs, roles, numbers(MAX_TERM)),
+    m.AskEnd: builds(m.AskEnd, ids, nodes, roles),
+    m.Renew: builds(m.Renew, ids, ids_or_none, epochs, roles, nodes, numbers(MAX_TERM), seconds),
+    m.AskLease: builds(m.AskLease, ids, ids_or_none, epochs, roles),
 }
 NEWS: dict[type, SearchStrategy[m.Announce]] = {
-    m.Announce: st.builds(m.Announce, ids_or_none, epochs, roles, ballots, tenures),
+    m.Announce: builds(m.Announce, ids_or_none, epochs, roles, ballots, tenures),
 }
 REPLIES: dict[type, SearchStrategy[m.Reply]] = {
-    m.State: st.builds(m.State, ids, ids, ids_or_none, epochs, ballots, ballots, tenures, ballots, tenures),
-    m.Refusal: st.builds(m.Refusal, ids, ids, ids_or_none, epochs, digests_or_none, small),
-    m.Page: st.builds(m.Page, ids, ids, ids_or_none, epochs, digests_or_none, small, small, page_data),
-    m.Holding: st.builds(m.Holding, ids, ids, ids_or_none, epochs, digests_or_none, st.booleans()),
-    m.RoleList: st.builds(m.RoleList, ids, ids, ids_or_none, epochs, _few_roles, st.booleans(), seconds),
-    m.RegisterList: st.builds(
+    m.State: builds(m.State, ids, ids, ids_or_none, epochs, ballots, ballots, tenures, ballots, tenures),
+    m.Refusal: builds(m.Refusal, ids, ids, ids_or_none, epochs, digests_or_none, small),
+    m.Page: builds(m.Page, ids, ids, ids_or_none, epochs, digests_or_none, small, small, page_data),
+    m.Holding: builds(m.Holding, ids, ids, ids_or_none, epochs, digests_or_none, st.booleans()),
+    m.RoleList: builds(m.RoleList, ids, ids, ids_or_none, epochs, _few_roles, st.booleans(), seconds),
+    m.RegisterList: builds(
         m.RegisterList,
         ids,
         ids,
         ids_or_none,
         epochs,
         st.lists(
-            st.tuples(roles, st.builds(m.Register, ballots, ballots, tenures, ballots, tenures)), max_size=1
+            st.tuples(roles, builds(m.Register, ballots, ballots, tenures, ballots, tenures)), max_size=1
         ).map(tuple),
         st.booleans(),
     ),
-    m.BallotList: st.builds(
+    m.BallotList: builds(
         m.BallotList,
         ids,
         ids,
         ids_or_none,
         epochs,
-        st.lists(st.builds(m.RoleBallots, roles, ballots, ballots, numbers(MAX_TERM)), max_size=2).map(tuple),
+        st.lists(builds(m.RoleBallots, roles, ballots, ballots, numbers(MAX_TERM)), max_size=2).map(tuple),
         st.booleans(),
         ballots,
         seconds,
     ),
-    m.TenureList: st.builds(
+    m.TenureList: builds(
         m.TenureList, ids, ids, ids_or_none, epochs, st.lists(seen, max_size=1).map(tuple), st.booleans()
     ),
-    m.RunEnd: st.builds(m.RunEnd, ids, ids, ids_or_none, epochs, numbers(MAX_TERM)),
-    m.Lease: st.builds(
+    m.RunEnd: builds(m.RunEnd, ids, ids, ids_or_none, epochs, numbers(MAX_TERM)),
+    m.Lease: builds(
         m.Lease, ids, ids, ids_or_none, epochs, st.none() | nodes, numbers(MAX_TERM), seconds, seconds
     ),
 }

@@ -8,7 +8,7 @@ outcomes     how operations may end: judged in each state, without steps of its 
 pruning      votes and operations that can decide nothing any more
 space        states, and the steps between them
 safety       S1 to S3 and S6
-looks        whatever a look may hear, and what it then takes for settled
+reads        whatever a read may hear, and what it then takes for settled
 liveness     L1 from every ledger reached
 trace        the way to a violation, as a conversation
 """

@@ -1,6 +1,6 @@
 """What is explored: which operations, how many voters, and what happened before.
 
-An operation may look at any time, and has as many ballots as its `ballots` allow; without that bound, two
+An operation may read at any time, and has as many ballots as its `ballots` allow; without that bound, two
 operations could outbid each other for ever. Everything else is unbounded: loss, copies, order and delay of
 messages, crashes, and waits that may end at any time.
 
@@ -23,7 +23,7 @@ from tests.model.ways import BOTH, DIRECT, NAMES, SERF, Ways
 
 
 class Op(NamedTuple):
-    """An operation of the node n<home>, with at most so many `ballots`; looks do not count."""
+    """An operation of the node n<home>, with at most so many `ballots`; reads do not count."""
 
     name: str
     purpose: Purpose
@@ -34,7 +34,7 @@ class Op(NamedTuple):
     slot: str = ""
     to: str = ""
     hints: bool = True
-    """Whether it may be given a register as its local ledger. Without one it looks or prepares first."""
+    """Whether it may be given a register as its local ledger. Without one it reads or prepares first."""
     of: int | None = None
     """The operation, by its index, whose tenure uses a slot."""
 

@@ -19,7 +19,7 @@ from tests.model.operations.transitions import Transitions
 from tests.simulator.electorates import ROLE
 
 MAX_ATTEMPTS = 3
-_MAX_DRAWS = 240
+_MAX_IDS = 240
 
 
 def lone_runs(
@@ -31,7 +31,7 @@ def lone_runs(
             continue
         checked.add(("live", live))
         for purpose in (Purpose.ELECT, Purpose.QUERY):
-            # To a query, a local ledger says no more than a look.
+            # To a query, a local ledger says no more than a read.
             hints = {None, *live} if purpose is Purpose.ELECT else {None}
             for hint in sorted(hints, key=repr):
                 yield _run(rules, live, purpose, hint)
@@ -49,7 +49,7 @@ def _run(rules: Transitions, live: tuple[Register, ...], purpose: Purpose, hint:
         order, rules.electorate, local=hint, alive=None, now_s=0.0, rng=rng(), pace=rules.paces[0]
     )
     while step.state.outcome is None and step.state.attempts <= MAX_ATTEMPTS:
-        if next(drawn) > _MAX_DRAWS:
+        if next(drawn) > _MAX_IDS:
             break
         step = _next(rules, step, registers, rng)
     if step.state.outcome is not None:
@@ -71,7 +71,7 @@ def _next(
             registers[i], reply = rules.handle(register, c.message)
             if reply is not None:
                 c = step.state
-                after = proposer.hear_state(c, reply._replace(voter=rules.voters[i]), 0.0, rng())
+                after = proposer.on_state(c, reply._replace(voter=rules.voters[i]), 0.0, rng())
                 if after.send or after.state.phase is not c.phase:
                     return after
                 step = after

@@ -1,25 +1,25 @@
 """How operations may end: judged in each state, without steps of its own.
 
 Ending changes no register, and all that an operation may still send then is an announcement. With
-`assume.looks`, each tenure is announced at the very step that chooses it, earlier than any operation could
+`assume.reads`, each tenure is announced at the very step that chooses it, earlier than any operation could
 learn of it, and it is up to each voter to take the announcement. So others cannot tell whether an operation
-has ended, has yielded and looks, or is dead: it sends nothing more. A state in which an operation waits for
+has ended, has yielded and reads, or is dead: it sends nothing more. A state in which an operation waits for
 votes or acceptances is therefore also the state in which it has ended in every way that it could, and all
 these endings are judged there. What must be remembered of them is part of the operation's `Progress`:
 
     denied   it may have ended with a verdict by which its claim must never be chosen
-    since    the newest ballot chosen when it last sent something: a look after that began no earlier
+    since    the newest ballot chosen when it last sent something: a read after that began no earlier
 
 If the operation sends something more after all, it did not end that way, and both are set anew; the states in
 which it stays silent are explored too. Of an operation that is `denied`, or whose claim is in no message,
-further looks are not judged: their results are true of whatever is chosen, as the first look of each
+further reads are not judged: their results are true of whatever is chosen, as the first read of each
 operation shows, or else its claim is chosen after all.
 
-A look that ends an operation finds something settled. `looks.py` shows for each case that this is always
-something chosen, and no older than what was chosen when the look began. Here each look finds each of these,
-and the shipped code says what the operation makes of it. The look that began first may find most, so no other
-is tried. An operation that looks first and then prepares is one that has begun later, whose answers must be
-true for a shorter time. One that looks first and then stands does so on a vacancy that is settled: here, on
+A read that ends an operation finds something settled. `reads.py` shows for each case that this is always
+something chosen, and no older than what was chosen when the read began. Here each read finds each of these,
+and the shipped code says what the operation makes of it. The read that began first may find most, so no other
+is tried. An operation that reads first and then prepares is one that has begun later, whose answers must be
+true for a shorter time. One that reads first and then stands does so on a vacancy that is settled: here, on
 any that is chosen.
 """
 
@@ -57,7 +57,7 @@ class Outcomes(Voters):
         self._anonymous = False
         """Not even a trace needs to tell voters apart."""
         self._first: dict[tuple[int, int], set[int]] = {}
-        self._first_after_look: dict[tuple[int, int], set[int]] = {}
+        self._first_after_read: dict[tuple[int, int], set[int]] = {}
         self._next: dict[tuple[int, ...], int] = {}
         self._noticed: dict[int, tuple[int, ...]] = {}
         self._asking: dict[int, bool] = {}
@@ -86,7 +86,7 @@ class Outcomes(Voters):
     def _is_noticed(self, action: int) -> bool:
         """True if the operation goes on with a message that may change voters."""
         c = self.actions.items[action].proposer
-        return c is not None and c.phase is not Phase.LOOK
+        return c is not None and c.phase is not Phase.READ
 
     def _noticed_of(self, choices: int) -> tuple[int, ...]:
         known = self._noticed.get(choices)
@@ -103,16 +103,16 @@ class Outcomes(Voters):
             self._first[key] = {self.actions(action) for action in actions}
         return self._first[key]
 
-    def _begin_after_look(self, op: int, history: int) -> set[int]:
-        """The first actions of an operation that looked, and found nothing or a vacancy that is chosen."""
-        known = self._first_after_look.get((op, history))
+    def _begin_after_read(self, op: int, history: int) -> set[int]:
+        """The first actions of an operation that has read, and found nothing or a vacancy that is chosen."""
+        known = self._first_after_read.get((op, history))
         if known is None:
-            found = self.rules.begin_after_look(op, None)
+            found = self.rules.begin_after_read(op, None)
             if self.case.all_ops[op].purpose is Purpose.ELECT:
                 for c in self.histories.items[history].chosen:
                     if c.tenure.is_vacant:
-                        found += self.rules.begin_after_look(op, c)
-            known = self._first_after_look[op, history] = {self.actions(action) for action in found}
+                        found += self.rules.begin_after_read(op, c)
+            known = self._first_after_read[op, history] = {self.actions(action) for action in found}
         return known
 
     # How it may have ended.
@@ -135,7 +135,7 @@ class Outcomes(Voters):
         return own or c.stood is not None or c.pending is not None or c.attempts > 1
 
     def _active(self, op: int, c: Proposer, start: int, now: History) -> Progress:
-        matters = self.assume.looks and self._has_claimed(op, c)
+        matters = self.assume.reads and self._has_claimed(op, c)
         return Progress(True, c, start, False, now.chosen[-1].ballot if matters else ZERO)
 
     def _silence(self, op: int, progress: int) -> int:
@@ -149,7 +149,7 @@ class Outcomes(Voters):
                 silent = DENIED
             elif self._has_claimed(op, it.proposer):
                 c = it.proposer
-                silent = it._replace(proposer=c if c.phase is Phase.LOOK else self.rules.yielded(op, c))
+                silent = it._replace(proposer=c if c.phase is Phase.READ else self.rules.yielded(op, c))
             known = self._silent[op, progress] = self.progress(silent)
         return known
 
@@ -183,7 +183,7 @@ class Outcomes(Voters):
     def _judge(self, ops: int, op: int, number: int, choices: int, history: int) -> tuple[int, int]:
         progress, now = self.progress.items[number], self.histories.items[history]
         if not progress.begun:
-            self._judge_first_look(op, now)
+            self._judge_first_read(op, now)
             return number, history
         if progress.proposer is None:
             return number, history
@@ -192,11 +192,11 @@ class Outcomes(Voters):
         actions = [self.actions.items[a] for a in self.choices.items[choices]] if asking else []
         outcomes = [action.outcome for action in actions if action.outcome is not None]
         has_result = c.phase is Phase.ACCEPT and any(o.tenure == c.proposal for o in outcomes)
-        looks = [a.proposer for a in actions if a.proposer and a.proposer.phase is Phase.LOOK]
+        reads = [a.proposer for a in actions if a.proposer and a.proposer.phase is Phase.READ]
         denied, has_claimed = progress.denied, self._has_claimed(op, c) or not asking
         if has_claimed and not denied:
-            for look in looks if asking else [c]:
-                outcomes += self._ends_of_look(op, look, progress.since, now)
+            for read in reads if asking else [c]:
+                outcomes += self._ends_of_read(op, read, progress.since, now)
         for outcome in outcomes:
             now = self._end(now, ops, op, progress.start, outcome)
             denied |= outcome.verdict not in MAY_TAKE_EFFECT and has_claimed
@@ -205,25 +205,25 @@ class Outcomes(Voters):
             number = self._silence(op, number)
         return number, self.histories(now)
 
-    def _ends_of_look(self, op: int, look: Proposer, since: Ballot, now: History) -> list[Outcome]:
-        """How this look may end, if it began when `since` was the newest ballot chosen."""
+    def _ends_of_read(self, op: int, read: Proposer, since: Ballot, now: History) -> list[Outcome]:
+        """How this read may end, if it began when `since` was the newest ballot chosen."""
         found = []
         for settled in (None, *(c for c in now.chosen if c.ballot >= since)):
-            known = self._ends.get((op, look, settled))
+            known = self._ends.get((op, read, settled))
             if known is None:
                 if settled is None:
-                    actions = self.rules.reactions(op, look, ())
+                    actions = self.rules.reactions(op, read, ())
                 else:
-                    actions = self.rules.end_after_look(op, look, settled)
+                    actions = self.rules.end_after_read(op, read, settled)
                 known = [action.outcome for action in actions if action.outcome is not None]
-                self._ends[op, look, settled] = known
+                self._ends[op, read, settled] = known
             found += known
         return found
 
-    def _judge_first_look(self, op: int, now: History) -> None:
-        look = self.rules.first_look(op)
+    def _judge_first_read(self, op: int, now: History) -> None:
+        read = self.rules.first_read(op)
         for settled in now.chosen:
-            for action in self.rules.end_after_look(op, look, settled):
+            for action in self.rules.end_after_read(op, read, settled):
                 if action.outcome is not None:
                     safety.end(now, self.case.all_ops, op, settled.tenure.term, action.outcome)
                     self.outcomes.add(action.outcome)

@@ -3,7 +3,7 @@
 A vote is dropped once so many voters have promised a higher ballot that no quorum can be completed at its
 own. An operation without a further ballot sends nothing more once fewer voters than a quorum have given it an
 answer that it can use, or may still give one. How it may end was judged when those answers were there; what
-its look may find is judged in later states too. Both rules know the shipped code, see `Assumptions`.
+its read may find is judged in later states too. Both rules know the shipped code, see `Assumptions`.
 """
 
 from __future__ import annotations

@@ -129,7 +129,7 @@ class Reactions(Transitions):
         return tuple(sorted([(alike[i], answer) for i, answer in self._listening[now].heard]))
 
     def _woken(self, op: int, c: Proposer, heard: Received) -> list[Action]:
-        step = self._draw(op, c.attempts, lambda d: proposer.wake(c, 0.0, d))
+        step = self._with_ids(op, c.attempts, lambda d: proposer.wake(c, 0.0, d))
         if step.state.phase is c.phase:
             return []  # it only asks again
         return self._actions(op, step, heard, "has waited long enough")

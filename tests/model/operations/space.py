@@ -34,9 +34,9 @@ from tests.model.ids import Order
 from tests.model.operations import safety, trace
 from tests.model.operations.cases import Case, Fate, Past, maker
 from tests.model.operations.liveness import lone_runs
-from tests.model.operations.looks import check_looks
 from tests.model.operations.outcomes import DENIED, MAY_TAKE_EFFECT, OVER
 from tests.model.operations.pruning import Pruning
+from tests.model.operations.reads import check_reads
 from tests.model.operations.safety import History
 from tests.model.operations.transitions import ALL, Act, Assumptions, Receive, Step
 from tests.model.operations.voters import Progress, Voter
@@ -75,7 +75,7 @@ class OperationSpace(Pruning):
     ) -> None:
         super().__init__(case, order, assume)
         self.symmetric = reductions.symmetric
-        self._anonymous = reductions.symmetric and assume.looks and not traced
+        self._anonymous = reductions.symmetric and assume.reads and not traced
         self._drops_votes = reductions.dead_votes and assume.messages
         self._silences = reductions.hopeless_operations and assume == ALL
         self._received: dict[tuple[int, int, int, bool], tuple[int, ...]] = {}
@@ -105,7 +105,7 @@ class OperationSpace(Pruning):
             c = self.progress_of(state, op).proposer
             if c is None:
                 return state
-            assert c.phase is not Phase.LOOK or not self.assume.looks, "a past begins with a ballot"
+            assert c.phase is not Phase.READ or not self.assume.reads, "a past begins with a ballot"
             for voter in past.reached[phase] if phase < len(past.reached) else last:
                 state = self._receive(state, 3 + voter, self.messages(c.message), self.case.ways[0])[0]
             if past.fate is not Fate.ENDS and phase + 1 == len(past.reached):
@@ -125,7 +125,7 @@ class OperationSpace(Pruning):
         def worth(action: int) -> tuple[bool, int, int]:
             it = self.actions.items[action]
             ends_well = it.outcome is not None and it.outcome.verdict is not Verdict.NO_QUORUM
-            goes_on = it.proposer is not None and it.proposer.phase is not Phase.LOOK
+            goes_on = it.proposer is not None and it.proposer.phase is not Phase.READ
             return not (ends_well or goes_on), len(it.cause), -len(it.heard)
 
         choices = self._choices_of(op, self.ops.items[state[1]][op], state[3:])
@@ -160,7 +160,7 @@ class OperationSpace(Pruning):
                     step = Act(op, action)
                     found.append((step, self._canonical(self._act(state, op, action))))
         except Violation as violation:
-            violation.step = step  # type: ignore[attr-defined]
+            violation.step = step
             raise
         return found
 
@@ -191,7 +191,7 @@ class OperationSpace(Pruning):
             voters = self._without_dead_votes(voters)
         if self.symmetric:
             voters.sort()
-        if self.assume.looks:
+        if self.assume.reads:
             ops, history, voters = self._judge_ends(ops, history, voters)
         if self._silences:
             ops, voters = self._silence_hopeless(ops, voters)
@@ -232,8 +232,8 @@ class OperationSpace(Pruning):
         return state
 
     def _announcement(self, chosen: Chosen) -> int:
-        """With `assume.looks`, what is chosen is announced at once; it is up to the voters to take it."""
-        if not self.assume.looks:
+        """With `assume.reads`, what is chosen is announced at once; it is up to the voters to take it."""
+        if not self.assume.reads:
             return 0
         return 1 << self.messages(m.Announce(POLITY, self.rules.electorate.epoch, ROLE, *chosen))
 
@@ -247,7 +247,7 @@ class OperationSpace(Pruning):
         return known
 
     def _actions_of(self, state: State, op: int) -> tuple[int, ...]:
-        """The actions of an operation that others can notice; or all of them, if looks take steps."""
+        """The actions of an operation that others can notice; or all of them, if reads take steps."""
         number = self.ops.items[state[1]][op]
         progress = self.progress.items[number]
         if progress.proposer is None:
@@ -255,13 +255,13 @@ class OperationSpace(Pruning):
                 return ()
             hints = [-1, *(sorted(set(state[3:])) if self.case.all_ops[op].hints else [])]
             first = set[int]().union(*[self._begin(op, hint) for hint in hints])
-            if self.assume.looks:
-                first |= self._begin_after_look(op, state[2])
+            if self.assume.reads:
+                first |= self._begin_after_read(op, state[2])
                 first = {a for a in first if self.actions.items[a].outcome is not None or self._is_noticed(a)}
             return tuple(sorted(first))
-        if not self.assume.looks:
+        if not self.assume.reads:
             return self.choices.items[self._choices_of(op, number, state[3:])]
-        if progress.proposer.phase is Phase.LOOK:
+        if progress.proposer.phase is Phase.READ:
             return ()
         return self._noticed_of(self._choices_of(op, number, state[3:]))
 
@@ -287,7 +287,7 @@ class OperationSpace(Pruning):
         start = before.start if before.begun else now.term
         action = self.actions.items[number]
         if action.proposer is not None and isinstance(action.sent, m.Stand) and not action.cause:
-            # After a look.
+            # After a read.
             base = action.proposer.base
             if base not in now.chosen:
                 name = self.case.all_ops[op].name
@@ -299,7 +299,7 @@ class OperationSpace(Pruning):
             assert action.proposer is not None
             after = self._active(op, action.proposer, start, now)
         sent = 0
-        changes_nothing = (m.Read, m.Announce) if self.assume.looks else m.Read
+        changes_nothing = (m.Read, m.Announce) if self.assume.reads else m.Read
         if action.sent is not None and not isinstance(action.sent, changes_nothing):
             sent = 1 << self.messages(action.sent)
         numbers[op] = self.progress(after)
@@ -311,7 +311,7 @@ class OperationSpace(Pruning):
         """Nothing is left to check: each step is judged when its state is computed."""
 
     def check_reached(self, search: Search) -> None:
-        """L1 from every combination of ledgers, and what looks may find, if that is assumed."""
+        """L1 from every combination of ledgers, and what reads may find, if that is assumed."""
         checked: set[tuple[object, ...]] = set()
         for voters in search.voters(self.case.n):
             registers = tuple(sorted(self.voters.items[v].register for v in voters))
@@ -323,9 +323,9 @@ class OperationSpace(Pruning):
                 if problem:
                     search.end_at(voters)
                     raise Violation(f"L1: {problem}")
-        if self.assume.looks:
+        if self.assume.reads:
             shown = {voter.register._replace(promised=ZERO) for voter in self.voters.items}
-            search.looks, problem = check_looks(self.rules, shown)
+            search.reads, problem = check_reads(self.rules, shown)
             if problem:
                 search.end_at(())
                 raise Violation(f"S3: {problem}")

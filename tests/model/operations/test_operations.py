@@ -14,7 +14,7 @@ from polity_cli.consensus.messages import Message, Register
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import Tenure
 from tests.model.operations.cases import CI, FULL, Case, elect, query, recall
-from tests.model.operations.looks import check_looks
+from tests.model.operations.reads import check_reads
 from tests.model.operations.small_cases import (
     ELECTION_AND_RECALL,
     ONE_ELECTION,
@@ -26,7 +26,7 @@ from tests.model.operations.small_cases import (
     UNDONE,
 )
 from tests.model.operations.space import EVERY, OperationSpace, Reductions
-from tests.model.operations.transitions import ALL, NOT_ANSWERS, NOT_LOOKS, NOT_MESSAGES, Assumptions
+from tests.model.operations.transitions import ALL, NOT_ANSWERS, NOT_MESSAGES, NOT_READS, Assumptions
 from tests.model.parallel import FLOORS, explore_all
 from tests.model.search import Search
 from tests.model.ways import BOTH, DIRECT, NAMES
@@ -45,7 +45,7 @@ def test_the_shipped_code_keeps_every_promise_in_every_state(case):
         assert not found.violation, "\n".join((found.violation, *found.trace))
         assert found.transitions > found.states
         assert found.lone_runs, "no operation was alone with a quorum"
-        assert found.looks, "no look was checked"
+        assert found.reads, "no read was checked"
         states += found.states
     assert states >= FLOORS[case.name]
 
@@ -57,7 +57,7 @@ class Reached(NamedTuple):
     outcomes: set[tuple[Verdict, Tenure | None, str | None]]
     messages: set[Message]
     denied: set[int]
-    """The operations that may have ended without effect in some state, if looks are assumed."""
+    """The operations that may have ended without effect in some state, if reads are assumed."""
 
 
 def _reached(case: Case, assume: Assumptions = ALL, reductions: Reductions = EVERY) -> Reached:
@@ -67,7 +67,7 @@ def _reached(case: Case, assume: Assumptions = ALL, reductions: Reductions = EVE
     search.run()
     ended = space.outcomes | {action.outcome for action in space.actions.items if action.outcome is not None}
     states = list(search.states())
-    ops = range(len(case.all_ops)) if assume.looks else ()
+    ops = range(len(case.all_ops)) if assume.reads else ()
     return Reached(
         {tuple(sorted(space.registers(state))) for state in states},
         # With `assume.answers`, an operation that never asked anything does not give up.
@@ -80,7 +80,7 @@ def _reached(case: Case, assume: Assumptions = ALL, reductions: Reductions = EVE
 @pytest.mark.parametrize("ways", [DIRECT, BOTH], ids=NAMES.get)
 def test_operations_on_one_role_reach_the_same_by_each_way(ways):
     """Their messages fit into a Serf query, and a pace only says when a wait ends."""
-    assert _reached(OUTLIVED.by(ways), NOT_LOOKS) == _reached(OUTLIVED, NOT_LOOKS)
+    assert _reached(OUTLIVED.by(ways), NOT_READS) == _reached(OUTLIVED, NOT_READS)
 
 
 # The reductions.
@@ -90,12 +90,12 @@ def test_operations_on_one_role_reach_the_same_by_each_way(ways):
 @pytest.mark.parametrize(
     ("case", "assume", "symmetric"),
     [
-        (ONE_ELECTION, NOT_LOOKS, False),
-        (ONE_ELECTION, Assumptions(answers=False, messages=False, looks=False), True),
-        (OUTLIVED, NOT_LOOKS, False),
-        (OUTLIVED, Assumptions(messages=False, looks=False), True),
+        (ONE_ELECTION, NOT_READS, False),
+        (ONE_ELECTION, Assumptions(answers=False, messages=False, reads=False), True),
+        (OUTLIVED, NOT_READS, False),
+        (OUTLIVED, Assumptions(messages=False, reads=False), True),
         (OUTLIVED, NOT_ANSWERS, True),
-        (UNDONE, Assumptions(messages=False, looks=False), True),
+        (UNDONE, Assumptions(messages=False, reads=False), True),
         (ONE_ELECTION, ALL, False),
         (OUTLIVED, ALL, False),
         (ONE_ELECTION, NOT_MESSAGES, True),
@@ -103,7 +103,7 @@ def test_operations_on_one_role_reach_the_same_by_each_way(ways):
     ],
 )
 def test_the_same_is_reached_without_an_assumption(case, assume, symmetric):
-    reduced = _reached(case, ALL._replace(looks=assume.looks))
+    reduced = _reached(case, ALL._replace(reads=assume.reads))
     assert _reached(case, assume, EVERY._replace(symmetric=symmetric)) == reduced
     assert len(reduced.ledgers) >= 10
 
@@ -131,19 +131,19 @@ def test_the_same_is_reached_without_pruning(case, reduction):
     ],
     ids=lambda case: case.name,
 )
-def test_nothing_is_missed_where_looks_and_endings_take_no_steps(case):
-    """More may be reached: what is chosen is announced at once, and a look finds whatever it might."""
-    with_steps, without = _reached(case, NOT_LOOKS), _reached(case)
+def test_nothing_is_missed_where_reads_and_endings_take_no_steps(case):
+    """More may be reached: what is chosen is announced at once, and a read finds whatever it might."""
+    with_steps, without = _reached(case, NOT_READS), _reached(case)
     for reached, expected in zip(without, with_steps, strict=True):
         assert reached >= expected
     assert len(without.ledgers) >= 10
 
 
-def test_looks_that_settle_too_much_are_noticed(monkeypatch):
+def test_reads_that_settle_too_much_are_noticed(monkeypatch):
     space = OperationSpace(ONE_ELECTION, next(ONE_ELECTION.orders()))
     Search(space, traced=False).run()
     shown = {voter.register._replace(promised=ZERO) for voter in space.voters.items}
-    tried, problem = check_looks(space.rules, shown)
+    tried, problem = check_reads(space.rules, shown)
     assert tried > 20
     assert not problem
     planted = [bug for name, bug in all_bugs().items() if name.startswith("settled_by_")]
@@ -151,7 +151,7 @@ def test_looks_that_settle_too_much_are_noticed(monkeypatch):
     for bug in planted:
         with monkeypatch.context() as patch:
             bug.plant(patch)
-            assert check_looks(space.rules, shown)[1], bug.name
+            assert check_reads(space.rules, shown)[1], bug.name
 
 
 def test_ballots_have_every_order_up_to_the_names_of_like_operations():

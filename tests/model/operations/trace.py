@@ -14,11 +14,11 @@ from polity_cli.consensus import tally
 from polity_cli.consensus.describe import describe as describe_message
 from tests.model.ids import operation_of
 from tests.model.operations.transitions import Act, Receive
+from tests.model.search import Path
 from tests.simulation.checker import describe as describe_outcome
 
-if TYPE_CHECKING:
+if TYPE_CHECKING:  # that module imports this one
     from tests.model.operations.space import OperationSpace
-    from tests.model.search import Path
 
 
 def describe(space: OperationSpace, path: Path) -> tuple[str, ...]:
@@ -44,7 +44,7 @@ def _receive(space: OperationSpace, step: Receive, voter: str) -> str:
     said = describe_message(reply) if reply is not None else f"takes {after.tenure} at {after.accepted}"
     if isinstance(message, m.Announce):
         return f"{voter} <- news: {describe_message(message)}    {said}"
-    word = "" if reply is None else tally.vote_of(message, reply)  # type: ignore[arg-type]
+    word = "" if reply is None else tally.vote_of(message, reply)
     by = space.case.all_ops[operation_of(message.attempt) or 0].name
     by += f" {step.route.value}" if len(space.case.ways) > 1 else ""
     return f"{voter} <- {by}: {describe_message(message)}    {word + ': ' if word else ''}{said}"

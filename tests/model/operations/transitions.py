@@ -7,7 +7,7 @@ in their modules at each call, so that a bug planted there is what gets explored
 each of the case's ways.
 
 **What is left out of an operation's state.** Counters and times, and the answers of earlier phases, decide
-nothing: with `Pace(asks=1, looks=1)` any wait may end at any time. `reduced` and `relevant` leave out more,
+nothing: with `Pace(asks=1, reads=1)` any wait may end at any time. `reduced` and `relevant` leave out more,
 and `is_spent` tells which messages can never change a register again. These three know the shipped rules,
 which a planted bug may have changed; `Assumptions` say which of them may be used. Tests compare explorations
 with and without them.
@@ -36,7 +36,7 @@ from tests.simulator.electorates import POLITY, ROLE, founding_record, majority_
 from tests.simulator.faults import Route
 from tests.simulator.memory_ledger import MemoryLedger
 
-PACE = Pace(asks=1, looks=1)
+PACE = Pace(asks=1, reads=1)
 SOMEBODY = b"somebody"
 """The voter's id in answers, where it does not matter which voter gave them."""
 
@@ -45,17 +45,17 @@ Received = tuple[tuple[int, m.State], ...]
 
 
 class Assumptions(NamedTuple):
-    """What reductions may rely on: that `answers`, `messages` and `looks` are handled as shipped."""
+    """What reductions may rely on: that `answers`, `messages` and `reads` are handled as shipped."""
 
     answers: bool = True
     messages: bool = True
-    looks: bool = True
+    reads: bool = True
 
 
 ALL = Assumptions()
-NOT_ANSWERS = Assumptions(answers=False, looks=False)
+NOT_ANSWERS = Assumptions(answers=False, reads=False)
 NOT_MESSAGES = Assumptions(messages=False)
-NOT_LOOKS = Assumptions(looks=False)
+NOT_READS = Assumptions(reads=False)
 
 
 class Action(NamedTuple):
@@ -149,20 +149,20 @@ class Transitions:
 
     def begin(self, op: int, hint: Register | None) -> list[Action]:
         """The first actions of an operation with this local ledger; some orders of ballots allow none."""
-        return self._actions(op, self._draw(op, 0, self._beginning(op, hint, alive=None)), (), "begins")
+        return self._actions(op, self._with_ids(op, 0, self._beginning(op, hint, alive=None)), (), "begins")
 
-    def first_look(self, op: int) -> Proposer:
-        """An operation without a local ledger, which looks first."""
-        look = self._draw(op, 0, self._beginning(op, None, alive=())).state
-        return look._replace(alive=frozenset(self.voters))
+    def first_read(self, op: int) -> Proposer:
+        """An operation without a local ledger, which reads first."""
+        read = self._with_ids(op, 0, self._beginning(op, None, alive=())).state
+        return read._replace(alive=frozenset(self.voters))
 
-    def begin_after_look(self, op: int, base: Chosen | None) -> list[Action]:
-        """The first actions of an operation that looked and found this vacancy settled, or nothing."""
+    def begin_after_read(self, op: int, base: Chosen | None) -> list[Action]:
+        """The first actions of an operation that has read and found this vacancy settled, or nothing."""
         actions = []
-        for look in self.at_each_pace(self.first_look(op)):
-            after = self._after_look(op, look, base)
+        for read in self.at_each_pace(self.first_read(op)):
+            after = self._after_read(op, read, base)
             if after.state.phase is Phase.PREPARE if base is None else after.state.base == base:
-                actions += self._actions(op, after, (), "begins, and has looked")
+                actions += self._actions(op, after, (), "begins, and has read")
         return actions
 
     def _beginning(
@@ -182,42 +182,42 @@ class Transitions:
         return [c._replace(pace=pace) for pace in self.paces]
 
     def yielded(self, op: int, c: Proposer) -> Proposer:
-        """An operation that has heard nothing, yields and looks."""
-        yields = self._draw(op, c.attempts, lambda d: proposer.wake(c, 0.0, d)).state
-        look = self._draw(op, c.attempts, lambda d: proposer.wake(yields, 0.0, d)).state
-        assert look.phase is Phase.LOOK
-        return self.reduced(op, look)
+        """An operation that has heard nothing, yields and reads."""
+        yields = self._with_ids(op, c.attempts, lambda d: proposer.wake(c, 0.0, d)).state
+        read = self._with_ids(op, c.attempts, lambda d: proposer.wake(yields, 0.0, d)).state
+        assert read.phase is Phase.READ
+        return self.reduced(op, read)
 
-    def end_after_look(self, op: int, c: Proposer, chosen: Chosen) -> list[Action]:
-        """How an operation ends whose look finds this settled; nothing if it goes on."""
-        steps = [self._after_look(op, look, chosen) for look in self.at_each_pace(c)]
+    def end_after_read(self, op: int, c: Proposer, chosen: Chosen) -> list[Action]:
+        """How an operation ends whose read finds this settled; nothing if it goes on."""
+        steps = [self._after_read(op, read, chosen) for read in self.at_each_pace(c)]
         cause = "finds settled what is chosen"
         return [
             action for step in steps if step.state.outcome for action in self._actions(op, step, (), cause)
         ]
 
-    def _after_look(self, op: int, c: Proposer, settled: Chosen | None) -> ProposerStep[Proposer]:
+    def _after_read(self, op: int, c: Proposer, settled: Chosen | None) -> ProposerStep[Proposer]:
         """What an operation does once all voters show this accepted, or no two of them the same."""
         step = ProposerStep(c)
         for i, voter in enumerate(self.voters):
             ballot, tenure = settled or (Ballot(0, bytes((i + 1,))), VACANT)
             head = (c.attempt, voter, POLITY, self.electorate.epoch)
             step = self.on_reply(op, step.state, m.State(*head, ZERO, ballot, tenure, ZERO, VACANT))
-            if step.state.phase is not Phase.LOOK:
+            if step.state.phase is not Phase.READ:
                 return step
         unsettled = step.state
-        return self._draw(op, c.attempts, lambda d: proposer.wake(unsettled, 0.0, d))
+        return self._with_ids(op, c.attempts, lambda d: proposer.wake(unsettled, 0.0, d))
 
     def on_reply(self, op: int, c: Proposer, state: m.State) -> ProposerStep[Proposer]:
-        return self._draw(op, c.attempts, lambda d: proposer.hear_state(c, state, 0.0, d))
+        return self._with_ids(op, c.attempts, lambda d: proposer.on_state(c, state, 0.0, d))
 
-    def _draw(
+    def _with_ids(
         self, op: int, attempts: int, act: Callable[[Randomness], ProposerStep[Proposer]]
     ) -> ProposerStep[Proposer]:
-        """Act with the id of a look; if a ballot used that, act again with the id and rank of a ballot."""
-        look = bytes((0xF0, op, attempts)) + bytes(5)
-        step = act(Randomness(repeat(look)))
-        if step.state.ballot.proposer == look:
+        """Act with the id of a read; if a ballot used that, act again with the id and rank of a ballot."""
+        read = bytes((0xF0, op, attempts)) + bytes(5)
+        step = act(Randomness(repeat(read)))
+        if step.state.ballot.proposer == read:
             rank = self._rank(op, attempts)
             step = act(Randomness(repeat(bytes((rank, op, attempts)) + bytes(5)), rank))
         return step
@@ -231,12 +231,12 @@ class Transitions:
         c = step.state
         if c.phase is Phase.YIELD:
             yielded = c
-            step = self._draw(op, c.attempts, lambda d: proposer.wake(yielded, 0.0, d))
+            step = self._with_ids(op, c.attempts, lambda d: proposer.wake(yielded, 0.0, d))
             cause = f"{cause}, yields".removeprefix(", ")
-            if self.assume.looks and self.goes_on(op, c):
-                after_look = self._after_look(op, step.state, None)
+            if self.assume.reads and self.goes_on(op, c):
+                after_read = self._after_read(op, step.state, None)
                 return [
-                    *self._actions(op, after_look, heard, f"{cause}, has looked"),
+                    *self._actions(op, after_read, heard, f"{cause}, has read"),
                     *self._actions(op, step, heard, cause),
                 ]
             c = step.state
@@ -273,7 +273,7 @@ class Transitions:
         c = c._replace(highest_round=0)
         if c.phase is not Phase.STAND:
             c = c._replace(base=Chosen(ZERO, VACANT))
-        if c.phase is Phase.LOOK:
+        if c.phase is Phase.READ:
             c = c._replace(ballot=ZERO, stood=None, proposal=None, verdict=None)
         return c
 
@@ -286,7 +286,7 @@ class Transitions:
         highest = max(answer.promised.round, answer.confirmed_ballot.round)
         if self.goes_on(op, c) and highest >= self._rank(op, c.attempts):
             return None
-        if c.phase is Phase.LOOK:
+        if c.phase is Phase.READ:
             return answer._replace(promised=ZERO)
         is_no = c.phase is Phase.STAND and acceptor.is_no(answer, c.base.ballot, c.ballot)
         is_vote = c.phase is Phase.STAND and answer.accepted == c.base.ballot.fast

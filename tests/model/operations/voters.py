@@ -3,10 +3,10 @@
 A voter's state is its register, the answers that each operation may still hear from it, and the votes that it
 ever cast. What becomes of it depends on nothing else but what the operations are asking.
 
-A voter can answer a look at any time and at no cost. So of such answers its state keeps at most one, that of
-an earlier register: when the register changes, the answer given before is either under way to the look or
-not. If it is, the look hears that answer, else that of the present register. Hearing a newer answer after an
-older one is the same as hearing the newer one alone: had the older one settled anything, the look would be
+A voter can answer a read at any time and at no cost. So of such answers its state keeps at most one, that of
+an earlier register: when the register changes, the answer given before is either under way to the read or
+not. If it is, the read hears that answer, else that of the present register. Hearing a newer answer after an
+older one is the same as hearing the newer one alone: had the older one settled anything, the read would be
 over, and fewer answers settle nothing that more of them leave open.
 """
 
@@ -111,10 +111,10 @@ class Voters:
         choices = []
         for op, number in enumerate(self.ops.items[ops]):
             progress = self.progress.items[number]
-            if self._looks_step_by_step(progress):
+            if self._reads_step_by_step(progress):
                 kept = {before.answers[op]}
                 if not self.answers.items[before.answers[op]]:
-                    # The answer from before this change is under way to the look, or it is not.
+                    # The answer from before this change is under way to the read, or it is not.
                     earlier = self._answers_now(op, progress, before.register, set())
                     if earlier != self._answers_now(op, progress, register, set()):
                         kept.add(earlier)
@@ -126,13 +126,13 @@ class Voters:
             choices.append(sorted(kept))
         return tuple(self.voters(Voter(register, kept, votes)) for kept in product(*choices))
 
-    def _looks_step_by_step(self, progress: Progress) -> bool:
-        step_by_step = self.assume.answers and not self.assume.looks
-        return step_by_step and progress.proposer is not None and progress.proposer.phase is Phase.LOOK
+    def _reads_step_by_step(self, progress: Progress) -> bool:
+        step_by_step = self.assume.answers and not self.assume.reads
+        return step_by_step and progress.proposer is not None and progress.proposer.phase is Phase.READ
 
     def _kept(self, op: int, progress: Progress, register: Register, answers: set[m.State]) -> int:
         """The answers that an operation may still hear of a voter with this register."""
-        if self._looks_step_by_step(progress):
+        if self._reads_step_by_step(progress):
             assert progress.proposer is not None
             attempt = progress.proposer.attempt
             return self.answers(frozenset(answer for answer in answers if answer.attempt == attempt))
@@ -141,7 +141,7 @@ class Voters:
     def _answers_now(self, op: int, progress: Progress, register: Register, answers: set[m.State]) -> int:
         """These answers, and those that a voter can give without a change of its register."""
         c = progress.proposer
-        if c is None or (self.assume.looks and c.phase is Phase.LOOK):
+        if c is None or (self.assume.reads and c.phase is Phase.READ):
             return self.answers(frozenset())
         asked = [c.message]
         if not self.assume.answers and c.phase is Phase.ACCEPT:
@@ -170,7 +170,7 @@ class Voters:
         if known is None:
             it = self.voters.items[voter]
             known = it.answers[op]
-            if self._looks_step_by_step(self.progress.items[progress]) and not self.answers.items[known]:
+            if self._reads_step_by_step(self.progress.items[progress]) and not self.answers.items[known]:
                 known = self._answers_now(op, self.progress.items[progress], it.register, set())
             self._offers[key] = known
         return known

@@ -31,7 +31,7 @@ order; a proposer that dies takes no further action, a voter that crashes no fur
 - *The last decision* has one possible value, and any joint quorum can make it, since nothing keeps a voter
   from entering the joint epoch. So it is made as soon as a coordinator proposes it.
 - *Pages and offers* of a record that is not chosen are only stored by voters: here, voters store all records.
-- *Looks* decide nothing. A look at one instant is judged in every state; an operation that goes on after one
+- *Reads* decide nothing. A read at one instant is judged in every state; an operation that goes on after one
   does so at once. It may learn of a newer epoch as soon as the record is chosen, so it may act a little
   earlier than a real one, never later.
 - *Each proposer has one ballot in each of its epochs.* A case is explored for each order of the ballots. That

@@ -10,12 +10,12 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from tests.model.interning import Interner
+from tests.model.reconfiguration.proposers import Action, Received
 from tests.model.reconfiguration.voters import Twice
+from tests.model.search import State
 
-if TYPE_CHECKING:
-    from tests.model.reconfiguration.proposers import Action, Received
+if TYPE_CHECKING:  # that module imports this one
     from tests.model.reconfiguration.space import ReconfigurationSpace
-    from tests.model.search import State
 
 Option = list[tuple[int, int]]
 """What one voter may be once it has given its answer, each with the number of that answer."""

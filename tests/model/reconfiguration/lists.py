@@ -4,19 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from itertools import product
-from typing import TYPE_CHECKING
 
 from polity_cli.consensus import listing
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from tests.model.reconfiguration.voters import Voter, Voters
+from tests.model.ways import Ways
 from tests.simulator.electorates import POLITY, ROLE
-
-if TYPE_CHECKING:
-    from polity_cli.consensus.electorate import Electorate
-    from tests.model.reconfiguration.voters import Voter, Voters
-    from tests.model.ways import Ways
-    from tests.simulator.faults import Route
+from tests.simulator.faults import Route
 
 _ATTEMPT = b"a list.."
 

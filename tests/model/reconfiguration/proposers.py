@@ -91,7 +91,7 @@ class Proposers:
     def begin(self, proposer: int, record: Electorate, hint: Register | None) -> Action | None:
         """The first action of a proposer. With `hint` as its local ledger, an operation must stand."""
         spec = self.case.proposers[proposer]
-        rng = self._draws(proposer, record.epoch, 0)
+        rng = self._randomness(proposer, record.epoch, 0)
         if isinstance(spec, Coordinator):
             wanted = self.case.new if spec.ahead else spec.target
             target = majority_of(*wanted).roll if wanted else None
@@ -108,21 +108,21 @@ class Proposers:
             return self._after_change(proposer, step.state)
         order = Order(spec.purpose, ROLE, f"n{spec.home}", claim_of(proposer))
         if hint is None:
-            look = proposer_rules.start(order, record, local=None, alive=(), now_s=0.0, rng=rng)
-            return self._prepare(proposer, look.state, rng)
+            read = proposer_rules.start(order, record, local=None, alive=(), now_s=0.0, rng=rng)
+            return self._prepare(proposer, read.state, rng)
         begun = proposer_rules.start(order, record, local=hint, alive=None, now_s=0.0, rng=rng)
         return self._after(proposer, begun.state) if begun.state.phase is Phase.STAND else None
 
     def enter_epoch(self, proposer: int, c: Proposer, record: Electorate) -> Action | None:
         """What an operation does once it learns of a newer electorate."""
-        rng = self._draws(proposer, record.epoch, 0)
+        rng = self._randomness(proposer, record.epoch, 0)
         entered = proposer_rules.enter_epoch(c, record, 0.0, rng).state
-        if entered.phase is not Phase.LOOK:
+        if entered.phase is not Phase.READ:
             return Action(self._asking(_reduced(entered)))
         return self._prepare(proposer, entered, rng)
 
     def _prepare(self, proposer: int, c: Proposer, rng: Randomness) -> Action | None:
-        """What follows a look that settles nothing, or a vacancy."""
+        """What follows a read that settles nothing, or a vacancy."""
         c = c._replace(alive=frozenset(e.voter for e in c.electorate.voters))
         return self._after(proposer, proposer_rules._prepare(c, 0.0, rng).state)
 
@@ -154,7 +154,7 @@ class Proposers:
         before = self.listen(proposer, c, heard)
         if not isinstance(before, Proposer):
             return None
-        rng = self._draws(proposer, c.electorate.epoch, 8)
+        rng = self._randomness(proposer, c.electorate.epoch, 8)
         waited = proposer_rules.wake(before._replace(asks=99), 0.0, rng).state
         return None if waited.phase is Phase.YIELD else self._after(proposer, waited)
 
@@ -165,7 +165,7 @@ class Proposers:
             return None
         for asks in (1, 99) if self.case.long_waits else (1,):
             late = before._replace(asks=asks, carries=tuple(it._replace(asks=asks) for it in before.carries))
-            rng = self._draws(proposer, c.electorate.epoch, 12 + _stage(c), _turn(c))
+            rng = self._randomness(proposer, c.electorate.epoch, 12 + _stage(c), _turn(c))
             woken = reconfiguration.wake(late, 0.0, rng, None, electorate_codec).state
             if _phases(woken) != _phases(c):
                 return self._after_change(proposer, woken)
@@ -190,16 +190,16 @@ class Proposers:
 
     def _take(self, proposer: int, machine: Machine, position: int, reply: m.Reply) -> Machine:
         reply = reply._replace(voter=self.voters[position])
-        rng = self._draws(proposer, machine.electorate.epoch, 1 + _stage(machine), _turn(machine))
+        rng = self._randomness(proposer, machine.electorate.epoch, 1 + _stage(machine), _turn(machine))
         if isinstance(machine, Proposer):
             assert isinstance(reply, m.State)
-            return proposer_rules.hear_state(machine, reply, 0.0, rng).state
+            return proposer_rules.on_state(machine, reply, 0.0, rng).state
         node = machine.electorate.node_of(reply.voter)
         return reconfiguration.on_reply(machine, node or "", reply, 0.0, rng, electorate_codec).state
 
     # What the shipped code's new state comes to.
 
-    def _draws(self, proposer: int, epoch: int, stage: int, turn: int = 0) -> Randomness:
+    def _randomness(self, proposer: int, epoch: int, stage: int, turn: int = 0) -> Randomness:
         """Ids that differ by proposer, epoch, turn and stage."""
         head = (FIRST_ID + proposer, 16 * epoch, turn, stage)
         return Randomness(
@@ -242,7 +242,7 @@ class Proposers:
                     return Action(Progress(over=True), tuple(news))
             before = c
             for reply in self._agreements(c):
-                rng = self._draws(proposer, c.electorate.epoch, 4 + _stage(c))
+                rng = self._randomness(proposer, c.electorate.epoch, 4 + _stage(c))
                 node = c.electorate.node_of(reply.voter) or (c.record and c.record.node_of(reply.voter)) or ""
                 c = reconfiguration.on_reply(c, node, reply, 0.0, rng, electorate_codec).state
                 if c.phase is not before.phase:

@@ -8,7 +8,7 @@ proposer,
     S3       a tenure may be chosen whose operation has ended without effect
     S5       two records may be chosen for one epoch, or a voter may enter one that is not chosen
 
-Of what is chosen already, S3 is broken by an outcome that names a tenure which is not chosen, and by a look
+Of what is chosen already, S3 is broken by an outcome that names a tenure which is not chosen, and by a read
 at one instant that settles anything but the newest chosen tenure. If disjoint quorums of two epochs decide,
 that breaks S1 or S2: votes count in their own epoch, but tenures are compared across all.
 """
@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 
 from polity_cli.consensus import listing, tally
 from polity_cli.consensus.ballot import ZERO
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.horizon import NO_CLAIM
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tally import Chosen
@@ -31,12 +32,11 @@ from tests.model.ids import operation_of
 from tests.model.reconfiguration.lists import Lists
 from tests.model.reconfiguration.voters import Vote
 from tests.model.reconfiguration.votes import bits
+from tests.model.search import State
 from tests.model.ways import SERF
 
-if TYPE_CHECKING:
-    from polity_cli.consensus.electorate import Electorate
+if TYPE_CHECKING:  # that module imports this one
     from tests.model.reconfiguration.space import Act, ReconfigurationSpace
-    from tests.model.search import State
 
 
 class Judge:
@@ -45,15 +45,15 @@ class Judge:
     def __init__(self, space: ReconfigurationSpace) -> None:
         self._space, self._voters, self._votes = space, space.voters, space.votes
         self._ids = space.proposers.voters
-        self._looks_ahead = space.case.has_past or space.case.ways != SERF
-        """Whether looks also meet voters that no operation of the case has made enter a newer epoch."""
+        self._reads_ahead = space.case.has_past or space.case.ways != SERF
+        """Whether reads also meet voters that no operation of the case has made enter a newer epoch."""
         self._lists = Lists(space.voters, space.case.ways)
         self._begins_changes = any(c.target for c in space.case.coordinators)
         self._conflicts: dict[tuple[int, int], str] = {}
         self._judged: set[tuple[object, ...]] = set()
-        self._looked: set[tuple[object, ...]] = set()
+        self._already_read: set[tuple[object, ...]] = set()
         self._quorums: dict[tuple[Electorate, tuple[int, ...]], list[tuple[int, ...]]] = {}
-        self.looks = 0
+        self.reads = 0
 
     def check(self, state: State) -> None:
         """Raise Violation if this state breaks a promise, or may come to break one."""
@@ -64,10 +64,10 @@ class Judge:
         self._judged.add(key)
         self._check_future(state, denied)
         self._check_horizon(state)
-        self._check_looks(state)
-        if self._looks_ahead:
+        self._check_reads(state)
+        if self._reads_ahead:
             for entered in self._space.all_entered(state):
-                self._check_looks(entered)
+                self._check_reads(entered)
         if self._begins_changes:
             self._check_records(state)
 
@@ -94,25 +94,25 @@ class Judge:
         if took_effect != (operation_of(outcome.tenure.claim) == act.proposer):
             raise Violation(f"S3: {told}, which has another claim")
 
-    def _check_looks(self, state: State) -> None:
-        """Whichever quorum of one epoch a look hears now, it settles the newest chosen tenure, or nothing."""
+    def _check_reads(self, state: State) -> None:
+        """Whichever quorum of one epoch a read hears now, it settles the newest chosen tenure, or nothing."""
         voters = [self._voters.voters.items[voter] for voter in state[3:]]
         mark = (state[0], state[2], *((it.epoch, it.role, it.stored, it.electorate) for it in voters))
-        if mark in self._looked:
+        if mark in self._already_read:
             return
-        self._looked.add(mark)
+        self._already_read.add(mark)
         chosen = self._chosen(state)
         term = max(c.tenure.term for c in chosen)
         for epoch, record in self._space.known(state[0]).items():
             there = tuple([i for i, it in enumerate(voters) if it.epoch == epoch])
             for some in self._quorums_of(record, there):
-                self.looks += 1
+                self.reads += 1
                 registers = {self._ids[i]: voters[i].role for i in some}
                 found = tally.settled(registers, record)
                 if found is not None and (found not in chosen or found.tenure.term < term):
                     listed = ", ".join(f"{c.tenure} at {c.ballot}" for c in sorted(chosen))
                     raise Violation(
-                        f"S3: a look in epoch {epoch} settles {found.tenure} at {found.ballot}, "
+                        f"S3: a read in epoch {epoch} settles {found.tenure} at {found.ballot}, "
                         f"and chosen are {listed}"
                     )
                 lists = self._lists.shown(record, {self._ids[i]: voters[i] for i in some})

@@ -15,15 +15,16 @@ sends.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.operation import Phase, Proposer
 from tests.judges.operation import Violation
 from tests.model.ids import Order
 from tests.model.interning import Interner
 from tests.model.reconfiguration import past, trace
-from tests.model.reconfiguration.answers import Answers
+from tests.model.reconfiguration.answers import Answers, Key, Taken
 from tests.model.reconfiguration.cases import Case, Coordinator, Op
 from tests.model.reconfiguration.proposers import Action, Progress, Proposers
 from tests.model.reconfiguration.safety import Judge
@@ -31,10 +32,6 @@ from tests.model.reconfiguration.voters import Entry, Message, Vote, Voters
 from tests.model.reconfiguration.votes import Votes
 from tests.model.search import Path, Search, State
 from tests.simulator.electorates import ROLE
-
-if TYPE_CHECKING:
-    from polity_cli.consensus.electorate import Electorate
-    from tests.model.reconfiguration.answers import Key, Taken
 
 
 class Act(NamedTuple):
@@ -108,7 +105,7 @@ class ReconfigurationSpace:
             try:
                 self._judge.check_outcome(act, after)
             except Violation as violation:
-                violation.step = act  # type: ignore[attr-defined]
+                violation.step = act
                 raise
             yield act, after
 
@@ -116,7 +113,7 @@ class ReconfigurationSpace:
         self._judge.check(state)
 
     def check_reached(self, search: Search) -> None:
-        search.looks = self._judge.looks
+        search.reads = self._judge.reads
 
     def describe(self, path: Path) -> tuple[str, ...]:
         return trace.describe(self, path)

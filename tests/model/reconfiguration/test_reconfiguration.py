@@ -36,7 +36,7 @@ def test_a_change_keeps_every_promise_in_every_state(case):
     states = 0
     for _, _, found in explore_all([case], processes=1):
         assert not found.violation, "\n".join((found.violation, *found.trace))
-        assert found.looks, "no look was checked"
+        assert found.reads, "no read was checked"
         states += found.states
     assert states >= FLOORS[case.name]
 

@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.describe import describe as describe_message
 from tests.model.reconfiguration.voters import FIRST_ID, Asked, Entry, Message, proposer_of
+from tests.model.search import Path, State
 from tests.simulation.checker import describe as describe_outcome
 
-if TYPE_CHECKING:
+if TYPE_CHECKING:  # that module imports this one
     from tests.model.reconfiguration.space import Act, ReconfigurationSpace
-    from tests.model.search import Path, State
 
 
 def describe(space: ReconfigurationSpace, path: Path) -> tuple[str, ...]:

@@ -1,10 +1,10 @@
-"""What looks may find: any mixture of answers, and what the shipped `tally.settled` makes of it.
+"""What reads may find: any mixture of answers, and what the shipped `tally.settled` makes of it.
 
-A look hears answers of some voters, each as the voter was at some time after the look began. To explore each
-such mixture step by step would multiply states more than anything else. With `assume.looks` it is proved in
+A read hears answers of some voters, each as the voter was at some time after the read began. To explore each
+such mixture step by step would multiply states more than anything else. With `assume.reads` it is proved in
 two parts:
 
-1. `check_looks` tries *all* combinations of what voters ever show in a case, whether or not one look can hear
+1. `check_reads` tries *all* combinations of what voters ever show in a case, whether or not one read can hear
    them together. The shipped `settled` must name nothing but (a) what a quorum of the answers shows accepted
    at one ballot, a fast quorum if that is fast, or what one of them shows confirmed; and it must do so (b)
    only if a quorum of the answers has accepted nothing above that ballot.
@@ -12,10 +12,10 @@ two parts:
    no voter's accepted ballot ever sinks; and of two chosen tenures, that at the higher ballot has no lower
    term.
 
-So what a look finds settled is chosen by the time it is found: (a). It is at no lower ballot, so of no lower
-term, than whatever was chosen before the look began: that had been accepted by a quorum, at its ballot or
-above, which shares a voter with the quorum of (b), and that voter answered later. A look can find nothing
-else, and `outcomes.py` lets every look find each of these.
+So what a read finds settled is chosen by the time it is found: (a). It is at no lower ballot, so of no lower
+term, than whatever was chosen before the read began: that had been accepted by a quorum, at its ballot or
+above, which shares a voter with the quorum of (b), and that voter answered later. A read can find nothing
+else, and `outcomes.py` lets every read find each of these.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from tests.model.operations.transitions import Transitions
 from tests.simulator.electorates import POLITY
 
 
-def check_looks(rules: Transitions, shown: Iterable[Register]) -> tuple[int, str]:
+def check_reads(rules: Transitions, shown: Iterable[Register]) -> tuple[int, str]:
     """How many combinations of these registers were tried, and what is wrong with one of them, or ""."""
     roll = rules.electorate.current
     registers = sorted(shown, key=repr)
@@ -53,13 +53,13 @@ def check_looks(rules: Transitions, shown: Iterable[Register]) -> tuple[int, str
 
 def _describe(found: Chosen, mixture: tuple[Register, ...]) -> str:
     shown = "; ".join(map(repr, mixture))
-    return f"a look takes for settled {found.tenure} at {found.ballot}, shown {shown}"
+    return f"a read takes for settled {found.tenure} at {found.ballot}, shown {shown}"
 
 
 def _settled(rules: Transitions, mixture: tuple[Register, ...]) -> Chosen | None:
     head = (POLITY, rules.electorate.epoch)
     answers = {
-        voter: State(b"look", voter, *head, *register)  # type: ignore[arg-type]
+        voter: State(b"read", voter, *head, *register)
         for voter, register in zip(rules.voters, mixture, strict=False)
     }
     return tally.settled(answers, rules.electorate)
