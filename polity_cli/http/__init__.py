@@ -1,1 +1,1 @@
-"""What `polity agent` tells by HTTP: plain, and reading only."""
+"""The read-only HTTP interface of `polity agent`: checks for load balancers, a status page and metrics."""

@@ -1,14 +1,14 @@
-"""Finds out since when nodes hold their roles, and why, from the logs of the roles.
+"""Finds out from the logs of the roles since when each node holds its roles, and why.
 
-All of this is in the logs of the roles. This node's ledger has every tenure that its voter accepted, and
-reading it costs the other voters nothing. They are asked only about roles whose latest tenure this voter
-missed, or has no reason for although it is recent: a few roles each time, the others later.
+This node's ledger has every tenure that its voter accepted, and reading the ledger costs the other voters
+nothing. They are asked only if this voter has missed a role's latest tenure, or lacks the reason of a recent
+tenure. Each update asks about a few roles, and leaves the rest to later updates.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
 from heapq import nlargest
 from itertools import islice
-from time import monotonic, time
+from time import time
 from typing import NamedTuple
 
 from polity_cli.client.session import Session
@@ -20,23 +20,23 @@ from polity_cli.system.clock import Deadline, utc
 
 MAX_CHANGES = 20
 CHANGES_OF_ROLE = 5
-"""So that a role that a busy job takes every minute hides no other."""
+"""Keeps a role that changes hands every minute from crowding out the others."""
 MAX_SLOTS = 100
 SLOTS_OF_ROLE = 7
 _TENURES = 2 * SLOTS_OF_ROLE + 2
-"""A slot has a tenure and the vacancy after it."""
+"""Each slot takes two entries of the log: a tenure, and the vacancy after it."""
 _ROWS = 2 * _TENURES
-"""A ledger also has tenures that were never chosen."""
+"""A ledger also has rows for tenures that were accepted but never chosen."""
 _ASK_FOR_S = 0.02
 _ASK_ONCE_FOR_S = 10.0
 _ANSWER_S = 2.0
 _RECENT_S = 86_400
 _BRIEF_S = 60
-"""A vacancy that ends so soon belongs to the change after it: somebody took the role from a dead holder."""
+"""A shorter vacancy counts as part of the next change: a node took the role over from a dead holder."""
 
 
 class Change(NamedTuple):
-    """A role that changed hands. `at` is in seconds since 1970, and `previous_holder` None if not known."""
+    """A change of a role's holder. `at` is a Unix time. `previous_holder` is None if it is unknown."""
 
     role: str
     term: int
@@ -47,92 +47,88 @@ class Change(NamedTuple):
     transferred: bool
 
     def data(self) -> dict[str, object]:
-        """For JSON."""
+        """Return the change as a JSON object."""
         return {**self._asdict(), "at": utc(self.at)}
 
 
 class Changes:
-    """What the logs of all roles say. Call `update` with the current tenures, as a quorum reported them.
+    """The recent history of all roles. Call `update` with the current tenures, as a quorum reported them.
 
-    With `is_once` there will be only one update, for metrics. It takes more time, and asks only about slots.
+    Set `is_once` if there will be only one update, as in `polity metrics`. That update may take longer, and
+    asks the voters only about slots.
     """
 
     def __init__(self, *, is_once: bool = False) -> None:
         self._is_once = is_once
         self._tenures: dict[str, Tenure] = {}
-        self._changed: set[str] = set()
         self._to_ask: dict[str, Tenure] = {}
         self._unexplained: dict[str, int] = {}
-        """Roles of which only the reason is missing, and when each has changed."""
+        """The roles whose latest change lacks only its reason, each with the time of that change."""
         self._latest: dict[str, Change] = {}
         self._changes: dict[tuple[str, int], Change] = {}
         self._slots: dict[str, list[SlotRun]] = {}
 
-    def of(self, role: str) -> Change | None:
-        """The change that began the current tenure of a role; None if it is not known yet."""
+    def latest(self, role: str) -> Change | None:
+        """Return the change that started the current tenure of a role, or None if it is not known yet."""
         return self._latest.get(role)
 
     def newest(self) -> list[Change]:
-        """The latest changes of all roles, except those that only served a slot; the newest first."""
+        """Return the latest changes of all roles, newest first, without the changes made for slots."""
         return nlargest(MAX_CHANGES, self._changes.values(), key=lambda change: (change.at, change.term))
 
     def slots(self) -> list[tuple[str, SlotRun]]:
-        """The latest slots, each with its role, the newest first. The latest one of each role is there."""
+        """Return the latest slots with their roles, newest first. Each role's latest slot is included."""
         latest = [(role, runs[0]) for role, runs in self._slots.items()]
         others = [(role, run) for role, runs in self._slots.items() for run in runs[1:]]
-        found = latest + nlargest(MAX_SLOTS - len(latest), others, key=_begun_at)
-        return sorted(found, key=_begun_at, reverse=True)
+        found = latest + nlargest(MAX_SLOTS - len(latest), others, key=_start_time)
+        return sorted(found, key=_start_time, reverse=True)
 
-    def update(self, session: Session, tenures: Mapping[str, Tenure], *, may_ask: bool = True) -> set[str]:
-        """Read the logs of the roles that have changed; return the roles with news since the last return."""
+    def update(self, session: Session, tenures: Mapping[str, Tenure], *, may_ask: bool = True) -> None:
+        """Read the logs of the roles whose tenure has changed. With `may_ask`, also ask the voters."""
         for role in self._tenures.keys() - tenures.keys():
             self._forget(role)
         for role, tenure in tenures.items():
             if self._tenures.get(role) != tenure:
-                self._read(session, role, tenure)
+                self._read_ledger(session, role, tenure)
         if may_ask:
-            self._ask(session)
+            self._ask_voters(session)
         self._changes = {(change.role, change.term): change for change in self.newest()}
-        changed, self._changed = self._changed, set()
-        return changed
 
-    def _read(self, session: Session, role: str, tenure: Tenure) -> None:
-        """Take a new tenure from this node's ledger, and note what the other voters have to add."""
+    def _read_ledger(self, session: Session, role: str, tenure: Tenure) -> None:
+        """Read a new tenure from this node's ledger, and note whether the other voters must fill a gap."""
         self._tenures[role] = tenure
-        self._changed.add(role)
         for outdated in (self._latest, self._to_ask, self._unexplained):
             outdated.pop(role, None)
         rows = [] if session.ledger is None else session.ledger.history(role, MAX_TERM, _ROWS)
         known = merged([rows], tenure)
-        if not self._take(role, tenure, known):
+        if not self._store(role, tenure, known):
             if tenure.slot or not self._is_once:
                 self._to_ask[role] = tenure
         elif _lacks_reason(known[0]):
-            if tenure.is_vacant and tenure.slot:  # this reason tells how the command has ended
+            if tenure.is_vacant and tenure.slot:  # this reason records how the command exited
                 self._to_ask[role] = tenure
             else:
                 self._unexplained[role] = known[0].at
 
-    def _ask(self, session: Session) -> None:
-        """Ask a quorum about roles of which too little is known, until the time for that is used up."""
-        until_s = monotonic() + (_ASK_ONCE_FOR_S if self._is_once else _ASK_FOR_S)
+    def _ask_voters(self, session: Session) -> None:
+        """Ask a quorum about the roles with gaps in their logs, for a limited time."""
+        deadline = Deadline(_ASK_ONCE_FOR_S if self._is_once else _ASK_FOR_S)
         if self._unexplained and not self._to_ask and not self._is_once:
-            # Only the newest, because the others seldom know more: most changes are made without a reason.
+            # Only the newest change: most changes have no reason, so other voters seldom know more.
             role = max(self._unexplained, key=self._unexplained.__getitem__)
             del self._unexplained[role]
             self._to_ask[role] = self._tenures[role]
-        while self._to_ask and monotonic() < until_s:
+        while self._to_ask and deadline.left_s():
             role, tenure = next(iter(self._to_ask.items()))
             try:
                 log = session.tenures(role, current=tenure, limit=_TENURES, deadline=Deadline(_ANSWER_S))
             except NoQuorum:
                 return  # the next update asks again
             del self._to_ask[role]
-            self._changed.add(role)
-            self._take(role, tenure, log)
+            self._store(role, tenure, log)
 
-    def _take(self, role: str, tenure: Tenure, log: Sequence[HistoryEntry]) -> bool:
-        """Take over what a log says, newest tenure first; return False if it lacks the current tenure."""
+    def _store(self, role: str, tenure: Tenure, log: Sequence[HistoryEntry]) -> bool:
+        """Store the changes and slots of a log, newest first. Return False if the log lacks `tenure`."""
         if not log or (log[0].term, log[0].claim) != (tenure.term, tenure.claim):
             return False
         log = log[:_TENURES]
@@ -150,34 +146,34 @@ class Changes:
         self._changes = {key: change for key, change in self._changes.items() if key[0] != role}
 
 
-def _begun_at(found: tuple[str, SlotRun]) -> int:
-    return found[1].begun_at or 0
+def _start_time(role_and_run: tuple[str, SlotRun]) -> int:
+    return role_and_run[1].begun_at or 0
 
 
 def _lacks_reason(entry: HistoryEntry) -> bool:
-    """Whether other voters may know the reason of a recent tenure. This one may only have heard of it."""
+    """Return whether a recent tenure has no reason here, perhaps because this voter only saw it announced."""
     return not entry.reason and entry.at > time() - _RECENT_S
 
 
 def _changes(role: str, log: Sequence[HistoryEntry]) -> Iterator[Change]:
-    """The changes of hands in a log, without slots and brief vacancies."""
-    for at, entry in enumerate(log):
-        served = log[at + 1] if entry.holder is None and at + 1 < len(log) else entry
-        if not served.slot and not (at and _is_brief(log, at)):
-            yield _change(role, log, at)
+    """Yield the changes of holder in a log, without slots and brief vacancies."""
+    for index, entry in enumerate(log):
+        served = log[index + 1] if entry.holder is None and index + 1 < len(log) else entry
+        if not served.slot and not (index and _is_brief(log, index)):
+            yield _change(role, log, index)
 
 
-def _change(role: str, log: Sequence[HistoryEntry], at: int) -> Change:
-    entry = log[at]
-    before = list(log[at + 1 : at + 3])
+def _change(role: str, log: Sequence[HistoryEntry], index: int) -> Change:
+    entry = log[index]
+    before = list(log[index + 1 : index + 3])
     reasons = [entry.reason]
-    if before and entry.holder is not None and _is_brief(log, at + 1):
+    if before and entry.holder is not None and _is_brief(log, index + 1):
         reasons.insert(0, before.pop(0).reason)
     previous = before[0].holder if before else None
     reason = "; ".join(reason for reason in reasons if reason)
     return Change(role, entry.term, entry.holder, previous, entry.at, reason, entry.is_transfer)
 
 
-def _is_brief(log: Sequence[HistoryEntry], at: int) -> bool:
-    """Whether this tenure is a vacancy that soon ended."""
-    return log[at].holder is None and log[at - 1].at - log[at].at < _BRIEF_S
+def _is_brief(log: Sequence[HistoryEntry], index: int) -> bool:
+    """Return whether the entry at this index is a vacancy that was soon filled."""
+    return log[index].holder is None and log[index - 1].at - log[index].at < _BRIEF_S

@@ -1,97 +1,96 @@
-"""`GET /health`: 200 if this node's voter can answer; `GET /ready`: 200 if a quorum of voters does."""
+"""`GET /health`: 200 if this node's voter can answer. `GET /ready`: 200 if a quorum of voters answers."""
 
+import asyncio
 import json
 import os
+from concurrent.futures import Future
+from contextlib import closing
 from functools import partial
+from math import inf
 
 from polity_cli.errors import LedgerError
-from polity_cli.http.future import Future, complete
 from polity_cli.http.holding import VALID_S
 from polity_cli.http.role_reader import RoleReader
 from polity_cli.http.server import Response
+from polity_cli.http.threads import run_in_thread
 from polity_cli.system.clock import boottime_s
-from polity_cli.transport.worker import Worker
 from polity_cli.voter.ledger import Ledger
 
-_VALID_S = 1.0
-_HANGS_S = 2.0
-_ROOM = 65_536
-"""More bytes than the ledger's log grows by for an answer."""
-_ANY_ROLE = "ready"
-"""A reading of any role needs a quorum. This one need not exist."""
+_CHECK_EVERY_S = 1.0
+_CHECK_TIMEOUT_S = 2.0
+"""Once a check has run for this long, new clients get 503 instead of waiting for it."""
+_NEEDED_BYTES = 65_536
+"""More than one vote adds to the ledger's write-ahead log."""
+_PROBE_ROLE = "ready"
+"""Reading any role takes a quorum, even a role that does not exist."""
 
 
 class Health:
-    """Checks the ledger in a thread of its own, since a disk may hang, and at most once a second."""
+    """Checks the ledger at most once a second, in another thread because the disk may hang."""
 
     def __init__(self) -> None:
         self._ledger: tuple[str, str] | None = None
-        self._checked: Future[Response] | None = None
-        self._begun_s = float("-inf")
-        self._worker = Worker("http-health")
+        self._check: Future[str] | None = None
+        self._started_s = -inf
 
     def set_ledger(self, path: str, node: str) -> None:
-        """Note where the voter of `node` has its ledger, now that it answers."""
+        """Record that the voter of `node` has started, with its ledger at `path`."""
         self._ledger = path, node
 
-    def answer(self, _: str) -> Response | Future[Response]:
+    async def answer(self, _: str) -> Response:
         if self._ledger is None:
-            return answer("the voter has not begun to answer: the agent waits for Serf")
-        now_s = boottime_s()
-        if self._checked is not None and not self._checked.done():
-            if now_s > self._begun_s + _HANGS_S:
-                return answer(f"the ledger has not answered for {now_s - self._begun_s:.0f} s")
-        elif self._checked is None or now_s > self._begun_s + _VALID_S:
-            self._checked, self._begun_s = Future(), now_s
-            self._worker.call(partial(complete, self._checked, partial(_check, *self._ledger)))
-        return self._checked
+            return _response("the voter has not begun to answer: the agent waits for Serf")
+        age_s = boottime_s() - self._started_s
+        if self._check is None or (self._check.done() and age_s > _CHECK_EVERY_S):
+            self._started_s = boottime_s()
+            self._check = run_in_thread("http-health", partial(_ledger_problem, *self._ledger))
+        elif not self._check.done() and age_s > _CHECK_TIMEOUT_S:
+            return _response(f"the ledger has not answered for {age_s:.0f} s")
+        return _response(await asyncio.wrap_future(self._check))
 
 
 class Readiness:
-    """Asks the voters only if no role was read lately."""
+    """Asks the voters only if no role has been read recently."""
 
     def __init__(self, reader: RoleReader) -> None:
         self._reader = reader
 
-    def answer(self, _: str) -> Response | Future[Response]:
+    async def answer(self, _: str) -> Response:
         now_s = boottime_s()
         if now_s < self._reader.read_s + VALID_S:
-            return answer("")
-        read = self._reader.want([_ANY_ROLE])
-        if now_s < self._reader.failed_s + VALID_S:
-            return answer(self._reader.problem)
-        response: Future[Response] = Future()
-        read.add_done_callback(lambda _: response.set_result(answer(self._reader.problem)))
-        return response
+            return _response("")
+        read = self._reader.request([_PROBE_ROLE])
+        if now_s >= self._reader.failed_s + VALID_S:  # after a recent failure, do not wait
+            await asyncio.wrap_future(read)
+        return _response(self._reader.problem)
 
 
-def answer(error: str) -> Response:
+def _response(error: str) -> Response:
     body = json.dumps({"ok": not error, "error": error}).encode()
     return Response(503 if error else 200, "application/json", body + b"\n")
 
 
-def _check(path: str, node: str) -> Response:
+def _ledger_problem(path: str, node: str) -> str:
+    """Return why the voter could not save a vote now, or "" if it could."""
     try:
         ledger = Ledger.open_existing(path, node)
         if ledger is None:
-            return answer(f"the ledger {path} is missing")
-        try:
-            ledger.remember({})  # writes nothing, but fails if another process blocks the ledger
-        finally:
-            ledger.close()
-        _check_room(f"{path}.health")
+            return f"the ledger {path} is missing"
+        with closing(ledger):
+            ledger.remember({})  # writes nothing, but fails if another process has locked the ledger
+        _check_disk_space(f"{path}.health")
     except LedgerError as error:
-        return answer(str(error))
+        return str(error)
     except OSError as error:
-        return answer(f"the voter cannot write to {os.path.dirname(path)}: {error.strerror}")
-    return answer("")
+        return f"the voter cannot write to {os.path.dirname(path)}: {error.strerror}"
+    return ""
 
 
-def _check_room(path: str) -> None:
-    """Write as much as an answer may need, and remove it. Raises OSError, for example if the disk is full."""
-    file = os.open(path, os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, 0o600)
+def _check_disk_space(path: str) -> None:
+    """Allocate the space for one vote in a temporary file. Raises OSError, for example on a full disk."""
+    file = os.open(path, os.O_CREAT | os.O_WRONLY, 0o600)
     try:
-        os.posix_fallocate(file, 0, _ROOM)
+        os.posix_fallocate(file, 0, _NEEDED_BYTES)
     finally:
         os.close(file)
         os.unlink(path)

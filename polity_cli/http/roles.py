@@ -1,19 +1,20 @@
-"""`GET /role/NAME`: 200 on the node that holds a role, 503 on every other."""
+"""`GET /role/NAME`: 200 on the node that holds the role, 503 on every other node."""
 
+import asyncio
 import json
 
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import Tenure, check_role
 from polity_cli.errors import BadInput
-from polity_cli.http.future import Future
-from polity_cli.http.holding import VALID_S, Known, holds, is_valid
-from polity_cli.http.request import BadRequest
+from polity_cli.http.holding import VALID_S, Reading, holds, is_valid
 from polity_cli.http.role_reader import RoleReader
-from polity_cli.http.server import REPEAT_S, Response
+from polity_cli.http.server import BadRequest, Response
 from polity_cli.system.clock import boottime_s
 
 _REFRESH_S = 0.75
-"""A reading of this age is still good, but a new one begins."""
+"""A request that finds an older reading still uses it, but also starts a new read."""
+_SEND_MARGIN_S = 0.1
+"""A reading must stay valid for this long, so that it does not expire before the response is sent."""
 
 
 class Roles:
@@ -23,45 +24,43 @@ class Roles:
         self.node = ""
         self._reader = reader
 
-    def answer(self, name: str) -> Response | Future[Response]:
+    async def answer(self, name: str) -> Response:
         role = composed(name)
-        known, now_s = self._reader.known.get(role), boottime_s()
-        if known is None:
+        if role not in self._reader.readings:
             try:
                 check_role(role)
             except BadInput as error:
                 raise BadRequest(404, str(error)) from None
-        elif is_valid(known, now_s + REPEAT_S):
-            if now_s > known.begun_s + _REFRESH_S:
-                self._reader.want([role])
-            return self._tell(role, known, now_s)
-        read = self._reader.want([role])
-        if now_s < self._reader.failed_s + VALID_S:
-            return self._unknown(role)
-        response: Future[Response] = Future()
-        read.add_done_callback(lambda _: response.set_result(self._after_reading(role)))
-        return response
 
-    def hear(self, role: str, tenure: Tenure) -> None:
-        """Have a role read if its tenure is said to have changed, or if this node is said to hold it."""
+        reading = self._valid_reading(role)
+        if reading is None:
+            read = self._reader.request([role])
+            if boottime_s() >= self._reader.failed_s + VALID_S:  # after a recent failure, do not wait
+                await asyncio.wrap_future(read)
+                reading = self._valid_reading(role)
+        elif boottime_s() > reading.started_s + _REFRESH_S:
+            self._reader.request([role])
+
+        if reading is None:
+            why = self._reader.problem or "the voters answer too late"
+            return _response(503, role, None, None, None, f"cannot tell who holds {role}: {why}")
+        return self._report(role, reading)
+
+    def on_announcement(self, role: str, tenure: Tenure) -> None:
+        """Read a known role again if its term has risen, and an unknown role if this node has won it."""
         role = composed(role)
-        known = self._reader.known.get(role)
-        if tenure.holder == self.node if known is None else tenure.term > known.tenure.term:
-            self._reader.want([role], anew=True)
+        reading = self._reader.readings.get(role)
+        is_news = tenure.holder == self.node if reading is None else tenure.term > reading.tenure.term
+        if is_news:
+            self._reader.request([role], fresh=True)
 
-    def _after_reading(self, role: str) -> Response:
-        known, now_s = self._reader.known.get(role), boottime_s()
-        if known is None or not is_valid(known, now_s + REPEAT_S):
-            return self._unknown(role)
-        return self._tell(role, known, now_s)
+    def _valid_reading(self, role: str) -> Reading | None:
+        reading = self._reader.readings.get(role)
+        return reading if reading is not None and is_valid(reading, boottime_s() + _SEND_MARGIN_S) else None
 
-    def _unknown(self, role: str) -> Response:
-        why = self._reader.problem or "the voters answer too late"
-        return _response(503, role, None, None, None, f"cannot tell who holds {role}: {why}")
-
-    def _tell(self, role: str, known: Known, now_s: float) -> Response:
-        tenure = known.tenure
-        is_held = holds(self.node, known, now_s)
+    def _report(self, role: str, reading: Reading) -> Response:
+        tenure = reading.tenure
+        is_held = holds(self.node, reading, boottime_s())
         if is_held:
             error = ""
         elif tenure.holder is None:

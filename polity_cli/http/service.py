@@ -1,7 +1,8 @@
-"""What `polity agent` does with the table [http]: each path, and the function that answers it."""
+"""The HTTP service of `polity agent`, configured by the table [http]: the routes and their threads."""
 
 import socket
 import threading
+from collections.abc import Callable
 from contextlib import closing, suppress
 
 from polity_cli.config.paths import file_of
@@ -10,8 +11,8 @@ from polity_cli.consensus.messages import Announce
 from polity_cli.consensus.names import composed
 from polity_cli.errors import LedgerError
 from polity_cli.http import web
+from polity_cli.http.durations import Durations
 from polity_cli.http.health import Health, Readiness
-from polity_cli.http.metrics import Durations
 from polity_cli.http.role_reader import RoleReader
 from polity_cli.http.roles import Roles
 from polity_cli.http.server import Server
@@ -24,14 +25,14 @@ from polity_cli.wire import codec
 
 
 class HttpService:
-    """Call `run` in a thread of its own, and the other methods in any other."""
+    """Call `run` in a dedicated thread, and the other methods from any other thread."""
 
     def __init__(self, settings: Settings) -> None:
         assert settings.http is not None
         self._namespace = settings.namespace
         self._state_dir = settings.state_dir
         self._durations = Durations()
-        self._counting: threading.Thread | None = None
+        self._is_counting = False
         self._reader = RoleReader(settings)
         self._roles = Roles(self._reader)
         self._health = Health()
@@ -43,7 +44,7 @@ class HttpService:
         self._server = Server(settings.http.host, settings.http.port, routes)
 
     def run(self) -> None:
-        threading.Thread(target=self._reader.run, name="http-reader", daemon=True).start()
+        _start_thread("http-reader", self._reader.run)
         self._server.run()
 
     def stop(self) -> None:
@@ -51,17 +52,15 @@ class HttpService:
         self._server.stop()
 
     def begin(self, node: str, path: str) -> None:
-        """Answer for this node, whose voter answers now from the ledger at `path`, perhaps after a break."""
+        """Start to answer for `node`, whose ledger is at `path`. Call this again after each reconnection."""
         self._roles.node = node
         self._health.set_ledger(path, node)
-        threading.Thread(target=self._read_held, args=(node, path), name="http-begin", daemon=True).start()
-        if self._counting is None:
-            self._counting = threading.Thread(
-                target=self._count, args=(node,), name="http-count", daemon=True
-            )
-            self._counting.start()
+        _start_thread("http-held-roles", self._read_held_roles, node, path)
+        if not self._is_counting:
+            self._is_counting = True
+            _start_thread("http-count", self._count_operations, node)
 
-    def _count(self, node: str) -> None:
+    def _count_operations(self, node: str) -> None:
         """Count the operations that the processes of this node report."""
         path = file_of(self._state_dir, self._namespace, node, "counts")
         try:
@@ -69,22 +68,26 @@ class HttpService:
                 for report in reports(receiver):
                     self._durations.add(*report)
         except OSError as error:
-            logger.warning(f"the metrics count no operations, because the socket {path} fails: {error}")
+            logger.warning("the metrics cannot count operations: the socket %s failed: %s", path, error)
 
-    def _read_held(self, node: str, path: str) -> None:
-        """Have the roles of this node read before a client asks, since a new holder waits from then on."""
+    def _read_held_roles(self, node: str, path: str) -> None:
+        """Read this node's roles before any client asks, because a holder's wait starts at the first read."""
         with suppress(LedgerError):
-            ledger = Ledger.open(path, node)
-            with closing(ledger):
+            with closing(Ledger.open(path, node)) as ledger:
                 registers = ledger.registers(limit=-1)
-            held = {composed(role) for role, known in registers if role and known.tenure.holder == node}
+            held = {composed(role) for role, register in registers if role and register.tenure.holder == node}
             if held:
-                self._reader.want(held, anew=True)
+                self._reader.request(held, fresh=True)
 
     def hear(self, event: Event) -> None:
-        """Have a role read at once if an event says that it has changed hands."""
+        """Read a role at once if a Serf event announces that the role has changed hands."""
         if isinstance(event, UserEvent) and event.name == self._namespace:
             with suppress(codec.Garbled):
                 message = codec.decode_message(event.payload)
                 if isinstance(message, Announce) and message.role:
-                    self._roles.hear(message.role, message.tenure)
+                    self._roles.on_announcement(message.role, message.tenure)
+
+
+def _start_thread(name: str, target: Callable[..., None], *args: str) -> None:
+    """Start a thread whose errors go to `threading.excepthook`, because no caller waits for its result."""
+    threading.Thread(target=target, args=args, name=name, daemon=True).start()

@@ -1,7 +1,7 @@
 """The state of the cluster as this node sees it: for the page, `GET /status` and the metrics.
 
-The voters are asked only when a client asks. One answer serves all clients for some seconds, so it does not
-matter how many browsers show the page.
+The voters are asked only on demand. The result is cached for some seconds, so the load on the voters does not
+depend on the number of browsers that show the page.
 """
 
 import json
@@ -21,38 +21,38 @@ from polity_cli.membership.advice import summary
 from polity_cli.membership.voters import voter_list
 from polity_cli.system.clock import Deadline, utc
 
-_FRESH_S = 2.0
-_STALE_S = 14.0
-"""Less than the 15 s after which Prometheus often asks again."""
-_SHARE = 0.001
-"""The share of a core to aim at. If a look takes 10 ms, it is good for 10 s."""
-_LARGEST_SHARE = 0.01
-"""Goes before `_STALE_S`, which matters with thousands of roles."""
-_AT_ONCE = 50
+_MIN_CACHE_S = 2.0
+_MAX_CACHE_S = 14.0
+"""Less than the common scrape interval of Prometheus, 15 s."""
+_TARGET_CPU_SHARE = 0.001
+"""The share of a core that reads should take. If a read takes 10 ms, its result is cached for 10 s."""
+_MAX_CPU_SHARE = 0.01
+"""Overrides `_MAX_CACHE_S`, which becomes necessary with thousands of roles."""
 _SERF_S = 5.0
 _ROLES_S = 3.0
 _MANY_ROLES_S = 7.0
-"""For the list of roles if a quorum is known to answer. Hooks are slow, but Prometheus waits only 10 s."""
+"""The time limit for listing the roles once a quorum has answered. Hooks are slow, but Prometheus waits only
+10 s."""
 _ONCE_ROLES_S = 30.0
 _VOTERS_S = 2.0
 
 
 class View(NamedTuple):
-    """What `GET /status` answers (docs/json.md), as an object and as JSON."""
+    """The response of `GET /status` (docs/json.md), as an object and as JSON."""
 
     data: dict[str, object]
     body: bytes
 
 
 class Status:
-    """Looks at the cluster. Thread-safe; `look` waits for the voters. For `is_once` see `Changes`."""
+    """Reads and caches the state of the cluster. Thread-safe. For `is_once`, see `Changes`."""
 
     def __init__(self, settings: Settings, *, is_once: bool = False) -> None:
         self._is_once = is_once
         self._settings = settings
         self._lock = threading.Lock()
         self._view = View({}, b"")
-        self._look_at_s = self._took_s = 0.0
+        self._expires_s = self._cpu_s = 0.0
         self._node: str | None = None
         self._polity: bytes | None = None
         self._changes = Changes()
@@ -60,34 +60,30 @@ class Status:
         self._confirmed_at: int | None = None
 
     def look(self) -> View:
-        """Return the state of the cluster as it was some seconds ago or later."""
+        """Return the state of the cluster. Blocks while it asks the voters, if the cache has expired."""
         with self._lock:
-            if monotonic() >= self._look_at_s:
-                begun_s = thread_time()
-                self._view = View({}, b"")  # the old one goes first, as they are large with many roles
+            if monotonic() >= self._expires_s:
+                cpu_before_s = thread_time()
                 data = self._ask()
-                self._view = View(data, _as_json(data, self._roles))
-                before_s, self._took_s = self._took_s, thread_time() - begun_s
-                usual_s = min(before_s, self._took_s)  # a single look may have much to catch up on
-                pause_s = max(_FRESH_S, min(usual_s / _SHARE, _STALE_S), usual_s / _LARGEST_SHARE)
-                self._look_at_s = monotonic() + pause_s
+                self._view = View(data, json.dumps(data, separators=(",", ":")).encode())
+                previous_cpu_s, self._cpu_s = self._cpu_s, thread_time() - cpu_before_s
+                cost_s = min(previous_cpu_s, self._cpu_s)  # a single read may have a backlog to work off
+                cache_s = min(cost_s / _TARGET_CPU_SHARE, _MAX_CACHE_S)
+                self._expires_s = monotonic() + max(_MIN_CACHE_S, cache_s, cost_s / _MAX_CPU_SHARE)
             return self._view
 
     def _ask(self) -> dict[str, object]:
-        """Ask the voters. Without a quorum, the roles stay as it confirmed them last."""
+        """Ask the voters. Without a quorum, report the roles that a quorum last confirmed."""
         error: PolityError | None = None
         electorate: dict[str, object] | None = None
         try:
             with open_session(self._settings, _SERF_S) as session:
                 self._node = session.node
-                limit_s = _ROLES_S
                 try:
                     electorate = summary(voter_list(session, deadline=Deadline(_VOTERS_S)))
-                    if electorate["has_quorum"]:
-                        limit_s = _ONCE_ROLES_S if self._is_once else _MANY_ROLES_S
-                except TwoPolities as failure:  # this node's own polity may still tell its roles
+                except TwoPolities as failure:  # this node's own polity may still report its roles
                     error = failure
-                self._read_roles(session, limit_s)
+                self._read_roles(session, has_quorum=bool(electorate and electorate["has_quorum"]))
         except PolityError as failure:
             error = error or failure
         return {
@@ -103,48 +99,40 @@ class Status:
             "slots": [{"role": role, **run.data()} for role, run in self._changes.slots()],
         }
 
-    def _read_roles(self, session: Session, timeout_s: float) -> None:
+    def _read_roles(self, session: Session, *, has_quorum: bool) -> None:
         """Ask a quorum who holds what. Raises NoQuorum.
 
-        If no quorum has answered since this process began, take what this node's ledger remembers.
+        If no quorum has answered since this process started, fall back on the tenures in this node's ledger.
         """
         polity = session.electorate(deadline=Deadline(_ROLES_S)).polity
-        if polity != self._polity:  # its terms have nothing to do with those of another one
+        if polity != self._polity:  # the terms of different polities are unrelated
             self._polity, self._confirmed_at = polity, None
             self._roles, self._changes = [], Changes(is_once=self._is_once)
+        long_timeout_s = _ONCE_ROLES_S if self._is_once else _MANY_ROLES_S
         try:
-            tenures = session.holders(deadline=Deadline(timeout_s))
+            tenures = session.holders(deadline=Deadline(long_timeout_s if has_quorum else _ROLES_S))
         except NoQuorum:
             if self._confirmed_at is None and session.ledger is not None:
                 ledger = session.ledger
-                self._take(session, {role: tenure_in(ledger, role) for role in known_roles(ledger)})
+                self._update_roles(session, {role: tenure_in(ledger, role) for role in known_roles(ledger)})
             raise
         self._confirmed_at = int(time())
-        self._take(session, tenures)
+        self._update_roles(session, tenures)
 
-    def _take(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
+    def _update_roles(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
         tenures = {role: tenure for role, tenure in tenures.items() if not tenure.is_unused}
-        changed = self._changes.update(session, tenures, may_ask=self._confirmed_at is not None)
+        self._changes.update(session, tenures, may_ask=self._confirmed_at is not None)
         status = {node.name: node.status for node in session.last_members}
-        before = {row["role"]: row for row in self._roles if row["role"] not in changed}
         self._roles = []
         for role, tenure in tenures.items():
-            row, holder_status = before.get(role), status.get(tenure.holder or "")
-            if row is None or row["holder_status"] != holder_status:
-                change = self._changes.of(role)
-                row = {
+            change = self._changes.latest(role)
+            self._roles.append(
+                {
                     "role": role,
                     "holder": tenure.holder,
                     "term": tenure.term,
-                    "holder_status": holder_status,
+                    "holder_status": status.get(tenure.holder or ""),
                     "since": None if change is None else utc(change.at),
                     "reason": "" if change is None else change.reason,
                 }
-            self._roles.append(row)
-
-
-def _as_json(data: dict[str, object], roles: list[dict[str, object]]) -> bytes:
-    """Encode a few roles at a time, because the encoder takes ten times the memory of its result."""
-    encode = json.JSONEncoder(separators=(",", ":")).encode
-    rows = ",".join(encode(roles[at : at + _AT_ONCE])[1:-1] for at in range(0, len(roles), _AT_ONCE))
-    return encode(data | {"roles": []}).replace('"roles":[]', f'"roles":[{rows}]').encode()
+            )

@@ -1,16 +1,17 @@
-"""The page that shows the cluster, and the data behind it: the files of `page/`, `/status` and `/metrics`."""
+"""The routes of the status page and its data: the files in `page/`, `/status` and `/metrics`."""
 
-import os
-import threading
+import asyncio
 from collections.abc import Callable
+from concurrent.futures import Future
+from pathlib import Path
 
 from polity_cli.config.settings import Settings
-from polity_cli.http.future import Future, complete
-from polity_cli.http.metrics import Durations, Metrics
+from polity_cli.http.durations import Durations
 from polity_cli.http.server import Response, Route
 from polity_cli.http.status import Status
+from polity_cli.http.threads import run_in_thread
 
-METRICS = "text/plain; version=0.0.4; charset=utf-8"
+_METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 _FILES = {
     "/": ("index.html", "text/html; charset=utf-8"),
     "/page.css": ("page.css", "text/css; charset=utf-8"),
@@ -28,41 +29,41 @@ _HEADERS = (
 
 
 def routes(settings: Settings, durations: Durations) -> dict[str, Route]:
-    """Return the function of each path."""
+    """Return the routes by path."""
+    # Every agent imports this module, but only an agent that serves HTTP should load prometheus_client.
+    from polity_cli.http.metrics import Metrics  # noqa: PLC0415
+
     status = Status(settings)
     metrics = Metrics(settings, durations)
     return {
-        **files(),
-        "/status": Later(lambda: Response(200, "application/json", status.look().body)),
-        "/metrics": Later(lambda: Response(200, METRICS, metrics.text(status.look().data))),
+        **file_routes(),
+        "/status": BlockingRoute(lambda: Response(200, "application/json", status.look().body)),
+        "/metrics": BlockingRoute(lambda: Response(200, _METRICS_TYPE, metrics.text(status.look().data))),
     }
 
 
-def files() -> dict[str, Route]:
-    """Read the page now, since an upgrade may replace its files while an agent runs."""
-    return {path: _always(_file(*file)) for path, file in _FILES.items()}
+def file_routes() -> dict[str, Route]:
+    return {path: _file_route(*file) for path, file in _FILES.items()}
 
 
-class Later:
-    """A route whose work is done in a thread of its own. Clients that ask meanwhile get the same response."""
+def _file_route(name: str, content_type: str) -> Route:
+    # Read the file now, because an upgrade may replace it while the agent runs.
+    response = Response(200, content_type, (Path(__file__).parent / "page" / name).read_bytes(), _HEADERS)
 
-    def __init__(self, work: Callable[[], Response]) -> None:
-        self._work = work
+    async def route(_: str) -> Response:
+        return response
+
+    return route
+
+
+class BlockingRoute:
+    """A route that calls `respond` in another thread. Clients that arrive meanwhile share the result."""
+
+    def __init__(self, respond: Callable[[], Response]) -> None:
+        self._respond = respond
         self._response: Future[Response] | None = None
 
-    def __call__(self, _: str) -> Future[Response]:
+    async def __call__(self, _: str) -> Response:
         if self._response is None or self._response.done():
-            self._response = Future()
-            threading.Thread(
-                target=complete, args=(self._response, self._work), name="look", daemon=True
-            ).start()
-        return self._response
-
-
-def _file(name: str, content_type: str) -> Response:
-    with open(os.path.join(os.path.dirname(__file__), "page", name), "rb") as file:
-        return Response(200, content_type, file.read(), _HEADERS)
-
-
-def _always(response: Response) -> Route:
-    return lambda _: response
+            self._response = run_in_thread("http-status", self._respond)
+        return await asyncio.wrap_future(self._response)

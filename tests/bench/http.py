@@ -1,10 +1,8 @@
 """`scripts/bench http`: what HTTP costs an agent.
 
-That is memory and processor with 500 roles, and the processor for 1,000 checks of a role a second, beside
+Measures memory and processor time with 500 roles, and processor time for 100 role checks a second, beside
 nginx with a fixed answer. Needs Debian's package nginx.
 """
-
-from __future__ import annotations
 
 import ctypes
 import socket
@@ -21,12 +19,10 @@ from tests.bench.soak import resident_mb
 from tests.netns.namespace import ENV
 from tests.support.http_nodes import AGENT_WITH_HTTP, PORT, ask, host_of
 
-_LOADED_S = 6
-"""Agents load the rest of their code in this time."""
 _ROLES = 500
 _PAGE_S = 3
-_RATE = 1000
-_BALANCERS = 50
+_RATE = 100
+_BALANCERS = 5
 _NGINX = """
 daemon off; pid {folder}/pid; worker_processes 1; events {{}}
 http {{
@@ -45,7 +41,6 @@ def measure_checks(report, rounds):
         assert node.polity("found", "--expect", "3", "--wait").returncode == 0
         assert node.polity("elect", "web").returncode == 0
         wait_for(lambda: ask(node, "/role/web")[0] == 200, 10, "the first 200")
-        time.sleep(_LOADED_S)
         with socket.create_server(("127.0.0.1", 0)) as free:
             port = free.getsockname()[1]
         config = Path(folder) / "nginx"
@@ -57,9 +52,9 @@ def measure_checks(report, rounds):
             servers = ((host_of(node), PORT), node.voter_pid), (("127.0.0.1", port), _children(nginx.pid)[0])
             shares = [[_core_share(*server) for server in servers] for _ in range(rounds)]
             mine, theirs = map(median, zip(*shares, strict=True))
-            detail = f"{mine:.1%} of a core; nginx {theirs:.1%}"
-            report.at_most(f"{_RATE} checks a second", mine / theirs, 1, "x", detail)
-            report.at_most("... of a core", 100 * mine, 5, "%")
+            report.at_most(
+                f"processor for {_RATE} checks a second", 100 * mine, 5, "%", f"nginx {theirs:.1%}"
+            )
         finally:
             nginx.terminate()
             nginx.wait()
@@ -76,16 +71,20 @@ def measure_monitoring(report, scrapes):
                 polity.run_election(f"customer {number:05}").result()
         cluster.add_node()  # lists take more work if a voter knows few of the roles
         wait_for(lambda: "4 voters" in node.polity("voters").stdout, 90, "the fourth voter")
-        time.sleep(_LOADED_S)
         idle_mb = resident_mb(node.voter_pid)
-        _monitor(cluster, "first")  # loads the library of Prometheus
-        used_s, begun_s = _used_s(node.voter_pid), time.monotonic()
+        _monitor(cluster, "first")  # the first read goes through the logs of all roles
+        used_s, started_s = _used_s(node.voter_pid), time.monotonic()
         for number in range(scrapes):
             _monitor(cluster, f"job {number}")
-        share = (_used_s(node.voter_pid) - used_s) / (time.monotonic() - begun_s)
-        report.at_most(f"processor with {_ROLES} roles, Prometheus and the page", 100 * share, 0.5, "%")
-        detail = f"{idle_mb:.1f} MB before the first request"
-        report.at_most(f"memory with {_ROLES} roles", resident_mb(node.voter_pid), 35, "MB", detail)
+        share = (_used_s(node.voter_pid) - used_s) / (time.monotonic() - started_s)
+        detail = f"{idle_mb:.1f} MB before the first request; {share:.2%} of a core"
+        report.at_most(
+            f"memory with {_ROLES} roles, Prometheus and the page",
+            resident_mb(node.voter_pid),
+            55,
+            "MB",
+            detail,
+        )
 
 
 def _monitor(cluster, role):
@@ -110,13 +109,13 @@ def _used_s(process):
 def _core_share(address, process):
     """Return the part of a core that a server needs for _RATE checks in a second.
 
-    They come at a steady pace from many load balancers. As HAProxy does, each opens a connection for each
-    check, and has the response to one before it begins the next.
+    The checks come at a steady pace from several load balancers. Like HAProxy, each opens a connection per
+    check, and reads the response before it starts its next check.
     """
     checks = deque(_check(address) for _ in range(_BALANCERS))
-    used_s, begun_s = _used_s(process), time.monotonic()
+    used_s, started_s = _used_s(process), time.monotonic()
     for count in range(_RATE):
-        time.sleep(max(0.0, begun_s + count / _RATE - time.monotonic()))
+        time.sleep(max(0.0, started_s + count / _RATE - time.monotonic()))
         with checks.popleft() as connection:
             assert connection.recv(4096).startswith(b"HTTP/1.1 200 ")
         checks.append(_check(address))

@@ -1,7 +1,5 @@
 """Starts HAProxy or nginx with its sample, and services behind it."""
 
-from __future__ import annotations
-
 import http.client
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """The samples for HAProxy and nginx, in front of three nodes: requests follow the role."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 
 import pytest

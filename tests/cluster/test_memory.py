@@ -1,7 +1,5 @@
 """Ledgers of real voters: they survive kill -9, and lost, damaged or copied ones are noticed."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,10 +1,6 @@
 """The page of an agent, and the data behind it, on real agents."""
 
-from __future__ import annotations
-
 import json
-import socket
-import threading
 import urllib.request
 from itertools import product
 
@@ -13,10 +9,10 @@ import pytest
 from polity_cli import Polity
 from polity_cli.config import settings
 from polity_cli.http import web
-from polity_cli.http.metrics import Durations
-from polity_cli.http.server import Server
+from polity_cli.http.durations import Durations
 from tests.cluster.commands import OK, ask
 from tests.docs.json_reference import HTTP
+from tests.http.servers import serving
 from tests.support.browser import Browser
 from tests.support.shapes import differences
 
@@ -41,17 +37,11 @@ def nodes(cluster):
 @pytest.fixture
 def url(nodes, monkeypatch):
     """The address of a server that shows what n1 sees."""
-    monkeypatch.setattr("polity_cli.http.status._FRESH_S", 0)
-    monkeypatch.setattr("polity_cli.http.status._SHARE", 1000)
-    monkeypatch.setattr("polity_cli.http.status._LARGEST_SHARE", 1000)
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = free.getsockname()
-    server = Server(*address, web.routes(settings.load(environ=nodes["n1"].env), Durations()), print)
-    thread = threading.Thread(target=server.run, daemon=True)
-    thread.start()
-    yield "http://{}:{}/".format(*address)
-    server.stop()
-    thread.join(5)
+    monkeypatch.setattr("polity_cli.http.status._MIN_CACHE_S", 0)
+    monkeypatch.setattr("polity_cli.http.status._TARGET_CPU_SHARE", 1000)
+    monkeypatch.setattr("polity_cli.http.status._MAX_CPU_SHARE", 1000)
+    with serving(web.routes(settings.load(environ=nodes["n1"].env), Durations())) as address:
+        yield "http://{}:{}/".format(*address)
 
 
 def status(url):
@@ -61,7 +51,7 @@ def status(url):
     return found
 
 
-def test_status_tells_what_is_known_and_since_when(nodes, url):
+def test_status_reports_what_is_known_and_since_when(nodes, url):
     ask(nodes["n2"], "elect", "db", "--reason", "first")
     assert nodes["n3"].polity("run", "job", "--slot-id", "7", "--", "false").returncode == 1
     found = status(url)
@@ -84,7 +74,7 @@ def luminance(colour):
     return 0.2126 * linear[0] + 0.7152 * linear[1] + 0.0722 * linear[2] + 0.05
 
 
-def check_looks(browser, path):
+def check_appearance(browser, path):
     """The page fits and is legible on a phone and a desktop, light and dark. Leaves screenshots."""
     for width, scheme in product((390, 1400), ("light", "dark")):
         browser.emulate(width=width, dark=scheme == "dark")
@@ -110,7 +100,7 @@ def test_page(nodes, url, tmp_path):
         assert HOSTILE in text
         assert "why not" in text
         assert (browser.run(rows), browser.run("document.images.length")) == (3, 0)
-        check_looks(browser, tmp_path / "3-roles")
+        check_appearance(browser, tmp_path / "3-roles")
         browser.emulate(width=390)
         assert browser.run(ROOM_BESIDE_LONG_HOLDER) > 100
 
@@ -118,7 +108,7 @@ def test_page(nodes, url, tmp_path):
             for number in range(497):
                 polity.run_election(f"shard-{number}").result()
         browser.wait_for("document.querySelector('#all').innerText == 'Show all 500'")
-        check_looks(browser, tmp_path / "500-roles")
+        check_appearance(browser, tmp_path / "500-roles")
         assert "shard-2\t" in browser.run("document.querySelector('#roles').innerText"), "not after shard-199"
 
         # For n1 this is a partition.
@@ -127,5 +117,5 @@ def test_page(nodes, url, tmp_path):
         browser.wait_for("document.querySelector('#headline').innerText == 'n1 cannot reach a quorum.'")
         assert "as they were then" in browser.run("document.querySelector('#detail').innerText")
         assert HOSTILE in browser.run("document.querySelector('#roles').innerText")
-        check_looks(browser, tmp_path / "partition")
+        check_appearance(browser, tmp_path / "partition")
         assert browser.run(f"document.querySelector('#all').click(); {rows}") == 500

@@ -1,7 +1,5 @@
 """The sample dashboard on a real Prometheus that scrapes real agents: each panel has data."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import socket

@@ -13,18 +13,16 @@ from tests.simulator.faults import Cut, Only, Slow, Way
 
 @pytest.fixture
 def cluster(simulated):
-    made = simulated(3)
-    made.keep_time_of(changes)
-    return made
+    return simulated(3)
 
 
 def update(cluster, found, *, but=()):
-    """Update with the tenures that n2 knows. Returns the roles with news, and those that n1 asked about."""
+    """Update with the tenures that n2 knows. Returns the roles that n1 asked the voters about."""
     ledger = cluster.ledger("n2")
     tenures = {role: ledger.register(role).confirmed for role in ledger.roles() if role not in but}
     cluster.sent.clear()
-    changed = found.update(cluster.session("n1"), tenures)
-    return changed, [*{message.attempt: message.role for message in cluster.sent}.values()]
+    found.update(cluster.session("n1"), tenures)
+    return [*{message.attempt: message.role for message in cluster.sent}.values()]
 
 
 def rows(found):
@@ -41,7 +39,7 @@ def test_a_brief_vacancy_is_part_of_the_change_and_a_long_one_is_a_change(cluste
         ("db", "n1", "n2", "n1 is gone; succession"),
         ("db", None, "n1", "start"),
     ]
-    assert found.of("db") == found.newest()[0]
+    assert found.latest("db") == found.newest()[0]
 
 
 def test_slots_are_listed_apart_from_changes(cluster):
@@ -51,7 +49,7 @@ def test_slots_are_listed_apart_from_changes(cluster):
     update(cluster, found := Changes())
     assert rows(found.newest()) == []
     assert [run.slot for _, run in found.slots()] == [f"W{at}" for at in range(11, 4, -1)]
-    assert found.of("job").reason == "the command ended with 0"
+    assert found.latest("job").reason == "the command ended with 0"
 
 
 def test_a_busy_role_hides_neither_the_changes_nor_the_slots_of_others(cluster):
@@ -75,16 +73,16 @@ def test_only_logs_of_changed_roles_are_read(cluster):
         History(cluster, role).fill("n1", -90, "start")
     read = cluster.ledger("n1").history = Mock(wraps=cluster.ledger("n1").history)
     found = Changes()
-    assert [update(cluster, found)[1] for _ in range(2)] == [[], []]
+    assert [update(cluster, found) for _ in range(2)] == [[], []]
     History(cluster, "b").empty(-9, "end")
-    assert update(cluster, found, but="c")[1] == []
+    assert update(cluster, found, but="c") == []
     assert [call.args[0] for call in read.call_args_list] == ["a", "b", "c", "b"]
-    assert found.of("c") is None
+    assert found.latest("c") is None
     assert "c" not in {change.role for change in found.newest()}
 
 
 @pytest.mark.parametrize("hears_news", [False, True], ids=["nothing", "no reason"])
-def test_a_quorum_tells_what_this_node_missed(cluster, hears_news):
+def test_a_quorum_reports_what_this_node_missed(cluster, hears_news):
     cut = Cut(["n2"], ["n1"])
     cluster.faults = [Only(Way.ASK, cut) if hears_news else cut]
     History(cluster, "db").fill("n2", -90, "why not")
@@ -92,8 +90,8 @@ def test_a_quorum_tells_what_this_node_missed(cluster, hears_news):
     found = Changes()
     with cluster.without("n2", "n3"):
         update(cluster, found)
-    assert [update(cluster, found)[1] for _ in range(2)] == [["db"], []]
-    assert found.of("db").reason == "why not"
+    assert [update(cluster, found) for _ in range(2)] == [["db"], []]
+    assert found.latest("db").reason == "why not"
 
 
 def twenty_roles_that_n1_missed(cluster, **options):
@@ -106,7 +104,7 @@ def test_many_unknown_roles_are_asked_about_bit_by_bit(cluster, monkeypatch):
     twenty_roles_that_n1_missed(cluster, reason="start")
     monkeypatch.setattr(changes, "_ASK_FOR_S", 3.5 * ROUND_TRIP_S)
     found = Changes()
-    asked = [update(cluster, found)[1] for _ in range(3)]
+    asked = [update(cluster, found) for _ in range(3)]
     assert [len(roles) for roles in asked] == [4, 4, 4]
     assert len({role for roles in asked for role in roles}) == 12
 
@@ -124,9 +122,9 @@ def test_few_reasons_are_asked_for_at_once_and_those_of_slots_first(cluster, mon
         History(cluster, f"r{number}").fill("n1", number - 90)
     History(cluster, "job").fill("n1", -900, slot="1").empty(-800)
     found = Changes()
-    assert update(cluster, found) == ({"job", "r0", "r1", "r2"}, ["job"])
+    assert update(cluster, found) == ["job"]
     for expected in (["r2"], ["r1"], ["r0"], []):
-        assert update(cluster, found) == (set(expected), expected)
+        assert update(cluster, found) == expected
 
 
 def test_a_new_holder_does_not_get_the_date_and_reason_of_the_old_one(cluster):
@@ -136,4 +134,4 @@ def test_a_new_holder_does_not_get_the_date_and_reason_of_the_old_one(cluster):
         db.empty(-20).fill("n2", -10)
     cluster.kill("n2", "n3")
     update(cluster, found)
-    assert found.of("db") is None
+    assert found.latest("db") is None

@@ -1,7 +1,5 @@
 """Two nodes never say at the same time that they hold a role, however long messages and readings take."""
 
-from __future__ import annotations
-
 import random
 
 import pytest
@@ -16,45 +14,45 @@ TICKS = 20
 """For each second, the moments at which the nodes are asked."""
 
 
-def tenures(draw):
+def tenures(rng):
     """The decided tenures of a role, each with the time of its decision."""
     now_s, chain = 0.0, [(0.0, VACANT)]
     while now_s < ENDS_S:
-        now_s += draw.choice([0.05, 0.5, draw.uniform(0, 8)])
-        last, claim = chain[-1][1], draw.randbytes(8)
+        now_s += rng.choice([0.05, 0.5, rng.uniform(0, 8)])
+        last, claim = chain[-1][1], rng.randbytes(8)
         if last.is_vacant:
-            new = last.filled_by(draw.choice(NODES), claim)
+            new = last.filled_by(rng.choice(NODES), claim)
         else:
-            new = draw.choice([last.emptied(claim), last.transferred(draw.choice(NODES), claim)])
+            new = rng.choice([last.emptied(claim), last.transferred(rng.choice(NODES), claim)])
         chain.append((now_s, new))
     return chain
 
 
-def yes_ticks(draw, node, chain):
+def yes_ticks(rng, node, chain):
     """The ticks at which a node says that it holds the role.
 
     Its clock is wrong, its readings take long or fail, and each shows what was decided at some instant of it.
     """
-    rate, start = draw.uniform(0.9, 1.1), draw.uniform(0, 1000)
-    ticks, known, now_s = set(), None, draw.uniform(0, 1)
+    rate, start = rng.uniform(0.9, 1.1), rng.uniform(0, 1000)
+    ticks, reading, now_s = set(), None, rng.uniform(0, 1)
     while now_s < ENDS_S:
-        ends_s = now_s + draw.choice([0.005, draw.uniform(0, 2)])
-        at_s = draw.uniform(now_s, ends_s)
+        ends_s = now_s + rng.choice([0.005, rng.uniform(0, 2)])
+        at_s = rng.uniform(now_s, ends_s)
         tenure = [new for decided_s, new in chain if decided_s <= at_s][-1]
-        known = updated(known, tenure, start + now_s * rate, start + ends_s * rate)
-        now_s = ends_s + draw.choice([0.1, 0.75, draw.uniform(0, 6)])
+        reading = updated(reading, tenure, start + now_s * rate, start + ends_s * rate)
+        now_s = ends_s + rng.choice([0.1, 0.75, rng.uniform(0, 6)])
         # From its end on, this reading counts instead of the one before, and longer than it is valid.
         ticks = {tick for tick in ticks if tick < ends_s * TICKS}
         if tenure.holder == node:
             later = range(int(ends_s * TICKS) + 1, int((ends_s + 8) * TICKS))
-            ticks |= {tick for tick in later if holds(node, known, start + tick / TICKS * rate)}
+            ticks |= {tick for tick in later if holds(node, reading, start + tick / TICKS * rate)}
     return ticks
 
 
 def overlaps(seed):
-    draw = random.Random(seed)
-    chain = tenures(draw)
-    first, second = (yes_ticks(draw, node, chain) for node in NODES)
+    rng = random.Random(seed)
+    chain = tenures(rng)
+    first, second = (yes_ticks(rng, node, chain) for node in NODES)
     return bool(first & second)
 
 
@@ -78,14 +76,14 @@ def test_a_weaker_rule_is_found(monkeypatch, name, bug):
 
 
 def test_holders_do_say_yes():
-    draw = random.Random(1)
-    ticks = yes_ticks(draw, "n1", [(0.0, VACANT), (0.5, VACANT.filled_by("n1", b"claim---"))])
+    rng = random.Random(1)
+    ticks = yes_ticks(rng, "n1", [(0.0, VACANT), (0.5, VACANT.filled_by("n1", b"claim---"))])
     assert len(ticks) > 5 * TICKS
 
 
 def test_a_role_that_was_seen_vacant_is_held_at_once():
     vacancy = VACANT.filled_by("n2", b"claim--1").emptied(b"claim--2")
-    known = updated(updated(None, vacancy, 10.0, 10.1), vacancy.filled_by("n1", b"claim--3"), 20.0, 20.1)
-    assert holds("n1", known, 20.1)
-    assert not holds("n2", known, 20.1)
-    assert not holds("n1", known, 22.0)
+    reading = updated(updated(None, vacancy, 10.0, 10.1), vacancy.filled_by("n1", b"claim--3"), 20.0, 20.1)
+    assert holds("n1", reading, 20.1)
+    assert not holds("n2", reading, 20.1)
+    assert not holds("n1", reading, 22.0)

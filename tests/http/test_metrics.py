@@ -1,7 +1,5 @@
 """The metrics, and the alerts and the dashboard that use them."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil
@@ -14,7 +12,8 @@ from prometheus_client.parser import text_string_to_metric_families
 from polity_cli.config import settings
 from polity_cli.config.paths import file_of
 from polity_cli.consensus.operation import Purpose, Verdict
-from polity_cli.http.metrics import Durations, Metrics
+from polity_cli.http.durations import Durations
+from polity_cli.http.metrics import Metrics
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.watch.outbox import Outbox
 from tests.http.statuses import AT, STATUS
@@ -58,7 +57,7 @@ def samples(text):
     }
 
 
-def test_what_a_quorum_tells(metrics):
+def test_the_samples_with_a_quorum(metrics):
     found = samples(metrics.text(STATUS | {"roles": ROLES, "slots": SLOTS}))
     held, gone = ROLES[0]["role"], ROLES[1]["role"]
     at = found["polity_role_changed_timestamp_seconds", held]
@@ -90,7 +89,7 @@ def test_what_a_quorum_tells(metrics):
 
 
 @pytest.mark.parametrize("has_quorum", [False, True])
-def test_without_a_list_nothing_is_said_of_roles(metrics, has_quorum):
+def test_without_a_list_roles_have_no_samples(metrics, has_quorum):
     electorate = STATUS["electorate"] | {"has_quorum": has_quorum}
     found = samples(metrics.text(STATUS | {"outcome": "no_quorum", "electorate": electorate}))
     assert found["polity_has_quorum",] == has_quorum

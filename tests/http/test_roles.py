@@ -1,36 +1,35 @@
 """`GET /role/NAME` without a cluster: how often the voters are asked, and what clients wait for."""
 
-from __future__ import annotations
-
+import asyncio
 import json
+from concurrent.futures import Future
 from types import SimpleNamespace
 
 import pytest
 
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.http import roles
-from polity_cli.http.future import Future
-from polity_cli.http.holding import Known
-from polity_cli.http.request import BadRequest
+from polity_cli.http.holding import Reading
 from polity_cli.http.roles import Roles
+from polity_cli.http.server import BadRequest
 
 HELD = VACANT.filled_by("n1", b"claim--1")
 RECALLED = HELD.emptied(b"claim--2")
 
 
 class Reader(SimpleNamespace):
-    """Reads at once when told to."""
+    """Records the requests, and completes the latest when `read` is called."""
 
     def __init__(self):
-        super().__init__(known={}, dates={}, failed_s=float("-inf"), problem="", wanted=[])
+        super().__init__(readings={}, dates={}, failed_s=float("-inf"), problem="", wanted=[])
 
-    def want(self, names, *, anew=False):
-        self.wanted.append(([*names], Future(), anew))
+    def request(self, names, *, fresh=False):
+        self.wanted.append(([*names], Future(), fresh))
         return self.wanted[-1][1]
 
     def read(self, now_s, tenure):
         names, done, _ = self.wanted.pop()
-        self.known[names[0]] = Known(tenure, now_s, 0.0)
+        self.readings[names[0]] = Reading(tenure, now_s, 0.0)
         done.set_result(None)
 
 
@@ -46,18 +45,44 @@ def web(clock):
     """The answers of n1, which holds web."""
     web = Roles(Reader())
     web.node = "n1"
-    first = web.answer("web")
-    assert not first.done(), "the first client waits for a reading"
-    web._reader.read(clock.now_s, HELD)
-    assert first.result().status == 200
+    assert answer_after(web, lambda: web._reader.read(clock.now_s, HELD)).status == 200
     return web
+
+
+def answer_now(web, name="web"):
+    """Return the response to a client that must not have to wait."""
+    with pytest.raises(StopIteration) as returned:
+        web.answer(name).send(None)
+    return returned.value.value
+
+
+def answer_after(web, finish_read):
+    """Return the response to a client that must wait until `finish_read` has been called."""
+
+    async def client():
+        response = asyncio.create_task(web.answer("web"))
+        await asyncio.sleep(0)
+        assert not response.done()
+        finish_read()
+        return await response
+
+    return asyncio.run(client())
+
+
+def test_a_read_that_expires_before_the_response_is_sent_gives_no_200(web, clock):
+    def read_and_stall():
+        web._reader.read(clock.now_s, HELD)
+        clock.now_s += 2
+
+    clock.now_s += 10
+    assert answer_after(web, read_and_stall).status == 503
 
 
 def test_many_checks_cause_one_reading_a_second(web, clock):
     readings = 0
     for _ in range(10_000):
         clock.now_s += 0.001
-        assert web.answer("web").status == 200
+        assert answer_now(web).status == 200
         if web._reader.wanted:
             readings += 1
             web._reader.read(clock.now_s, HELD)
@@ -66,12 +91,14 @@ def test_many_checks_cause_one_reading_a_second(web, clock):
 
 def test_a_holder_without_a_quorum_gives_up_and_clients_do_not_wait_again(web, clock):
     clock.now_s += 1.85
-    assert web.answer("web").status == 200
+    assert answer_now(web).status == 200
     clock.now_s += 0.1
-    late = web.answer("web")
-    web._reader.problem, web._reader.failed_s = "no quorum", clock.now_s
-    web._reader.wanted.pop()[1].set_result(None)
-    for response in (late.result(), web.answer("web")):
+
+    def fail():
+        web._reader.problem, web._reader.failed_s = "no quorum", clock.now_s
+        web._reader.wanted.pop()[1].set_result(None)
+
+    for response in (answer_after(web, fail), answer_now(web)):
         data = json.loads(response.body)
         assert (response.status, data["holder"], data["term"], data["error"]) == (
             503,
@@ -82,16 +109,16 @@ def test_a_holder_without_a_quorum_gives_up_and_clients_do_not_wait_again(web, c
 
 
 def test_an_event_about_a_new_term_causes_a_reading_at_once(web):
-    web.hear("web", HELD)
-    web.hear("other", RECALLED)
+    web.on_announcement("web", HELD)
+    web.on_announcement("other", RECALLED)
     assert not web._reader.wanted
-    web.hear("web", RECALLED)
-    web.hear("other", HELD)
-    assert [(names, anew) for names, _, anew in web._reader.wanted] == [(["web"], True), (["other"], True)]
+    web.on_announcement("web", RECALLED)
+    web.on_announcement("other", HELD)
+    assert [(names, fresh) for names, _, fresh in web._reader.wanted] == [(["web"], True), (["other"], True)]
 
 
 def test_names_that_no_role_can_have_are_not_asked_for(web):
     for name in ("", "a\nb", "x" * 200):
         with pytest.raises(BadRequest):
-            web.answer(name)
+            answer_now(web, name)
     assert not web._reader.wanted

@@ -1,186 +1,220 @@
 """The HTTP server: what it answers, and what it refuses."""
 
-from __future__ import annotations
-
-import itertools
+import gc
+import os
 import socket
 import threading
 import time
+from contextlib import ExitStack
 
 import pytest
 
+from polity_cli.devcluster import wait_for
 from polity_cli.http import server
-from polity_cli.http.future import Future
-from polity_cli.http.server import Response, Server
+from polity_cli.http.server import Response
+from polity_cli.http.web import BlockingRoute
+from tests.http.servers import running, serving
+
+NOT_HTTP = "the first line is not that of an HTTP/1.1 request\n"
 
 
-def explode(_):
+def fail():
     raise RuntimeError("a bug")
 
 
-def later(failure):
-    """A response that comes from another thread, after a moment."""
-    future = Future()
+def route(respond):
+    async def answer(name):
+        return respond(name)
 
-    def settle():
-        if failure:
-            future.set_exception(RuntimeError("a bug"))
-        else:
-            future.set_result(Response(200, body=b"late"))
-
-    threading.Timer(0.02, settle).start()
-    return future
+    return answer
 
 
-COUNTER = itertools.count()
 ROUTES = {
-    "/later/": later,
-    "/": lambda rest: Response(200, body=b"home"),
-    "/health": lambda rest: Response(503, body=b"sick"),
-    "/role/": lambda rest: Response(200, "application/json", repr(rest).encode(), (("X-Test", "1"),)),
-    "/big": lambda rest: Response(200, body=b"x" * 30_000_000),
-    "/count": lambda rest: Response(200, body=b"%d" % next(COUNTER)),
-    "/bug": explode,
+    "/": route(lambda _: Response(200, body=b"home")),
+    "/health": route(lambda _: Response(503, body=b"sick")),
+    "/role/": route(lambda name: Response(200, "application/json", repr(name).encode(), (("X-Test", "1"),))),
+    "/big": route(lambda _: Response(200, body=b"x" * 30_000_000)),
+    "/bug": route(lambda _: fail()),
+    "/thread": BlockingRoute(lambda: Response(200, body=b"late")),
+    "/thread-bug": BlockingRoute(fail),
 }
 
 
-class Running:
-    def __init__(self):
-        self.log = []
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            self.address = free.getsockname()
-        self.server = Server(*self.address, ROUTES, self.log.append)
-        self.thread = threading.Thread(target=self.server.run, daemon=True)
-        self.thread.start()
-        self.wait_for("answering")
-
-    def wait_for(self, text):
-        deadline = time.monotonic() + 5
-        while not any(text in line for line in self.log):
-            assert time.monotonic() < deadline, self.log
-            time.sleep(0.005)
-
-    def connect(self):
-        return socket.create_connection(self.address, timeout=5)
-
-    def ask(self, request):
-        """Send bytes, and return all that comes until the server closes the connection."""
-        with self.connect() as connection:
-            connection.sendall(request)
-            return b"".join(iter(lambda: connection.recv(100_000), b"")).decode()
-
-
 @pytest.fixture(scope="module")
-def running():
-    running = Running()
-    yield running
-    running.server.stop()
-    running.thread.join(5)
-    assert not running.thread.is_alive()
+def address():
+    with serving(ROUTES) as address:
+        yield address
 
 
 def request(line, *headers):
     return "\r\n".join([f"{line} HTTP/1.1", "Host: here", "Connection: close", *headers, "", ""]).encode()
 
 
+def send(address, data):
+    connection = socket.create_connection(address, timeout=5)
+    connection.sendall(data)
+    return connection
+
+
+def receive_all(connection):
+    return b"".join(iter(lambda: connection.recv(1_000_000), b"")).decode()
+
+
+def ask(address, data):
+    """Send a request, and return the status and the body of the response."""
+    with send(address, data) as connection:
+        head, _, body = receive_all(connection).partition("\r\n\r\n")
+    assert "Allow: GET, HEAD, OPTIONS" in head
+    return int(head.split()[1]), body
+
+
 @pytest.mark.parametrize(
     ("line", "status", "body"),
     [
         ("GET /", 200, "home"),
+        ("GET /?a=b", 200, "home"),
+        ("GET http://here", 200, "home"),
+        ("OPTIONS *", 200, ""),
         ("GET /health", 503, "sick"),
         ("HEAD /health", 503, ""),
         ("OPTIONS /health", 503, ""),
         ("GET /role/a%20b/%C3%A9?x", 200, "'a b/é'"),
+        ("GET /role/a+b%3F", 200, "'a+b?'"),
+        ("GET /role/é", 200, "'é'"),
+        ("GET HTTPS://here:1/role/a?b", 200, "'a'"),
         ("GET /role/", 200, "''"),
         ("GET /role", 404, "there is nothing here\n"),
         ("GET /health/x", 404, "there is nothing here\n"),
         ("GET //", 404, "there is nothing here\n"),
         ("POST /", 405, "POST is not possible: this only answers GET, HEAD, OPTIONS\n"),
-        ("nonsense", 400, "the first line is not that of an HTTP/1.1 request\n"),
+        ("nonsense", 400, NOT_HTTP),
+        ("GET ", 400, NOT_HTTP),
+        ("GET http://[here", 400, "the address is not valid\n"),
+        ("GET /role/%ff", 400, "the path is not in UTF-8\n"),
         ("GET /bug", 500, "polity has failed; its log says why\n"),
-        ("GET /later/", 200, "late"),
-        ("GET /later/bug", 500, "polity has failed; its log says why\n"),
+        ("GET /thread", 200, "late"),
+        ("GET /thread-bug", 500, "polity has failed; its log says why\n"),
     ],
 )
-def test_answers(running, line, status, body):
-    head, _, got = running.ask(request(line)).partition("\r\n\r\n")
-    assert int(head.split()[1]) == status
-    assert got == body
-    assert "Allow: GET, HEAD, OPTIONS" in head
+def test_responses(address, line, status, body):
+    assert ask(address, request(line)) == (status, body)
 
 
-def test_a_request_may_come_in_pieces(running):
-    with running.connect() as connection:
-        for at in range(0, 100, 7):
-            connection.sendall(request("GET /health")[at : at + 7])
+@pytest.mark.parametrize(
+    "data",
+    [
+        b"GET /role/web HTTP/1.0\r\n\r\n",
+        b"GET /role/web HTTP/1.1\r\n\r\n",
+        b"GET /role/web HTTP/1.0\n\n",
+        b"GET /role/web HTTP/1.0\r\n\n",
+        b"GET /role/web HTTP/1.1\nHost: here\n\n",
+        b"GET /role/web HTTP/1.1\r\nhost: a\r\nHOST : a b\r\nno colon\r\n\r\n",
+        b"GET /role/web HTTP/1.1\r\nContent-Length: none\r\nTransfer-Encoding: gzip\r\n\r\n",
+        b"GET /role/web HTTP/1.1\r\nContent-Length: 9\r\nExpect: 100-continue\r\n\r\n",
+        b"GET /role/web HTTP/1.1\r\n\r\n\r\n",
+    ],
+)
+def test_the_hand_written_requests_of_health_checkers_are_answered(address, data):
+    assert ask(address, data) == (200, "'web'")
+
+
+@pytest.mark.parametrize("data", [b"GET /role/web\r\n", b"GET /role/web\n", b"PRI * HTTP/2.0\r\n\r\n"])
+def test_a_request_that_is_not_http_1_is_refused_at_once(address, data):
+    assert ask(address, data) == (400, NOT_HTTP)
+
+
+@pytest.mark.parametrize(("method", "length"), [("GET", 3), ("HEAD", 3), ("OPTIONS", 0)])
+def test_headers(address, method, length):
+    with send(address, request(f"{method} /role/a")) as connection:
+        status, date, *headers = receive_all(connection).partition("\r\n\r\n")[0].split("\r\n")
+    assert status == "HTTP/1.1 200 OK"
+    time.strptime(date, "Date: %a, %d %b %Y %H:%M:%S GMT")
+    assert headers == [
+        "Content-Type: application/json",
+        f"Content-Length: {length}",
+        "Allow: GET, HEAD, OPTIONS",
+        "Cache-Control: no-store",
+        "X-Content-Type-Options: nosniff",
+        "X-Test: 1",
+        "Connection: close",
+    ]
+
+
+def test_a_request_may_arrive_in_pieces(address):
+    with send(address, b"") as connection:
+        for byte in request("GET /health"):
+            connection.sendall(bytes([byte]))
             time.sleep(0.001)
-        assert connection.recv(1000).endswith(b"sick")
+        assert receive_all(connection).endswith("sick")
 
 
-def test_the_same_request_gets_the_same_response_for_a_moment(running, monkeypatch):
-    monkeypatch.setattr(server, "REPEAT_S", 60)
-    running.server._repeated_until_s = 0.0
-    first = running.ask(request("GET /count"))
-    assert running.ask(request("GET /count")) == first
-    running.server._repeated_until_s = 0.0
-    assert running.ask(request("GET /count")) != first
-
-
-def test_a_busy_server_rests_between_clients(running, monkeypatch):
-    rests = []
-    monkeypatch.setattr(server, "_SHARE", 1e-6)
-    monkeypatch.setattr(time, "sleep", rests.append)
-    running.ask(request("GET /health"))
-    while not any(rests):
-        threading.Event().wait(0.01)
-    assert max(rests) == pytest.approx(server._REST_S, rel=0.5)
-
-
-def test_a_slow_reader_gets_everything(running):
-    with running.connect() as connection:
-        connection.sendall(request("GET /big"))
+def test_a_slow_reader_gets_everything(address):
+    with send(address, request("GET /big")) as connection:
         time.sleep(0.05)
-        assert running.ask(request("GET /health")).endswith("sick")
-        assert sum(len(data) for data in iter(lambda: connection.recv(1_000_000), b"")) > 30_000_000
+        assert ask(address, request("GET /health")) == (503, "sick")
+        assert len(receive_all(connection)) > 30_000_000
 
 
-def test_heads_that_are_too_long_are_refused(running):
+def test_heads_that_are_too_long_are_refused(address):
     for head in (request("GET /", "X: " + "x" * 9000), b"GET / HTTP/1.1\r\n" + b"X: y\r\n" * 2000):
-        assert running.ask(head).startswith("HTTP/1.1 431 ")
+        assert ask(address, head)[0] == 431
 
 
-def test_new_clients_replace_the_slowest(running, monkeypatch):
-    monkeypatch.setattr(server, "_MAX_WAITING", 2)
-    with running.connect() as first, running.connect() as second, running.connect() as third:
-        for client in (first, second, third):
-            client.sendall(b"GET /health HTTP/1.1\r\n")
-        assert first.recv(1000) == b""
+def test_a_new_client_replaces_the_oldest(address, monkeypatch):
+    monkeypatch.setattr(server, "_MAX_CLIENTS", 2)
+    line = b"GET /health HTTP/1.1\r\n"
+    with send(address, line) as first, send(address, line) as second, send(address, line) as third:
+        assert receive_all(first) == ""
         for client in (second, third):
             client.sendall(b"\r\n")
-            assert client.recv(1000).endswith(b"sick")
+            assert receive_all(client).endswith("sick")
 
 
-def test_clients_that_take_too_long_are_given_up(monkeypatch):
-    monkeypatch.setattr(server, "_LONGEST_S", 0.01)
-    monkeypatch.setattr(server, "_TICK_S", 0.02)
-    running = Running()
-    assert running.ask(b"GET / HT") == ""
-    running.server.stop()
-    running.thread.join(5)
+def test_a_burst_of_complete_requests_replaces_no_client(address, monkeypatch):
+    monkeypatch.setattr(server, "_MAX_CLIENTS", 2)
+    with ExitStack() as stack:
+        clients = [stack.enter_context(send(address, request("GET /health"))) for _ in range(50)]
+        assert all(receive_all(client).endswith("sick") for client in clients)
 
 
-def test_an_address_that_is_taken_is_tried_again(monkeypatch):
-    monkeypatch.setattr(server, "_RETRY_S", 0.01)
-    log = []
-    with socket.create_server(("127.0.0.1", 0)) as other:
-        late = Server(*other.getsockname(), ROUTES, log.append)
-        thread = threading.Thread(target=late.run, daemon=True)
-        thread.start()
-        while not log:
-            time.sleep(0.001)
-    assert "in use" in log[0]
-    while "answering" not in log[-1]:
-        time.sleep(0.001)
-    late.stop()
-    thread.join(5)
-    assert not thread.is_alive()
+def test_a_slow_client_times_out(address, monkeypatch):
+    monkeypatch.setattr(server, "_CLIENT_TIMEOUT_S", 0.01)
+    with send(address, b"GET / HT") as connection:
+        assert receive_all(connection) == ""
+
+
+def test_a_call_that_hangs_delays_neither_other_routes_nor_stop():
+    started, release = threading.Event(), threading.Event()
+    hangs = BlockingRoute(lambda: (started.set(), release.wait(30)))
+    with serving(ROUTES | {"/hangs": hangs}) as address:
+        waiting = send(address, request("GET /hangs"))
+        assert started.wait(5)
+        assert ask(address, request("GET /health")) == (503, "sick")
+    with waiting:
+        assert receive_all(waiting) == ""
+    release.set()
+
+
+def test_clients_leave_no_descriptors_or_objects_behind(address):
+    def usage_after(rounds):
+        for _ in range(rounds):
+            send(address, b"GET / HT").close()
+            for path in ("/health", "/thread", "/nothing"):
+                ask(address, request(f"GET {path}"))
+        gc.collect()
+        return len(os.listdir("/proc/self/fd")), len(gc.get_objects())
+
+    descriptors, objects = usage_after(10)
+    later_descriptors, later_objects = usage_after(200)
+    assert later_descriptors <= descriptors
+    assert later_objects < objects + 200
+
+
+def test_an_address_that_is_in_use_is_retried(monkeypatch, caplog):
+    monkeypatch.setattr(server, "_BIND_RETRY_S", 0.01)
+    caplog.set_level("INFO", "polity")
+    with socket.create_server(("127.0.0.1", 0)) as other, running(address := other.getsockname(), ROUTES):
+        wait_for(lambda: "in use" in caplog.text, 5, "the warning")
+        other.close()
+        wait_for(lambda: "answering" in caplog.text, 5, "the server to listen")
+        assert ask(address, request("GET /")) == (200, "home")

@@ -1,4 +1,4 @@
-"""Looks at the cluster, one after the other."""
+"""Successive reads of the state of the cluster."""
 
 import json
 from itertools import count
@@ -19,11 +19,11 @@ def cluster(simulated):
 def test_rows_follow_tenures_and_serf(cluster):
     for number in range(120):
         History(cluster, f"r{number}").fill("n1", -900, "start")
-    looks = status.Status(cluster.settings("n2"))
+    reader = status.Status(cluster.settings("n2"))
 
     def first_row():
         cluster.sleep(1000)
-        view = looks.look()
+        view = reader.look()
         assert json.loads(view.body) == view.data
         return [view.data["roles"][0][key] for key in ("term", "reason", "holder_status")]
 
@@ -42,13 +42,13 @@ def test_two_polities_are_named_also_without_a_quorum(cluster):
 
 
 @pytest.mark.parametrize(("takes_s", "pause_s"), [(0.001, 2), (0.01, 10), (0.1, 14), (0.5, 50)])
-def test_a_costly_look_is_good_for_longer(cluster, monkeypatch, takes_s, pause_s):
+def test_a_costly_read_is_cached_for_longer(cluster, monkeypatch, takes_s, pause_s):
     monkeypatch.setattr(status, "thread_time", count(0, takes_s).__next__)
-    looks = status.Status(cluster.settings("n1"))
-    looks.look()
+    reader = status.Status(cluster.settings("n1"))
+    reader.look()
     cluster.sleep(1000)
-    view = looks.look()
+    view = reader.look()
     cluster.sleep(pause_s - 0.1)
-    assert looks.look() is view
+    assert reader.look() is view
     cluster.sleep(0.2)
-    assert looks.look() is not view
+    assert reader.look() is not view

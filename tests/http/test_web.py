@@ -1,57 +1,51 @@
 """The routes of the page, and the page in Chromium. `tests/cluster/test_page.py` shows a real cluster."""
 
-from __future__ import annotations
-
+import asyncio
 import json
-import socket
 import threading
 
 import pytest
 
-from polity_cli.http import web
-from polity_cli.http.server import Response, Server
-from polity_cli.http.web import Later, files
+from polity_cli.http.server import Response
+from polity_cli.http.web import BlockingRoute, file_routes
 from tests.docs.json_reference import HTTP
+from tests.http.servers import serving
 from tests.http.statuses import STATUS
 from tests.support.browser import Browser
 from tests.support.shapes import differences
 
 
-def test_clients_that_ask_meanwhile_share_a_look():
-    may_end, looks = threading.Event(), []
+def test_concurrent_clients_share_a_call_even_if_one_of_them_times_out():
+    release, calls = threading.Event(), []
 
-    def look():
-        may_end.wait(5)
-        looks.append(len(looks))
-        return Response(200, body=b"%d" % looks[-1])
+    def respond():
+        release.wait(5)
+        calls.append(len(calls))
+        return Response(200, body=b"%d" % calls[-1])
 
-    route = Later(look)
-    first, second = route(""), route("")
-    may_end.set()
-    assert first.result(5).body == second.result(5).body == b"0"
-    assert route("").result(5).body == b"1"
+    async def clients(route):
+        first, second = asyncio.create_task(route("")), asyncio.create_task(route(""))
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(route(""), 0.01)
+        release.set()
+        assert (await first).body == (await second).body == b"0"
+        assert (await route("")).body == b"1"
+
+    asyncio.run(clients(BlockingRoute(respond)))
 
 
 def test_the_page_may_load_nothing_from_elsewhere():
-    for route in files().values():
-        headers = dict(route("").headers)
+    for route in file_routes().values():
+        headers = dict(asyncio.run(route("")).headers)
         assert headers["Content-Security-Policy"].startswith("default-src 'none'; ")
         assert "unsafe" not in headers["Content-Security-Policy"]
 
 
 @pytest.fixture
 def url():
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = free.getsockname()
-    routes = web.files() | {
-        "/status": lambda _: Response(200, "application/json", json.dumps(STATUS).encode())
-    }
-    server = Server(*address, routes, print)
-    thread = threading.Thread(target=server.run, daemon=True)
-    thread.start()
-    yield "http://{}:{}/".format(*address)
-    server.stop()
-    thread.join(5)
+    status = BlockingRoute(lambda: Response(200, "application/json", json.dumps(STATUS).encode()))
+    with serving(file_routes() | {"/status": status}) as address:
+        yield "http://{}:{}/".format(*address)
 
 
 @pytest.mark.slow

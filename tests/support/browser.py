@@ -1,6 +1,4 @@
-"""Chromium without a window, driven through a pipe by its own protocol (DevTools)."""
-
-from __future__ import annotations
+"""Headless Chromium, driven by the DevTools protocol through a pipe."""
 
 import base64
 import fcntl
@@ -94,7 +92,7 @@ class Browser:
         while b"\0" not in self._received:
             data = os.read(self._in, 1_000_000)
             if not data:
-                raise OSError(f"Chromium has ended: {self._process.wait(5)}")
+                raise OSError(f"Chromium has exited: {self._process.wait(5)}")
             self._received += data
         message, _, self._received = self._received.partition(b"\0")
         return json.loads(message)

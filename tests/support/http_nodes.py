@@ -1,7 +1,5 @@
 """Agents of a local cluster that answer HTTP, each at the address of its Serf agent."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import sys

@@ -1,14 +1,14 @@
 "use strict";
-// Shows what `status` tells, every few seconds. Names that people chose are only ever set as text.
+// Polls `status` every few seconds and renders it. User-chosen names are only ever inserted as text, never as HTML.
 
 const EVERY_MS = 3000;
 const TIMEOUT_MS = 20000;
-const FEW = 24; // roles that are listed at first
+const FIRST_ROLES = 24; // how many roles are listed before "Show all" is clicked
 
 const $ = (id) => document.getElementById(id);
-let told = null; // the latest answer
+let state = null; // the latest response
 let answeredAt = null;
-let isLost = false; // the agent has not answered the latest question
+let isUnreachable = false; // the latest request has failed
 let showsAll = false;
 let timer = 0;
 const shown = {}; // what each part of the page shows now
@@ -20,11 +20,11 @@ function make(tag, className, ...children) {
   return element;
 }
 
-// A name keeps its own direction of writing.
+// Isolates a name, so that right-to-left text does not reorder its surroundings.
 const named = (text) => make("bdi", "", text);
 
-// A number stays on the line of its unit.
-const whole = (text) => text.replace(/(\d) (?=(s|min|h)\b)/g, "$1\u00a0");
+// Prevents a line break between a number and its unit.
+const unbroken = (text) => text.replace(/(\d) (?=(s|min|h)\b)/g, "$1\u00a0");
 
 function listed(names) {
   const few = names.length > 4 ? [...names.slice(0, 3), `${names.length - 3} others`] : names;
@@ -53,8 +53,8 @@ function time(iso) {
   return element;
 }
 
-function lasted(begun, ended) {
-  const seconds = Math.max(0, (new Date(ended) - new Date(begun)) / 1000);
+function duration(start, end) {
+  const seconds = Math.max(0, (new Date(end) - new Date(start)) / 1000);
   if (seconds < 120) return `${seconds} s`;
   return seconds < 7200 ? `${Math.round(seconds / 60)} min` : `${Math.round(seconds / 3600)} h`;
 }
@@ -64,29 +64,29 @@ const byName = new Intl.Collator("en", { numeric: true }).compare;
 
 const isGone = (row) => row.holder !== null && !["alive", "leaving"].includes(row.holder_status);
 
-// What matters most now: a headline, a detail, and what to do.
+// Returns the summary at the top of the page: a headline, a detail, and advice.
 function verdict() {
-  const node = told?.node ?? "This node";
-  if (isLost) {
-    if (!told) return ["The agent does not answer.", "This page tries again by itself.", ""];
-    return [`${node} does not answer.`, `Its agent last did at ${when(answeredAt)}. What follows was true then.`, ""];
+  const node = state?.node ?? "This node";
+  if (isUnreachable) {
+    if (!state) return ["The agent does not answer.", "This page tries again by itself.", ""];
+    return [`${node} does not answer.`, `Its agent last answered at ${when(answeredAt)}. The page shows the state at that time.`, ""];
   }
-  const { outcome, error, hint, confirmed, electorate } = told;
+  const { outcome, error, hint, confirmed, electorate } = state;
   const asOf = confirmed
-    ? `It last did at ${when(new Date(confirmed))}. The roles below are as they were then.`
+    ? `It last reached a quorum at ${when(new Date(confirmed))}. The roles below are as they were then.`
     : `The roles below are as ${node} itself remembers them, which may be out of date.`;
   if (outcome === "no_quorum") return [`${node} cannot reach a quorum.`, asOf, electorate?.hint || sentence(hint)];
   if (outcome === "error") {
-    const old = confirmed ? `What follows was true at ${when(new Date(confirmed))}.` : "";
+    const old = confirmed ? `The page shows the state at ${when(new Date(confirmed))}.` : "";
     const isShort = error.length < 45;
-    return isShort ? [sentence(error), old, sentence(hint)] : [`${node} cannot tell.`, `${sentence(error)} ${old}`, sentence(hint)];
+    return isShort ? [sentence(error), old, sentence(hint)] : [`${node} cannot read the state of the cluster.`, `${sentence(error)} ${old}`, sentence(hint)];
   }
   const enrolled = electorate.voters.filter((voter) => voter.enrolled);
   const silent = enrolled.filter((voter) => !voter.answers).map((voter) => voter.node);
   const spare = electorate.may_fail;
   const may = spare ? `${spare}${silent.length ? " more" : ""} may fail` : "None of the others may fail";
   const rest = spare ? `${may}, and roles can still change hands.` : `${may}: without a quorum, no role changes hands.`;
-  const left = told.roles.filter(isGone).map((row) => row.role);
+  const left = state.roles.filter(isGone).map((row) => row.role);
   const held = left.length ? `${listed(left)} ${left.length === 1 ? "is" : "are"} held by a node that is gone.` : "";
   if (silent.length) {
     const headline = `${listed(silent)} ${silent.length === 1 ? "does" : "do"} not answer.`;
@@ -104,7 +104,7 @@ function sentence(text) {
   return text && `${text[0].toUpperCase()}${text.slice(1)}${/[.?!]$/.test(text) ? "" : "."}`;
 }
 
-// Text with `commands` in it.
+// Renders the parts of a text that are in `backticks` as code.
 function withCommands(text) {
   return text.split("`").map((part, index) => (index % 2 ? make("code", "", part) : part));
 }
@@ -136,7 +136,7 @@ function roleRow(row) {
     "tr", "", head,
     cell("td", "cell", "", holder, gone),
     cell("td", "cell", "", time(row.since)),
-    cell("td", "cell", "why", whole(row.reason)),
+    cell("td", "cell", "why", unbroken(row.reason)),
   );
   tr.setAttribute("role", "row");
   return tr;
@@ -147,14 +147,14 @@ function changeItem(change) {
   const from = change.previous_holder === null ? [] : [named(change.previous_holder), " → "];
   return make(
     "li", "", named(change.role), ": ", ...from, to,
-    make("span", "soft", time(change.at), change.reason && ` · ${whole(change.reason)}`),
+    make("span", "soft", time(change.at), change.reason && ` · ${unbroken(change.reason)}`),
   );
 }
 
 function slotText(run) {
   if (run.fate === "running") return "is running";
-  const after = run.begun && run.ended ? ` after ${lasted(run.begun, run.ended)}` : "";
-  if (run.fate === "ended") return run.exit_code ? `ended with ${run.exit_code}${after}` : `done${after}`;
+  const after = run.begun && run.ended ? ` after ${duration(run.begun, run.ended)}` : "";
+  if (run.fate === "ended") return run.exit_code ? `exited with ${run.exit_code}${after}` : `done${after}`;
   return `was cut off${after}${run.reason && `: ${run.reason}`}`;
 }
 
@@ -176,50 +176,50 @@ function slotItem([role, runs]) {
   );
 }
 
-// Replaces a part of the page if it has changed, so that a selection or the focus stays.
+// Replaces a part of the page only if it has changed, which preserves the selection and the focus.
 function show(id, data, makeItem) {
-  const state = JSON.stringify([data, new Date().toDateString()]);
-  if (shown[id] !== state) $(id).replaceChildren(...data.map(makeItem));
-  shown[id] = state;
+  const key = JSON.stringify([data, new Date().toDateString()]);
+  if (shown[id] !== key) $(id).replaceChildren(...data.map(makeItem));
+  shown[id] = key;
   return data.length > 0;
 }
 
 function showRoles() {
   const wanted = $("filter").value.trim().toLowerCase();
   const matches = (row) => `${row.role}\n${row.holder ?? "vacant"}`.toLowerCase().includes(wanted);
-  const rows = told.roles.filter(matches).sort((a, b) => isGone(b) - isGone(a) || byName(a.role, b.role));
-  const total = told.roles.length;
-  const isLong = rows.length > FEW && !showsAll;
-  show("roles", isLong ? rows.slice(0, FEW) : rows, roleRow);
-  $("filter").hidden = total <= FEW / 2;
-  $("count").textContent = wanted ? `${rows.length} of ${total}` : total > FEW / 2 ? `${total}` : "";
+  const rows = state.roles.filter(matches).sort((a, b) => isGone(b) - isGone(a) || byName(a.role, b.role));
+  const total = state.roles.length;
+  const isLong = rows.length > FIRST_ROLES && !showsAll;
+  show("roles", isLong ? rows.slice(0, FIRST_ROLES) : rows, roleRow);
+  $("filter").hidden = total <= FIRST_ROLES / 2;
+  $("count").textContent = wanted ? `${rows.length} of ${total}` : total > FIRST_ROLES / 2 ? `${total}` : "";
   $("all").hidden = !isLong;
   $("all").textContent = `Show all ${rows.length}`;
   $("held").querySelector("table").hidden = !rows.length;
   if (!total) $("count").replaceChildren(...withCommands("None yet. `polity elect ROLE` creates one."));
 }
 
-function showAll() {
+function render() {
   const parts = verdict();
   ["headline", "detail", "advice"].forEach((id, index) => {
     const content = (text) => make("span", "", ...(id === "advice" ? withCommands(text) : [text]));
     show(id, parts[index] ? [parts[index]] : [], content);
   });
   document.title = `${parts[0].replace(/\.$/, "")} · polity`;
-  if (!told) return;
-  const isOld = isLost || told.outcome !== "told";
-  const voters = told.electorate?.voters ?? [];
-  $("state").classList.toggle("trouble", isOld || voters.some((v) => !v.answers) || told.roles.some(isGone));
-  $("electorate").classList.toggle("old", isLost);
+  if (!state) return;
+  const isOld = isUnreachable || state.outcome !== "told";
+  const voters = state.electorate?.voters ?? [];
+  $("state").classList.toggle("trouble", isOld || voters.some((v) => !v.answers) || state.roles.some(isGone));
+  $("electorate").classList.toggle("old", isUnreachable);
   $("columns").classList.toggle("old", isOld);
-  $("seen").textContent = `${told.node ? `seen by ${told.node} at ` : ""}${answeredAt.toLocaleTimeString("en-GB")}`;
+  $("seen").textContent = `${state.node ? `seen by ${state.node} at ` : ""}${answeredAt.toLocaleTimeString("en-GB")}`;
   $("electorate").hidden = !show("voters", voters, voterItem);
-  $("columns").hidden = isOld && !told.roles.length;
+  $("columns").hidden = isOld && !state.roles.length;
   showRoles();
   const slots = new Map();
-  for (const run of told.slots) slots.set(run.role, [...(slots.get(run.role) ?? []), run]);
+  for (const run of state.slots) slots.set(run.role, [...(slots.get(run.role) ?? []), run]);
   $("slots").parentElement.hidden = !show("slots", [...slots], slotItem);
-  $("changes").parentElement.hidden = !show("changes", told.changes, changeItem);
+  $("changes").parentElement.hidden = !show("changes", state.changes, changeItem);
 }
 
 async function update() {
@@ -227,13 +227,13 @@ async function update() {
   try {
     const response = await fetch("status", { cache: "no-store", signal: AbortSignal.timeout?.(TIMEOUT_MS) });
     if (!response.ok) throw new Error(response.statusText);
-    told = await response.json();
+    state = await response.json();
     answeredAt = new Date();
-    isLost = false;
+    isUnreachable = false;
   } catch {
-    isLost = true;
+    isUnreachable = true;
   }
-  showAll();
+  render();
   clearTimeout(timer);
   if (!document.hidden) timer = setTimeout(update, EVERY_MS);
 }

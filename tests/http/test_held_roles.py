@@ -1,13 +1,11 @@
 """What a holder remembers over a restart of its agent."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.consensus.tenure import VACANT
-from polity_cli.http import memory
+from polity_cli.http import held_roles
+from polity_cli.http.held_roles import HeldRolesFile
 from polity_cli.http.holding import holds, updated
-from polity_cli.http.memory import Memory
 
 HELD = VACANT.filled_by("n1", b"claim--1")
 OTHER = VACANT.filled_by("n2", b"claim--2")
@@ -15,20 +13,20 @@ OTHER = VACANT.filled_by("n2", b"claim--2")
 
 def after_restart(path, tenure):
     """What is known after the first reading of a new process, at 100 s."""
-    return updated(Memory(str(path), "n1").load().get("web"), tenure, 100.0, 100.1)
+    return updated(HeldRolesFile(str(path), "n1").load().get("web"), tenure, 100.0, 100.1)
 
 
 @pytest.fixture
 def path(tmp_path):
-    memory_of_n1 = Memory(str(tmp_path / "file"), "n1")
-    memory_of_n1.save({"web": updated(None, HELD, 50.0, 50.1), "db": updated(None, OTHER, 50.0, 50.1)})
+    file = HeldRolesFile(str(tmp_path / "file"), "n1")
+    file.save({"web": updated(None, HELD, 50.0, 50.1), "db": updated(None, OTHER, 50.0, 50.1)})
     return tmp_path / "file"
 
 
 def test_a_holder_need_not_wait_again(path):
     assert holds("n1", after_restart(path, HELD), 100.1)
-    assert Memory(str(path), "n1").load().keys() == {"web"}
-    assert not holds("n1", Memory(str(path), "n1").load()["web"], 50.2), "nothing was read yet"
+    assert HeldRolesFile(str(path), "n1").load().keys() == {"web"}
+    assert not holds("n1", HeldRolesFile(str(path), "n1").load()["web"], 50.2), "nothing was read yet"
 
 
 def test_a_holder_that_has_won_the_role_again_waits(path):
@@ -36,8 +34,8 @@ def test_a_holder_that_has_won_the_role_again_waits(path):
     assert not holds("n1", after_restart(path, again), 100.1)
 
 
-def test_after_a_start_of_the_machine_it_waits(path, monkeypatch):
-    monkeypatch.setattr(memory, "boot_id", lambda: "another")
+def test_after_a_reboot_a_holder_waits(path, monkeypatch):
+    monkeypatch.setattr(held_roles, "boot_id", lambda: "another")
     assert not holds("n1", after_restart(path, HELD), 100.1)
 
 

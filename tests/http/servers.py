@@ -1,0 +1,38 @@
+"""Runs the HTTP server in a thread of the test process."""
+
+import socket
+import threading
+from contextlib import contextmanager, suppress
+
+from polity_cli.devcluster import wait_for
+from polity_cli.http.server import Server
+
+
+@contextmanager
+def running(address, routes):
+    """Run a server for a `with` block, and check that it stops promptly."""
+    server = Server(*address, routes)
+    thread = threading.Thread(target=server.run, daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        server.stop()
+        thread.join(5)
+    assert not thread.is_alive()
+
+
+@contextmanager
+def serving(routes):
+    """Run a server on a free port, and yield its address once it listens."""
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        address = free.getsockname()
+    with running(address, routes):
+        wait_for(lambda: _is_listening(address), 5, "the server to listen")
+        yield address
+
+
+def _is_listening(address):
+    with suppress(ConnectionRefusedError), socket.create_connection(address):
+        return True
+    return False
