@@ -13,11 +13,12 @@ from polity_cli.cli.options import Command, Location, with_location
     example="polity agent --state-dir /var/lib/polity",
 )
 @with_location
-def agent(location: Location) -> None:
-    """Run this node's voter in the foreground, until SIGTERM or SIGINT ends it with exit code 0.
+def agent(location: Location) -> int:
+    """Run this node's voter in the foreground, until SIGTERM or SIGINT stops it with exit code 0.
 
-    The agent also keeps the electorate in line with the cluster, reports changes as the table [watch] of the
-    configuration says, and takes over the roles of its tables [roles.NAME]. It continues after restarts of
-    the Serf agent, and notifies systemd when it is ready (Type=notify).
+    The agent also keeps the electorate in line with the cluster, reports changes as configured in the [watch]
+    table, and takes over the roles that have a [roles.NAME] table. It reconnects when the Serf agent
+    restarts, and notifies systemd when it is ready (Type=notify).
     """
     serve(location.settings())
+    return 0

@@ -1,7 +1,7 @@
 """`polity demo`: a guided tour on a cluster of real Serf agents.
 
 Each command that the tour shows really runs, on the node named before the `$`, and its real output follows.
-The tour fails with exit code 1 if a command ends with another exit code than expected.
+The tour fails with exit code 1 if a command exits with an unexpected code.
 """
 
 import os
@@ -19,7 +19,7 @@ import click
 
 from polity_cli.cli.interruption import Interrupted
 from polity_cli.cli.options import Command
-from polity_cli.cli.terminal import exit_now, say
+from polity_cli.cli.terminal import say
 from polity_cli.config.http import HttpSettings
 from polity_cli.config.settings import Settings, load
 from polity_cli.devcluster import DevCluster, DevNode
@@ -40,11 +40,11 @@ _LARGEST = 50
 )
 @click.option("-n", "size", type=int, default=5, show_default=True, metavar="N", help="Number of nodes.")
 @click.option("--keep", is_flag=True, help="Leave the cluster up after the tour, until Ctrl-C.")
-def demo(size: int, keep: bool) -> None:
+def demo(size: int, keep: bool) -> int:
     """Take a guided tour on a cluster of real Serf agents on this machine.
 
     Needs the program `serf`, but neither root nor a running agent. A page in the browser shows what happens.
-    Ends everything that it has started. Exits with 1 if a command does not end as the tour says.
+    Stops every process that it has started. Exits with 1 if a command of the tour has an unexpected result.
     """
 
     def terminate(_: int, __: object) -> None:
@@ -52,14 +52,16 @@ def demo(size: int, keep: bool) -> None:
 
     signal.signal(signal.SIGTERM, terminate)
     try:
-        exit_now(run(size, keep=keep))
+        return run(size, keep=keep)
     except Interrupted:
         say("polity: interrupted")
-        exit_now(128 + signal.SIGTERM)
+        return 128 + signal.SIGTERM
+    except BrokenPipeError:  # the reader of stdout has read enough
+        return 0
 
 
 class UnexpectedExit(Exception):
-    """A command of the tour ended with another exit code than expected."""
+    """A command of the tour exited with an unexpected code."""
 
 
 def run(size: int = 5, *, keep: bool = False, out: TextIO = sys.stdout) -> int:
@@ -77,47 +79,49 @@ def run(size: int = 5, *, keep: bool = False, out: TextIO = sys.stdout) -> int:
         tour.say(f"They run and have found each other after {monotonic() - started:.1f} s.")
         first = cluster.nodes[0]
         settings = load(environ=first.env)
-        with _http(settings, first.name) as address:
+        with _serve_http(settings, first.name) as address:
             tour.say(f"A page shows all that follows: {address}")
             try:
                 tour.give(cluster)
             except UnexpectedExit as error:
                 tour.say(f"This should not have happened: {error}")
                 return 1
-            tour.chapter("Look", "`polity agent` has this page too, if its configuration says where.")
+            tour.chapter(
+                "Look", "`polity agent` has this page too, if its configuration has an address for HTTP."
+            )
             tour.say(f"\n  {address}\n     {_summary(settings)}")
             if keep:
                 tour.wait(cluster, address)
             else:
                 tour.say("     To look at it yourself: polity demo --keep\n")
-    tour.say("All agents are stopped and their folder is removed. Next: set up a real cluster (README).")
+    tour.say("All agents are stopped and their directory is removed. Next: set up a real cluster (README).")
     return 0
 
 
 @contextmanager
-def _http(settings: Settings, node: str) -> Iterator[str]:
-    """Answer HTTP for a `with` block as the agent of a node does. The block gets the address."""
-    where = HttpSettings(settings.rpc_addr.rpartition(":")[0])
-    service = HttpService(settings._replace(http=where))
+def _serve_http(settings: Settings, node: str) -> Iterator[str]:
+    """Serve HTTP as a node's agent does, and yield the URL."""
+    http = HttpSettings(settings.rpc_addr.rpartition(":")[0])
+    service = HttpService(settings._replace(http=http))
     service.begin(node, ledger_path(settings.state_dir, settings.namespace, node))
     thread = threading.Thread(target=service.run, daemon=True)
     thread.start()
     try:
-        yield f"http://{where.host}:{where.port}/"
+        yield f"http://{http.host}:{http.port}/"
     finally:
         service.stop()
         thread.join(1)
 
 
 def _summary(settings: Settings) -> str:
-    """What the page shows, in a line."""
-    found: dict[str, Any] = Status(settings).look().data
-    if found["outcome"] != "told":
-        return str(found["error"])
-    voters = [voter for voter in found["electorate"]["voters"] if voter["enrolled"]]
+    """Summarize the status page in one line."""
+    status: dict[str, Any] = Status(settings).look().data
+    if status["outcome"] != "told":
+        return str(status["error"])
+    voters = [voter for voter in status["electorate"]["voters"] if voter["enrolled"]]
     answering = sum(voter["answers"] for voter in voters)
-    roles = ", ".join(f"{row['role']}: {row['holder'] or 'vacant'}" for row in found["roles"])
-    return f"{answering} of {len(voters)} voters answer, {found['electorate']['may_fail']} may fail. {roles}"
+    roles = ", ".join(f"{row['role']}: {row['holder'] or 'vacant'}" for row in status["roles"])
+    return f"{answering} of {len(voters)} voters answer, {status['electorate']['may_fail']} may fail. {roles}"
 
 
 class Tour:
@@ -198,12 +202,12 @@ class Tour:
         settings = " ".join(f"{name}={shlex.quote(node.env[name])}" for name in names)
         page = urlsplit(address)
         self.say(
-            f"\nThe cluster stays until Ctrl-C. In another terminal, this makes you {node.name}:\n\n"
+            f"\nThe cluster stays until Ctrl-C. In another terminal, act as {node.name} with:\n\n"
             f"  export PATH={shlex.quote(os.path.dirname(sys.executable))}:$PATH\n"
             f"  export {settings}\n"
             f"  polity elect mine\n"
             f"  curl -i {address}role/mine    # 200 OK after 3 s, as a load balancer sees it\n\n"
-            f"To be {other.name}, write {other.name} and {other.rpc_addr} in the second line.\n"
+            f"To act as {other.name}, use {other.name} and {other.rpc_addr} in the second line.\n"
             f"To see the page from another machine: ssh -L {page.port}:{page.netloc} THIS-MACHINE, then "
             f"http://localhost:{page.port}/"
         )
@@ -219,7 +223,7 @@ class Tour:
         self.say(f"\n{self._bold}{self._chapters}. {title}{self._plain}\n{text}")
 
     def show(self, node: DevNode, command: str, *, expect: int) -> None:
-        """Run a command on a node and print its output. Raises UnexpectedExit for another exit code."""
+        """Run a command on a node and print its output. Raises UnexpectedExit for an unexpected code."""
         self.say(f"\n  {node.name} {self._colour}$ polity {command}{self._plain}")
         started = monotonic()
         done = node.polity(*shlex.split(command))
@@ -228,4 +232,4 @@ class Tour:
             self.say(f"     {line}")
         self.say(f"     (exit code {done.returncode}, {took_ms:.0f} ms)")
         if done.returncode != expect:
-            raise UnexpectedExit(f"`polity {command}` on {node.name} ended with exit code {done.returncode}")
+            raise UnexpectedExit(f"`polity {command}` on {node.name} exited with {done.returncode}")

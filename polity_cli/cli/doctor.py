@@ -2,8 +2,9 @@
 
 import click
 
-from polity_cli.cli.command import Answer, run_and_exit
-from polity_cli.cli.options import Command, Location, json_option, with_location
+from polity_cli.cli.answer import Answer
+from polity_cli.cli.invocation import open_invocation
+from polity_cli.cli.options import Command, Location, Options, json_option, with_location
 from polity_cli.cli.terminal import printable
 from polity_cli.doctor.checks import run_checks
 from polity_cli.doctor.finding import FAIL
@@ -18,13 +19,12 @@ from polity_cli.errors import SerfError, Unfit
 )
 @json_option
 @with_location
-def doctor(as_json: bool, location: Location) -> None:
+def doctor(as_json: bool, location: Location) -> int:
     """Check this node, and say what to do about each problem.
 
-    Exits with 0 if no check fails, with 7 if the Serf agent has a problem, and with 8 for all others.
+    Exits with 0 if no check fails, with 7 if the Serf agent has a problem, and with 8 for any other problem.
     """
-
-    def run() -> Answer:
+    with open_invocation("doctor", Options(as_json=as_json)) as invocation:
         findings = run_checks(location.settings)
         lines = []
         for finding in findings:
@@ -34,13 +34,10 @@ def doctor(as_json: bool, location: Location) -> None:
         failed = [finding.check for finding in findings if finding.level == FAIL]
         error = None
         if failed:
-            kind = SerfError if "serf" in failed else Unfit
-            error = kind(f"this node is not fit: {', '.join(failed)}")
+            error_class = SerfError if "serf" in failed else Unfit
+            error = error_class(f"this node is not fit: {', '.join(failed)}")
         data = {
-            "command": "doctor",
             "outcome": "unfit" if failed else "fit",
             "findings": [finding._asdict() for finding in findings],
         }
-        return Answer(data, "\n".join(lines), error)
-
-    run_and_exit("doctor", run, as_json=as_json)
+        return invocation.report(Answer(data, "\n".join(lines), error))

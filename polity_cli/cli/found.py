@@ -3,14 +3,15 @@
 import click
 from click.core import ParameterSource
 
-from polity_cli.cli.command import Answer, Invocation, run_in_session
+from polity_cli.cli.answer import Answer
 from polity_cli.cli.electorate_text import founded
+from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, Percent, with_options
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule
 from polity_cli.errors import BadInput, FoundingRefused
 from polity_cli.membership import founding
-from polity_cli.membership.advice import advice
+from polity_cli.membership.fault_tolerance import advice
 
 
 @click.command(
@@ -45,12 +46,11 @@ from polity_cli.membership.advice import advice
 @click.pass_context
 def found(
     context: click.Context, expect: int | None, percent: float, min_votes: int, options: Options
-) -> None:
+) -> int:
     """Found the polity: decide which nodes vote, and how many votes are a quorum.
 
-    Every member with the voters' tag becomes a voter, and the founding needs an answer from each. If the
-    polity is founded already, the command changes nothing. It then exits with 8 if the polity does not match
-    the given options.
+    Every member with the voters' tag becomes a voter, and all of them must answer. If the polity already
+    exists, the command changes nothing, and exits with 8 if that polity does not match the given options.
 
     With 3 voters, the default rule needs all three votes, so none may fail; `--min-votes 2` lets one fail. A
     polity of one node needs `--expect 1 --min-votes 1`.
@@ -63,17 +63,17 @@ def found(
         )
     rule = QuorumPercentage(percent / 100, min_votes)
     sources = {context.get_parameter_source(name) for name in ("percent", "min_votes")}
-    wanted = None if sources == {ParameterSource.DEFAULT} else rule
-
-    def work(invocation: Invocation) -> Answer:
+    given_rule = None if sources == {ParameterSource.DEFAULT} else rule
+    with open_invocation("found", options) as invocation:
+        session = invocation.connect()
+        session.suppress_hook_checks()
         electorate, is_new = invocation.with_retries(
-            lambda: founding.found(invocation.session, expect=expect, rule=rule, deadline=invocation.deadline)
+            lambda: founding.found(session, expect=expect, rule=rule, deadline=invocation.deadline)
         )
         if not is_new:
-            _check_match(electorate, expect, wanted)
+            _check_match(electorate, expect, given_rule)
         roll = electorate.current
         data = {
-            "command": "found",
             "outcome": "founded" if is_new else "already_founded",
             "polity": electorate.polity.hex(),
             "epoch": electorate.epoch,
@@ -85,13 +85,11 @@ def found(
             "hint": advice(electorate),
             "seconds": invocation.seconds(),
         }
-        return Answer(data, founded(electorate, is_new=is_new), note=advice(electorate))
-
-    run_in_session("found", options, work)
+        return invocation.report(Answer(data, founded(electorate, is_new=is_new), note=advice(electorate)))
 
 
 def _check_match(electorate: Electorate, expect: int | None, rule: QuorumRule | None) -> None:
-    """Raise FoundingRefused if the existing polity is not the one that the options ask for."""
+    """Raise FoundingRefused if the existing polity does not match the given options."""
     roll = electorate.current
     hint = "see `polity voters`; to change the polity, use `polity voters add` and `polity voters rule`"
     if expect is not None and roll.n < expect:

@@ -1,4 +1,4 @@
-"""The commands of `polity`; each is imported when it is asked for."""
+"""The group of all commands of `polity`."""
 
 from importlib import import_module
 
@@ -7,34 +7,34 @@ import click
 from polity_cli.cli.terminal import write_answer
 from polity_cli.version import __version__
 
-# In the order of `polity --help`: the module and the name of each command.
-COMMANDS = {
-    "found": ("polity_cli.cli.found", "found"),
-    "elect": ("polity_cli.cli.elect", "elect"),
-    "recall": ("polity_cli.cli.recall", "recall"),
-    "resign": ("polity_cli.cli.resign", "resign"),
-    "transfer": ("polity_cli.cli.transfer", "transfer"),
-    "run": ("polity_cli.cli.run", "run"),
-    "who": ("polity_cli.cli.who", "who"),
-    "roles": ("polity_cli.cli.roles", "roles"),
-    "forget": ("polity_cli.cli.forget", "forget"),
-    "log": ("polity_cli.cli.log", "log"),
-    "slots": ("polity_cli.cli.slots", "slots"),
-    "watch": ("polity_cli.cli.watch", "watch"),
-    "voters": ("polity_cli.cli.voters", "voters"),
-    "metrics": ("polity_cli.cli.metrics", "metrics"),
-    "guard": ("polity_cli.cli.guard", "guard"),
-    "dissolve": ("polity_cli.cli.dissolve", "dissolve"),
-    "agent": ("polity_cli.cli.agent", "agent"),
-    "succeed": ("polity_cli.cli.succeed", "succeed"),
-    "serf-config": ("polity_cli.cli.serf_config", "serf_config"),
-    "doctor": ("polity_cli.cli.doctor", "doctor"),
-    "demo": ("polity_cli.cli.demo", "demo"),
-}
+COMMANDS = (
+    "found",
+    "elect",
+    "recall",
+    "resign",
+    "transfer",
+    "run",
+    "who",
+    "roles",
+    "forget",
+    "log",
+    "slots",
+    "watch",
+    "voters",
+    "metrics",
+    "guard",
+    "dissolve",
+    "agent",
+    "succeed",
+    "serf-config",
+    "doctor",
+    "demo",
+)
+"""In the order of `polity --help`. Each is a function of that name in a module of that name, with _ for -."""
 
 
 class LazyGroup(click.Group):
-    """A group that imports a command when it is asked for."""
+    """Imports only the command that runs. Importing all commands would double the time of `polity elect`."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(COMMANDS)
@@ -42,9 +42,8 @@ class LazyGroup(click.Group):
     def get_command(self, ctx: click.Context, name: str) -> click.Command | None:
         if name not in COMMANDS:
             return None
-
-        module, attribute = COMMANDS[name]
-        command: click.Command = getattr(import_module(module), attribute)
+        name = name.replace("-", "_")
+        command: click.Command = getattr(import_module(f"polity_cli.cli.{name}"), name)
         return command
 
 
@@ -55,7 +54,7 @@ def _print_version(ctx: click.Context, _: click.Parameter, wanted: bool) -> None
 
 @click.group(
     cls=LazyGroup,
-    commands=[click.Command(name) for name in COMMANDS],  # of which click suggests one for a misspelt name
+    commands=[click.Command(name) for name in COMMANDS],  # placeholders, for click's "Did you mean"
     context_settings={"help_option_names": ["-h", "--help"]},
 )
 @click.option(

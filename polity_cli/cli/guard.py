@@ -2,9 +2,10 @@
 
 import click
 
-from polity_cli.cli.command import Answer, run_and_exit
-from polity_cli.cli.options import Command, Seconds, from_home
-from polity_cli.cli.terminal import exit_now, say
+from polity_cli.cli.answer import Answer
+from polity_cli.cli.invocation import open_invocation
+from polity_cli.cli.options import Command, Options, Seconds, from_home
+from polity_cli.cli.terminal import say
 from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.errors import GuardBusy, TermRefused
 from polity_cli.fencing import guard as guard_module
@@ -14,9 +15,9 @@ from polity_cli.fencing.state_file import GuardState
 DEFAULT_WAIT_S = 60.0
 
 
-def _bounded(_: click.Context, __: click.Parameter, value: float) -> float:
+def _check_wait(_: click.Context, __: click.Parameter, value: float) -> float:
     if not 0 <= value < 1e6:
-        raise click.BadParameter("give a number of seconds, such as 60, or 0 not to wait")
+        raise click.BadParameter("give a number of seconds, such as 60, or 0 for no waiting")
     return value
 
 
@@ -27,12 +28,12 @@ def _bounded(_: click.Context, __: click.Parameter, value: float) -> float:
     meanings={
         0: "yes: the term may pass; with CMD the exit code is CMD's own",
         3: "refused: the guard has seen a higher term (see --conflict-exit-code)",
-        5: "busy: another command still runs; nothing was started, so it is safe to try again",
+        5: "busy: another command is still running; nothing was started, so it is safe to retry",
         8: "the state file is damaged, was not written by the guard, or cannot be written",
         125: "CMD cannot be started: this host lacks memory or processes",
         126: "CMD cannot be started: not executable",
         127: "CMD cannot be started: not found",
-        130: "interrupted (128 + N where signal N ended CMD)",
+        130: "interrupted (128 + N if signal N killed CMD)",
     },
     example="polity guard --state /var/lib/backup.term --role backup --term 7 -- cp -a /data/. /backup/",
     context_settings={"allow_interspersed_args": False},
@@ -51,7 +52,7 @@ def _bounded(_: click.Context, __: click.Parameter, value: float) -> float:
     "--role",
     metavar="ROLE",
     envvar="POLITY_ROLE",
-    help="The role of FILE; another role is a usage error [env POLITY_ROLE].",
+    help="The role that FILE guards; any other role is a usage error [env POLITY_ROLE].",
 )
 @click.option(
     "--wait",
@@ -60,8 +61,8 @@ def _bounded(_: click.Context, __: click.Parameter, value: float) -> float:
     type=Seconds(),
     default=DEFAULT_WAIT_S,
     show_default=True,
-    callback=_bounded,
-    help="How long to wait for a command that still runs.",
+    callback=_check_wait,
+    help="How long to wait for a command that is still running.",
 )
 @click.option(
     "--conflict-exit-code",
@@ -72,7 +73,7 @@ def _bounded(_: click.Context, __: click.Parameter, value: float) -> float:
     help="The exit code of a refusal, in case CMD itself exits with 3.",
 )
 @click.option("--show", is_flag=True, help="Only print the content of FILE.")
-@click.option("--json", "as_json", is_flag=True, help="One JSON object on standard output; not with CMD.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object on stdout; not with CMD.")
 @click.argument("command", metavar="[-- CMD...]", nargs=-1, type=click.UNPROCESSED)
 @click.pass_context
 def guard(
@@ -85,13 +86,13 @@ def guard(
     show: bool,
     as_json: bool,
     command: tuple[str, ...],
-) -> None:
+) -> int:
     """Run CMD unless the guard has seen a higher term before. This makes terms work as fencing tokens.
 
     FILE keeps the highest term that the guard has seen. The guard refuses a lower term with exit code 3. It
-    writes a higher one to the disk, and waits until no other command runs. So no two commands run at once,
-    and once a command has started, none of a lower term starts. Only the guard may change FILE, FILE.lock and
-    FILE.running.
+    writes a higher term to disk, and waits until no other guarded command is running. So no two commands run
+    at once, and after a command has started, no command of a lower term starts. Only the guard may change
+    FILE, FILE.lock and FILE.running.
 
     Without CMD the guard only checks and records the term. This host needs neither Serf nor a polity.
     """
@@ -106,26 +107,24 @@ def guard(
         raise click.UsageError("--state is empty", ctx=ctx)
     if command and as_json:
         raise click.UsageError("--json does not go with CMD, because stdout is CMD's", ctx=ctx)
-
-    def run() -> Answer:
+    with open_invocation("guard", Options(as_json=as_json)) as invocation:
         if show or term is None:
-            return _shown(state)
+            return invocation.report(_show(state))
         try:
             if command:
-                exit_now(guard_module.run(state, term, role, command, wait_s=wait_s, on_wait=say))
-            return _checked(state, term, role, wait_s)
+                return guard_module.run(state, term, role, command, wait_s=wait_s, on_wait=say)
+            answer = _check(state, term, role, wait_s)
         except TermRefused as error:
             error.exit_code = conflict_exit_code
-            return Answer(_result("refused", state, term), error=error)
-
-    run_and_exit("guard", run, as_json=as_json)
+            answer = Answer(_result("refused", state, term), error=error)
+        return invocation.report(answer)
 
 
 def _is_on_command_line(ctx: click.Context, name: str) -> bool:
     return ctx.get_parameter_source(name) is click.core.ParameterSource.COMMANDLINE
 
 
-def _shown(path: str) -> Answer:
+def _show(path: str) -> Answer:
     state = state_file.read(path)
     running = guard_module.running(path)
     if state is None:
@@ -137,7 +136,7 @@ def _shown(path: str) -> Answer:
     return Answer(_result("shown", path, None), text)
 
 
-def _checked(path: str, term: int, role: str | None, wait_s: float) -> Answer:
+def _check(path: str, term: int, role: str | None, wait_s: float) -> Answer:
     try:
         before, now = guard_module.check(path, term, role, wait_s=wait_s, on_wait=say)
     except GuardBusy as error:
@@ -155,11 +154,10 @@ def _role_prefix(state: GuardState) -> str:
 
 
 def _result(outcome: str, path: str, given: int | None) -> dict[str, object]:
-    """The JSON object: the outcome, the term that was given, and the guard's present state."""
+    """Return the JSON object: the outcome, the term that was given, and the guard's current state."""
     state = state_file.read(path)
     running = guard_module.running(path)
     return {
-        "command": "guard",
         "outcome": outcome,
         "state": path,
         "given": given,

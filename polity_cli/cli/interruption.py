@@ -1,7 +1,7 @@
-"""Signals that ask a command to end: SIGINT, SIGTERM, SIGHUP and SIGQUIT.
+"""Handles the signals that stop a command: SIGINT, SIGTERM, SIGHUP and SIGQUIT.
 
-A command that has not sent a request to the cluster yet ends at once. Later the operation ends first, so that
-the command can say whether the outcome is known.
+A command that has not yet sent a request to the cluster stops at once. Otherwise its operation finishes
+first, so that the command can report whether the outcome is known.
 """
 
 import os
@@ -10,20 +10,20 @@ from collections.abc import Callable
 
 from polity_cli.system.signals import STOP_SIGNALS
 
-# How long an interrupted operation may take to end. It checks for signals about five times a second, so only
-# an agent that hangs makes it exceed this.
+# How long an interrupted operation may take to finish. Operations check for signals about five times a
+# second, so they exceed this only if the Serf agent hangs.
 _GRACE_S = 2.0
 
 
 class Interrupted(BaseException):
-    """A signal ended the command where it could not wait for an outcome."""
+    """A signal arrived before the first request, or the operation did not finish in time after a signal."""
 
 
 class Interruption:
-    """Handles the signals that ask for the end: `signal` is the first one received, or 0.
+    """Handles the stop signals. `signal` is the number of the first signal received, or 0.
 
-    A second signal ends the process at once. Signals that were ignored when the command started, as nohup(1)
-    does it, stay ignored. The `harmless` signals mean nothing to the command and must not end it.
+    A second signal exits the process at once. Signals that were ignored when the command started, as under
+    nohup(1), stay ignored. The `harmless` signals are caught and have no effect.
     """
 
     def __init__(self, *harmless: int) -> None:
@@ -31,38 +31,38 @@ class Interruption:
         self._harmless = harmless
         self._has_asked = False
         self._on_slow: Callable[[], None] | None = None
-        self._ignores = False
+        self._ignores_signals = False
 
     def listen(self, on_slow: Callable[[], None], *, has_asked: bool = False) -> None:
         """Install the signal handlers. Calls `on_slow` after a second, unless `note_requests` comes first.
 
-        `on_slow` runs in a signal handler, so it may only write. `has_asked` says that requests were sent
-        before. Signals within the first second are then ignored: they were meant for a step that has just
-        ended, such as the command of `polity run`.
+        `on_slow` runs in a signal handler, so it may only write. `has_asked` means that requests have already
+        been sent. Signals within the first second are then ignored, because they were meant for the step that
+        has just finished, such as the command of `polity run`.
         """
         self._on_slow = on_slow
         self._has_asked |= has_asked
-        self._ignores = has_asked
+        self._ignores_signals = has_asked
         for number in self._harmless:
             if signal.getsignal(number) is signal.SIG_DFL:
                 signal.signal(number, lambda *_: None)
-        handle_stop_signals(self._signalled)
-        signal.signal(signal.SIGALRM, self._alarmed)
+        handle_stop_signals(self._on_signal)
+        signal.signal(signal.SIGALRM, self._on_alarm)
         signal.setitimer(signal.ITIMER_REAL, 1.0)
 
     def note_requests(self) -> None:
-        """Stop the timer, and let the operation end first after a signal, because it may take effect."""
+        """Stop the timer. From now on requests may take effect, so a signal lets the operation finish."""
         stop_timer()
-        self._has_asked, self._ignores = True, False
+        self._has_asked, self._ignores_signals = True, False
 
     def message(self) -> str:
-        """The error message for a command that raised `Interrupted`."""
+        """Return the error message for a command that raised `Interrupted`."""
         if self._has_asked:
             return "interrupted while the Serf agent hangs; the operation may take effect"
         return "interrupted; no request was sent"
 
-    def _signalled(self, number: int, _: object) -> None:
-        if self._ignores:
+    def _on_signal(self, number: int, _: object) -> None:
+        if self._ignores_signals:
             return
         if self.signal:
             os._exit(128 + number)
@@ -71,10 +71,10 @@ class Interruption:
             raise Interrupted
         signal.setitimer(signal.ITIMER_REAL, _GRACE_S)
 
-    def _alarmed(self, _: int, __: object) -> None:
+    def _on_alarm(self, _: int, __: object) -> None:
         if self.signal:
             raise Interrupted
-        self._ignores = False
+        self._ignores_signals = False
         if self._on_slow is not None:
             self._on_slow()
 
@@ -84,7 +84,7 @@ def stop_timer() -> None:
 
 
 def handle_stop_signals(handler: Callable[[int, object], None]) -> None:
-    """Install a handler for the signals that ask for the end, except for those that are ignored."""
+    """Install a handler for each stop signal that is not ignored."""
     for number in STOP_SIGNALS:
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, handler)

@@ -4,7 +4,8 @@ from collections.abc import Sequence
 
 import click
 
-from polity_cli.cli.command import Answer, Invocation, LocalInvocation, run_in_session, run_on_ledger
+from polity_cli.cli.answer import Answer
+from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, cached_option, with_options
 from polity_cli.cli.results import FROM_LEDGER, local_time
 from polity_cli.cli.terminal import printable
@@ -33,46 +34,35 @@ from polity_cli.system.clock import utc
 )
 @cached_option
 @with_options
-def log(role: str, limit: int, cached: bool, options: Options) -> None:
-    """List the latest tenures of ROLE, the newest last: term, time, holder and reason.
+def log(role: str, limit: int, cached: bool, options: Options) -> int:
+    """List the latest tenures of ROLE, newest last: term, time, holder and reason.
 
     The list comes from a quorum of the voters. Times are taken from the voters' clocks and shown in the local
     time zone. Each voter keeps the last 400 terms of each role. Exits with 4 if no node ever held ROLE.
     """
     check_role(role)
-
-    def read(local: LocalInvocation) -> Answer:
-        found = known_history(local.ledger, role, limit=limit)
-        note = f"from the ledger of {local.node}, which may lack some tenures"
-        return _answer(role, found, "ledger", local.seconds(), note=note)
-
-    def ask(invocation: Invocation) -> Answer:
-        found = invocation.with_retries(
-            lambda: invocation.session.tenures(role, limit=limit, deadline=invocation.deadline)
-        )
-        return _answer(role, found, "quorum", invocation.seconds())
-
-    if cached:
-        run_on_ledger("log", options, read)
-    run_in_session("log", options, ask)
-
-
-def _answer(
-    role: str, found: Sequence[HistoryEntry], source: str, seconds: float, *, note: str = ""
-) -> Answer:
-    """The answer with the tenures `found`, the newest first."""
-    data = {
-        "command": "log",
-        "role": role,
-        "outcome": "told" if found else "vacant",
-        "tenures": [_row(entry) for entry in reversed(found)],
-        "missing": missing(found)[::-1],
-        "source": source,
-        "seconds": seconds,
-    }
-    if not found:
-        return Answer(data, error=never_held(role, FROM_LEDGER if source == "ledger" else ""))
-    return Answer(data, "\n".join(_lines(found)), note=note)
+    with open_invocation("log", options) as invocation:
+        note = ""
+        if cached:
+            node, ledger = invocation.open_ledger()
+            entries = known_history(ledger, role, limit=limit)
+            note = f"from the ledger of {node}, which may lack some tenures"
+        else:
+            session = invocation.connect()
+            entries = invocation.with_retries(
+                lambda: session.tenures(role, limit=limit, deadline=invocation.deadline)
+            )
+        data = {
+            "role": role,
+            "outcome": "told" if entries else "vacant",
+            "tenures": [_row(entry) for entry in reversed(entries)],
+            "missing": missing(entries)[::-1],
+            "source": "ledger" if cached else "quorum",
+            "seconds": invocation.seconds(),
+        }
+        if not entries:
+            return invocation.report(Answer(data, error=never_held(role, FROM_LEDGER if cached else "")))
+        return invocation.report(Answer(data, "\n".join(_lines(entries)), note=note))
 
 
 def _row(entry: HistoryEntry) -> dict[str, object]:
@@ -86,13 +76,13 @@ def _row(entry: HistoryEntry) -> dict[str, object]:
     }
 
 
-def _lines(found: Sequence[HistoryEntry]) -> list[str]:
-    """The table of tenures, the oldest first; `found` has the newest first."""
-    names = [printable(entry.holder) if entry.holder else "vacant" for entry in found]
-    width, digits = max(map(len, names)), len(str(found[0].term))
+def _lines(entries: Sequence[HistoryEntry]) -> list[str]:
+    """Return the table of tenures, oldest first. `entries` are newest first."""
+    names = [printable(entry.holder) if entry.holder else "vacant" for entry in entries]
+    width, digits = max(map(len, names)), len(str(entries[0].term))
     lines = []
-    for index, (entry, name) in reversed(list(enumerate(zip(found, names, strict=True)))):
-        if missing(found[index : index + 2]):
+    for index, (entry, name) in reversed(list(enumerate(zip(entries, names, strict=True)))):
+        if missing(entries[index : index + 2]):
             lines.append(f"{'...':>{digits}}  terms that no answering voter knows")
         details = [printable(entry.reason)] if entry.reason else []
         details += [f"for the slot {entry.slot}"] if entry.slot else []

@@ -52,10 +52,10 @@ def _run_command() -> int:
     try:
         return cli.main(prog_name="polity", standalone_mode=False) or 0
     except SystemExit as stop:
-        # Click exits after shell completion, and after any broken pipe. That is harmless if the reader of a
-        # help page has gone, but a command that was cut short must not exit with 0, which means yes.
-        if isinstance(stop.__context__, BrokenPipeError) and not {"-h", "--help"}.intersection(args):
-            return _report_error(stop.__context__, args)
+        # Click exits after shell completion, which has no arguments, and with 1 after any broken pipe. A help
+        # page may lose its reader, but a command that was cut short must not exit with 0, which means yes.
+        if stop.code and args and {"-h", "--help"}.isdisjoint(args):
+            return _report_error(BrokenPipeError("Broken pipe"), args)
         return 0
     except BaseException as error:  # noqa: BLE001 - every error has an exit code
         return _report_error(error, args)

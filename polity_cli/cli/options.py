@@ -27,7 +27,7 @@ EXIT_CODES = {
     6: "unknown: it may take effect; check with `polity who ROLE` or `polity voters`, or run it again",
     7: "the Serf agent cannot be reached, or refuses the connection",
     8: "this node or the electorate has a problem: see `polity doctor`",
-    122: "the role was lost, so the command was ended",
+    122: "the role was lost, so the command was stopped",
     125: "the command cannot be started: not enough memory or processes",
     126: "the command cannot be started",
     127: "the command was not found",
@@ -67,7 +67,7 @@ class Options(NamedTuple):
 class Command(click.Command):
     """A command whose help page ends with its exit codes and an example.
 
-    Exit code 0 is always listed. `meanings` replaces the general meanings of codes.
+    Exit code 0 is always listed. `meanings` overrides the descriptions in EXIT_CODES.
     """
 
     def __init__(
@@ -113,7 +113,7 @@ class SecondsRange(Seconds, click.FloatRange):
 
 
 class Percent(click.FloatRange):
-    """A percentage, with or without the sign."""
+    """A percentage, with or without the percent sign."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         number: Any = value.rstrip(" %") if isinstance(value, str) else value
@@ -121,19 +121,19 @@ class Percent(click.FloatRange):
 
 
 def above_zero(_: click.Context, __: click.Parameter, value: float) -> float:
-    """Return a number of seconds above 0. Raises BadParameter for others, NaN and infinity included."""
+    """Return `value`. Raises BadParameter for 0 or less, for NaN, and for a million seconds or more."""
     if not 0 < value < 1e6:
         raise click.BadParameter("give a number of seconds above 0, such as 15")
     return value
 
 
 def from_home(_: click.Context, __: click.Parameter, path: str | None) -> str | None:
-    """Return the path of a file, with the home directory for `~`."""
+    """Expand a leading `~`, which no shell does in `--option=~/FILE`."""
     return None if path is None else expanded(path)
 
 
 def seconds_option(name: str, default: float, text: str) -> Callable[[Function], Function]:
-    """An option for a duration of up to a day."""
+    """Return an option for a duration of up to a day."""
     return click.option(
         name,
         type=SecondsRange(0, 86_400, min_open=True),
@@ -145,7 +145,7 @@ def seconds_option(name: str, default: float, text: str) -> Callable[[Function],
 
 
 def _usable_reason(_: click.Context, __: click.Parameter, value: str) -> str:
-    """Shorten a reason that does not fit, and say so."""
+    """Shorten a reason that is too long or has several lines, and print a note."""
     usable = usable_reason(value)
     if usable != value:
         say(f"polity: the reason is shortened to one line of 100 bytes: {usable}")
@@ -159,7 +159,7 @@ reason_option = click.option(
     callback=_usable_reason,
     help="The reason, shown by `polity log`: up to 100 bytes.",
 )
-holder_option = click.option("--holder", metavar="NAME", help="Only if this node holds the role.")
+holder_option = click.option("--holder", metavar="NAME", help="Only if node NAME holds the role.")
 term_option = click.option(
     "--term", type=click.IntRange(min=1), metavar="N", help="Only if the role is in this term."
 )
@@ -188,14 +188,14 @@ _LEDGER_OPTIONS = (
 def with_location(function: Function | None = None, *, needs_agent: bool = True) -> Callable[..., Any]:
     """Add the options of `Location`, passed as one argument `location`.
 
-    A command that does not use the Serf agent has no options for it.
+    With `needs_agent=False`, the options for the Serf agent are left out.
     """
     if function is None:
         return lambda function: with_location(function, needs_agent=needs_agent)
 
     @wraps(function)
     def wrapped(**given: Any) -> Any:
-        location = Location(**{name: given.pop(name, None) for name in Location._fields})
+        location = _pop_location(given)
         return function(location=location, **given)
 
     return _add(wrapped, *(_AGENT_OPTIONS if needs_agent else ()), *_LEDGER_OPTIONS)
@@ -216,13 +216,12 @@ def with_options(
         return lambda function: with_options(function, timeout=timeout, wait=wait, has_json=has_json)
 
     @wraps(function)
-    def wrapped(
-        *, timeout: float, wait: bool, verbose: bool, location: Location, as_json: bool = False, **given: Any
-    ) -> Any:
-        return function(options=Options(timeout, wait, as_json, verbose, location), **given)
+    def wrapped(*, timeout: float, wait: bool, verbose: bool, as_json: bool = False, **given: Any) -> Any:
+        options = Options(timeout, wait, as_json, verbose, _pop_location(given))
+        return function(options=options, **given)
 
     return _add(
-        with_location(wrapped),
+        wrapped,
         click.option(
             "--timeout",
             metavar="SECONDS",
@@ -235,7 +234,13 @@ def with_options(
         click.option("--wait", is_flag=True, help=wait),
         *([json_option] if has_json else []),
         click.option("-v", "--verbose", is_flag=True, help="Show each message and each voter's answer."),
+        *_AGENT_OPTIONS,
+        *_LEDGER_OPTIONS,
     )
+
+
+def _pop_location(given: dict[str, Any]) -> Location:
+    return Location(**{name: given.pop(name, None) for name in Location._fields})
 
 
 def _add(function: Function, *options: Callable[[Function], Function]) -> Function:

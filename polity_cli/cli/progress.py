@@ -14,7 +14,7 @@ from polity_cli.transport.port import Node
 
 _SHOWN_AFTER_S = 1.0
 
-# What an operation waits for in each phase. The phases of a founding have a name that can be shown as it is.
+# What an operation waits for in each phase. The phases of a founding are shown under their own names.
 _AWAITED = {
     "look": "answers",
     "stand": "votes",
@@ -25,9 +25,9 @@ _YIELDING = ("yield", "waiting for another founder")
 
 
 class Progress:
-    """Follows the events of a session, which calls it for each one.
+    """Shows the progress of a session, which calls this object with each event.
 
-    `members` returns the nodes as Serf shows them, once there is a session.
+    Once the session is open, set `members` to a function that returns Serf's members.
     """
 
     def __init__(self, *, verbose: bool, started: float) -> None:
@@ -41,7 +41,7 @@ class Progress:
         """Nodes whose answers counted in this phase."""
         self._waiting: Waiting | None = None
         self._answered_since: set[str] = set()
-        """Nodes whose answers counted since the event `_waiting`."""
+        """Nodes whose answers counted since the last `Waiting` event."""
 
     def __call__(self, event: Sent | Replied | Waiting) -> None:
         match event:
@@ -63,18 +63,18 @@ class Progress:
                 self._waiting, self._answered_since = event, set()
                 if self._verbose:
                     self._log(self._line())
-        if not self._verbose and self._is_late():
+        if not self._verbose and self._is_slow():
             self.draw(self._line())
 
     def note(self, text: str) -> None:
         """Show why the command waits between two attempts."""
         if self._verbose:
             self._log(f"waiting: {text}")
-        elif self._is_late():
+        elif self._is_slow():
             self.draw(f"waiting: {text}")
 
     def end(self, unreadable: int, rolled_back: Sequence[str] = ()) -> None:
-        """Remove the line, and report unreadable answers and nodes whose ledgers were rolled back."""
+        """Remove the status line, and report unreadable answers and nodes whose ledgers were rolled back."""
         self.clear()
         if rolled_back:
             terminal.say(way_out(rolled_back))
@@ -84,14 +84,14 @@ class Progress:
             terminal.say(f"{unreadable} answer{plural} could not be read (sent by {sender})")
 
     def draw(self, line: str) -> None:
-        """Show a line in place of the last one. A signal handler may call this."""
+        """Replace the status line. A signal handler may call this."""
         self._status.draw(line)
 
     def clear(self) -> None:
-        """Remove the line."""
+        """Remove the status line."""
         self._status.clear()
 
-    def _is_late(self) -> bool:
+    def _is_slow(self) -> bool:
         return monotonic() - self._started >= _SHOWN_AFTER_S
 
     def _log_message(self, before: str, message: Query | Announce | Reply, after: str) -> None:
@@ -107,16 +107,16 @@ class Progress:
         vote = vote_of(query, reply)
         return f"{vote}; " if vote else ""
 
-    def _why_ignored(self, got: Replied) -> str:
-        if got.reply.attempt not in self._queries:
+    def _why_ignored(self, event: Replied) -> str:
+        if event.reply.attempt not in self._queries:
             return " (ignored: no query of this command)"
-        if got.rolled_back:
+        if event.rolled_back:
             return " (ignored: its ledger was rolled back)"
-        if got.counts:
+        if event.counts:
             return ""
-        if got.reply.attempt != self._attempt:
+        if event.reply.attempt != self._attempt:
             return " (ignored: late, for an earlier attempt)"
-        return f" (ignored: voter {got.reply.voter.hex()} is not enrolled on that node)"
+        return f" (ignored: voter {event.reply.voter.hex()} is not enrolled on that node)"
 
     def _line(self) -> str:
         waiting = self._waiting
@@ -140,8 +140,8 @@ class Progress:
         return f"waiting: {have}; no answer yet from {', '.join(names)}"
 
     def _voter_status(self) -> dict[str, str]:
-        """Serf's status of the nodes with the voters' tag."""
+        """Return Serf's status for each node with the voters' tag."""
         try:
             return {node.name: node.status for node in self.members() if node.votes}
         except SerfError:
-            return {}  # the operation meets the same error and reports it
+            return {}  # the operation runs into the same error and reports it

@@ -1,9 +1,14 @@
 """`polity recall ROLE`."""
 
+from functools import partial
+
 import click
 
-from polity_cli.cli import plain
+from polity_cli.cli.decision import decide
+from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, holder_option, reason_option, term_option, with_options
+from polity_cli.consensus.operation import Purpose, Verdict
+from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name, check_role
 
 
 @click.command(
@@ -16,10 +21,24 @@ from polity_cli.cli.options import Command, Options, holder_option, reason_optio
 @term_option
 @reason_option
 @with_options
-def recall(role: str, holder: str | None, term: int | None, reason: str, options: Options) -> None:
+def recall(role: str, holder: str | None, term: int | None, reason: str, options: Options) -> int:
     """Take ROLE from its holder and leave it vacant.
 
-    Exits with 0 if ROLE was held until now, with 4 if it was vacant already, and with 3 if --holder or --term
+    Exits with 0 if ROLE was held until now, with 4 if it was already vacant, and with 3 if --holder or --term
     does not match.
     """
-    plain.recall(role, options, holder=holder, term=term, reason=reason)
+    check_role(role)
+    if holder is not None:
+        check_name(holder, "holder's name", MAX_NODE_BYTES)
+    with open_invocation("recall", options) as invocation:
+        session = invocation.connect()
+        operation = partial(session.recall, holder=holder, term=term, reason=reason)
+        decision = decide(invocation, Purpose.RECALL, role, operation)
+        tenure, previous = decision.outcome.tenure, decision.outcome.previous_holder
+        if tenure is not None and decision.outcome.verdict is Verdict.GUARD:
+            previous = tenure.holder
+        text = ""
+        if decision.error is None and tenure is not None:
+            text = f"{role} is vacant (term {tenure.term}); {previous or 'another node'} held it"
+        data = {"previous_holder": previous, "term": tenure.term if tenure else None}
+        return invocation.report(decision.answer(data, text))

@@ -1,4 +1,4 @@
-"""Tenures and times as the JSON of docs/json.md, and as text."""
+"""Formats tenures and times, as text and for the JSON of docs/json.md."""
 
 from collections.abc import Sequence
 from datetime import datetime
@@ -13,12 +13,12 @@ FROM_LEDGER = ", as far as this node's ledger knows"
 
 
 def local_time(at: int) -> str:
-    """A time in seconds since 1970, for people: in the local time zone."""
+    """Format a Unix time in the local time zone."""
     return datetime.fromtimestamp(at).astimezone().strftime("%Y-%m-%d %H:%M:%S")
 
 
 def holder_and_term(tenure: Tenure | None) -> dict[str, object]:
-    """The keys `holder` and `term`, null if the tenure is unknown."""
+    """Return the keys `holder` and `term`, which are null if the tenure is unknown."""
     return {
         "holder": None if tenure is None else tenure.holder,
         "term": None if tenure is None else tenure.term,
@@ -26,12 +26,12 @@ def holder_and_term(tenure: Tenure | None) -> dict[str, object]:
 
 
 def holder_status(tenure: Tenure, members: Sequence[Node]) -> str | None:
-    """Serf's status of the holder's node; None for a vacant role or an unknown node."""
+    """Return Serf's status of the holder's node, or None for a vacant role or an unknown node."""
     return next((node.status for node in members if node.name == tenure.holder), None)
 
 
 def sentence(role: str, tenure: Tenure, members: Sequence[Node] = ()) -> str:
-    """Who holds a role, with the status of the holder's node if `members` do not show it alive.
+    """Return a sentence on who holds the role, with the holder's status unless `members` shows it alive.
 
     A role whose name has an invisible character is quoted for bash, so that people can type it.
     """
@@ -39,8 +39,6 @@ def sentence(role: str, tenure: Tenure, members: Sequence[Node] = ()) -> str:
         role = shell_word(role)
     if tenure.holder is None:
         return f"{role} is vacant (term {tenure.term})"
-    gone = ""
-    if members:
-        gone = gone_word(tenure, members)
-    # Escape the name here. Later, a newline in it would look like the end of a line of the answer.
+    gone = gone_word(tenure, members) if members else ""
+    # Escape the name now: in the finished answer, a newline in a name looks like any other line break.
     return f"{printable(tenure.holder)} holds {role} (term {tenure.term}){gone}"

@@ -6,7 +6,7 @@ import shlex
 
 import click
 
-from polity_cli.cli.command import Answer, print_and_exit
+from polity_cli.cli.answer import Answer, report
 from polity_cli.cli.options import Command, Location, with_location
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.serf_handler import handler_command
@@ -24,12 +24,13 @@ _MEMBER_EVENTS = "member-join,member-failed,member-leave,member-reap"
 )
 @click.option("--agent", "for_agent", is_flag=True, help="For a node that runs `polity agent`: no handlers.")
 @with_location
-def serf_config(for_agent: bool, location: Location) -> None:
+def serf_config(for_agent: bool, location: Location) -> int:
     """Print the configuration that makes a node a voter, as JSON for `serf agent -config-file`.
 
-    It has the tag that marks voters and, unless --agent is given, the event handler that votes and records
-    who leaves. If the configuration has tables [roles.NAME], the handler also starts when nodes fail, so that
-    it can take over roles. Serf merges several configuration files. No agent needs to run.
+    The output sets the tag that marks voters. Unless --agent is given, it also sets the event handler that
+    votes and records which nodes leave. If polity's configuration has [roles.NAME] tables, the handler also
+    runs when nodes fail, so that it can take over roles. Serf merges this file with its other configuration
+    files. This command works without a running agent.
     """
     settings = location.settings()
     config: dict[str, object] = {"tags": {settings.namespace: "voter"}}
@@ -46,7 +47,7 @@ def serf_config(for_agent: bool, location: Location) -> None:
             )
         query_handler = event_handler = handler_command(settings)
         if settings.roles and settings.config:
-            # Only the handler of events reads the tables [roles.NAME].
+            # Only the event handler reads the [roles.NAME] tables.
             event_handler = f"POLITY_CONFIG={shlex.quote(os.path.abspath(settings.config))} {query_handler}"
         handlers = [
             f"query:{settings.namespace}={query_handler}",
@@ -56,7 +57,7 @@ def serf_config(for_agent: bool, location: Location) -> None:
         if settings.roles:
             handlers.append(f"{_MEMBER_EVENTS},{left}={event_handler}")
         else:
-            # The default file may have the roles of another namespace.
+            # Read no configuration file: the default file may list the roles of another namespace.
             handlers.append(f"member-join,member-leave,{left}=POLITY_CONFIG={os.devnull} {query_handler}")
         config["event_handlers"] = handlers
-    print_and_exit(Answer({}, json.dumps(config, indent=2), note=note), as_json=False)
+    return report(Answer({}, json.dumps(config, indent=2), note=note), as_json=False)

@@ -4,7 +4,8 @@ from collections.abc import Sequence
 
 import click
 
-from polity_cli.cli.command import Answer, Invocation, run_in_session
+from polity_cli.cli.answer import Answer
+from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, with_options
 from polity_cli.cli.results import local_time
 from polity_cli.cli.terminal import printable
@@ -12,15 +13,15 @@ from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import RoleUnfilled, SlotFailed
 from polity_cli.run.slots import SlotRun, due_slots, slot_runs, with_missed
 
-_ENTRIES = 4
-"""Tenures to read for each slot. A slot has two in the log, and other changes of hands add some."""
+_TENURES_PER_SLOT = 4
+"""Tenures to read for each slot: a slot adds two to the log, and other changes of holder add more."""
 
 
 @click.command(
     cls=Command,
     short_help="List the latest slots of ROLE, and how each ended.",
     exits=(2, 3, 4, 5, 7, 8, 130),
-    meanings={3: "no: the latest slot was missed, was cut off, or ended with an error"},
+    meanings={3: "no: the latest slot was missed, was cut off, or failed"},
     example="polity slots backup --slot '0 3 * * *'",
 )
 @click.argument("role")
@@ -37,32 +38,30 @@ _ENTRIES = 4
     "--slot",
     "line",
     metavar="'CRON LINE'",
-    help="Also list the times of this cron line at which no command began.",
+    help="Also list the times of this cron line at which no command started.",
 )
 @with_options
-def slots(role: str, count: int, line: str | None, options: Options) -> None:
-    """List the latest slots of ROLE, the newest last: when each command began, where, and how it ended.
+def slots(role: str, count: int, line: str | None, options: Options) -> int:
+    """List the latest slots of ROLE, newest last: when and where each command started, and how it ended.
 
-    The list comes from a quorum of the voters, so any node can tell. With --slot it also shows the times of
-    the cron line that were missed; a time counts as missed after five minutes. A monitoring system can look
-    at the exit code: 0 if the command of the latest slot is running or ended with 0.
+    The list comes from a quorum of the voters, so this works on any node. With --slot it also shows the
+    scheduled times that were missed; a time counts as missed after five minutes. For monitoring, the exit
+    code is 0 if the command of the latest slot is still running or exited with 0.
     """
     check_role(role)
     due = [] if line is None else due_slots(line, count)
-
-    def ask(invocation: Invocation) -> Answer:
+    with open_invocation("slots", options) as invocation:
+        session = invocation.connect()
         entries = invocation.with_retries(
-            lambda: invocation.session.tenures(role, limit=_ENTRIES * count, deadline=invocation.deadline)
+            lambda: session.tenures(role, limit=_TENURES_PER_SLOT * count, deadline=invocation.deadline)
         )
-        return _answer(role, with_missed(slot_runs(entries), due)[:count], invocation.seconds())
-
-    run_in_session("slots", options, ask)
+        runs = with_missed(slot_runs(entries), due)[:count]
+        return invocation.report(_answer(role, runs, invocation.seconds()))
 
 
 def _answer(role: str, runs: Sequence[SlotRun], seconds: float) -> Answer:
-    """The answer with these slots, the newest first."""
+    """Return the answer for `runs`, which are newest first."""
     data = {
-        "command": "slots",
         "role": role,
         "outcome": "none" if not runs else "good" if runs[0].is_good else "bad",
         "slots": [run.data() for run in reversed(runs)],
@@ -78,11 +77,11 @@ def _answer(role: str, runs: Sequence[SlotRun], seconds: float) -> Answer:
 
 
 def _lines(runs: Sequence[SlotRun]) -> list[str]:
-    """The table of slots, the oldest first."""
+    """Return the table of slots, oldest first."""
     rows = []
     for run in reversed(runs):
-        began = "" if run.begun_at is None else local_time(run.begun_at)
-        rows.append((run.slot, began, printable(run.node or ""), printable(run.how_it_ended)))
+        started = "" if run.begun_at is None else local_time(run.begun_at)
+        rows.append((run.slot, started, printable(run.node or ""), printable(run.how_it_ended)))
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     return [
         "  ".join(f"{cell:<{width}}" for cell, width in zip(row, widths, strict=True)).rstrip()

@@ -1,6 +1,6 @@
-"""Writes to stdout and stderr, and ends the process.
+"""Writes to stdout and stderr.
 
-stdout carries the answer alone: text, or one JSON object. Everything else goes to stderr.
+stdout carries only the answer: text, or one JSON object. Everything else goes to stderr.
 """
 
 import contextlib
@@ -14,15 +14,15 @@ from polity_cli.cli.stderr import StderrWriter
 from polity_cli.errors import PolityError
 from polity_cli.system.log import JournalFormatter, log_to, stderr_is_journal
 
-# How long a command that is done waits for a blocked stderr to take its last lines.
+# How long a finished command waits for a blocked stderr to accept the last lines.
 _LAST_LINES_S = 5.0
 
 _writer: StderrWriter | None = None
-"""Writes to stderr once `never_wait_for_stderr` was called."""
+"""Writes to stderr after `never_wait_for_stderr`."""
 
 
 def write_answer(text: str) -> bool:
-    """Write to stdout; False if that fails. A closed pipe is no failure: its reader has read enough."""
+    """Write a line to stdout, and return False if that fails. A closed pipe does not count as a failure."""
     if sys.stdout is None:
         return True
     try:
@@ -73,7 +73,7 @@ class _SayHandler(logging.Handler):
 
 
 def write_stderr(text: str) -> None:
-    """Write text to stderr, past Python's buffer: safe in a signal handler that interrupted a write."""
+    """Write text to stderr, bypassing Python's buffer, so that a signal handler may call this."""
     if sys.stderr is None:
         return
     data = text.encode(sys.stderr.encoding or "ascii", "backslashreplace")
@@ -85,21 +85,21 @@ def write_stderr(text: str) -> None:
 
 
 def never_wait_for_stderr() -> None:
-    """From now on, a blocked stderr delays this process only when it ends, and for some seconds at most."""
+    """From now on, queue output while stderr is blocked. Only `flush` waits, for a few seconds at most."""
     global _writer
 
     _writer = StderrWriter()
 
 
 def printable(text: str) -> str:
-    """Escape what is not printable, line ends too: names from other machines must not control a terminal."""
+    """Escape unprintable characters and newlines, so that remote names cannot control a terminal."""
     if text.isprintable():
         return text
     return "".join(c if c.isprintable() else repr(c)[1:-1] for c in text)
 
 
 class StatusLine:
-    """A line on a terminal that each `draw` replaces. Writes nothing if stderr is no terminal."""
+    """A line on a terminal that each `draw` replaces. Writes nothing unless stderr is a terminal."""
 
     def __init__(self, *, enabled: bool = True) -> None:
         self._enabled = enabled and _has_terminal()
@@ -136,7 +136,7 @@ def flush() -> None:
         with contextlib.suppress(OSError, ValueError, AttributeError):
             stream.flush()
     if _writer is not None:
-        _writer.end(_LAST_LINES_S)
+        _writer.flush(_LAST_LINES_S)
 
 
 def exit_now(code: int) -> NoReturn:

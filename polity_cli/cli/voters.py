@@ -1,17 +1,21 @@
-"""`polity voters`: shows the electorate. The subcommands are in the other modules `voters_*`."""
+"""`polity voters`: shows the electorate. The subcommands are in the modules `voters_*`."""
+
+from functools import partial
 
 import click
 from click.core import ParameterSource
 
 from polity_cli.cli import voters_change
-from polity_cli.cli.command import Answer, Invocation, run_in_session
-from polity_cli.cli.electorate_text import voter_table
+from polity_cli.cli.answer import Answer
+from polity_cli.cli.electorate_text import counted, size_of
+from polity_cli.cli.invocation import Invocation, open_invocation
 from polity_cli.cli.options import CommandGroup, Options, with_options
-from polity_cli.cli.repeat import answer_or_watch
+from polity_cli.cli.repeat import print_changes
+from polity_cli.cli.terminal import printable
 from polity_cli.cli.voters_reconcile import reconcile
 from polity_cli.cli.voters_rescue import rescue
 from polity_cli.membership.advice import summary
-from polity_cli.membership.voters import voter_list
+from polity_cli.membership.voters import VoterList, VoterStatus, voter_list
 
 
 @click.group(
@@ -24,10 +28,10 @@ from polity_cli.membership.voters import voter_list
 @click.option("--watch", is_flag=True, help="Print the table again after each change, until interrupted.")
 @with_options
 @click.pass_context
-def voters(context: click.Context, watch: bool, options: Options) -> None:
+def voters(context: click.Context, watch: bool, options: Options) -> int:
     """Show the voters, which of them answer, the quorum, and how many voters may still fail.
 
-    Each line has a node, its status in Serf, and whether its voter answers. Nodes that answer as voters but
+    Each line shows a node, its status in Serf, and whether its voter answers. Nodes that answer as voters but
     are not enrolled are listed too; their votes do not count. While the electorate changes, the table shows
     which voters join and leave, and each decision needs a quorum of the old and of the new voters.
 
@@ -39,17 +43,11 @@ def voters(context: click.Context, watch: bool, options: Options) -> None:
             for name in context.params
         ):
             raise click.UsageError(f"put the options after the subcommand {context.invoked_subcommand}")
-        return
-
-    def work(invocation: Invocation) -> Answer:
-        return answer_or_watch(
-            lambda: _look(invocation.with_new_deadline()),
-            invocation.interruption,
-            watch=watch,
-            as_json=options.as_json,
-        )
-
-    run_in_session("voters", options, work)
+        return 0  # click runs the subcommand next, and returns its exit code
+    with open_invocation("voters", options) as invocation:
+        invocation.connect(warn_of_rollbacks=False)  # the table shows them
+        poll = partial(_ask_voters, invocation)
+        return print_changes(invocation, poll) if watch else invocation.report(poll())
 
 
 for command in (
@@ -64,11 +62,44 @@ for command in (
     voters.add_command(command)
 
 
-def _look(invocation: Invocation) -> Answer:
-    found = invocation.with_retries(lambda: voter_list(invocation.session, deadline=invocation.deadline))
-    data = summary(found)
-    return Answer(
-        {"command": "voters", **data, "seconds": invocation.seconds()},
-        voter_table(found),
-        note=str(data["hint"]),
+def _ask_voters(invocation: Invocation) -> Answer:
+    invocation.restart_clock()  # with --watch, each poll has the full time limit
+    status = invocation.with_retries(lambda: voter_list(invocation.session, deadline=invocation.deadline))
+    data = summary(status)
+    return Answer({**data, "seconds": invocation.seconds()}, voter_table(status), note=str(data["hint"]))
+
+
+def voter_table(status: VoterList) -> str:
+    """Return a table of the voters, with the quorum above it and the number that may still fail below."""
+    electorate = status.electorate
+    head = (
+        f"{counted(electorate.current.n, 'voter')}, quorum {status.quorum} ({electorate.current.rule}), "
+        f"electorate {electorate.epoch} of polity {electorate.polity.hex()}"
     )
+    if electorate.is_joint:
+        head += f"\nCHANGING to {size_of(electorate.goal)}; until then both electorates decide together"
+    width = max(len(printable(row.node)) for row in status.voters)
+    state_width = max(len(_state(row)) for row in status.voters)
+    rows = [
+        f"  {printable(row.node):{width}}  {row.status:8}  {_state(row):{state_width}}  "
+        f"{row.voter}{'' if row.enrolled else '  not enrolled: its votes do not count'}"
+        f"{'  joins' if row.joins else ''}{'  leaves' if row.leaves else ''}"
+        for row in status.voters
+    ]
+    answering = sum(row.enrolled and row.answers for row in status.voters)
+    spare = status.spare
+    if spare > 0:
+        state = f"{answering} answer; {spare} of them may still fail"
+    elif spare == 0:
+        state = f"{answering} answer; none of them may fail"
+    elif electorate.is_joint:
+        state = f"NO QUORUM: {answering} answer; both the old and the new electorate need a quorum"
+    else:
+        state = f"NO QUORUM: {answering} answer, {status.quorum} are needed"
+    return "\n".join([head, *rows, state])
+
+
+def _state(row: VoterStatus) -> str:
+    if row.set_back:
+        return "ROLLED BACK"
+    return "answers" if row.answers else "silent"

@@ -5,8 +5,9 @@ from typing import TypeVar
 
 import click
 
-from polity_cli.cli.command import Answer, Invocation, run_in_session
+from polity_cli.cli.answer import Answer
 from polity_cli.cli.electorate_text import counted, size_of
+from polity_cli.cli.invocation import Invocation, open_invocation
 from polity_cli.cli.options import Command, Options, Percent, with_options
 from polity_cli.consensus.electorate import Electorate, Roll
 from polity_cli.consensus.enrolment import Wish
@@ -38,33 +39,31 @@ def _with_change_options(function: F) -> F:
 @click.argument("nodes", metavar="NODE...", nargs=-1, required=True)
 @_with_change_options
 @with_options(timeout=60.0)
-def add(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options: Options) -> None:
+def add(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
     """Add nodes to the electorate.
 
-    Each of them must answer as a voter. If a node is enrolled but lost its ledger, its new voter replaces the
-    old one.
+    Each node must answer as a voter. If a node is enrolled but lost its ledger, its new voter replaces its
+    old voter.
     """
-
-    def wish(invocation: Invocation, found: VoterList) -> Wish:
-        return voters.wish_to_add(invocation.session, nodes, found)
-
-    _change("add", wish, dry_run, even_if_it_blocks, options, awaited=nodes)
+    with open_invocation("voters add", options) as invocation:
+        status = _ask_voters(invocation, awaited=nodes)
+        wish = voters.wish_to_add(invocation.session, nodes, status)
+        return invocation.report(_change(invocation, wish, status, dry_run, even_if_it_blocks))
 
 
 @click.command(cls=Command, exits=_EXITS, example="polity voters remove n5")
 @click.argument("nodes", metavar="NODE...", nargs=-1, required=True)
 @_with_change_options
 @with_options(timeout=60.0)
-def remove(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options: Options) -> None:
+def remove(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
     """Remove nodes from the electorate. They no longer vote, but keep their roles.
 
-    Remove the voters' tag from these nodes first, or agents and hooks add them again.
+    Remove the voters' tag from these nodes first, or agents and hooks will add them again.
     """
-
-    def wish(_: Invocation, found: VoterList) -> Wish:
-        return voters.wish_to_remove(nodes, found)
-
-    _change("remove", wish, dry_run, even_if_it_blocks, options)
+    with open_invocation("voters remove", options) as invocation:
+        status = _ask_voters(invocation)
+        wish = voters.wish_to_remove(nodes, status)
+        return invocation.report(_change(invocation, wish, status, dry_run, even_if_it_blocks))
 
 
 @click.command(cls=Command, exits=_EXITS, example="polity voters replace n3 n6")
@@ -72,17 +71,16 @@ def remove(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, optio
 @click.argument("by", metavar="[BY]", required=False)
 @_with_change_options
 @with_options(timeout=60.0)
-def replace(node: str, by: str | None, dry_run: bool, even_if_it_blocks: bool, options: Options) -> None:
-    """Replace the voter of NODE by the voter of BY, in one change.
+def replace(node: str, by: str | None, dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
+    """Replace the voter of NODE with the voter of BY, in one change.
 
-    Without BY, the new voter of NODE replaces the old one: use this if NODE has lost its ledger.
+    Without BY, the new voter of NODE replaces its old voter: use this if NODE has lost its ledger.
     """
     new = by or node
-
-    def wish(invocation: Invocation, found: VoterList) -> Wish:
-        return voters.wish_to_replace(invocation.session, node, new, found)
-
-    _change("replace", wish, dry_run, even_if_it_blocks, options, awaited=(new,))
+    with open_invocation("voters replace", options) as invocation:
+        status = _ask_voters(invocation, awaited=(new,))
+        wish = voters.wish_to_replace(invocation.session, node, new, status)
+        return invocation.report(_change(invocation, wish, status, dry_run, even_if_it_blocks))
 
 
 @click.command(cls=Command, exits=_EXITS, example="polity voters rule --min-votes 2")
@@ -97,96 +95,75 @@ def replace(node: str, by: str | None, dry_run: bool, even_if_it_blocks: bool, o
 @with_options(timeout=60.0)
 def rule(
     percent: float | None, min_votes: int | None, dry_run: bool, even_if_it_blocks: bool, options: Options
-) -> None:
-    """Change how many votes are a quorum. An option that is not given keeps its value."""
+) -> int:
+    """Change how many votes are a quorum. A setting that you leave out keeps its current value."""
     if percent is None and min_votes is None:
         raise click.UsageError("give --percent, --min-votes or both", ctx=click.get_current_context())
-
-    def wish(_: Invocation, found: VoterList) -> Wish:
-        return Wish(rule=voters.rule_with(found.electorate.goal, percent, min_votes))
-
-    _change("rule", wish, dry_run, even_if_it_blocks, options)
+    with open_invocation("voters rule", options) as invocation:
+        status = _ask_voters(invocation)
+        wish = Wish(rule=voters.rule_with(status.electorate.goal, percent, min_votes))
+        return invocation.report(_change(invocation, wish, status, dry_run, even_if_it_blocks))
 
 
 @click.command(cls=Command, exits=_EXITS, example="polity voters sync --dry-run")
 @_with_change_options
 @with_options(timeout=60.0)
-def sync(dry_run: bool, even_if_it_blocks: bool, options: Options) -> None:
+def sync(dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
     """Change the electorate to match the cluster, and complete a change that was interrupted.
 
     Adds all members with the voters' tag that answer, and removes nodes that left Serf. Failed nodes stay
     voters, because they may come back; `polity voters remove` removes them.
     """
+    with open_invocation("voters sync", options) as invocation:
+        status = _ask_voters(invocation)
+        names = [voter.node for voter in status.electorate.voters]
+        gone = nodes_that_left(invocation.session, names, invocation.settings.state_dir)
+        wish = voters.wish_to_sync(invocation.session, status, gone=gone)
+        return invocation.report(_change(invocation, wish, status, dry_run, even_if_it_blocks))
 
-    def wish(invocation: Invocation, found: VoterList) -> Wish:
-        session, names = invocation.session, [e.node for e in found.electorate.voters]
-        gone = nodes_that_left(session, names, invocation.settings.state_dir)
-        return voters.wish_to_sync(session, found, gone=gone)
 
-    _change("sync", wish, dry_run, even_if_it_blocks, options)
+def _ask_voters(invocation: Invocation, *, awaited: tuple[str, ...] = ()) -> VoterList:
+    """Connect, and find out which voters answer. Waits for answers from the `awaited` nodes."""
+    session = invocation.connect()
+    session.suppress_hook_checks()
+    return invocation.with_retries(
+        lambda: voters.voter_list(session, deadline=invocation.deadline, awaited=awaited)
+    )
 
 
-def _change(
-    subcommand: str,
-    wish_for: Callable[[Invocation, VoterList], Wish],
-    dry_run: bool,
-    may_block: bool,
-    options: Options,
-    *,
-    awaited: tuple[str, ...] = (),
-) -> None:
-    """Change the electorate, print the result and end the process. The nodes `awaited` must answer first."""
-
-    def work(invocation: Invocation) -> Answer:
-        session = invocation.session
-        found = invocation.with_retries(
-            lambda: voters.voter_list(session, deadline=invocation.deadline, awaited=awaited)
+def _change(invocation: Invocation, wish: Wish, status: VoterList, dry_run: bool, may_block: bool) -> Answer:
+    """Change the electorate, or with `dry_run` only describe the change."""
+    plan = voters.plan(wish, status)
+    if dry_run:
+        return Answer(_data("planned", plan, plan.electorate, (), invocation.seconds()), _describe_plan(plan))
+    session, retry = invocation.session, invocation.options.wait
+    changed = invocation.with_retries(
+        lambda: voters.carry_out(
+            session, wish, status, deadline=invocation.deadline, retry=retry, may_block=may_block
         )
-        wish = wish_for(invocation, found)
-        plan = voters.plan(wish, found)
-        if dry_run:
-            data = _data(subcommand, "planned", plan, plan.electorate, (), invocation.seconds())
-            return Answer(data, _describe_plan(plan))
-        changed = invocation.with_retries(
-            lambda: voters.carry_out(
-                session,
-                wish,
-                found,
-                deadline=invocation.deadline,
-                retry=options.wait,
-                may_block=may_block,
-            )
-        )
-        electorate, carried = changed.electorate, changed.carried
-        outcome = "unchanged" if electorate == found.electorate else "changed"
-        removed = set(plan.strikes) - {e.node for e in electorate.voters}
-        tagged = [
-            node.name
-            for node in session.members()
-            if node.votes and node.status == "alive" and node.name in removed
-        ]
-        note = ""
-        if tagged:
-            note = f"{', '.join(tagged)}: remove the voters' tag there, or the node is added again."
-        data = _data(subcommand, outcome, plan, electorate, carried, invocation.seconds())
-        return Answer(data, _describe_change(electorate, outcome, carried), note=note)
-
-    run_in_session(f"voters {subcommand}", options, work)
+    )
+    electorate, carried = changed.electorate, changed.carried
+    outcome = "unchanged" if electorate == status.electorate else "changed"
+    removed = set(plan.strikes) - {voter.node for voter in electorate.voters}
+    still_tagged = [
+        node.name
+        for node in session.members()
+        if node.votes and node.status == "alive" and node.name in removed
+    ]
+    note = ""
+    if still_tagged:
+        note = f"{', '.join(still_tagged)}: remove the voters' tag there, or the node is added again."
+    data = _data(outcome, plan, electorate, carried, invocation.seconds())
+    return Answer(data, _describe_change(electorate, outcome, carried), note=note)
 
 
 def _data(
-    subcommand: str,
-    outcome: str,
-    plan: Plan,
-    electorate: Electorate,
-    carried: tuple[str, ...],
-    seconds: float,
+    outcome: str, plan: Plan, electorate: Electorate, carried: tuple[str, ...], seconds: float
 ) -> dict[str, object]:
-    def size(roll: Roll, answer: int) -> dict[str, int]:
-        return {"population": roll.n, "quorum": roll.q, "may_fail": roll.n - roll.q, "answer": answer}
+    def size(roll: Roll, answering: int) -> dict[str, int]:
+        return {"population": roll.n, "quorum": roll.q, "may_fail": roll.n - roll.q, "answer": answering}
 
     return {
-        "command": f"voters {subcommand}",
         "outcome": outcome,
         "polity": electorate.polity.hex(),
         "epoch": electorate.epoch,

@@ -2,9 +2,10 @@
 
 import click
 
-from polity_cli.cli.command import Answer, run_and_exit
+from polity_cli.cli.answer import Answer
 from polity_cli.cli.electorate_text import counted
-from polity_cli.cli.options import Command, Location, json_option, with_location
+from polity_cli.cli.invocation import open_invocation
+from polity_cli.cli.options import Command, Location, Options, json_option, with_location
 from polity_cli.cli.terminal import printable
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.rescue import TERM_JUMP
@@ -16,8 +17,10 @@ _FLAG = "--i-know-that-decisions-may-be-lost"
 
 
 @click.command(cls=Command, exits=(2, 8), example="polity voters rescue --show")
-@click.option("--show", is_flag=True, help="Only show the content of this ledger, to compare it with others.")
-@click.option(_FLAG, "sure", is_flag=True, help="Rescue the polity.")
+@click.option(
+    "--show", is_flag=True, help="Only show the content of this ledger, to compare it with other ledgers."
+)
+@click.option(_FLAG, "confirmed", is_flag=True, help="Rescue the polity.")
 @click.option(
     "--also", multiple=True, metavar="ROLE", help="A role that was used but is missing in this ledger."
 )
@@ -34,34 +37,34 @@ _FLAG = "--i-know-that-decisions-may-be-lost"
 @with_location(needs_agent=False)
 def rescue(
     show: bool,
-    sure: bool,
+    confirmed: bool,
     also: tuple[str, ...],
     jump: int,
     node: str | None,
     as_json: bool,
     location: Location,
-) -> None:
+) -> int:
     """Make this node the only voter, after a majority of the voters is lost FOR EVER.
 
     This is the last resort: decisions that only the lost voters knew are lost. The command uses this node's
-    ledger alone and contacts no other node. The node becomes the only voter of a new polity and takes along
+    ledger alone and contacts no other node. The node becomes the only voter of a new polity and keeps
     all roles that it knows, each in a much higher term. The old ledger and a record of the rescue are kept.
 
-    Never do this if the lost voters may come back. They would go on as the old polity, and a role could have
-    a holder in each polity. Commands that meet voters of both polities stop with exit code 8.
+    Never do this if the lost voters may come back. They would continue as the old polity, and a role could
+    have a holder in each polity. Commands that meet voters of both polities stop with exit code 8.
 
-    Rescue the survivor that knows most: run this with --show on each, and compare electorate, roles and
-    terms. Afterwards, move the ledgers of all other nodes away; `polity voters add` then adds the nodes.
+    Rescue the survivor with the newest ledger: run this with --show on each survivor, and compare electorate,
+    roles and terms. Afterwards, move the ledgers of all other nodes away; `polity voters add` then adds the
+    nodes.
     """
-
-    def run() -> Answer:
-        if show and sure:
+    with open_invocation("voters rescue", Options(as_json=as_json)) as invocation:
+        if show and confirmed:
             raise BadInput(f"--show and {_FLAG} exclude each other", hint="use --show first")
         settings = location.settings()
         name, path = rescuing.find_ledger(settings.state_dir, settings.namespace, node)
         if show:
-            return _show(rescuing.show(path, name))
-        if not sure:
+            return invocation.report(_show(rescuing.show(path, name)))
+        if not confirmed:
             memory = rescuing.show(path, name)
             lost = ", ".join(e.node for e in memory.electorate.voters if e.node != name) or "no other node"
             raise BadInput(
@@ -70,15 +73,12 @@ def rescue(
                 hint=f"if `polity voters` finds no quorum and these nodes are lost for ever, add {_FLAG}. "
                 "First compare the survivors with --show, and rescue the one that knows most",
             )
-        return _report(rescuing.carry_out(path, name, also=also, jump=jump))
-
-    run_and_exit("voters rescue", run, as_json=as_json)
+        return invocation.report(_rescued(rescuing.carry_out(path, name, also=also, jump=jump)))
 
 
 def _data(memory: Memory) -> dict[str, object]:
     roll = memory.electorate.current
     return {
-        "command": "voters rescue",
         "outcome": "shown",
         "node": memory.node,
         "voter": memory.me.voter.hex(),
@@ -104,14 +104,14 @@ def _show(memory: Memory) -> Answer:
         [(row, f"{row.known}  accepted {row.accepted}, promised {row.promised}") for row in memory.roles]
     )
     note = (
-        "Higher numbers are newer: of the electorate, of terms, and of the rounds of ballots, which are "
-        "times in milliseconds. A `confirmed` tenure was decided, an `accepted` one perhaps. Of a "
+        "Higher numbers are newer, for the electorate, for terms, and for ballot rounds (which are times in "
+        "milliseconds). A `confirmed` tenure was decided; an `accepted` tenure may have been decided. For a "
         "`promised` role only the name is known."
     )
     return Answer(_data(memory), "\n".join([head, *rows]), note=note)
 
 
-def _report(done: Rescued) -> Answer:
+def _rescued(done: Rescued) -> Answer:
     before, after = done.before, done.after
     data = _data(after) | {
         "outcome": "rescued",
@@ -135,7 +135,7 @@ def _report(done: Rescued) -> Answer:
 
 
 def _table(rows: list[tuple[Remembered, str]]) -> list[str]:
-    """A line for each role, with what is to be said about it."""
+    """Return a line for each role, which ends with the details that `rows` gives for the role."""
     width = max((len(printable(row.role)) for row, _ in rows), default=0)
     return [
         f"  {printable(row.role):{width}}  term {row.term} {printable(row.holder or 'vacant')}  {details}"

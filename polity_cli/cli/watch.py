@@ -10,7 +10,7 @@ import click
 
 from polity_cli.cli.options import Command, Location, from_home, seconds_option, with_location
 from polity_cli.cli.results import sentence
-from polity_cli.cli.terminal import exit_now, say
+from polity_cli.cli.terminal import log_to_terminal
 from polity_cli.client.local import node_name
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
@@ -27,7 +27,7 @@ from polity_cli.watch.webhook import read_secrets
 
 _FAILURE_CHECK_S = 1.0
 _DISCONNECT_S = 12.0
-"""Longer than a safe disconnect from the Serf agent takes."""
+"""Long enough for a clean disconnect from the Serf agent."""
 
 
 @click.command(
@@ -35,14 +35,14 @@ _DISCONNECT_S = 12.0
     short_help="Report each change of a role's holder.",
     exits=(2, 3, 7, 8, 130),
     meanings={
-        0: "yes: reported, until stdout was closed; only without a command or webhook",
+        0: "stdout was closed, and there is no command or webhook to report to",
         3: "another watcher uses FILE",
-        130: "ended by SIGINT (143 by SIGTERM), the usual end",
+        130: "stopped by SIGINT (143 by SIGTERM), which is the normal way to stop",
     },
     example="polity watch primary --state /var/lib/polity/primary.watch --exec 'logger $POLITY_HOLDER'",
 )
 @click.argument("roles", metavar="[ROLE...]", nargs=-1)
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object a line for each change.")
+@click.option("--json", "as_json", is_flag=True, help="Print each change as one line of JSON.")
 @click.option(
     "--state",
     callback=from_home,
@@ -53,11 +53,11 @@ _DISCONNECT_S = 12.0
     "--since",
     metavar="ROLE=TERM",
     multiple=True,
-    help="Report only later terms of this role, if FILE does not know it.",
+    help="Report only later terms of ROLE, unless FILE already has a term for ROLE.",
 )
 @seconds_option("--every", 15.0, "How often to ask a quorum, even without an event.")
 @click.option("--exec", "command", metavar="CMD", help="Run CMD in a shell for each change.")
-@seconds_option("--exec-timeout", 60.0, "Time limit of CMD; then it is ended and run again.")
+@seconds_option("--exec-timeout", 60.0, "Time limit after which CMD is killed and run again.")
 @click.option("--webhook", metavar="URL", help="Post each change to URL.")
 @click.option(
     "--webhook-secret-file", callback=from_home, metavar="FILE", help="The secret that signs the posts."
@@ -78,17 +78,18 @@ def watch(
     webhook_timeout: float,
     no_events: bool,
     location: Location,
-) -> None:
+) -> int:
     """Report who holds each ROLE (default: all roles), and report it again after each change.
 
-    The first report is the present state. Each change is reported at least once, in the order of the role's
+    The first report is the current state. Each change is reported at least once, in the order of the role's
     terms, and only after a quorum has confirmed it. No term is left out while the voters remember it.
 
-    With --state, --exec or --webhook the watcher continues where it ended, even after `kill -9`. Without
-    --state, its FILE is in the state directory.
+    With --state, --exec or --webhook the watcher resumes where it stopped, even after `kill -9`. Without
+    --state, it keeps FILE in the state directory.
 
-    CMD has POLITY_ROLE, POLITY_TERM, POLITY_HOLDER (empty if vacant) and POLITY_NODE in its environment. It
-    runs again until it exits with 0. URL receives signed JSON, again until it answers with 2xx.
+    CMD has POLITY_ROLE, POLITY_TERM, POLITY_HOLDER (empty if vacant) and POLITY_NODE in its environment. CMD
+    is retried until it exits with 0. URL receives signed JSON, which is sent again until URL answers with
+    2xx.
     """
     for role in roles:
         check_role(role)
@@ -99,7 +100,7 @@ def watch(
         check_url(webhook)
         read_secrets(webhook_secret_file)
     settings = location.settings()
-    plan = WatchSettings(
+    watch_settings = WatchSettings(
         roles=roles,
         exec=command,
         exec_timeout_s=exec_timeout,
@@ -109,21 +110,19 @@ def watch(
         every_s=every,
     )
 
-    def log(text: str) -> None:
-        say(f"polity: {text}")
-
+    log_to_terminal()
     # If stdout was closed at the start, descriptor 1 may be any file.
     lines = None if sys.stdout is None else LineSink(1, _as_json if as_json else _as_text)
     if lines is None and not command and not webhook:
-        exit_now(0)
+        return 0
     stop_signal = StopSignal()
-    # A wrong address is an error here. Later the watcher waits for an agent that is down.
+    # Fail now if the address is wrong. Once it runs, the watcher waits for a Serf agent that is down.
     with SerfClient.connect(settings.rpc_addr, auth_key=settings.rpc_auth) as serf:
         node = node_name(serf)
     if state is None and (command or webhook):
-        state = _state_of(plan, settings, node)
+        state = _default_state_file(watch_settings, settings, node)
     watcher = Watcher(
-        plan,
+        watch_settings,
         node=node,
         ask=asker(settings, lambda: stop_signal.number != 0),
         state=state,
@@ -147,20 +146,22 @@ def watch(
     if events.is_alive():
         events.join(_DISCONNECT_S)
     if stop_signal.number:
-        exit_now(128 + stop_signal.number)
+        return 128 + stop_signal.number
     if isinstance(failure, SinkClosed):
-        exit_now(0)  # the reader of stdout has read enough
+        return 0  # the reader of stdout has read enough
     assert failure is not None
     raise failure
 
 
-def _state_of(plan: WatchSettings, settings: Settings, node: str) -> str:
-    """Return the path of a watcher's file, so that different watchers have different files."""
+def _default_state_file(watch_settings: WatchSettings, settings: Settings, node: str) -> str:
+    """Return the path of the state file, which differs for watchers with other roles, commands or URLs."""
     paths = []
-    for roles in (plan.roles, tuple(map(composed, plan.roles))):
-        name = hashlib.sha256(repr((roles, plan.exec, plan.webhook)).encode()).hexdigest()[:16]
+    for roles in (watch_settings.roles, tuple(map(composed, watch_settings.roles))):
+        name = hashlib.sha256(
+            repr((roles, watch_settings.exec, watch_settings.webhook)).encode()
+        ).hexdigest()[:16]
         paths.append(file_of(settings.state_dir, settings.namespace, node, f"{name}.watch"))
-    # Earlier versions had a file for each form in which a role's name was typed.
+    # Earlier versions named the file after the roles as typed, not normalized. Keep using such a file.
     return next(filter(os.path.exists, paths), paths[-1])
 
 

@@ -1,7 +1,8 @@
 """What the voters' state means: the answer of `polity voters`, with advice."""
 
-from polity_cli.consensus.electorate import Electorate, Roll
 from polity_cli.consensus.rollback import way_out
+from polity_cli.membership.fault_tolerance import advice
+from polity_cli.membership.fault_tolerance import way_to_spare as way_to_spare
 from polity_cli.membership.voters import VoterList
 
 
@@ -20,23 +21,6 @@ def summary(found: VoterList) -> dict[str, object]:
         "voters": [row._asdict() for row in found.voters],
         "hint": advice_on_voters(found),
     }
-
-
-def advice(electorate: Electorate) -> str:
-    """What to do if no voter of this electorate may fail; empty if one may."""
-    roll = electorate.current
-    if roll.n > roll.q:
-        return ""
-    return (
-        f"No voter may fail: while one is down, nothing can be decided. To change that, {way_to_spare(roll)}."
-    )
-
-
-def way_to_spare(roll: Roll) -> str:
-    """What to do so that one of these voters may fail."""
-    if roll.n < 3:
-        return "run 3 voters or more"
-    return f"run `polity voters rule --min-votes {roll.n // 2 + 1}`, or add voters"
 
 
 def advice_on_voters(voter_list: VoterList) -> str:

@@ -14,7 +14,7 @@ from tests.support.clusters import ClusterFactory
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT], ids=lambda number: number.name)
-def test_a_signal_ends_the_agent_with_exit_code_0(cluster: ClusterFactory, number: signal.Signals) -> None:
+def test_a_signal_stops_the_agent_with_exit_code_0(cluster: ClusterFactory, number: signal.Signals) -> None:
     node = cluster(1, voters="none")["n1"]
     with polity_agent(node) as agent:
         started = time.monotonic()
@@ -26,7 +26,7 @@ def test_a_signal_ends_the_agent_with_exit_code_0(cluster: ClusterFactory, numbe
         node.pause_serf()
         assert end(agent, number)[0] == 0
     node.kill_serf()
-    with node.popen("agent") as agent:  # a signal also ends it while it waits for Serf
+    with node.popen("agent") as agent:  # a signal also stops the agent while it waits for Serf
         assert agent.stderr is not None
         agent.stderr.readline()
         assert end(agent, number)[0] == 0

@@ -1,4 +1,4 @@
-"""The guided tour: every command ends as it says, and the page is there until Ctrl-C."""
+"""The guided tour: every command has the expected result, and the page is served until Ctrl-C."""
 
 from __future__ import annotations
 
@@ -32,8 +32,8 @@ def test_the_tour_ends_with_a_page_and_a_cluster_to_play_with():
             urllib.request.urlopen(f"{address}role/backup", timeout=10)
         assert (refused.value.code, json.load(refused.value)["error"]) == (503, "n2 holds it")
         export, settings, elect = re.findall(r"^  ((?:export|polity) .*)", seen, re.MULTILINE)[-3:]
-        told = subprocess.run(["sh", "-ec", f"{export}\n{settings}\n{elect}"], capture_output=True, text=True)
-        assert told.stdout == "n1 holds mine (term 1)\n", told.stderr
+        done = subprocess.run(["sh", "-ec", f"{export}\n{settings}\n{elect}"], capture_output=True, text=True)
+        assert done.stdout == "n1 holds mine (term 1)\n", done.stderr
         assert "4 of 4 voters answer, 1 may fail. backup: n2" in seen
         demo.send_signal(signal.SIGINT)
         assert "stopped" in demo.stdout.read()

@@ -11,7 +11,7 @@ from tests.cluster.commands import (
 from tests.support.clusters import ClusterFactory
 
 
-def test_a_forgotten_role_is_in_no_list_or_change_and_its_terms_go_on(cluster: ClusterFactory) -> None:
+def test_a_forgotten_role_is_in_no_list_or_change_and_its_terms_continue(cluster: ClusterFactory) -> None:
     nodes = cluster(3, voters="agent")
     n1, n2, _ = nodes.nodes
     ok(ask(n1, "found", "--min-votes", "2"))

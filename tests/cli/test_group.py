@@ -1,9 +1,6 @@
-"""The list of commands, their help pages, and that each is imported only when it is asked for."""
+"""The list of commands and their help pages."""
 
 from __future__ import annotations
-
-import subprocess
-import sys
 
 import pytest
 
@@ -30,29 +27,3 @@ def test_help_pages_end_with_exit_codes_and_an_example(command: str) -> None:
     codes, example = done.stdout.split("Exit codes:\n")[1].split("\n\nExample:\n")
     assert codes.startswith("  0    ")
     assert "polity " in example
-
-
-def test_elect_imports_no_other_command_and_no_slow_module() -> None:
-    program = (
-        "import sys\n"
-        "from polity_cli.cli.group import cli\n"
-        "cli.main(['elect', '--help'], standalone_mode=False)\n"
-        "import polity_cli.cli.command, polity_cli.cli.progress, polity_cli.cli.operation\n"
-        "import polity_cli.client.session, polity_cli.serf.client\n"
-        "print(*sys.modules, file=sys.stderr)"
-    )
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
-    loaded = set(done.stderr.split())
-    slow = {
-        "asyncio",
-        "logging",
-        "tomllib",
-        "requests",
-        "importlib.metadata",
-        "dataclasses",
-        "json",
-        "subprocess",
-    }
-    others = {f"polity_cli.{name}" for name in ("devcluster", "doctor", "agent", "api")}
-    commands = {module for module, _ in COMMANDS.values()} - {"polity_cli.cli.elect"}
-    assert loaded & (slow | others | commands) == set()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import subprocess
-import sys
 
 import pytest
 
@@ -98,23 +97,6 @@ def test_a_check_without_a_command_reports_its_result(place: Place) -> None:
     assert place.run(9).stdout == "backup, term 9 is the highest seen\n"
     outcomes = [json_of(place.run(term, options=("--json",)))["outcome"] for term in (9, 11, 9)]
     assert outcomes == ["known", "recorded", "refused"]
-
-
-def test_the_guard_imports_nothing_that_talks_to_the_cluster() -> None:
-    program = (
-        "import sys\n"
-        "from polity_cli.cli.group import cli\n"
-        "cli.main(['guard', '--help'], standalone_mode=False)\n"
-        "import polity_cli.fencing.guard, polity_cli.cli.command\n"
-        "print(*sys.modules, file=sys.stderr)"
-    )
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
-    loaded = set(done.stderr.split())
-    dear = {"asyncio", "dataclasses", "json", "logging", "msgpack", "sqlite3", "subprocess", "tomllib"}
-    assert (
-        loaded & (dear | {"polity_cli.client.session", "polity_cli.config.settings", "polity_cli.wire"})
-        == set()
-    )
 
 
 def test_the_command_keeps_its_own_dashes(place: Place) -> None:

@@ -24,7 +24,7 @@ from tests.support.shapes import mismatches
         ("run a -- true", signal.SIGTERM, 143),
     ],
 )
-def test_a_signal_during_the_connection_ends_the_command_at_once(
+def test_a_signal_during_the_connection_stops_the_command_at_once(
     line: str, number: signal.Signals, code: int
 ) -> None:
     with listener() as (server, address):
@@ -65,7 +65,7 @@ def test_an_interrupted_election_reports_that_it_may_take_effect(shared_cluster:
     assert "polity who" in err
 
 
-def test_a_second_signal_ends_a_command_that_hangs_in_the_agent(shared_cluster: ClusterFactory) -> None:
+def test_a_second_signal_stops_a_command_that_hangs_in_the_agent(shared_cluster: ClusterFactory) -> None:
     nodes = found_with_one_to_spare(shared_cluster(3))
     nodes["n2"].kill()
     nodes["n3"].kill()

@@ -22,7 +22,7 @@ def test_missing_terms_have_a_line_but_not_the_one_that_a_transfer_skips() -> No
     assert shown(THREE, ONE) == ["1", "...", "3"]
 
 
-def test_each_slot_shows_when_it_began_and_how_it_ended() -> None:
+def test_each_slot_shows_when_it_started_and_how_it_ended() -> None:
     begun = VACANT.filled_by("n1", b"claim--1", "2026-12-21")
     ended = entry_of(begun.emptied(b"claim--2"), 60, is_chosen=True, reason="the command ended with 4")
     first, last = _lines([ended, entry_of(begun, 0, is_chosen=True)])

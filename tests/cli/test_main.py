@@ -1,4 +1,4 @@
-"""The command line: wrong usage, bugs, and what a command imports."""
+"""The command line: wrong usage, bugs, and the locale."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.commands import answer_of, environment, polity
+from tests.support.commands import answer_of, polity
 
 ROOT = Path(__file__).parents[2]
 
@@ -112,25 +112,15 @@ def test_a_bug_is_reported_without_a_traceback_unless_debugging(tmp_path: Path) 
     assert "Traceback" in loud.stderr
 
 
-@pytest.mark.parametrize(
-    ("words", "module"),
-    [
-        (["--version"], "click"),
-        (["elect", "a"], "click"),
-        (["who", "a", "--cached"], "polity_cli.client.session"),
-    ],
-)
-def test_quick_commands_do_not_import_what_they_do_not_need(words: list[str], module: str) -> None:
-    done = subprocess.run(
-        [sys.executable, "-X", "importtime", "-m", "polity_cli", *words],
-        env=environment(),
-        capture_output=True,
-        text=True,
-        check=False,
+def test_a_broken_pipe_inside_a_command_does_not_exit_with_0(tmp_path):
+    (tmp_path / "sitecustomize.py").write_text(
+        "from polity_cli.config import settings\n"
+        "def load(**_): raise BrokenPipeError(32, 'Broken pipe')\n"
+        "settings.load = load\n"
     )
-    imported = {line.split("|")[-1].strip() for line in done.stderr.splitlines()}
-    assert "polity_cli.cli.terminal" in imported
-    assert module not in imported
+    done = polity("elect", "a", "--json", PYTHONPATH=os.pathsep.join([str(tmp_path), str(ROOT)]))
+    assert done.returncode == 1
+    assert "Broken pipe" in answer_of(done)["error"]
 
 
 @pytest.mark.parametrize("given", [{}, {"LC_CTYPE": "C.UTF-8"}, {"LC_ALL": "C"}])

@@ -11,7 +11,7 @@ from tests.support.commands import polity
 
 @pytest.mark.serf
 @pytest.mark.slow
-def test_a_long_list_of_roles_is_no_lack_of_a_quorum():
+def test_a_long_list_of_roles_is_not_mistaken_for_a_lost_quorum():
     slow = f"sleep 0.2; {shlex.quote(hook_path())}"
     with voters_with_roles(70, voters="hook", handler=slow) as cluster:
         lines = cluster.nodes[0].polity("metrics").stdout.splitlines()
@@ -26,7 +26,7 @@ def test_without_an_agent_the_file_is_replaced_and_says_that_there_is_no_quorum(
     assert "polity_has_quorum 0.0" in output.read_text().splitlines()
 
 
-def test_a_missing_folder_is_wrong_usage(tmp_path):
+def test_a_missing_directory_is_wrong_usage(tmp_path):
     output = tmp_path / "none" / "polity.prom"
     done = polity("metrics", "--output", str(output), POLITY_STATE_DIR=str(tmp_path))
     assert done.returncode == 2

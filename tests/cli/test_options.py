@@ -1,9 +1,9 @@
-"""Values of options, as people type them."""
+"""The options that commands share, and their values as people type them."""
 
 import click
 import pytest
 
-from polity_cli.cli.options import Percent, Seconds, from_home, reason_option
+from polity_cli.cli.options import Location, Percent, Seconds, from_home, reason_option, with_location
 from tests.support.commands import shell
 
 
@@ -18,7 +18,7 @@ def test_values_may_have_units(kind, typed, value):
     assert kind.convert(typed, None, None) == value
 
 
-def test_a_path_may_begin_at_the_home(monkeypatch, tmp_path):
+def test_a_path_may_start_with_a_tilde(monkeypatch, tmp_path):
     """No shell expands the `~` in `--state=~/FILE`."""
     monkeypatch.setenv("HOME", "/home/me")
     monkeypatch.chdir(tmp_path)
@@ -28,7 +28,7 @@ def test_a_path_may_begin_at_the_home(monkeypatch, tmp_path):
     assert from_home(None, None, "~/backup.term") == "~/backup.term"
 
 
-def test_a_reason_that_is_changed_is_told(capsys):
+def test_a_reason_that_is_shortened_is_reported(capsys):
     command = click.command()(reason_option(lambda reason: reason))
     assert command.main(["--reason", "new kernel"], standalone_mode=False) == "new kernel"
     assert capsys.readouterr().err == ""
@@ -36,6 +36,18 @@ def test_a_reason_that_is_changed_is_told(capsys):
     assert "shortened to one line of 100 bytes: new kernel" in capsys.readouterr().err
 
 
-def test_nan_is_no_number_of_seconds() -> None:
+def test_nan_is_not_a_number_of_seconds() -> None:
     done = shell("$polity run job --grace nan -- true")
     assert (done.returncode, "give a number of seconds, or 30s" in done.stderr) == (2, True)
+
+
+@pytest.mark.parametrize(
+    "location",
+    [Location(), Location("127.0.0.2:1", "/a token", "/state", "db", "/polity.toml")],
+    ids=["none", "all"],
+)
+def test_another_process_gets_the_same_location_from_its_words(location):
+    got = []
+    command = click.command()(with_location(lambda location: got.append(location)))
+    command.main(location.words(), standalone_mode=False)
+    assert got == [location]

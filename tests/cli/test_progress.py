@@ -37,7 +37,7 @@ def progress() -> Progress:
 
 
 @pytest.mark.parametrize(
-    ("got", "told"),
+    ("event", "expected"),
     [
         (Replied("n2", voted(NOW), True), "<-- n2: YES; promised "),
         (Replied("n2", voted(NOW), False), "(ignored: voter 766f746572303031"),
@@ -47,12 +47,12 @@ def progress() -> Progress:
     ],
 )
 def test_an_answer_is_shown_with_its_vote_and_why_it_does_not_count(
-    progress: Progress, capsys: pytest.CaptureFixture[str], got: Replied, told: str
+    progress: Progress, capsys: pytest.CaptureFixture[str], event: Replied, expected: str
 ) -> None:
     capsys.readouterr()
-    progress(got)
+    progress(event)
     line = capsys.readouterr().err
-    assert told in line
+    assert expected in line
     assert line.count("\n") == 1
 
 
@@ -61,25 +61,25 @@ def test_a_wait_names_the_missing_nodes_with_their_status_in_serf(
 ) -> None:
     capsys.readouterr()
     progress(Waiting("stand", 1, 3, ("n2", "n4", "n5")))
-    told = "waiting: 1 of 3 votes; no answer yet from n2, n4 (failed), n5 (gone)"
-    assert told in capsys.readouterr().err
+    expected = "waiting: 1 of 3 votes; no answer yet from n2, n4 (failed), n5 (gone)"
+    assert expected in capsys.readouterr().err
 
 
-@pytest.mark.parametrize(("count", "told"), [(1, "1 answer could"), (2, "2 answers could")])
+@pytest.mark.parametrize(("count", "expected"), [(1, "1 answer could"), (2, "2 answers could")])
 def test_unreadable_answers_are_counted(
-    progress: Progress, capsys: pytest.CaptureFixture[str], count: int, told: str
+    progress: Progress, capsys: pytest.CaptureFixture[str], count: int, expected: str
 ) -> None:
     progress.end(count)
-    assert told in capsys.readouterr().err
+    assert expected in capsys.readouterr().err
 
 
 def test_rolled_back_voters_are_named_with_the_remedy(
     progress: Progress, capsys: pytest.CaptureFixture[str]
 ) -> None:
     progress.end(0, ("n2", "n3"))
-    told = capsys.readouterr().err
-    assert "n2, n3: their ledgers were rolled back" in told
-    assert "`polity voters add n2 n3`" in told
+    printed = capsys.readouterr().err
+    assert "n2, n3: their ledgers were rolled back" in printed
+    assert "`polity voters add n2 n3`" in printed
 
 
 def test_without_verbose_and_a_terminal_only_problems_are_shown(

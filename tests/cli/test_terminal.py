@@ -1,14 +1,14 @@
-"""What commands write to stdout and stderr, and what happens if they cannot."""
-
-from __future__ import annotations
+"""What commands write to stdout and stderr, and what happens if a stream is closed, full or blocked."""
 
 import os
 import pty
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import pytest
 
+from polity_cli.cli.stderr import StderrWriter
 from polity_cli.cli.terminal import printable
 from tests.support.commands import environment, listener, shell
 from tests.support.terminals import read_to_end
@@ -37,7 +37,7 @@ def test_closed_streams_cause_no_traceback(words: str) -> None:
 def test_a_signal_while_stderr_is_blocked_does_not_change_the_exit_code() -> None:
     text = """
 import os, signal
-from polity_cli.cli import terminal
+from polity_cli.cli import main, terminal
 from polity_cli.cli.interruption import Interruption
 unread, full = os.pipe()
 os.set_blocking(full, False)
@@ -46,13 +46,15 @@ try:
         os.write(full, bytes(4096))
 except BlockingIOError:
     os.set_blocking(full, True)
-os.dup2(full, 2)
-interruption = Interruption()
-interruption.listen(lambda: None)
-terminal.never_wait_for_stderr()
-terminal.say("the last line")
-terminal._writer.end = lambda _: os.kill(os.getpid(), signal.SIGTERM)
-terminal.exit_now(3)
+def run_command():
+    os.dup2(full, 2)
+    Interruption().listen(lambda: None)
+    terminal.never_wait_for_stderr()
+    terminal.say("the last line")
+    terminal._writer.flush = lambda _: os.kill(os.getpid(), signal.SIGTERM)
+    return 3
+main._run_command = run_command
+main.main()
 """
     assert subprocess.run([sys.executable, "-c", text], timeout=60).returncode == 3
 
@@ -78,6 +80,55 @@ def test_the_status_line_is_shown_and_removed() -> None:
     shown = read_to_end(ours)
     os.close(ours)
     assert command.returncode == 7
-    waiting, told = shown.decode().rsplit("\r\x1b[K", 1)
+    waiting, error = shown.decode().rsplit("\r\x1b[K", 1)
     assert f"waiting for the Serf agent at {address}" in waiting
-    assert told.startswith("polity: ")
+    assert error.startswith("polity: ")
+
+
+def test_a_signal_handler_may_write_the_text_that_another_call_is_about_to_write() -> None:
+    writer = StderrWriter()
+
+    def interrupted(_: float) -> bool:
+        writer._texts.clear()
+        return True
+
+    writer._poll = SimpleNamespace(poll=interrupted)
+    writer.put(b"a line")
+    assert writer._texts == []
+
+
+def test_texts_are_queued_in_order_while_the_pipe_is_full_and_too_many_are_dropped() -> None:
+    program = """
+import os
+from polity_cli.cli import stderr
+reader, full = os.pipe()
+os.set_blocking(full, False)
+filled = os.write(full, bytes(1 << 20))
+os.set_blocking(full, True)
+os.dup2(full, 2)
+stderr._MAX_QUEUED = 3
+writer = stderr.StderrWriter()
+for text in (b"a", b"b", b"c", b"dropped"):
+    writer.put(text)
+writer.flush(0.01)
+os.read(reader, filled)
+writer.flush(1)
+os.write(1, os.read(reader, 100))
+"""
+    assert subprocess.check_output([sys.executable, "-c", program], timeout=30) == b"abc"
+
+
+@pytest.mark.parametrize(("is_journal", "priority"), [(False, ""), (True, "<4>")])
+def test_log_lines_are_escaped_and_have_a_priority_only_in_the_journal(tmp_path, is_journal, priority):
+    program = """
+from polity_cli.cli.terminal import log_to_terminal
+from polity_cli.system.log import logger
+log_to_terminal()
+logger.debug("hidden")
+logger.warning("%s holds 100%%", "n1\\n\\x1b")
+"""
+    path = tmp_path / "stderr"
+    with path.open("w") as stderr:
+        stream = f"{path.stat().st_dev}:{path.stat().st_ino}" if is_journal else ""
+        subprocess.run([sys.executable, "-c", program], env=environment(JOURNAL_STREAM=stream), stderr=stderr)
+    assert path.read_text() == f"{priority}polity: n1\\n\\x1b holds 100%\n"

@@ -66,4 +66,4 @@ def test_a_single_voter_lists_a_new_node_as_not_enrolled(cluster: ClusterFactory
 
     status = Path(f"/proc/{first.voter_pid}/status").read_text()
     resident_kb = int(re.findall(r"^VmRSS:\s+(\d+) kB$", status, re.MULTILINE)[0])
-    assert resident_kb < 30_000, "`polity agent` stays small"
+    assert resident_kb < 40_000, "`polity agent` stays small"

@@ -1,4 +1,4 @@
-"""`polity watch`: its standard output, and the file in which it goes on."""
+"""`polity watch`: its standard output, and its state file."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from polity_cli.cli.watch import _state_of
+from polity_cli.cli.watch import _default_state_file
 from polity_cli.config.settings import load
 from polity_cli.config.watch import WatchSettings
 from tests.support.commands import environment
@@ -19,11 +19,11 @@ def test_without_standard_output_nothing_is_written_to_another_file() -> None:
     assert (done.returncode, done.stderr) == (0, b"")
 
 
-def test_a_watcher_goes_on_in_its_file_however_a_name_was_typed(tmp_path: Path) -> None:
+def test_a_watcher_resumes_from_its_file_however_a_name_was_typed(tmp_path: Path) -> None:
     settings = load(state_dir=str(tmp_path), config=os.devnull, environ={})
 
     def state(*roles: str) -> str:
-        return _state_of(WatchSettings(roles=roles, exec="true"), settings, "n1")
+        return _default_state_file(WatchSettings(roles=roles, exec="true"), settings, "n1")
 
     assert state("café") == state("cafe\u0301") != state("cafe")
     # The file of an earlier version, which took the names for two roles.

@@ -1,4 +1,4 @@
-"""Commands on the nodes of a cluster, one or many at once, and a look into their ledgers."""
+"""Commands on the nodes of a cluster, one or many at once, and readers of their ledgers."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.support.forked_commands import can_fork, fork_server
 
 OK, NO, VACANT, NO_QUORUM, UNKNOWN, SERF, UNFIT = 0, 3, 4, 5, 6, 7, 8
 LOST = 122
-"""Exit code of `polity run` if it ended the command because the node lost the role."""
+"""Exit code of `polity run` if it stopped the command because the node lost the role."""
 
 LIMIT_S = 30.0
 
@@ -55,16 +55,16 @@ def ask(node: DevNode, *args: str, timeout_s: float = 90) -> Answer:
     """Runs `polity ARGS --json` on a node. The process is forked, if that makes no difference."""
     env = node.env
     if type(node) is DevNode and can_fork(env):
-        return _said(node, args, fork_server().run(in_json(args), env, timeout_s=timeout_s))
+        return _answer(node, args, fork_server().run(in_json(args), env, timeout_s=timeout_s))
     return ask_in_new_process(node, *args, timeout_s=timeout_s)
 
 
 def ask_in_new_process(node: DevNode, *args: str, timeout_s: float = 90) -> Answer:
     """Like `ask`, but always starts a new Python process."""
-    return _said(node, args, node.polity(*in_json(args), timeout_s=timeout_s))
+    return _answer(node, args, node.polity(*in_json(args), timeout_s=timeout_s))
 
 
-def _said(node: DevNode, args: tuple[str, ...], done: subprocess.CompletedProcess[str]) -> Answer:
+def _answer(node: DevNode, args: tuple[str, ...], done: subprocess.CompletedProcess[str]) -> Answer:
     data = json.loads(done.stdout) if done.stdout else {}
     assert isinstance(data, dict)
     return Answer(node.name, args, done.returncode, data, done.stderr)
@@ -79,14 +79,14 @@ def ask_all(nodes: Sequence[DevNode], *args: str, timeout_s: float = 90) -> list
 def start(node: DevNode) -> None:
     """Starts the missing processes of a node and waits until its voter answers."""
 
-    def begun() -> int:
+    def starts() -> int:
         log = node.voter_log
         return log.read_text(errors="replace").count("voting as") if log.exists() else 0
 
-    before, is_new = begun(), node.settings.voters == "agent" and node.voter_pid is None
+    before, is_new = starts(), node.settings.voters == "agent" and node.voter_pid is None
     node.start()
     if is_new:
-        wait_for(lambda: begun() > before, LIMIT_S, f"the voter of {node.name} to vote")
+        wait_for(lambda: starts() > before, LIMIT_S, f"the voter of {node.name} to vote")
 
 
 def describe(answers: Iterable[Answer]) -> str:

@@ -13,7 +13,7 @@ ROOT = Path(__file__).parents[2]
 
 
 def parse(command: str) -> str:
-    """Have click parse a call without doing it; fails if there is no such command or option."""
+    """Have click parse a command line without running it; fails if there is no such command or option."""
     name, *rest = shlex.split(command)[1:]
     top = click.Context(cli, info_name="polity", **cli.context_settings)
     if name.startswith("-"):
@@ -22,7 +22,7 @@ def parse(command: str) -> str:
     try:
         found = cli.get_command(top, name)
         assert found is not None, f"`{command}`: there is no command {name!r}"
-        if rest:  # in running text a command may be meant as such
+        if rest:  # prose may name a command without its arguments
             found.make_context(name, rest, parent=top)
     except click.exceptions.Exit:
         pass

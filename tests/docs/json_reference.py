@@ -54,7 +54,7 @@ _HOLDER_STATUS = _more(
     "the holder's status in Serf: alive, leaving, left or failed; null if Serf was not asked",
 )
 
-_SINCE = Key("since", "text?", "when it changed hands, by the voters' clocks; null if not known yet")
+_SINCE = Key("since", "text?", "when the holder last changed, by the voters' clocks; null if not known yet")
 
 _ROLE = (
     _ROLE_NAME,
@@ -66,12 +66,12 @@ _ROLE = (
 _SLOT = (
     Key("slot", "text", "the time or ID"),
     Key("fate", "running|ended|cut_off|missed", "`cut_off`: the role was lost, or polity was killed"),
-    Key("node", "text?", "where the command began; null if it was missed, like all that follows"),
+    Key("node", "text?", "where the command started; null for a missed slot, like the following keys"),
     Key("term", "count?", _TERM),
-    Key("begun", "text?", "when it began, by the voters' clocks: `2026-01-31T12:00:00Z`"),
-    Key("ended", "text?", "when it ended; null while it runs"),
-    Key("exit_code", "count?", "that of the command; null unless it `ended`"),
-    Key("reason", "text", "why it was cut off; else empty"),
+    Key("begun", "text?", "when the command started, by the voters' clocks: `2026-01-31T12:00:00Z`"),
+    Key("ended", "text?", "when the command ended; null while it runs"),
+    Key("exit_code", "count?", "the command's exit code; null unless `fate` is `ended`"),
+    Key("reason", "text", "why the command was cut off; otherwise empty"),
 )
 _ELECTORATE = (
     Key("polity", "text", "the polity's id"),
@@ -114,17 +114,17 @@ PARTS: dict[str, tuple[Key, ...]] = {
         *_ROLE[:3],
         _HOLDER_STATUS,
         _SINCE,
-        Key("reason", "text", "why it did; may be empty"),
+        Key("reason", "text", "why the holder changed; may be empty"),
     ),
     "change": (
         *_ROLE[:3],
         Key(
             "previous_holder",
             "text?",
-            "the node that held it before; null if none did or if that is not known",
+            "the node that held the role before; null if none did or if that is not known",
         ),
-        Key("at", "text", "when, by the voters' clocks: `2026-01-31T12:00:00Z`"),
-        Key("reason", "text", "why; may be empty"),
+        Key("at", "text", "time of the change, by the voters' clocks: `2026-01-31T12:00:00Z`"),
+        Key("reason", "text", "the reason for the change; may be empty"),
         _more("transferred", "yes/no", "true if the role passed from node to node without a vacancy"),
     ),
     "enrolled": (
@@ -146,7 +146,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("population", "count", "all voters"),
         Key("quorum", "count", "votes in a quorum"),
         Key("may_fail", "count", "how many voters may fail while all others answer"),
-        Key("answer", "count", "how many of them answered just now"),
+        Key("answer", "count", "how many voters answered just now"),
     ),
     "remembered": (
         _ROLE_NAME,
@@ -174,9 +174,9 @@ _CHANGE = (
     Key("polity", "text", "the polity's id"),
     Key("epoch", "count", "the number of the electorate"),
     Key("before", "size", "the electorate before the change"),
-    Key("after", "size", "the electorate after it"),
+    Key("after", "size", "the electorate after the change"),
     Key("enrols", "[text]", "nodes that become voters"),
-    Key("strikes", "[text]", "nodes that are voters no longer"),
+    Key("strikes", "[text]", "nodes that stop being voters"),
     Key("carried", "[text]", "roles carried over to the new voters"),
     _more("rule", "text", "the quorum rule in words"),
     _SECONDS,
@@ -185,7 +185,7 @@ CHANGES = tuple(f"voters {word}" for word in ("add", "remove", "replace", "rule"
 COMMANDS: dict[str, tuple[Key, ...]] = {
     "elect": (
         _ROLE_NAME,
-        Key("outcome", "won|held|lost|no_quorum|unknown", "`held`: this node held it already"),
+        Key("outcome", "won|held|lost|no_quorum|unknown", "`held`: this node already held the role"),
         _HOLDER,
         Key("term", "count?", _TERM),
         Key("candidate", "text", "this node's name"),
@@ -205,7 +205,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key(
             "outcome",
             "resigned|vacant|guard|no_quorum|unknown",
-            "`guard`: another node holds it, or --term did not match",
+            "`guard`: another node holds the role, or --term did not match",
         ),
         _HOLDER,
         Key("term", "count?", _TERM),
@@ -216,7 +216,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key(
             "outcome",
             "transferred|held|vacant|guard|no_quorum|unknown",
-            "`held`: NODE held it already; `guard`: --holder or --term did not match",
+            "`held`: NODE already held the role; `guard`: --holder or --term did not match",
         ),
         _HOLDER,
         Key("previous_holder", "text?", "the node that lost the role; null if none did"),
@@ -225,13 +225,13 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     ),
     "run": (
         _ROLE_NAME,
-        Key("outcome", "ran|lost|not_started", "`lost`: the role was lost and the command was ended"),
+        Key("outcome", "ran|lost|not_started", "`lost`: the role was lost and the command was stopped"),
         Key("node", "text?", "this node's name; null if the Serf agent did not answer"),
         Key("term", "count?", "the term of the run; null if the role was not won"),
         _more("slot", "text?", "the slot of the run; null if none was given"),
-        Key("exit_code", "count", "of `polity run`"),
+        Key("exit_code", "count", "the exit code of `polity run`"),
         Key("given_back", "yes/no", "true if the run gave the role back"),
-        Key("reason", "text", "why the role was lost or nothing was started; else empty"),
+        Key("reason", "text", "why the role was lost or nothing was started; otherwise empty"),
         _SECONDS,
     ),
     "who": (
@@ -258,8 +258,8 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     "roles": (Key("roles", "[role]", "all known roles"), _SECONDS),
     "log": (
         _ROLE_NAME,
-        Key("outcome", "told|vacant", "`vacant`: nobody ever held it"),
-        Key("tenures", "[tenure]", "the latest tenures, the newest last"),
+        Key("outcome", "told|vacant", "`vacant`: no node ever held the role"),
+        Key("tenures", "[tenure]", "the latest tenures, newest last"),
         Key("missing", "[count]", "terms between them that no answering voter knows"),
         _SOURCE,
         _SECONDS,
@@ -267,7 +267,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     "slots": (
         _ROLE_NAME,
         Key("outcome", "good|bad|none", "`good`: the latest slot ended with 0, or is running"),
-        Key("slots", "[slot]", "the latest slots, the newest last"),
+        Key("slots", "[slot]", "the latest slots, newest last"),
         _SECONDS,
     ),
     "watch": (
@@ -324,7 +324,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key(
             "outcome",
             "planned|dissolved|nothing_to_do",
-            "`planned`: not done for want of --yes (exit code 2)",
+            "`planned`: not done, because --yes is missing (exit code 2)",
         ),
         Key("node", "text", "this node's name"),
         Key("polity", "text?", "the id of the polity that the node leaves; null if there is none"),
@@ -349,35 +349,35 @@ HTTP: dict[str, tuple[Key, ...]] = {
         _HOLDER,
         Key("term", "count?", _TERM),
         _SINCE,
-        Key("error", "text", "why the HTTP status is not 200; else empty"),
+        Key("error", "text", "why the HTTP status is not 200; otherwise empty"),
     ),
     "GET /health, GET /ready": (
         Key("ok", "yes/no", "true with status 200"),
-        Key("error", "text", "why the HTTP status is not 200; else empty"),
+        Key("error", "text", "why the HTTP status is not 200; otherwise empty"),
     ),
     "GET /status": (
-        Key("node", "text?", "the agent's node; null if Serf has not told its name yet"),
-        Key("outcome", "told|no_quorum|error", "`told` by a quorum"),
-        Key("error", "text", "why it was not told; else empty"),
+        Key("node", "text?", "the agent's node; null if Serf has not reported its name yet"),
+        Key("outcome", "told|no_quorum|error", "`told`: a quorum answered"),
+        Key("error", "text", "why no quorum answered; otherwise empty"),
         Key("hint", "text", "what to do about that; may be empty"),
         Key("asked", "text", "when the agent asked the voters: `2026-01-31T12:00:00Z`"),
         Key(
             "confirmed",
             "text?",
-            "when a quorum last told the `roles`; null if none has since the agent began, and they come from "
-            "the node's ledger",
+            "when a quorum last confirmed `roles`; null if none has since the agent started, so they "
+            "come from the node's ledger",
         ),
         Key(
             "electorate",
             "electorate?",
-            "the voters, with the keys of `polity voters` but `seconds`; null if nobody could be asked",
+            "the voters, with the keys of `polity voters` except `seconds`; null if nobody could be asked",
         ),
         Key("roles", "[held role]", "all roles"),
-        _more("changes", "[change]", "the latest changes of hands, the newest first; none for slots"),
+        _more("changes", "[change]", "the latest changes of holder, newest first; none for slots"),
         _more(
             "slots",
             "[role's slot]",
-            "the latest slots, the newest first: the objects of `polity slots`, each with its `role`",
+            "the latest slots, newest first: the objects of `polity slots`, each with its `role`",
         ),
     ),
 }
@@ -386,7 +386,7 @@ FAILURE = (
     Key("outcome", "error", "the command failed before it had an outcome"),
     Key("error", "text", "what happened"),
     Key("hint", "text", "what to do; may be empty"),
-    Key("exit_code", "count", "the code the command ends with"),
+    Key("exit_code", "count", "the command's exit code"),
 )
 
 # Answers that real nodes printed.
@@ -396,7 +396,7 @@ EXAMPLES = [
 ]
 
 # Their keys are those of a command or of another object.
-_TOLD_ELSEWHERE = ("electorate", "role's slot")
+_DESCRIBED_ELSEWHERE = ("electorate", "role's slot")
 
 # Enough to see what an answer looks like.
 _SHOWN = ("elect", "log", "voters")
@@ -410,14 +410,15 @@ Generated by `python -m tests.docs.json_reference > docs/json.md`.
 
 {codes}
 
-- A script tries again after 5, assumes nothing after 6, and raises an alarm for 7 and 8. For a bug (1) run
+- A script should retry after 5, assume nothing after 6, and raise an alarm for 7 and 8. For a bug (1), run
   the command again with `POLITY_DEBUG=1`, and report it.
-- If an interrupted command was decided in that moment, it reports the outcome, with the code of the outcome.
-  A second signal ends a command at once.
+- If the outcome is decided just as a signal arrives, the command reports that outcome and its exit code.
+  A second signal stops a command at once.
 - If stdout is closed (`| head`), the code is that of the outcome. If the answer cannot be written because the
   disk is full, the code is 1.
-- `polity run` and `polity guard` end with the code of the command that they run, or with 128 and the signal's
-  number. Their own codes: [running.md](running.md#exit-codes), [fencing.md](fencing.md#exit-codes).
+- `polity run` and `polity guard` exit with the code of the command that they run, or with 128 plus the
+  signal's number. Their own codes: [running.md](running.md#exit-codes),
+  [fencing.md](fencing.md#exit-codes).
 
 ## JSON
 
@@ -432,7 +433,7 @@ to the file of `--report`. A webhook receives the object of `polity watch`.
   also change; the others are fixed.
 - `polity serf-config` prints Serf's configuration format, and `polity metrics` that of Prometheus. `polity
   agent`, `polity demo`, `polity succeed` and a `polity guard` that runs a command have no JSON.
-- Values are texts where this page names no type. Ids are in hex, times in UTC.
+- Values are strings unless this page names a type. Ids are in hex, times in UTC.
 """
 
 
@@ -444,7 +445,7 @@ def document() -> str:
         for command, keys in COMMANDS.items()
         if command not in CHANGES[1:]
     }
-    objects = {name: keys for name, keys in PARTS.items() if name not in _TOLD_ELSEWHERE}
+    objects = {name: keys for name, keys in PARTS.items() if name not in _DESCRIBED_ELSEWHERE}
     tables = (*commands.values(), *HTTP.values(), *objects.values())
     texts = [(key.name, _text(key)) for keys in tables for key in keys]
     shared = [text for text in dict.fromkeys(texts) if texts.count(text) > 1]
@@ -457,8 +458,8 @@ def document() -> str:
         "\n".join(fill(f"- `{name}`{text}", "  ") for name, text in shared),
         "### Keys of each command",
         fill(
-            f"An *operation* has {_names(OPERATION)}. So has `who` without `--cached`. `doctor` exits with 0 "
-            "if `fit`, with 7 if the Serf agent is at fault, else with 8."
+            f"An *operation* has {_names(OPERATION)}. So does `who` without `--cached`. `doctor` exits with "
+            "0 if `fit`, with 7 if the Serf agent is at fault, else with 8."
         ),
         _groups(commands, shared),
         "### Answers of `polity agent` by HTTP",

@@ -3,12 +3,12 @@
 Starting Python and importing modules costs more than most commands do, and the tests run hundreds of commands
 while voters need the processor too. A server process imports the modules once and forks for each command. The
 child has its own session, environment, arguments, output and exit code, and is killed with all processes that
-it started. It begins at the point where a new process has finished its imports.
+it started. It starts at the point where a new process has finished its imports.
 
 `tests/cli/on_nodes.py` and all tests with `DevNode.polity` or `DevNode.popen` start new processes. So
 must commands whose environment changes the start of Python itself; see `can_fork`.
 
-The server and its children end with the process that started it.
+The server and its children exit with the process that started it.
 """
 
 from __future__ import annotations
@@ -25,21 +25,17 @@ import sys
 import threading
 import traceback
 from collections.abc import Mapping, Sequence
-from importlib import import_module
 from pathlib import Path
 from time import monotonic
 from typing import NoReturn
 
+from polity_cli.cli.group import COMMANDS, cli
+from polity_cli.cli.main import main
 from tests.support.pidfd import pidfd_open
 
 ROOT = Path(__file__).parents[2]
 _REQUEST_BYTES = 1 << 18
-_OF_THE_INTERPRETER = ("PYTHON", "LC_", "LANG", "LD_", "TZ")
-_IMPORTED = (
-    *("cli.group", "cli.command", "cli.plain", "cli.progress", "cli.operation", "config.settings"),
-    *("client.session", "client.broadcast", "client.operations", "client.explain", "membership.reconcile"),
-    *("membership.voters", "serf.client", "transport.serf_queries", "voter.ledger"),
-)
+_INTERPRETER_VARIABLES = ("PYTHON", "LC_", "LANG", "LD_", "TZ")
 
 
 class ForkServer:
@@ -65,14 +61,14 @@ class ForkServer:
         return self._process.pid
 
     def close(self) -> None:
-        """Ends the server and all commands. May be called twice."""
+        """Stops the server and all commands. May be called twice."""
         self._ours.close()
         self._process.communicate()
 
     def run(
         self, args: Sequence[str], env: Mapping[str, str], *, timeout_s: float
     ) -> subprocess.CompletedProcess[str]:
-        """Runs `polity ARGS` to its end. After `timeout_s` it kills the command and raises TimeoutExpired."""
+        """Runs `polity ARGS`. After `timeout_s` it kills the command and raises TimeoutExpired."""
         words = ["polity", *args]
         control, its_control = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         out, its_out = os.pipe()
@@ -84,29 +80,29 @@ class ForkServer:
         finally:
             os.close(its_out)
             os.close(its_err)
-        with control, open(out, "rb", buffering=0) as talk, open(err, "rb", buffering=0) as more_talk:
+        with control, open(out, "rb", buffering=0) as stdout, open(err, "rb", buffering=0) as stderr:
             control.settimeout(timeout_s)
             pid = int(control.recv(64))
-            said: dict[object, bytes] = {talk: b"", more_talk: b""}
+            output: dict[object, bytes] = {stdout: b"", stderr: b""}
             deadline = monotonic() + timeout_s
             with selectors.DefaultSelector() as open_ends:
-                for end in said:
-                    open_ends.register(end, selectors.EVENT_READ)  # type: ignore[arg-type]
+                for end in output:
+                    open_ends.register(end, selectors.EVENT_READ)
                 while open_ends.get_map():
                     for key, _ in open_ends.select(max(0.0, deadline - monotonic())):
                         piece = os.read(key.fd, 65536)
-                        said[key.fileobj] += piece
+                        output[key.fileobj] += piece
                         if not piece:
                             open_ends.unregister(key.fileobj)
                     if open_ends.get_map() and monotonic() >= deadline:
                         self._kill(pid, control)
-                        raise subprocess.TimeoutExpired(words, timeout_s, said[talk], said[more_talk])
+                        raise subprocess.TimeoutExpired(words, timeout_s, output[stdout], output[stderr])
             code = int(control.recv(64))
-        return subprocess.CompletedProcess(words, code, said[talk].decode(), said[more_talk].decode())
+        return subprocess.CompletedProcess(words, code, output[stdout].decode(), output[stderr].decode())
 
     @staticmethod
     def _kill(pid: int, control: socket.socket) -> None:
-        # Its process id is not reused until the server has reported its end.
+        # Its process id is not reused until the server has reported its exit.
         control.setblocking(False)
         with contextlib.suppress(BlockingIOError):
             control.recv(64)
@@ -132,7 +128,7 @@ def can_fork(env: Mapping[str, str]) -> bool:
     """Whether Python itself would start in the same way with this environment as with ours."""
 
     def seen(by: Mapping[str, str]) -> dict[str, str]:
-        return {name: value for name, value in by.items() if name.startswith(_OF_THE_INTERPRETER)}
+        return {name: value for name, value in by.items() if name.startswith(_INTERPRETER_VARIABLES)}
 
     return seen(env) == seen(os.environ)
 
@@ -141,12 +137,8 @@ def can_fork(env: Mapping[str, str]) -> bool:
 
 
 def _serve(requests: socket.socket) -> None:
-    for room in _IMPORTED:
-        import_module(f"polity_cli.{room}")
-    from polity_cli.cli.group import COMMANDS
-
-    for module, _ in COMMANDS.values():
-        import_module(module)
+    for name in COMMANDS:
+        cli.get_command(None, name)  # imports the command
     gc.collect()
     gc.freeze()
     children: dict[int, tuple[int, socket.socket]] = {}
@@ -196,8 +188,6 @@ def _become(request: dict[str, object], control: int, out: int, err: int) -> NoR
         os.environ.update(env)
         os.chdir(str(request["cwd"]))
         sys.argv = argv
-        from polity_cli.cli.main import main
-
         main()
     except BaseException:  # noqa: BLE001 - the last frame, as the interpreter has it
         traceback.print_exc()

@@ -1,4 +1,4 @@
-"""Forked commands behave like new processes: output, exit code, environment and end."""
+"""Forked commands behave like new processes: output, exit code, environment and exit."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def test_a_command_is_killed_at_its_time_limit(server: ForkServer) -> None:
     wait_for(lambda: not has_children(), 10, "the command to end")
 
 
-def test_the_server_ends_with_its_owner() -> None:
+def test_the_server_exits_with_its_owner() -> None:
     owner = subprocess.Popen(
         [
             sys.executable,

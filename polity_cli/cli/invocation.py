@@ -1,0 +1,163 @@
+"""One invocation of a command: its connection, deadline, signals and progress line, and how it reports.
+
+A command looks like this:
+
+    with open_invocation("roles", options) as invocation:
+        session = invocation.connect()
+        ...
+        return invocation.report(answer)
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import cached_property
+from time import monotonic, sleep
+from typing import TypeVar
+
+import click
+
+from polity_cli.cli import terminal
+from polity_cli.cli.answer import Answer, failure, report
+from polity_cli.cli.interruption import Interrupted, Interruption
+from polity_cli.cli.options import Options
+from polity_cli.cli.progress import Progress
+from polity_cli.client.connect import connect_to_agent, open_session
+from polity_cli.client.local import node_name, open_ledger
+from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
+from polity_cli.errors import FoundingRefused, NoQuorum, OutcomeUnknown, PolityError
+from polity_cli.system.clock import Deadline
+from polity_cli.voter.ledger import Ledger
+
+T = TypeVar("T")
+
+_RETRY_S = 0.4
+
+
+class Invocation:
+    """The state of a running command. `command` is the command's name in JSON, such as "voters add"."""
+
+    def __init__(self, command: str, options: Options) -> None:
+        self.command = command
+        self.options = options
+        self.interruption = Interruption()
+        self.restart_clock()
+        self._progress = Progress(verbose=options.verbose, started=self._started)
+        self._resources = ExitStack()
+        self._session: Session | None = None
+
+    @cached_property
+    def settings(self) -> Settings:
+        return self.options.location.settings()
+
+    @property
+    def session(self) -> Session:
+        """The session that `connect` has opened."""
+        assert self._session is not None
+        return self._session
+
+    def restart_clock(self) -> None:
+        """Count `seconds` and the deadline from now."""
+        self._started = monotonic()
+        self.deadline = Deadline(self.options.timeout)
+
+    def seconds(self) -> float:
+        """Return the seconds since the command started, to the millisecond."""
+        return round(monotonic() - self._started, 3)
+
+    def connect(self, *, warn_of_rollbacks: bool = True) -> Session:
+        """Connect to the local Serf agent and return a session. A later signal lets operations finish."""
+        self._await_agent()
+        progress = self._progress
+        session = self._session = self._resources.enter_context(
+            open_session(
+                self.settings,
+                self.options.timeout,
+                watch=progress,
+                should_stop=lambda: self.interruption.signal != 0,
+            )
+        )
+        self._resources.callback(
+            lambda: progress.end(
+                session.undecodable_answers, session.rolled_back if warn_of_rollbacks else ()
+            )
+        )
+        progress.members = session.members
+        self.interruption.note_requests()
+        return session
+
+    def open_ledger(self) -> tuple[str, Ledger]:
+        """Return this node's name and ledger, for --cached. Asks only the Serf agent, for the name."""
+        self._await_agent()
+        with connect_to_agent(self.settings, self.options.timeout) as serf:
+            node = node_name(serf)
+        self._progress.clear()
+        self.interruption.note_requests()
+        ledger = open_ledger(self.settings.state_dir, self.settings.namespace, node)
+        return node, self._resources.enter_context(closing(ledger))
+
+    def with_retries(self, operation: Callable[[], T]) -> T:
+        """Call `operation`. With --wait, retry while too few voters answer for a quorum or a founding."""
+        while True:
+            try:
+                return operation()
+            except (NoQuorum, FoundingRefused) as error:
+                if not self.options.wait or self.deadline.left_s() <= _RETRY_S or self.interruption.signal:
+                    raise
+                self._progress.note(str(error))
+                sleep(_RETRY_S)
+
+    def report(self, answer: Answer) -> int:
+        """Disconnect, print the answer with the key `command` added, and return the exit code."""
+        self.close()
+        code, error = None, answer.error
+        # A decided outcome keeps its own exit code, even after a signal.
+        if self.interruption.signal and error is not None and _is_undecided(error):
+            code = 128 + self.interruption.signal
+            may = "may still" if error.exit_code == OutcomeUnknown.exit_code else "cannot"
+            terminal.print_error(PolityError(f"interrupted; the command {may} take effect"))
+        answer = answer._replace(data={"command": self.command, **answer.data})
+        return report(answer, as_json=self.options.as_json, code=code)
+
+    def close(self) -> None:
+        """Close the session or ledger, and remove the progress line. May be called twice."""
+        self._resources.close()
+
+    def save_serials(self) -> None:
+        """Save the serial numbers that the session has seen. This waits for the disk, so it comes last."""
+        if self._session is not None:
+            with suppress(Interrupted):  # the answer is printed, and its exit code stands
+                self._session.save_serials()
+
+    def _await_agent(self) -> None:
+        """Handle signals from now on, and show a progress line if the Serf agent is slow to answer."""
+        line = f"waiting for the Serf agent at {self.settings.rpc_addr}"
+        self._resources.callback(self._progress.clear)
+        self.interruption.listen(lambda: self._progress.draw(line))
+
+
+@contextmanager
+def open_invocation(command: str, options: Options) -> Iterator[Invocation]:
+    """Yield an invocation. If the block raises PolityError or Interrupted, report that as the answer.
+
+    Click then returns the exit code to `main`, as if the command had returned it.
+    """
+    invocation = Invocation(command, options)
+    interruption = invocation.interruption
+    try:
+        with closing(invocation):
+            yield invocation
+    except PolityError as error:
+        raise click.exceptions.Exit(invocation.report(failure(command, error))) from None
+    except Interrupted:
+        answer = failure(command, PolityError(interruption.message()))
+        code = report(answer, as_json=options.as_json, code=128 + interruption.signal)
+        raise click.exceptions.Exit(code) from None
+    finally:
+        invocation.save_serials()
+
+
+def _is_undecided(error: PolityError) -> bool:
+    """Return whether an operation stopped without a decision. An interrupted founding is FoundingRefused."""
+    is_open = error.exit_code in (NoQuorum.exit_code, OutcomeUnknown.exit_code)
+    return is_open or isinstance(error, FoundingRefused)

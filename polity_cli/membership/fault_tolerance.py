@@ -1,0 +1,20 @@
+"""Advice for an electorate in which no voter may fail."""
+
+from polity_cli.consensus.electorate import Electorate, Roll
+
+
+def advice(electorate: Electorate) -> str:
+    """What to do if no voter of this electorate may fail; empty if one may."""
+    roll = electorate.current
+    if roll.n > roll.q:
+        return ""
+    return (
+        f"No voter may fail: while one is down, nothing can be decided. To change that, {way_to_spare(roll)}."
+    )
+
+
+def way_to_spare(roll: Roll) -> str:
+    """What to do so that one of these voters may fail."""
+    if roll.n < 3:
+        return "run 3 voters or more"
+    return f"run `polity voters rule --min-votes {roll.n // 2 + 1}`, or add voters"
