@@ -1,18 +1,18 @@
 """`polity agent`: the long-running service of a node.
 
-It answers the queries that the Serf agent receives, keeps the electorate in line with the cluster, and does
-what the tables [watch] and [roles.NAME] of the configuration say.
+The agent answers the queries that the Serf agent receives, keeps the electorate in line with the cluster, and
+runs what the configuration's tables [watch], [roles.NAME] and [http] ask for.
 
-Its voter keeps all state in the ledger, as the hook does. So an agent may run beside a hook, be killed at any
-time, and continue after any number of restarts of Serf. While it is down, its voter is merely silent.
+Its voter keeps all state in the ledger, as the hook does. So an agent may run beside a hook, may be killed at
+any time, and survives any number of restarts of Serf. While the agent is down, its voter is merely silent.
 """
 
 import os
+import random
 import socket
 import sys
 import threading
 import time
-from collections.abc import Callable
 from contextlib import suppress
 
 from polity_cli.client.connect import connect_to_agent, open_session
@@ -29,66 +29,64 @@ from polity_cli.run.left_over import give_back
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
 from polity_cli.serf.types import Event
-from polity_cli.system.log import log_to_stderr, logger, should_log
+from polity_cli.system.log import log_to_stderr, logger, occurrence
 from polity_cli.system.shortage import end_on_shortage
 from polity_cli.system.signals import on_stop_signal
+from polity_cli.system.threads import start_thread
 from polity_cli.transport.endpoint import withdraw
 from polity_cli.transport.exchange import Exchange
 from polity_cli.transport.subscription import subscribe
 from polity_cli.voter.departures import Departures, query_name
 from polity_cli.voter.events import Voter
 from polity_cli.voter.ledger import Ledger, ledger_path
-from polity_cli.watch.poller import WakeUp
-from polity_cli.watch.watcher import run_in_agent
+from polity_cli.watch.watcher import AgentWatcher
 
 _TICK_S = 1.0
-"""The longest time between a signal and the beginning of the end."""
-_BOOT_WAITS_S = 10.0
-"""systemd waits for the first vote, but no longer than this, so that a machine boots without Serf too."""
-_SWITCH_S = 0.00005
-"""The longest wait of a thread for another one that computes. Python's 5 ms are as long as an election."""
-_EXCHANGE_ENDS_S = 1.0
-_EXCHANGE_WAITS_S = 1.0
-"""The longest wait for other processes that use the ledger. Meanwhile the exchange passes no messages on."""
-_FAILOVER_ENDS_S = 1.0
-_WATCHER_ENDS_S = 10.0
-"""Longer than a watcher needs to end a running command."""
+"""The agent notices a stop signal within this time."""
+_READY_TIMEOUT_S = 10.0
+"""systemd waits this long at most for the voter to be ready, so that a machine also boots without Serf."""
+_SWITCH_INTERVAL_S = 0.00005
+"""While one thread computes (say, carries 10,000 roles over), the others wait this long for the interpreter
+lock after each system call. Python's default of 5 ms is as long as a whole election."""
+_EXCHANGE_BUSY_TIMEOUT_S = 1.0
+"""The exchange waits this long at most for a locked ledger, because it forwards no messages meanwhile."""
+_JOIN_TIMEOUT_S = 1.0
 
 
 class Agent:
-    """The service. Only voting happens in the thread that calls `run`: it must not wait for anything else."""
+    """The service. The thread that calls `run` only votes, so that voting never waits for other work."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self._started_s = time.monotonic()
         self._stopping = threading.Event()
-        self._wake_up: WakeUp | None = None
+        self._watcher = None if settings.watch is None else AgentWatcher(settings, self._stopping)
+        self._http = None if settings.http is None else HttpService(settings)
         self._ledger: Ledger | None = None
         self._voter: Voter | None = None
         self._client: SerfClient | None = None
-        self._http: HttpService | None = None
         self._exchange: Exchange | None = None
-        self._exchanging: threading.Thread | None = None
+        self._exchange_thread: threading.Thread | None = None
 
     def run(self) -> None:
         """Run until SIGTERM or SIGINT. Raises LedgerError, SerfAuthError, SerfRequestError, BadInput."""
         on_stop_signal(lambda _: self._stopping.set())
-        _start("reconcile", self._reconcile_electorate)
-        failover = _start("failover", self._manage_failover) if self._settings.roles else None
-        watcher = self._start_watcher() if self._settings.watch is not None else None
-        if self._settings.http is not None:
-            self._start_http()
+        start_thread("reconcile", self._reconcile_electorate)
+        failover = start_thread("failover", FailoverService(self._settings, wait=self._stopping.wait).run)
+        if self._watcher is not None:
+            self._watcher.start()
+        if self._http is not None:
+            start_thread("http", self._http.run)
         self._vote()
         if self._http is not None:
             self._http.stop()
-        if failover is not None:
-            failover.join(_FAILOVER_ENDS_S)  # it kills its `only_if` commands
-        if watcher is not None:
-            watcher.join(_WATCHER_ENDS_S)
-        _log("stopped")
+        failover.join(_JOIN_TIMEOUT_S)  # gives the thread time to kill its `only_if` commands
+        if self._watcher is not None:
+            self._watcher.join()
+        logger.info("stopped")
 
     def _vote(self) -> None:
-        """Answer the queries of the Serf agent until told to stop."""
+        """Answer the queries of the Serf agent until a stop signal arrives."""
         try:
             subscribe(
                 self._connect,
@@ -101,23 +99,23 @@ class Agent:
             )
         finally:
             _notify_systemd("STOPPING=1")
-            if self._exchange is not None and self._exchanging is not None:
+            if self._exchange is not None and self._exchange_thread is not None:
                 self._exchange.stop()
-                self._exchanging.join(_EXCHANGE_ENDS_S)
+                self._exchange_thread.join(_JOIN_TIMEOUT_S)
             if self._ledger is not None:
                 self._ledger.close()
 
     def _handle_event(self, client: SerfClient, event: Event | None) -> None:
         if client is not self._client:
-            self._begin_to_vote(client)
+            self._start_voting(client)
         if event is not None and self._voter is not None:
             self._voter.take(event, client.respond)
-            if self._wake_up is not None:
-                self._wake_up.wake_for_event(event, self._settings.namespace)
+            if self._watcher is not None:
+                self._watcher.wake_up.wake_for_event(event, self._settings.namespace)
             if self._http is not None:
                 self._http.hear(event)
 
-    def _begin_to_vote(self, client: SerfClient) -> None:
+    def _start_voting(self, client: SerfClient) -> None:
         """Open the ledger, if this is the first connection, and announce that the voter is ready."""
         node = node_name(client)
         if self._ledger is None:
@@ -126,12 +124,12 @@ class Agent:
             _check(self._ledger)
             departures = Departures(self._settings.state_dir, self._settings.namespace, node)
             self._voter = Voter(self._ledger, self._settings.namespace, departures)
-            self._exchanging = _start("exchange", lambda: self._exchange_messages(node))
-        _log(f"voting as {node} with {self._ledger.path}")
+            self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
+        logger.info("voting as %s with %s", node, self._ledger.path)
         _notify_systemd(f"READY=1\nSTATUS=voting as {node}")
         self._client = client
-        if self._wake_up is not None:
-            self._wake_up.wake_for_all()  # events may have been missed
+        if self._watcher is not None:
+            self._watcher.wake_up.wake_for_all()  # events may have been missed
         if self._http is not None:
             self._http.begin(node, self._ledger.path)
 
@@ -146,8 +144,8 @@ class Agent:
 
         def open_voter() -> Voter:
             path = ledger_path(state_dir, namespace, node)
-            ledger = Ledger.open(path, node, busy_timeout_s=_EXCHANGE_WAITS_S)
-            ledger.let_log_grow()  # the voter that hears the announcements shortens it
+            ledger = Ledger.open(path, node, busy_timeout_s=_EXCHANGE_BUSY_TIMEOUT_S)
+            ledger.let_log_grow()  # the main thread's voter truncates the log
             return Voter(ledger, namespace)
 
         self._exchange = Exchange(
@@ -162,23 +160,23 @@ class Agent:
 
     def _connection_changed(self, change: Change) -> None:
         if not change.connected:
-            _log(f"{change.error}; trying again in {change.retry_s:.1f} s")
+            logger.warning("%s; trying again in %.1f s", change.error, change.retry_s)
             status = f"STATUS=serf is away: {change.error}"
-            is_late = self._client is None and time.monotonic() >= self._started_s + _BOOT_WAITS_S
+            is_late = self._client is None and time.monotonic() >= self._started_s + _READY_TIMEOUT_S
             _notify_systemd(f"READY=1\n{status}" if is_late else status)
         elif change.error is not None:
-            _log(f"{change.error}")
+            logger.warning("%s", change.error)
 
     def _reconcile_electorate(self) -> None:
         """Keep the electorate in line with the cluster, and give back the roles of runs that were killed.
 
-        This asks all voters in the Serf cluster, so it also finds and logs those of another polity.
+        Each round queries all voters in the Serf cluster, so it also finds and logs voters of another polity.
         """
         every_s = self._settings.reconcile.tend_every_s
         failures = 0
         lock = None
-        # The random part keeps agents that were started together from asking together.
-        while every_s and not self._stopping.wait(every_s * (0.75 + 0.5 * _draw())):
+        # The jitter keeps agents that were started together from querying at the same time.
+        while every_s and not self._stopping.wait(every_s * random.uniform(0.75, 1.25)):
             try:
                 with open_session(self._settings, should_stop=self._stopping.is_set) as session:
                     lock = lock or take_charge(session, self._settings.state_dir)
@@ -197,75 +195,46 @@ class Agent:
                 continue
             except PolityError as error:
                 failures += 1
-                if should_log(failures):
-                    times = "" if failures == 1 else f" ({failures} failures in a row)"
-                    hint = f". {error.hint}" if error.hint else ""
-                    _log(f"cannot reconcile the electorate{times}: {error}{hint}")
+                times = "" if failures == 1 else f" ({failures} failures in a row)"
+                hint = f". {error.hint}" if error.hint else ""
+                logger.warning(
+                    "cannot reconcile the electorate%s: %s%s", times, error, hint, extra=occurrence(failures)
+                )
 
     def _give_back_orphans(self, session: Session) -> None:
         """Give back the roles of killed runs. An error does not prevent the reconciliation."""
         try:
             give_back(session, self._settings)
         except (PolityError, OSError) as error:
-            _log(f"cannot give back the role of a run that was killed; trying again later: {error}")
-
-    def _start_watcher(self) -> threading.Thread:
-        """Report changes as the table [watch] says."""
-        self._wake_up = wake_up = WakeUp()
-        return _start(
-            "watcher",
-            lambda: run_in_agent(self._settings, wake_up=wake_up, stop=self._stopping),
-        )
-
-    def _manage_failover(self) -> None:
-        """Take over the roles of the tables [roles.NAME] when that is due."""
-        FailoverService(self._settings, wait=self._stopping.wait).run()
-
-    def _start_http(self) -> None:
-        """Answer HTTP where the table [http] says."""
-        self._http = HttpService(self._settings)
-        _start("http", self._http.run)
+            logger.warning(
+                "cannot give back the role of a run that was killed; trying again later: %s", error
+            )
 
     def _connect(self) -> SerfClient:
         return connect_to_agent(self._settings)
 
 
 def serve(settings: Settings) -> None:
-    """Run an agent, and load the code that it may need later."""
+    """Set this process up as a service, and run an agent in it."""
     log_to_stderr("polity agent")
     end_on_shortage()
-    sys.setswitchinterval(_SWITCH_S)
+    sys.setswitchinterval(_SWITCH_INTERVAL_S)
     Agent(settings).run()
 
 
-def _start(name: str, work: Callable[[], None]) -> threading.Thread:
-    thread = threading.Thread(target=work, name=name, daemon=True)
-    thread.start()
-    return thread
-
-
 def _check(ledger: Ledger) -> None:
-    """Raise LedgerError for a damaged or read-only ledger, with which this node must not claim to vote."""
+    """Raise LedgerError if the ledger is damaged or read-only, before the agent reports that it votes."""
     damages = ledger.check()
     if damages:
         raise LedgerError(
             f"the ledger {ledger.path} is damaged: {damages[0]}",
             hint="this node does not vote. Move the file away (keep it): the node becomes a new voter",
         )
-    ledger.remember({})  # writes nothing, but fails if it could not
-
-
-def _draw() -> float:
-    """Return a random number between 0 and 1."""
-    return int.from_bytes(os.urandom(2)) / 65536
-
-
-def _log(text: str) -> None:
-    logger.info(text)
+    ledger.remember({})  # writes nothing, but fails on a read-only ledger
 
 
 def _notify_systemd(state: str) -> None:
-    """Send a state to systemd (sd_notify(3)), if that has started the agent."""
+    """Send a state to systemd (sd_notify(3)), if systemd has started the agent."""
     path = os.environ.get("NOTIFY_SOCKET")
     if not path:
         return
@@ -275,4 +244,4 @@ def _notify_systemd(state: str) -> None:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel:
             channel.sendto(state.encode(), address)
     except OSError as error:
-        _log(f"cannot notify systemd: {error}")
+        logger.warning("cannot notify systemd: %s", error)

@@ -1,14 +1,15 @@
 """The library: a `Polity` runs elections, recalls and queries, and votes while it is open.
 
-`docs/library.md` describes it. Names such as `run_election` are those of the Go package that it replaces.
+`docs/library.md` describes it. Names such as `run_election` come from the Go package that it replaces.
 """
 
-import logging
 import threading
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from concurrent.futures import wait as wait_for_futures
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from functools import cache, partial
+from itertools import takewhile
 from types import TracebackType
 
 from polity_cli.client.connect import connect_to_agent
@@ -37,25 +38,22 @@ from polity_cli.serf.follow import Change
 from polity_cli.serf.streams import Stream
 from polity_cli.serf.types import Event, StreamClosed, StreamOverflow
 from polity_cli.system.clock import Deadline
+from polity_cli.system.log import logger
+from polity_cli.system.threads import complete, start_thread
 from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S, subscribe
 from polity_cli.voter.events import Voter
 from polity_cli.voter.ledger import Ledger, ledger_path
-
-Operation = Callable[[Session, str, Deadline], Outcome]
-Take = Callable[[SerfClient, Event | None], None]
-
-log = logging.getLogger("polity")
 
 _TICK_S = 0.25
 _ABORT_S = 2.0
 
 
-class Election(Future["Tenure"]):
+class Election(Future[Tenure]):
     """The future of an election, a recall or a transfer. `result()` returns the tenure that was decided.
 
-    It raises LostElection, RoleUnfilled, GuardFailed or SlotTaken if the operation had no effect, NoQuorum if
-    it can have none later, and OutcomeUnknown if it may have one. Other errors are ElectionAborted, SerfError
-    and Unfit.
+    `result()` raises LostElection, RoleUnfilled, GuardFailed or SlotTaken if the voters decided against the
+    operation, NoQuorum if the operation was not decided and cannot take effect later, and OutcomeUnknown if
+    it may still take effect. Other errors are ElectionAborted, SerfError and Unfit.
     """
 
     def __init__(self) -> None:
@@ -77,12 +75,12 @@ class Election(Future["Tenure"]):
 
 
 class Polity:
-    """Access to the polity of a Serf cluster from one of its nodes. It also votes, if it gets events.
+    """Access to the polity of a Serf cluster from one of its nodes. Given `events`, it also votes.
 
     `serf` is a connected client, and `events` is what its `stream` returns. A thread answers the queries and
     user events of the namespace from the ledger in `state_dir`. Without events this object does not vote; the
-    hook or `polity agent` may do so. `quorum_func` maps the number of voters to the votes that elections of
-    this object need. It can only raise the number that the electorate's rule asks for.
+    hook or `polity agent` may do so. `quorum_func` maps the number of voters to the number of votes that this
+    object's elections need. The function can raise the electorate's quorum, but not lower it.
     """
 
     def __init__(
@@ -95,7 +93,7 @@ class Polity:
         quorum_func: Callable[[int], int] | None = None,
     ) -> None:
         self.serf = serf
-        self.log = log
+        self.log = logger
         self.quorum_func = quorum_func
         self._namespace = settings.check_namespace(namespace)
         self._state_dir = state_dir or settings.load_for_voter()[0]
@@ -104,11 +102,10 @@ class Polity:
         self._sessions = SessionPool(
             lambda: Session(self.serf, namespace=self._namespace, state_dir=self._state_dir)
         )
-        self._owns_client = False
-        self._reconnect: Callable[[], SerfClient] | None = None
+        self._connect: Callable[[], SerfClient] | None = None  # set if this object owns its client
         self._voter: threading.Thread | None = None
         if events is not None:
-            self._start_voting(lambda take: self._take_given(serf, events, take), node_name(serf))
+            self._start_voting(events)
 
     @classmethod
     def connect(
@@ -129,20 +126,11 @@ class Polity:
         given = settings.load(
             rpc_addr=rpc_addr, rpc_auth_file=rpc_auth_file, namespace=namespace, state_dir=state_dir
         )
-
-        def dial() -> SerfClient:
-            return connect_to_agent(given)
-
-        serf = dial()
+        serf = connect_to_agent(given)
         polity = cls(serf, namespace=given.namespace, state_dir=given.state_dir, quorum_func=quorum_func)
-        polity._owns_client = True
-        polity._reconnect = dial
+        polity._connect = partial(connect_to_agent, given)
         if vote:
-
-            def take_streamed(take: Take) -> None:
-                subscribe(dial, given.namespace, take, stop=polity._closed, on_change=polity._log_disconnect)
-
-            polity._start_voting(take_streamed, node_name(serf))
+            polity._start_voting()
         return polity
 
     def __enter__(self) -> "Polity":
@@ -156,8 +144,8 @@ class Polity:
     def close(self) -> None:
         """Abort all operations and stop voting. A client that was passed to the constructor stays open.
 
-        If the agent is busy this takes some seconds: it waits for a safe moment to disconnect, because the
-        agent could crash otherwise.
+        This takes some seconds if the Serf agent is busy, because the voter waits for a safe moment to
+        disconnect. Otherwise the Serf agent could crash.
         """
         self._closed.set()
         aborted = list(self._running)
@@ -165,7 +153,7 @@ class Polity:
             election.abort()
         wait_for_futures(aborted, timeout=_ABORT_S)  # they need the client to find out their outcome
         self._sessions.close()
-        if self._owns_client:
+        if self._connect is not None:
             self.serf.close()
         if self._voter is not None:
             self._voter.join(timeout=DISCONNECT_TIMEOUT_S + 2.0)
@@ -181,25 +169,13 @@ class Polity:
     ) -> Election:
         """Stand for `role` with this node as candidate. Succeeds too if this node holds the role already.
 
-        With `wait`, retry until the time limit if too few voters are alive. A `slot` has 1 to 32 characters;
-        the election is won only if the slot comes after all earlier slots of the role, and raises SlotTaken
-        otherwise. Digits in slots are compared as numbers. If this node holds the role already, check the
-        tenure's `slot`. The `reason` has up to 100 bytes and appears in `query_log`.
+        With `wait`, retry until the time limit if too few voters are alive. A `slot` has 1 to 32 characters.
+        The election is won only if the slot comes after all earlier slots of the role; otherwise `result()`
+        raises SlotTaken. Digits in slots are compared as numbers. If this node holds the role already, check
+        the tenure's `slot`. The `reason` has up to 100 bytes and appears in `query_log`.
         """
-        return self._start(
-            Purpose.ELECT,
-            role,
-            timeout_s,
-            lambda session, name, deadline: elect_or_found(
-                session,
-                name,
-                deadline=deadline,
-                retry=wait,
-                quorum_func=self.quorum_func,
-                slot=slot,
-                reason=reason,
-            ),
-        )
+        elect = partial(elect_or_found, retry=wait, quorum_func=self.quorum_func, slot=slot, reason=reason)
+        return self._start(Purpose.ELECT, elect, role, timeout_s)
 
     def run_recall_election(
         self,
@@ -211,18 +187,12 @@ class Polity:
         wait: bool = False,
         reason: str = "",
     ) -> Election:
-        """Make `role` vacant, if given only if `holder` holds it and only in `term`.
+        """Make `role` vacant. If `holder` or `term` is given, the current tenure must match.
 
-        Raises RoleUnfilled if it is vacant already.
+        Raises RoleUnfilled if the role is vacant already.
         """
-        return self._start(
-            Purpose.RECALL,
-            role,
-            timeout_s,
-            lambda session, name, deadline: session.recall(
-                name, holder=holder, term=term, deadline=deadline, retry=wait, reason=reason
-            ),
-        )
+        recall = partial(Session.recall, holder=holder, term=term, retry=wait, reason=reason)
+        return self._start(Purpose.RECALL, recall, role, timeout_s)
 
     def run_transfer(
         self,
@@ -235,42 +205,30 @@ class Polity:
         wait: bool = False,
         reason: str = "",
     ) -> Election:
-        """Give `role` to the node `to` in one step. `holder` and `term` limit this as for a recall.
+        """Give `role` to the node `to` in one step. `holder` and `term` are guards, as in a recall.
 
         Succeeds too if `to` holds the role already. Raises RoleUnfilled if the role is vacant, and
         BadInput if Serf does not show `to` alive.
         """
-        return self._start(
-            Purpose.TRANSFER,
-            role,
-            timeout_s,
-            lambda session, name, deadline: session.transfer(
-                name, to, holder=holder, term=term, deadline=deadline, retry=wait, reason=reason
-            ),
-        )
+        transfer = partial(Session.transfer, to=to, holder=holder, term=term, retry=wait, reason=reason)
+        return self._start(Purpose.TRANSFER, transfer, role, timeout_s)
 
     def forget(
         self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S, wait: bool = False, reason: str = ""
     ) -> Election:
-        """Remove a vacant `role` from the lists. If the name comes back, its terms continue above these.
+        """Remove a vacant `role` from the lists. If the name is used again, its terms continue to rise.
 
         Raises GuardFailed if a node holds the role, and RoleUnfilled if there is no such role.
         """
-        return self._start(
-            Purpose.FORGET,
-            role,
-            timeout_s,
-            lambda session, name, deadline: session.forget(
-                name, deadline=deadline, retry=wait, reason=reason
-            ),
-        )
+        forget = partial(Session.forget, retry=wait, reason=reason)
+        return self._start(Purpose.FORGET, forget, role, timeout_s)
 
     def query_log(
         self, role: str, *, limit: int = TENURES, timeout_s: float = DEFAULT_TIMEOUT_S
     ) -> list[HistoryEntry]:
         """The latest tenures of `role` from a quorum, the newest first; empty if the role never had a holder.
 
-        Each has `term`, `holder` (None if vacant), `at` (Unix time by the voters' clocks), `slot` and
+        Each entry has `term`, `holder` (None if vacant), `at` (Unix time by the voters' clocks), `slot` and
         `reason`.
         """
         with self._session() as session:
@@ -292,10 +250,10 @@ class Polity:
 
     @contextmanager
     def _session(self, should_stop: Callable[[], bool] = lambda: False) -> Iterator[Session]:
-        """A session for one operation."""
-        if self.serf.closed and self._reconnect is not None and not self._closed.is_set():
+        """Borrow a session for one operation, after reconnecting if the Serf agent has restarted."""
+        if self.serf.closed and self._connect is not None and not self._closed.is_set():
             self._sessions.clear()
-            self.serf = self._reconnect()
+            self.serf = self._connect()
         with self._sessions.lend(should_stop) as session:
             try:
                 yield session
@@ -303,85 +261,91 @@ class Polity:
                 if session.rolled_back:
                     self.log.warning("%s", way_out(session.rolled_back))
 
-    def _start(self, purpose: Purpose, role: str, timeout_s: float, operation: Operation) -> Election:
-        """Run an operation in a thread of its own."""
+    def _start(
+        self, purpose: Purpose, operation: Callable[..., Outcome], role: str, timeout_s: float
+    ) -> Election:
+        """Run `operation(session, role, deadline=...)` in a new thread."""
         election = Election()
         self._running.add(election)
+        election.add_done_callback(lambda _: self._running.discard(election))
 
-        def run() -> None:
+        def run() -> Tenure:
             try:
                 with self._session(lambda: election.aborted) as session:
                     deadline = Deadline(timeout_s)
-                    outcome = operation(session, role, deadline)
+                    outcome = operation(session, role, deadline=deadline)
                     if other := session.names.meant_instead(role, outcome, deadline):
-                        outcome = operation(session, other, deadline)
+                        outcome = operation(session, other, deadline=deadline)
                     error = error_of((purpose, role), outcome, session.electorate(), session.last_members)
                 if error is not None:
                     raise error
-                assert outcome.tenure is not None
-                election.set_result(outcome.tenure)
-            except BaseException as problem:  # noqa: BLE001 - the caller of `result` gets it
-                election.set_exception(_as_aborted(problem) if election.aborted else problem)
-            finally:
-                self._running.discard(election)
+            except (NoQuorum, OutcomeUnknown, FoundingRefused) as undecided:
+                if not election.aborted:
+                    raise
+                raise ElectionAborted(
+                    f"aborted; {undecided}",
+                    may_take_effect=isinstance(undecided, OutcomeUnknown),
+                    hint=undecided.hint,
+                ) from None
+            assert outcome.tenure is not None
+            return outcome.tenure
 
-        threading.Thread(target=run, name=f"polity {purpose.value} {role}", daemon=True).start()
+        start_thread(f"polity {purpose.value} {role}", complete, election, run)
         return election
 
-    def _take_given(self, serf: SerfClient, events: Iterable[Event], take: Take) -> None:
-        """Pass the events that the caller gave to `take`. The caller's connection stays open."""
-        for event in self._with_silences(events) if isinstance(events, Stream) else events:
-            if self._closed.is_set():
-                return
-            try:
-                take(serf, event)
-            except (SerfUnreachable, SerfTimeout, SerfProtocolError) as error:
-                self.log.warning("%s", error)
-
-    def _with_silences(self, events: Stream[Event]) -> Generator[Event | None, None, None]:
-        """The events of a stream, and None after each short silence, so that the voter notices `close`."""
-        while True:
-            try:
-                yield events.next(_TICK_S)
-            except StreamOverflow as gap:
-                self.log.warning("%s", gap)
-            except StreamClosed:
-                return
-
-    def _start_voting(self, take_events: Callable[[Take], None], node: str) -> None:
-        """Start a thread in which `take_events` passes each event to the voter."""
+    def _start_voting(self, events: Iterable[Event] | None = None) -> None:
+        """Start the voter's thread. Without `events`, the voter subscribes on a connection of its own."""
+        node = node_name(self.serf)
         path = ledger_path(self._state_dir, self._namespace, node)
-        # Open the ledger here once, so that the caller gets the error if it cannot be used.
-        probe = Ledger.open(path, node)
-        probe.close()
+        Ledger.open(path, node).close()  # raises here, in the caller's thread, if the ledger is unusable
+        self._voter = start_thread("polity voter", self._vote, path, node, events)
 
-        def vote() -> None:
-            ledger = Ledger.open(path, node)
-            voter = Voter(ledger, self._namespace)
+    def _vote(self, path: str, node: str, events: Iterable[Event] | None) -> None:
+        ledger = Ledger.open(path, node)
+        voter_for = cache(partial(Voter, ledger, self._namespace))  # a program may replace `log` at any time
 
-            def take(client: SerfClient, event: Event | None) -> None:
-                if event is not None:
-                    voter.take(event, client.respond)
+        def answer(client: SerfClient, event: Event | None) -> None:
+            if event is not None:
+                voter_for(logger=self.log).take(event, client.respond)
 
+        with closing(ledger):
             try:
-                take_events(take)
+                if events is None:
+                    assert self._connect is not None
+                    subscribe(
+                        self._connect,
+                        self._namespace,
+                        answer,
+                        stop=self._closed,
+                        on_change=self._log_disconnect,
+                    )
+                    return
+                for event in self._until_closed(events):
+                    try:
+                        answer(self.serf, event)
+                    except (SerfUnreachable, SerfTimeout, SerfProtocolError) as error:
+                        self.log.warning("%s", error)
             except PolityError as error:
                 if not self._closed.is_set():
                     self.log.error("%s has stopped voting: %s. %s", node, error, error.hint)
-            finally:
-                ledger.close()
 
-        self._voter = threading.Thread(target=vote, name="polity voter", daemon=True)
-        self._voter.start()
+    def _until_closed(self, events: Iterable[Event]) -> Iterator[Event | None]:
+        """Yield the caller's events until `close` is called. A silent stream yields None now and then."""
+        if not isinstance(events, Stream):
+            yield from takewhile(lambda _: not self._closed.is_set(), events)
+            return
+        while True:
+            try:
+                event = events.next(_TICK_S)
+            except StreamOverflow as gap:
+                self.log.warning("%s", gap)
+                continue
+            except StreamClosed:
+                return
+            if self._closed.is_set():
+                return
+            yield event
 
     def _log_disconnect(self, change: Change) -> None:
         if change.error is not None:
             self.log.warning("%s", change.error)
-
-
-def _as_aborted(problem: BaseException) -> BaseException:
-    """The error of an aborted operation: ElectionAborted, unless the operation was decided before."""
-    if not isinstance(problem, NoQuorum | OutcomeUnknown | FoundingRefused):
-        return problem
-    may_take_effect = isinstance(problem, OutcomeUnknown)
-    return ElectionAborted(f"aborted; {problem}", may_take_effect=may_take_effect, hint=problem.hint)

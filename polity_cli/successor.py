@@ -1,7 +1,7 @@
 """The former name of `polity_cli.failover.hook_process`, for processes that were started before an upgrade.
 
 Such a process manages the roles of its node until the installed program changes. Then it imports `caretaker`
-and `settings` to see whether the new version works, and replaces itself by running this module.
+and `settings` to check that the new version works, and replaces itself by running this module.
 """
 
 import sys
@@ -9,5 +9,5 @@ import sys
 from polity_cli.failover.hook_process import main
 
 if __name__ == "__main__":
-    sys.argv[3:] = ["upgrade"]  # its event may be weeks old, and says nothing about Serf's member list now
+    sys.argv[3:] = ["upgrade"]  # the old process's event may be weeks old, so it must not be trusted
     main()

@@ -56,7 +56,7 @@ def test_an_agent_started_before_serf_waits_for_it(cluster: ClusterFactory) -> N
         assert agent.stderr is not None
         assert "trying again in" in agent.stderr.readline()
         node.start()
-        wait_for(lambda: "voting as n1" in agent.stderr.readline(), 20, "the agent to vote")  # type: ignore[union-attr]
+        wait_for(lambda: "voting as n1" in agent.stderr.readline(), 20, "the agent to vote")
         assert end(agent)[0] == 0
 
 

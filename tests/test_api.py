@@ -6,10 +6,13 @@ disconnects, and these clients come and go.
 
 from __future__ import annotations
 
+import logging
+import queue
 import threading
 from collections.abc import Iterator
 from contextlib import ExitStack
 from time import monotonic
+from types import SimpleNamespace
 
 import pytest
 
@@ -30,6 +33,7 @@ from polity_cli.client.session import Session
 from polity_cli.devcluster import DevCluster, DevNode, wait_for
 from polity_cli.errors import BadInput, NotFounded, SerfError
 from polity_cli.membership.founding import found
+from polity_cli.serf.types import UserEvent
 from polity_cli.system.clock import Deadline
 
 TWO_OF_THREE = QuorumPercentage(0.5, 2)
@@ -80,6 +84,20 @@ def test_an_election_can_be_aborted_but_not_cancelled() -> None:
     assert [election.aborted] == [True]
 
 
+def test_the_voter_uses_a_replaced_logger_and_thins_out_repeats(tmp_path, caplog):
+    events = queue.SimpleQueue()
+    client = SimpleNamespace(stats=lambda: {"agent": {"name": "n1"}}, respond=None)
+    garbage = UserEvent("polity", 1, b"garbage", False)
+    with Polity(client, iter(events.get, None), state_dir=str(tmp_path)) as polity:
+        events.put(garbage)
+        wait_for(lambda: bool(caplog.records), 20, "the first line")
+        polity.log = logging.getLogger("program")
+        for event in [garbage] * 10 + [None]:
+            events.put(event)
+        polity._voter.join(20)
+    assert [record.name for record in caplog.records] == ["polity"] + ["program"] * 4
+
+
 # With agents
 
 
@@ -98,7 +116,7 @@ def own_environment(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def connect(node: DevNode, **options: object) -> Polity:
-    return Polity.connect(node.rpc_addr, state_dir=str(node.state_dir), **options)  # type: ignore[arg-type]
+    return Polity.connect(node.rpc_addr, state_dir=str(node.state_dir), **options)
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""The module with which a failover process of an earlier version replaces itself after an upgrade."""
+"""The modules that a failover process of an earlier version uses to replace itself after an upgrade."""
 
 from __future__ import annotations
 
@@ -7,9 +7,25 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 import polity_cli
 from polity_cli.failover import hook_process
 from tests.support.commands import environment
+
+
+@pytest.mark.parametrize(("text", "passes"), [("", True), ("colour = 'red'", False)])
+def test_the_old_process_s_check_passes_unless_this_version_refuses_the_configuration(tmp_path, text, passes):
+    """After a failed check the old process keeps running, instead of starting a successor that would exit."""
+    config = tmp_path / "polity.toml"
+    config.write_text(text)
+    check = "import polity_cli.caretaker, polity_cli.settings as s; s.load()"  # the line that it runs
+    env = environment(POLITY_CONFIG=str(config))
+    done = subprocess.run(
+        [sys.executable, "-P", "-c", check], env=env, capture_output=True, text=True, timeout=60
+    )
+    assert (done.returncode == 0) is passes
+    assert passes or ("BadConfiguration" in done.stderr and "colour" in done.stderr)
 
 
 def test_it_manages_roles_as_the_new_module_does(tmp_path):

@@ -47,11 +47,11 @@ class FitnessCheck:
 
     @property
     def is_hanging(self) -> bool:
-        """True if the command was killed but has not ended: it waits for a disk, or runs as another user."""
+        """True if the command was killed but has not exited: it waits for a disk, or runs as another user."""
         return self._is_killed and self._process is not None and self._process.poll() is None
 
     def kill(self) -> None:
-        """Kill the command and all processes of its session's first process group, if permitted."""
+        """Kill the command's process group, as far as this user may."""
         if self._process is not None and not self._is_killed and self._process.poll() is None:
             self._is_killed = True
             with suppress(ProcessLookupError, PermissionError):

@@ -1,31 +1,35 @@
 """The process that `polity-hook` starts when a role of this node may need a new holder.
 
-It does what is due now, or when a running `takeover_delay` is over, and ends. Serf sends member events to its
-handlers about a second late, so a take-over begins a second later than with `polity agent`.
+The process takes over the roles that are due, waits out any running `takeover_delay`, and exits. Serf sends
+member events to its handlers about a second late, so a take-over starts a second later than with an agent.
 """
 
 import os
 import sys
 
-from polity_cli.config.settings import load
-from polity_cli.failover.service import FailoverService
+from polity_cli.errors import PolityError
+from polity_cli.system.log import logger
 from polity_cli.system.signals import StopSignal
-from polity_cli.voter.hook_log import log
+from polity_cli.voter.hook_log import log_as_hook
 
 
 def main() -> None:
     """Run with the state directory, the namespace and the kind of Serf's event as arguments."""
+    log_as_hook()
     try:
         code = manage_roles(*sys.argv[1:])
-    except Exception as error:  # noqa: BLE001 - nothing else would report it
-        log(f"cannot manage the roles: {type(error).__name__}: {error}")
+    except Exception as error:  # noqa: BLE001 - stderr is /dev/null, so only the log can report it
+        is_bug = not isinstance(error, PolityError)
+        logger.error("cannot manage the roles: %s: %s", type(error).__name__, error, exc_info=is_bug)
         code = 1
     sys.exit(code)
 
 
 def manage_roles(state_dir: str, namespace: str, event: str) -> int:
     """Run the failover service until the roles are settled; return the exit code."""
-    # Imported here so that a failed import is logged, as in the middle of an upgrade.
+    # Imported here so that `main` logs an import that fails in the middle of an upgrade.
+    from polity_cli.config.settings import load  # noqa: PLC0415
+    from polity_cli.failover.service import FailoverService  # noqa: PLC0415
 
     if not os.path.isdir(state_dir):
         return 0  # the node was removed, and another cluster's agent may use its address by now

@@ -1,13 +1,12 @@
 """Takes this node's configured roles over from nodes that are gone. `failover/policy.py` decides when.
 
-The manager asks the local Serf agent four times a second for the status of the holders' nodes, by name.
-Serf's member events would come later, because the agent collects them for a second or more before it sends
-them. The tenures come from this node's own ledger, and now and then from a quorum, in case the ledger missed
-a change.
+The manager polls the local Serf agent four times a second for the status of the holders' nodes. Serf's member
+events would come later, because the agent batches them for a second or more. The manager reads the tenures
+from this node's own ledger, and now and then from a quorum, in case the ledger has missed a change.
 
 The manager runs one operation at a time and observes every role again before the next one. Observations are
 kept in memory only, so a restarted manager waits for the whole delay again, which is safe. Time is measured
-with a clock that includes the machine's sleep, so that observations from before a sleep count as old.
+with a clock that runs on while the machine is suspended, so that earlier observations count as old.
 """
 
 import re
@@ -30,7 +29,7 @@ from polity_cli.failover.policy import Action, Observation, RoleView, State
 from polity_cli.failover.schedule import QuerySchedule
 from polity_cli.serf.client import SerfClient
 from polity_cli.system.clock import Deadline, boottime_s
-from polity_cli.system.log import logger, should_log
+from polity_cli.system.log import logger, occurrence
 from polity_cli.wire import electorate_codec
 
 _POLL_S = 0.25
@@ -82,7 +81,7 @@ class FailoverManager:
         self._observed_s = boottime_s()
 
     def _distrust_members(self, seconds: float) -> None:
-        """Replace no holder for `seconds`, nor until Serf has then shown a quorum alive for SETTLE_S."""
+        """Replace no holder for `seconds`, and then until Serf has shown a quorum alive for SETTLE_S."""
         self._quorum_since_s = max(self._quorum_since_s, boottime_s() + seconds)
 
     def close(self) -> None:
@@ -92,7 +91,7 @@ class FailoverManager:
         self._checks.clear()
 
     def run_session(self, serf: SerfClient) -> bool:
-        """Manage the roles for up to 20 seconds. Returns True if this runs only once and they are settled.
+        """Manage the roles for up to 20 seconds. Returns True if `schedule.is_once` and they are settled.
 
         The session is short because another process may replace the ledger.
         """
@@ -103,7 +102,7 @@ class FailoverManager:
             try:
                 while not self._wait(0.0):
                     if boottime_s() > self._observed_s + rules.MAX_GAP_S:
-                        self._distrust_members(_SYNC_S)  # the machine slept, and its Serf agent with it
+                        self._distrust_members(_SYNC_S)  # the machine was suspended, and Serf with it
                     self._observed_s = boottime_s()
                     try:
                         pause_s = self._step(serf, session)
@@ -144,7 +143,7 @@ class FailoverManager:
             if now_s >= due_s and self._is_fit(role, session.node):
                 self._perform(session, role, action)
                 return 0.0
-        # An action that is due soon also finds out the tenure, and the voters are busy enough by then.
+        # Skip the query if an action is due soon: the action reads the tenure too, and spares busy voters.
         soon = {role for role, (_, due_s) in due.items() if due_s < now_s + _SOON_S} - self._unfit.keys()
         queries = [role for role in self.schedule.due(now_s) if role not in soon]
         if queries:
@@ -171,7 +170,7 @@ class FailoverManager:
         return due
 
     def _observe(self, serf: SerfClient, session: Session) -> None:
-        """Update the view of each role by its newest tenure, and by Serf's status of its holder."""
+        """Update the view of each role from its newest tenure and from Serf's status of its holder."""
         newest = {role: found for role in self._policies if (found := self._newest(session, role))}
         holders = {tenure.holder for tenure, _ in newest.values() if tenure.holder}
         names = "|".join(re.escape(name) for name in sorted(holders))
@@ -183,7 +182,7 @@ class FailoverManager:
             previous_holder = _previous_holder(session, role, tenure) if before is None else None
             seen = Observation(tenure, status.get(tenure.holder or ""), recorded, previous_holder)
             if before is not None and before.tenure.term < tenure.term and not tenure.is_vacant:
-                self._decided[role] = tenure  # the local voter has heard the decision, so no query is needed
+                self._decided[role] = tenure  # the local voter has seen the decision: no query is needed
             self._views[role] = view = rules.update(before, seen, session.node, now_s)
             self._log_change(role, before, view, seen.status)
 
@@ -210,13 +209,18 @@ class FailoverManager:
         policy = self._policies[role]
         holder = f"{view.tenure.holder} holds it (term {view.tenure.term})"
         if view.state in absent and not was_absent and policy.recall:
-            why = f"{holder} and is {status or 'not listed'} in Serf"
-            logger.warning(f"{role}: {why}; loses it in {policy.takeover_delay:g} s unless it comes back")
+            logger.warning(
+                "%s: %s and is %s in Serf; loses it in %g s unless it comes back",
+                role,
+                holder,
+                status or "not listed",
+                policy.takeover_delay,
+            )
         elif was_absent and view.state is State.HELD and policy.recall:
-            logger.warning(f"{role}: {holder} and is back; nothing is done")
+            logger.info("%s: %s and is back; nothing is done", role, holder)
 
     def _read_members(self, session: Session) -> frozenset[str]:
-        """Return the nodes that Serf shows alive, and note if they do not include a quorum of the voters."""
+        """Return the nodes that Serf shows alive. If they include no quorum, take-overs are held back."""
         alive = frozenset(node.name for node in session.members() if node.status == "alive")
         electorate = _own_electorate(session)
         if electorate is not None:
@@ -230,8 +234,6 @@ class FailoverManager:
         policy = self._policies[role]
         if not policy.only_if:
             return True
-        # Imported only where a role has such a command: without one, a take-over should not wait for it.
-
         check = self._checks.get(role)
         if check is None:
             check = self._checks[role] = FitnessCheck(policy, node)
@@ -241,22 +243,22 @@ class FailoverManager:
         self._forget_check(role)
         if not problem:
             if self._unfit.pop(role, None):
-                logger.warning(f"{role}: this node is fit to take it again")
+                logger.info("%s: this node is fit to take it again", role)
             return True
         if self._unfit.get(role) != problem:
-            logger.warning(f"{role}: this node is not fit to take it: {problem}")
+            logger.warning("%s: this node is not fit to take it: %s", role, problem)
         self._unfit[role] = problem
         self._views[role] = self._views[role]._replace(retry_s=boottime_s() + _RETRY_S)
         return False
 
     def _forget_check(self, role: str) -> None:
-        """Let the next check start, unless this one hangs: others would hang too, and accumulate."""
+        """Let the next check start, unless this check hangs: further checks would hang too, and pile up."""
         if not self._checks[role].is_hanging:
             del self._checks[role]
 
     def _perform(self, session: Session, role: str, action: Action) -> None:
         policy, view = self._policies[role], self._views[role]
-        # If the role changes hands now, its new view forgets this pause.
+        # If the role changes hands now, its new view starts without this backoff.
         self._views[role] = rules.back_off(view, boottime_s() + _OPERATION_S)
         try:
             if action is Action.ELECT:
@@ -274,8 +276,13 @@ class FailoverManager:
         except PolityError as error:
             self._views[role] = rules.back_off(view, boottime_s())
             failures = view.failures + 1
-            if should_log(failures):
-                logger.warning(f"{role}: not taken over ({failures} failures in a row): {error}")
+            logger.warning(
+                "%s: not taken over (%d failures in a row): %s",
+                role,
+                failures,
+                error,
+                extra=occurrence(failures),
+            )
 
     def _replace_holder(self, session: Session, policy: FailoverPolicy, old: Tenure) -> Outcome:
         """Transfer the role to this node if it is a candidate; otherwise recall it for the candidates."""
@@ -298,11 +305,11 @@ class FailoverManager:
         holds = f"{role}: {node} holds it (term {outcome.tenure.term})"
         match outcome.verdict:
             case Verdict.WON | Verdict.HELD:
-                logger.warning(holds)
+                logger.info("%s", holds)
             case Verdict.TRANSFERRED:
-                logger.warning(f"{holds}, taken over from {old.holder}, which is gone")
+                logger.warning("%s, taken over from %s, which is gone", holds, old.holder)
             case Verdict.RECALLED:
-                logger.warning(f"{role}: recalled from {old.holder}, which is gone (term {old.term})")
+                logger.warning("%s: recalled from %s, which is gone (term %d)", role, old.holder, old.term)
 
     def _query(self, session: Session, role: str) -> None:
         """Ask a quorum who holds the role, which also updates the local voter. Raises NotFounded."""
@@ -319,7 +326,7 @@ class FailoverManager:
             self.schedule.query_answered(role, boottime_s())
 
     def _is_settled(self) -> bool:
-        """Return whether, as far as this node can find out, it has nothing to do about any role.
+        """Return whether no role needs action from this node, as far as the node can find out.
 
         The local voter may have missed a change, so a quorum has to confirm each role. After some tries
         without an answer this node gives up, and leaves the role to nodes that reach a quorum.

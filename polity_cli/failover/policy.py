@@ -1,7 +1,7 @@
 """When a node takes a role over: a decision from its observations and the time, without input or output.
 
 Safety does not depend on this module. A take-over names the holder and the term that were observed, so it has
-no effect once either has changed, and a quorum decides it like any election. The rules here only keep nodes
+no effect once either has changed. A quorum decides it like any election. The rules here only keep nodes
 from acting too early, or all at once:
 
     the holder's node failed or left        take the role after `takeover_delay`
@@ -16,6 +16,7 @@ Candidates take turns (`turn_delay_s`). A node whose turn has come learns from i
 node is already acting, and gives that node time to finish.
 """
 
+import math
 from collections.abc import Collection
 from enum import Enum
 from typing import NamedTuple
@@ -30,13 +31,13 @@ SETTLE_S = 5.0
 ATTEMPT_S = 3.0
 """An election among many or busy nodes takes some seconds."""
 MAX_GAP_S = 15.0
-"""After a longer gap between two observations, the earlier one says nothing about the present."""
+"""After a longer gap between two observations, the earlier observation says nothing about the present."""
 MAX_BLIND_S = 4.5
 """After a longer gap, the holder's node may have been back in between. In a shorter gap it cannot have come
 back and failed again, because Serf needs five seconds to call a node failed."""
 _STEP_S = 0.25
 _FIRST_STEPS = 3
-"""How many steps the second candidate waits. By then it has heard of an attempt by the first one, although
+"""How many steps the second candidate waits. By then it has seen the first candidate's attempt, although
 nodes notice a failure up to half a second apart."""
 _LONGEST_BACKOFF_S = 30.0
 
@@ -56,8 +57,8 @@ class Action(Enum):
 class Observation(NamedTuple):
     """What a node sees of a role at one moment: its newest tenure, and Serf's status of the holder's node.
 
-    `status` is None if Serf does not list that node. `register` is what the node's own voter has recorded of
-    the role; it changes with each attempt of any node. `previous_holder` held the role before it became
+    `status` is None if Serf does not list that node. `register` is the local voter's record of the role,
+    which changes with each attempt of any node. `previous_holder` held the role before it became
     vacant, if known.
     """
 
@@ -90,7 +91,7 @@ def update(before: RoleView | None, seen: Observation, node: str, now_s: float) 
     state = _state(seen)
     attempt_s = float("-inf")
     if before is not None and before.tenure == seen.tenure:
-        # An attempt counts even if it began before this node noticed that the role needs a new holder.
+        # An attempt counts even if it started before this node noticed that the role needs a new holder.
         attempt_s = before.attempt_s if seen.register == before.register else now_s
     if before is None or not _continues(before, seen.tenure, state, now_s):
         previous_holder = seen.previous_holder if before is None else before.tenure.holder
@@ -108,7 +109,7 @@ def next_action(
 ) -> tuple[Action, float] | None:
     """Return what this node has to do about the role, and when; None if nothing.
 
-    Since `quorum_since_s` this node has seen a quorum of the voters alive without interruption.
+    `quorum_since_s` is the time since which this node has continuously seen a quorum of the voters alive.
     """
     match view.state:
         case State.HELD:
@@ -131,21 +132,21 @@ def next_action(
 
 
 def back_off(view: RoleView, now_s: float) -> RoleView:
-    """Return the view after a failed attempt: the pause before the next one doubles each time."""
+    """Return the view after a failed attempt: the pause before the retry doubles each time."""
     pause_s = min(_LONGEST_BACKOFF_S, 2.0 ** min(view.failures, 10))
     return view._replace(failures=view.failures + 1, retry_s=now_s + pause_s)
 
 
 def turn_delay_s(node: str, alive: Collection[str], role: str, priority: int) -> float:
-    """Return how long `node` waits for the other candidates; those of a lower `priority` go first.
+    """Return how long `node` waits for the other candidates. A lower `priority` goes first.
 
-    Nodes of the same priority go in the order of their names. That order begins at a different node for each
+    Nodes of the same priority go in the order of their names. That order starts at a different node for each
     role, so that the roles of one machine do not all move to the same successor. A node does not know which
     others are candidates, so every node that is alive has a turn.
 
-    The second node, and the first of the next priority, wait until they must have heard of an attempt by the
-    one before. After that the number of nodes whose turn has come doubles with every two steps, so that the
-    last of many does not wait for long.
+    The second node, and the first node of the next priority, wait long enough to see an attempt by the node
+    before them. After that, the number of nodes whose turn has come doubles every two steps, so that even the
+    last node of a large cluster does not wait long.
     """
     names = sorted({*alive, node})
     place = (names.index(node) - sum(role.encode())) % len(names) + 1
@@ -155,9 +156,7 @@ def turn_delay_s(node: str, alive: Collection[str], role: str, priority: int) ->
 
 def _steps(place: int) -> float:
     """Return the number of steps before the turn of the first node, the second, and so on."""
-    whole = place.bit_length() - 1
-    doublings = whole + place / (1 << whole) - 1  # about the binary logarithm, without importing `math`
-    return _FIRST_STEPS + 2 * (doublings - 1) if place > 1 else 0.0
+    return _FIRST_STEPS + 2 * (math.log2(place) - 1) if place > 1 else 0.0
 
 
 def _state(seen: Observation) -> State:

@@ -1,11 +1,11 @@
 """When a node asks a quorum who holds its roles.
 
-The local voter hears of most changes by announcement; a query finds what it has missed. Every query reaches
-all voters, so each node asks more rarely the more nodes and roles there are: a hundred nodes must not cause a
-flood.
+The local voter learns of most changes from announcements; a query finds the changes that it has missed. Every
+query reaches all voters. So the interval grows with the number of nodes and roles, or a hundred nodes would
+flood the voters.
 """
 
-import os
+import random
 from collections.abc import Collection
 
 DEFAULT_INTERVAL_S = 20.0
@@ -20,10 +20,10 @@ _HOOK_FACTOR = 10
 
 
 class QuerySchedule:
-    """The times of the next queries, by `boottime_s`; `nodes` is the number of nodes that may all ask.
+    """The times of the next queries, by `boottime_s`; `nodes` is the number of nodes that may query.
 
-    `is_once` is for a process that ends when the roles are settled: it asks soon, and then rarely, because
-    the voters are hooks wherever such a process runs.
+    `is_once` is for a process that exits when the roles are settled. Such a process queries soon and then
+    rarely, because it runs where the voters are hooks.
     """
 
     def __init__(self, roles: Collection[str], interval_s: float) -> None:
@@ -43,7 +43,7 @@ class QuerySchedule:
         return [role for role in self._roles if now_s >= self._next_s[role]]
 
     def query_sent(self, role: str, now_s: float) -> None:
-        """Set the time of the next try. The pause doubles, as voters that do not answer may be overloaded."""
+        """Schedule a retry with exponential backoff, because silent voters may be overloaded."""
         tries = self._unanswered.get(role, 0)
         self._unanswered[role] = tries + 1
         pause_s = min(self._pause_s(), _RETRY_S * 2.0 ** min(tries, 10))
@@ -55,11 +55,11 @@ class QuerySchedule:
         self.postpone(role, now_s)
 
     def postpone(self, role: str, now_s: float) -> None:
-        """Ask about the role after the usual pause only."""
+        """Schedule the role's next query after the usual interval."""
         self._next_s[role] = now_s + self._pause_s() * _jitter()
 
     def has_given_up(self, role: str) -> bool:
-        """Return whether enough queries in a row had no answer, for a process that does not wait forever."""
+        """Return whether so many queries in a row went unanswered that an `is_once` process gives up."""
         return self._unanswered.get(role, 0) >= _MAX_TRIES
 
     def reset(self) -> None:
@@ -75,5 +75,4 @@ class QuerySchedule:
 
 
 def _jitter() -> float:
-    """Return a random factor between 0.5 and 1.5."""
-    return 0.5 + int.from_bytes(os.urandom(2)) / 65536
+    return random.uniform(0.5, 1.5)

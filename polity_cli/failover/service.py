@@ -1,6 +1,6 @@
-"""Runs the failover manager: in an agent without end, in other processes until the roles are settled.
+"""Runs the failover manager: continuously in an agent, in other processes until the roles are settled.
 
-A lock file in the state directory makes sure that only one process of a node does so at a time.
+A lock file in the state directory ensures that only one process of a node manages the roles at a time.
 """
 
 from collections.abc import Callable
@@ -12,7 +12,7 @@ from polity_cli.client.local import node_name
 from polity_cli.config.settings import Settings
 from polity_cli.errors import NotFounded, PolityError, SerfAuthError, SerfTimeout, SerfUnreachable
 from polity_cli.failover.manager import FailoverManager
-from polity_cli.system.log import logger, should_log
+from polity_cli.system.log import logger, occurrence
 from polity_cli.voter.run_locks import RunLock, lock_failover
 
 _RETRY_S = 2.0
@@ -28,9 +28,9 @@ class Result(Enum):
 class FailoverService:
     """Connects the failover manager to the Serf agent, and retries.
 
-    `wait` takes a number of seconds, waits, and returns True if the service has to stop. Set `is_settled` if
-    the Serf agent has just reported a lost node: then it has been in the cluster for a while, and its member
-    list can be trusted at once.
+    `wait(seconds)` sleeps, and returns True to stop the service. Set `is_settled` if the Serf agent has just
+    reported a lost node. That agent has been in the cluster for a while, so its member list can be trusted at
+    once.
     """
 
     def __init__(
@@ -47,7 +47,7 @@ class FailoverService:
         self._failures = 0
 
     def run(self) -> None:
-        """Manage the roles until told to stop."""
+        """Manage the roles until `wait` returns True."""
         with closing(self):
             while self._should_run():
                 try:
@@ -58,7 +58,10 @@ class FailoverService:
                 self._wait(_RETRY_S)
 
     def run_once(self) -> bool:
-        """Manage the roles until they are settled; False if another process does. Raises PolityError."""
+        """Manage the roles until they are settled; False if another process manages them.
+
+        Raises PolityError.
+        """
         self._manager.schedule.is_once = True
         with closing(self):
             while self._should_run():
@@ -68,9 +71,9 @@ class FailoverService:
         return True
 
     def run_after_event(self) -> None:
-        """Manage the roles until they are settled, for an event of the Serf agent; log errors and retry.
+        """Manage the roles after a Serf event until they are settled; log errors and retry.
 
-        Returns early if the agent has ended, because its first event after a restart starts another process.
+        Returns early if the Serf agent is down, because its first event after a restart starts a new process.
         """
         self._manager.schedule.is_once = True
         was_locked = False
@@ -78,7 +81,7 @@ class FailoverService:
             while self._should_run():
                 try:
                     result = self._run_session()
-                    # The process that has the lock may be about to end, without having seen this event.
+                    # The process that has the lock may be about to exit, without having seen this event.
                     if result is Result.SETTLED or (result is Result.LOCKED and was_locked):
                         return
                     was_locked = result is Result.LOCKED
@@ -118,5 +121,9 @@ class FailoverService:
     def _log_failure(self, error: PolityError | OSError) -> None:
         self._manager.serf_failed()
         self._failures += 1
-        if should_log(self._failures):
-            logger.warning(f"cannot manage the roles ({self._failures} failures in a row): {error}")
+        logger.warning(
+            "cannot manage the roles (%d failures in a row): %s",
+            self._failures,
+            error,
+            extra=occurrence(self._failures),
+        )

@@ -2,17 +2,17 @@
 
     a member with the voters' tag answers      it is enrolled
     a node came back without its ledger        its new voter replaces the old one
-    a node left Serf on purpose                it is removed after `leave_grace_s`, because a restart of the
-                                               service looks the same
+    a node left Serf on purpose                it is removed, but only after `leave_grace_s`, because a
+                                               restart of the service looks the same
     a node failed                              it stays, unless `strike_failed_after_s` is set
     a change was started and not completed     it is completed
 
 Every change is decided by consensus, and none is made that would leave too few voters answering. Agents check
 every `tend_every_s` seconds. On nodes that have only the hook, the hook starts a process that checks
-(`voter/hook.py`). That process stays until each node that has left is back or removed.
+(`hook.py`). That process runs until each node that has left is back or removed.
 
 A file beside the ledger records since when nodes are absent, so that the grace period continues across
-processes. Its modification time shows when the last check was. Serf forgets absent nodes after a day and when
+processes. Its modification time is the time of the last check. Serf forgets absent nodes after a day and when
 it restarts; then only the voters know who left (`departures.py`).
 """
 
@@ -32,21 +32,21 @@ from polity_cli.errors import BadInput
 from polity_cli.membership import voters
 from polity_cli.membership.departures import has_left
 from polity_cli.membership.voters import VoterList
-from polity_cli.system import locks
+from polity_cli.system import files, locks
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.transport.port import Node
 from polity_cli.voter.departures import Departures
 
 _TIMEOUT_S = 120.0
-# One node at a time changes the electorate: each waits this long for every node whose turn is earlier.
+# One node at a time changes the electorate: a node waits this long for each node with an earlier turn.
 _TURN_S = 3.0
 _MOST_TURNS = 10
 _CHANGE_S = 15.0
-"""How long another node has to complete a change that it has begun."""
+"""How long another node has to complete a change that it has started."""
 _LOCK_TIMEOUT_S = 0.1
 _UNWATCHED_S = 300.0
-"""After this long without a check, grace periods begin anew: the cluster may be starting node by node."""
+"""After this long without a check, grace periods restart: the cluster may be starting node by node."""
 
 
 class Absences(NamedTuple):
@@ -64,11 +64,11 @@ class Absences(NamedTuple):
             return self
         return Absences(tuple(absence for absence in self.seen if absence[1] != "left"))
 
-    def look(self, nodes: Iterable[Node], now_s: float) -> "Absences":
-        """The absences among these nodes, without the nodes that came back."""
+    def updated(self, nodes: Iterable[Node], now_s: float) -> "Absences":
+        """The absences according to the current status of these nodes. Nodes that came back are dropped."""
         before = {(node, status): since for node, status, since in self.seen}
         gone = [(node.name, node.status) for node in nodes if node.status in ("left", "failed")]
-        # After the clock was set back, an absence begins now, or it would last too long.
+        # If the clock was set back, an absence restarts now. Otherwise its grace period would last too long.
         return Absences(
             tuple(
                 (node, status, min(now_s, before.get((node, status), now_s))) for node, status in sorted(gone)
@@ -92,7 +92,7 @@ class Absences(NamedTuple):
 def is_due(
     electorate: Electorate, members: Iterable[Node], node: str, voter: bytes, gone: frozenset[str]
 ) -> bool:
-    """Whether the electorate seems not to match the cluster, as far as `node` can tell without queries.
+    """Whether the electorate differs from the cluster, as far as `node` can see without queries.
 
     `voter` is the id of the node's own voter, empty if it has none.
     """
@@ -115,11 +115,11 @@ def reconcile(
 ) -> bool:
     """Check once and change the electorate if it does not match; True if it was changed.
 
-    `wait` waits for some seconds, and returns True if the caller wants to stop. Raises PolityError.
+    `wait(seconds)` sleeps, and returns True if the caller wants to stop. Raises PolityError.
     """
     electorate = session.electorate(deadline=Deadline(_TIMEOUT_S))
     enrolled = {e.node for e in electorate.voters}
-    absences = _look(session, enrolled, state_dir, now_s())
+    absences = _record_absences(session, enrolled, state_dir, now_s())
     gone = _confirmed(session, absences, absences.over(limits, now_s()))
     found = _wait_for_turn(session, electorate, gone, wait)
     return found is not None and _match(session, found, gone)
@@ -128,7 +128,7 @@ def reconcile(
 def _wait_for_turn(
     session: Session, electorate: Electorate, gone: frozenset[str], wait: Callable[[float], bool]
 ) -> VoterList | None:
-    """Let the nodes before this one make the change. Returns None if they do, or if none is needed."""
+    """Give nodes with an earlier turn time to make the change. Returns None if no change is left to make."""
     voter = b"" if session.ledger is None else session.ledger.me().voter
     while is_due(electorate, session.members(), session.node, voter, gone):
         if wait(_TURN_S * _turn(electorate, session) + _CHANGE_S * electorate.is_joint):
@@ -151,30 +151,30 @@ def _match(session: Session, found: VoterList, gone: frozenset[str]) -> bool:
         try:
             plan = voters.plan(wish, found)
         except BadInput as error:
-            logger.warning(f"the electorate is not changed: {error}")
+            logger.warning("the electorate is not changed: %s", error)
             continue
         if plan.is_empty:
             return False
         if plan.lacks and not found.electorate.is_joint:
-            logger.warning(f"the electorate is not changed until {plan.lacks} more of the new voters answer")
+            logger.warning("the electorate is not changed until %d more of the new voters answer", plan.lacks)
             continue
         changed = voters.carry_out(session, wish, found, deadline=Deadline(_TIMEOUT_S))
         names = ", ".join(e.node for e in changed.electorate.voters)
-        logger.warning(
-            f"electorate {changed.electorate.epoch}: {names}; {len(changed.carried)} roles carried over"
+        logger.info(
+            "electorate %d: %s; %d roles carried over", changed.electorate.epoch, names, len(changed.carried)
         )
         return changed.electorate != found.electorate
     return False
 
 
 def nodes_that_left(session: Session, voters: Collection[str], state_dir: str) -> frozenset[str]:
-    """The nodes that have left Serf, and those of the `voters` that it has forgotten since."""
-    absences = _look(session, voters, state_dir, time())
+    """The nodes that have left Serf, including `voters` that left and that Serf has forgotten since."""
+    absences = _record_absences(session, voters, state_dir, time())
     return _confirmed(session, absences, absences.left)
 
 
 def _confirmed(session: Session, absences: Absences, nodes: frozenset[str]) -> frozenset[str]:
-    """These absent nodes, without those that may have come back since this node saw them leave."""
+    """Drop from `nodes` each node that Serf has forgotten, unless a quorum confirms that it has left."""
     forgotten = (nodes & absences.left) - {node.name for node in session.members()}
     return nodes - {name for name in forgotten if not has_left(session, name)}
 
@@ -186,17 +186,17 @@ def reconcile_until_settled(
     state_dir: str,
     wait: Callable[[float], bool],
 ) -> bool:
-    """Check, and again when the nodes that have left are absent for too long, unless they come back.
+    """Reconcile now, and again when the grace period of the nodes that have left is over.
 
-    This is for nodes without an agent. Only one process of a node checks. Returns True if the electorate was
-    changed.
+    This is for nodes without an agent, and only one process of a node does it at a time. Returns True if the
+    electorate was changed.
     """
 
     def leavers() -> frozenset[str]:
         """The voters whose nodes have left and may still come back."""
         voters = {e.node for e in session.records.reread(session.electorate()).voters}
         now_s = time()
-        return _look(session, voters, state_dir, now_s).may_return(limits, now_s) & voters
+        return _record_absences(session, voters, state_dir, now_s).may_return(limits, now_s) & voters
 
     def own_polity() -> bytes:
         return b"" if session.ledger is None else session.ledger.me().polity
@@ -220,7 +220,7 @@ def reconcile_until_settled(
 
 
 def take_charge(session: Session, state_dir: str) -> int | None:
-    """Lock the file by which the hook sees that a process keeps checking. None if another one has it."""
+    """Take the lock that keeps the hook from starting a reconciliation. None if another process holds it."""
     path = file_of(state_dir, session.namespace, session.node, "reconciled")
     with suppress(OSError):
         return locks.acquire(path, _LOCK_TIMEOUT_S)
@@ -228,7 +228,7 @@ def take_charge(session: Session, state_dir: str) -> int | None:
 
 
 def _turn(electorate: Electorate, session: Session) -> int:
-    """How many nodes make the change before this one: voters first, then by name."""
+    """How many nodes have their turn before this node: voters go first, in the order of their names."""
     enrolled = {e.node for e in electorate.voters}
     alive = sorted(
         (node.name not in enrolled, node.name)
@@ -239,7 +239,7 @@ def _turn(electorate: Electorate, session: Session) -> int:
     return min(names.index(session.node) if session.node in names else len(names), _MOST_TURNS)
 
 
-def _look(session: Session, voters: Collection[str], state_dir: str, now_s: float) -> Absences:
+def _record_absences(session: Session, voters: Collection[str], state_dir: str, now_s: float) -> Absences:
     """Find out which nodes are absent, and record it.
 
     A voter that Serf has forgotten and that this node did not see leave counts as failed: it may be cut off.
@@ -254,9 +254,10 @@ def _look(session: Session, voters: Collection[str], state_dir: str, now_s: floa
             nodes[name] = Node(name, "left" if name in departures else "failed", True)
     path = file_of(state_dir, session.namespace, session.node, "absences")
     known = _read(path, now_s)
-    absences = known.look(nodes.values(), now_s)
+    absences = known.updated(nodes.values(), now_s)
     if absences != known:
-        _write(path, absences)
+        with suppress(OSError):
+            files.replace(path, json.dumps(absences.seen).encode(), 0o666)
     with suppress(OSError):
         os.utime(path, (now_s, now_s))
     return absences
@@ -268,11 +269,4 @@ def _read(path: str, now_s: float) -> Absences:
             seen = Absences(tuple((str(n), str(s), float(at)) for n, s, at in json.load(file)))
             return seen.after(now_s - os.fstat(file.fileno()).st_mtime)
     except (OSError, ValueError, TypeError):
-        return Absences()  # all absences then begin now
-
-
-def _write(path: str, absences: Absences) -> None:
-    with suppress(OSError):
-        with open(f"{path}.new", "w", encoding="utf-8") as file:
-            json.dump(absences.seen, file)
-        os.replace(f"{path}.new", path)
+        return Absences()  # all absences then start now

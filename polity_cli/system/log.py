@@ -2,10 +2,12 @@
 
 import logging
 import os
+import re
 import sys
 import syslog
 import threading
 from contextlib import suppress
+from typing import TextIO
 
 from polity_cli.errors import BadConfiguration
 
@@ -21,6 +23,7 @@ SYSLOG_PRIORITIES = {
 _LEVELS = {
     name: logging.getLevelNamesMapping()[name.upper()] for name in ("debug", "info", "warning", "error")
 }
+_CONTROL_CHARACTER = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 
 
 def occurrence(count: int) -> dict[str, int]:
@@ -50,16 +53,43 @@ def log_to(handler: logging.Handler) -> None:
 
 
 def log_to_stderr(program: str) -> None:
-    """Log to stderr, each line with the time and the name of the program."""
-    handler = logging.StreamHandler()
+    """Log to stderr, each line with the time and the name of the program. Also log crashes of threads."""
+    handler = _StderrHandler()
     is_journal = stderr_is_journal()
-    formatter = JournalFormatter if is_journal else logging.Formatter
+    formatter = JournalFormatter if is_journal else LineFormatter
     level = "" if is_journal else "%(levelname)s "
     handler.setFormatter(formatter(f"%(asctime)s {level}{program}: %(message)s", "%Y-%m-%dT%H:%M:%S"))
     log_to(handler)
+    threading.excepthook = _log_crash
 
 
-class JournalFormatter(logging.Formatter):
+def _log_crash(crash: threading.ExceptHookArgs) -> None:
+    name = crash.thread.name if crash.thread else "unknown"
+    logger.error("a bug stopped the thread %s", name, exc_info=crash.exc_value)
+
+
+class _StderrHandler(logging.StreamHandler[TextIO]):
+    def handleError(self, record: logging.LogRecord) -> None:
+        # After a full disk or a closed pipe, the default would queue a traceback for each lost line.
+        if not isinstance(sys.exception(), OSError):
+            super().handleError(record)
+
+
+class LineFormatter(logging.Formatter):
+    """Escapes control characters and indents tracebacks, so that another node's text cannot forge a line."""
+
+    def formatMessage(self, record: logging.LogRecord) -> str:
+        return _escape(super().formatMessage(record))
+
+    def format(self, record: logging.LogRecord) -> str:
+        return "\n  ".join(map(_escape, super().format(record).split("\n")))
+
+
+def _escape(text: str) -> str:
+    return _CONTROL_CHARACTER.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
+
+
+class JournalFormatter(LineFormatter):
     """Starts each line with the prefix that systemd strips and stores as the priority (sd-daemon(3))."""
 
     def format(self, record: logging.LogRecord) -> str:

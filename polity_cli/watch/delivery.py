@@ -1,19 +1,19 @@
 """Delivers changes from the outbox to one sink.
 
-The changes of a role are delivered in order, one at a time. A change that fails is repeated, after a pause
-that doubles each time up to five minutes. Meanwhile the later changes of its role wait, and those of other
-roles do not, unless the receiver asks for a pause. Each sink has its own worker thread, so that sinks do not
-wait for each other.
+The changes of a role are delivered in order, one at a time. A failed delivery is retried, with a backoff
+that doubles up to five minutes. Meanwhile the later changes of the same role wait. Other roles wait only if
+the receiver asks for a pause. Each sink has its own worker thread, so that sinks do not wait for each other.
 """
 
-import os
+import math
+import random
 import threading
 from collections.abc import Callable
 from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.errors import PolityError
-from polity_cli.system.log import logger, should_log
+from polity_cli.system.log import logger, occurrence
 from polity_cli.watch.outbox import Outbox, RoleChange
 from polity_cli.watch.sinks import DeliveryFailed, DeliveryStopped, Sink, SinkClosed
 
@@ -24,16 +24,16 @@ LONGEST_PAUSE_S = 86_400.0
 
 
 class _Retry(NamedTuple):
-    """How often the delivery of a role's next change has failed, and when to try it again."""
+    """How often the delivery of a role's next change has failed, and when to retry."""
 
     failures: int
     due_s: float
 
 
 class DeliveryWorker(threading.Thread):
-    """The thread that serves one sink. To end it, set `stop` and call `wake`.
+    """The thread that serves one sink. To stop it, set `stop` and call `wake`.
 
-    `failure` is the error that ended it early: SinkClosed, or a bug.
+    `failure` is the error that stopped the thread early: SinkClosed, or a bug.
     """
 
     def __init__(
@@ -44,7 +44,6 @@ class DeliveryWorker(threading.Thread):
         stop: threading.Event,
         first_retry_s: float = FIRST_RETRY_S,
         longest_retry_s: float = LONGEST_RETRY_S,
-        draw: Callable[[], float] = lambda: int.from_bytes(os.urandom(4), "big") / 2**32,
         now_s: Callable[[], float] = monotonic,
     ) -> None:
         super().__init__(name=f"delivery to {sink.name}", daemon=True)
@@ -54,10 +53,9 @@ class DeliveryWorker(threading.Thread):
         self._stop_requested = stop
         self._first_retry_s = first_retry_s
         self._longest_retry_s = longest_retry_s
-        self._draw = draw
         self._now_s = now_s
         self._retries: dict[str, _Retry] = {}
-        self._paused_until_s = float("-inf")
+        self._paused_until_s = -math.inf
 
     def wake(self) -> None:
         """Make the worker check whether it has to stop."""
@@ -70,20 +68,22 @@ class DeliveryWorker(threading.Thread):
                 self._deliver(change)
         except DeliveryStopped:
             return
-        except Exception as error:  # noqa: BLE001 - nothing else would report what ends this thread
-            self.failure = error
-            self._outbox.abandon(self.sink.name)
-            if not isinstance(error, SinkClosed):
-                logger.warning(
-                    f"{self.sink.name}: deliveries ended by a bug: {type(error).__name__}: {error}"
-                )
+        except SinkClosed as error:
+            self._fail(error)
+        except Exception as error:  # noqa: BLE001 - logged, and reported as `failure`
+            logger.exception("%s: a bug stopped the deliveries", self.sink.name)
+            self._fail(error)
+
+    def _fail(self, error: Exception) -> None:
+        self.failure = error
+        self._outbox.abandon(self.sink.name)
 
     def _wait_for_change(self) -> RoleChange | None:
         """Wait for the next change that is due; return None once the worker has to stop."""
         with self._outbox.updated:
             while not self._stop_requested.is_set():
                 now_s = self._now_s()
-                due_s = float("inf")
+                due_s = math.inf
                 if now_s < self._paused_until_s:
                     self._outbox.updated.wait(self._paused_until_s - now_s)
                     continue
@@ -93,7 +93,7 @@ class DeliveryWorker(threading.Thread):
                     if retry is None or retry.due_s <= now_s:
                         return change
                     due_s = min(due_s, retry.due_s)
-                self._outbox.updated.wait(None if due_s == float("inf") else due_s - now_s)
+                self._outbox.updated.wait(None if due_s == math.inf else due_s - now_s)
             return None
 
     def _deliver(self, change: RoleChange) -> None:
@@ -107,25 +107,28 @@ class DeliveryWorker(threading.Thread):
             return
         retry = self._retries.pop(change.role, None)
         if retry is not None:
-            logger.warning(f"{name} delivered after {retry.failures + 1} tries")
+            logger.info("%s delivered after %d tries", name, retry.failures + 1)
         try:
             self._outbox.mark_delivered(self.sink.name, change)
         except PolityError as error:
-            logger.warning(f"{name} delivered, but {error}; after a restart it is delivered again")
+            logger.error("%s delivered, but %s; after a restart it is delivered again", name, error)
 
     def _schedule_retry(self, change: RoleChange, name: str, error: DeliveryFailed) -> None:
         failures = self._retries.get(change.role, _Retry(0, 0.0)).failures
         pause_s = min(self._longest_retry_s, self._first_retry_s * 2 ** min(failures, 30))
-        # Many watchers must not all call a receiver at the same moment when it is back.
-        pause_s *= 1.0 - self._draw() / 4
+        # The jitter keeps many watchers from calling a recovered receiver at the same moment.
+        pause_s *= random.uniform(0.75, 1.0)
         if error.pause_s:
             pause_s = max(pause_s, min(error.pause_s, LONGEST_PAUSE_S))
             self._paused_until_s = self._now_s() + pause_s
         failures += 1
         self._retries[change.role] = _Retry(failures, self._now_s() + pause_s)
-        if should_log(failures):
-            times = "" if failures == 1 else f" ({failures} failures in a row)"
-            logger.warning(
-                f"{name} not delivered yet{times}: {error}; trying again in {pause_s:.3g} s, "
-                f"later every {self._longest_retry_s:g} s"
-            )
+        logger.warning(
+            "%s not delivered yet%s: %s; trying again in %.3g s, later every %g s",
+            name,
+            "" if failures == 1 else f" ({failures} failures in a row)",
+            error,
+            pause_s,
+            self._longest_retry_s,
+            extra=occurrence(failures),
+        )

@@ -1,14 +1,14 @@
-"""The changes that a watcher has seen and not delivered yet, and how far each sink has come, in one file.
+"""A watcher's state file: for each sink, the terms that were delivered and the changes that are pending.
 
     {"version": 1, "polity": "98a5...", "sinks": {
         "webhook": {"delivered": {"backup": 7}, "knows_all": true, "pending": [a change, a change]}}}
 
-A change is saved before its first delivery and removed after a successful one. So it is never lost, and is
-delivered again after a crash in between. Every update replaces the whole file. A lock file beside it keeps a
-second watcher from using the same file.
+A change is saved before the first attempt to deliver it, and removed after a successful delivery. So a crash
+never loses a change, but may cause a second delivery. Every update replaces the whole file. A lock file keeps
+a second watcher from using the same state file.
 
-Terms belong to one polity. If the watcher meets another one, after a rescue or a new founding, it forgets the
-terms that it delivered before.
+Terms belong to one polity. If the watcher finds a different polity, after a rescue or a new founding, it
+forgets the terms that it has delivered.
 """
 
 import json
@@ -22,7 +22,7 @@ from polity_cli.errors import BadConfiguration, Busy
 from polity_cli.system import files, locks
 
 MAX_PENDING = 1000
-"""Beyond this, a sink's oldest changes are dropped if a newer one of the same role is pending."""
+"""Beyond this, a sink's oldest changes are dropped if a newer change of the same role is pending."""
 
 _VERSION = 1
 
@@ -58,7 +58,7 @@ class RoleChange(NamedTuple):
 class _SinkState(NamedTuple):
     """The newest delivered term of each role, and the changes to deliver, in order.
 
-    If the sink `knows_all` roles, one that is missing here is new, and is reported from its first term on.
+    If the sink `knows_all` roles, a role that is missing here is new, and is reported from term 1 on.
     """
 
     delivered: Mapping[str, int]
@@ -77,10 +77,10 @@ class _SinkState(NamedTuple):
 class Outbox:
     """The pending changes of several sinks, by the sinks' names. Thread-safe.
 
-    Without a `path` they are kept in memory only. `since` has terms after which to begin, for roles that the
-    file does not know, under the names that people type. `updated` is notified when there is something new to
-    deliver. `dropped` counts the changes beyond MAX_PENDING. Raises Busy if another process has locked the
-    file, and BadConfiguration if the file cannot be used.
+    Without a `path` the changes are kept in memory only. `since` maps roles, spelt as a user typed them, to
+    the term after which reports start; it applies only to roles that the file does not know. `updated` is
+    notified when there is something new to deliver. `dropped` counts the changes dropped for MAX_PENDING.
+    Raises Busy if another process has locked the file, and BadConfiguration if the file cannot be used.
     """
 
     def __init__(
@@ -106,7 +106,7 @@ class Outbox:
             except BaseException:
                 self.close()
                 raise
-        # The file may have changes for sinks that this watcher does not use. They stay for a later one.
+        # The file may have changes for sinks that this watcher does not use. Keep them for a later watcher.
         self._unused = dict(self._sinks)
         self._sinks = {name: self._sinks.get(name, _SinkState({})) for name in sinks}
 
@@ -122,7 +122,7 @@ class Outbox:
         """Return the newest term of the role that every sink has received or has pending.
 
         0 means that the role had no term yet. Sinks that do not know the role do not count, because they
-        begin with the present state. None means that no sink knows the role in this polity.
+        start with the present state. None means that no sink knows the role in this polity.
         """
         if self.polity not in ("", polity):
             return None
@@ -132,7 +132,7 @@ class Outbox:
         return min((term for term in terms if term is not None), default=None)
 
     def set_polity(self, polity: str) -> None:
-        """Note that terms belong to this polity from now on; written to the file with the next update."""
+        """Switch to the terms of this polity. The next update saves the switch."""
         with self.updated:
             if self.polity not in ("", polity):
                 for sinks in (self._sinks, self._unused):
@@ -176,10 +176,10 @@ class Outbox:
         node: str,
         is_past: bool = False,
     ) -> bool:
-        """Add a tenure for every sink that has no newer term of the role; return whether there is any.
+        """Add a tenure for every sink that has not seen its term yet; return whether any sink got it.
 
-        A tenure that `is_past` is only for sinks that know the role. The changes are on the disk when this
-        returns. Raises BadConfiguration if they cannot be written, and then adds nothing.
+        A tenure that `is_past` goes only to sinks that know the role. The changes are on the disk when this
+        method returns. If they cannot be written, it raises BadConfiguration and adds nothing.
         """
         with self.updated:
             self.set_polity(polity)
@@ -200,9 +200,9 @@ class Outbox:
             return is_new
 
     def mark_delivered(self, sink: str, change: RoleChange) -> None:
-        """Remove a delivered change. Raises BadConfiguration if that cannot be written.
+        """Remove a delivered change. Raises BadConfiguration if the file cannot be written.
 
-        Even then this process does not deliver it again, and the next update writes it.
+        Even then this process does not deliver the change again, and the next update saves the removal.
         """
         with self.updated:
             if sink not in self._sinks:
@@ -216,7 +216,7 @@ class Outbox:
             self._write(self._sinks)
 
     def abandon(self, sink: str) -> None:
-        """Add no more changes for a sink that is closed; a later watcher continues with it."""
+        """Add no more changes for a closed sink. Its state stays in the file for a later watcher."""
         with self.updated:
             state = self._sinks.pop(sink, None)
             if state is not None:
@@ -225,7 +225,7 @@ class Outbox:
     def _with_since(self, state: _SinkState, role: str) -> _SinkState:
         """Return the state with the term of `since` for a role that the sink does not know.
 
-        Only now, because the voters may know the role under another name than people type.
+        `since` is applied this late because the voters may spell the role differently than the user did.
         """
         term = self._since.get(composed(role), self._since.get(as_seen(role)))
         if term is None or role in state.delivered:
@@ -233,7 +233,7 @@ class Outbox:
         return state._replace(delivered={**state.delivered, role: term})
 
     def _update(self, sinks: dict[str, _SinkState]) -> None:
-        """Write the sinks' new states, unless they are the same, and then use them."""
+        """Save the sinks' new states if they have changed, and only then adopt them."""
         if sinks != self._sinks:
             self._write(sinks)
             self._sinks = sinks
@@ -273,7 +273,7 @@ class Outbox:
 
 
 def pending_changes(path: str) -> dict[str, int]:
-    """Return how many changes each sink of a watcher's file has yet to get. Raises BadConfiguration.
+    """Return the number of pending changes for each sink in a watcher's file. Raises BadConfiguration.
 
     Unlike an `Outbox`, this works while the watcher runs.
     """
@@ -290,7 +290,7 @@ def pending_changes(path: str) -> dict[str, int]:
 
 
 def _limit(pending: tuple[RoleChange, ...]) -> tuple[tuple[RoleChange, ...], int]:
-    """Return at most MAX_PENDING changes, and the number of dropped ones. The newest of each role stays."""
+    """Return at most MAX_PENDING changes, and how many were dropped. Each role keeps its newest change."""
     kept = list(pending)
     while len(kept) > MAX_PENDING:
         newest = {change.role: at for at, change in enumerate(kept)}
@@ -299,7 +299,7 @@ def _limit(pending: tuple[RoleChange, ...]) -> tuple[tuple[RoleChange, ...], int
             break
         dropped = kept.pop(oldest)
         after = next(at for at, change in enumerate(kept) if at >= oldest and change.role == dropped.role)
-        # The receiver of the next change sees by this that one is missing.
+        # The gap between `previous_term` and `term` shows the receiver that a change is missing.
         kept[after] = kept[after]._replace(previous_term=dropped.previous_term)
     return tuple(kept), len(pending) - len(kept)
 
@@ -313,7 +313,7 @@ def _as_json(state: _SinkState) -> dict[str, object]:
 
 
 def _from_json(part: dict[str, object]) -> _SinkState:
-    """Read a sink's part of the file; raises ValueError, KeyError or TypeError for a damaged one."""
+    """Read a sink's part of the file; raises ValueError, KeyError or TypeError if it is damaged."""
     delivered, pending = part["delivered"], part["pending"]
     if not isinstance(delivered, dict) or not isinstance(pending, list):
         raise TypeError("a sink's part must have an object and a list")
@@ -349,7 +349,7 @@ def _lock(path: str) -> int:
     if fd is None:
         raise Busy(
             f"another watcher uses {path}",
-            hint=f"end it, or use another file for this one; fuser -v {path}.lock shows the other watcher",
+            hint=f"stop that watcher, or use another file; fuser -v {path}.lock shows the other watcher",
         )
     return fd
 

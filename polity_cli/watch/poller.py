@@ -3,8 +3,8 @@
     Serf event ── wake-up ──► poller asks a quorum ── change ──► outbox ── delivery worker ──► sink
 
 Events may be lost, repeated, old or forged. So an event only triggers a query, and only a quorum's answer is
-reported. The poller also asks without an event every now and then, so a lost event only causes a delay. If
-the role moved on by several terms since the last answer, the voters' history has the terms in between.
+reported. The poller also queries at regular intervals, so a lost event only causes a delay. If a role has
+advanced by several terms since the last answer, the poller reads the missing terms from the voters' history.
 """
 
 import threading
@@ -23,7 +23,7 @@ from polity_cli.consensus.names import as_seen, composed
 from polity_cli.errors import BadConfiguration, NoQuorum, NotFounded, PolityError
 from polity_cli.serf.types import Event, UserEvent
 from polity_cli.system.clock import Deadline
-from polity_cli.system.log import logger, should_log
+from polity_cli.system.log import logger, occurrence
 from polity_cli.watch.outbox import Outbox
 from polity_cli.wire import codec
 
@@ -41,7 +41,7 @@ _HISTORY_TIMEOUT_S = 60.0
 
 
 class Reading(NamedTuple):
-    """A tenure that a quorum reported; with the role "" the polity has no roles.
+    """A tenure that a quorum reported. The role "" means that the polity has no roles.
 
     `is_past` marks a tenure that was over before this answer.
     """
@@ -72,7 +72,7 @@ class WakeUp:
             self._changed.notify_all()
 
     def wake_for_all(self) -> None:
-        """Make the poller ask about all roles, after lost events, or check whether it has to stop."""
+        """Make the poller ask about all roles, as after lost events. Also makes it notice a stop request."""
         with self._changed:
             self._all = True
             self._changed.notify_all()
@@ -86,7 +86,7 @@ class WakeUp:
                     self.wake(message.role, message.tenure.term)
 
     def wait(self, timeout_s: float, is_new: Callable[[str, int], bool]) -> frozenset[str] | None:
-        """Wait for roles whose announced term is new; return None to ask about all, as after `timeout_s`."""
+        """Wait for roles whose announced term is new. None means all roles, and is returned on time-out."""
         deadline = monotonic() + timeout_s
         while True:
             with self._changed:
@@ -105,9 +105,9 @@ class WakeUp:
 class Poller:
     """Asks a quorum after each wake-up, and every `every_s` seconds; sooner after a failure.
 
-    `roles` are the roles to watch, or none for all. `ask` takes the roles to ask about, or None for all known
-    ones, and a function that returns the last reported term of a role. It returns each role's readings in the
-    order of their terms: those after the last reported term, or only the newest if none was reported.
+    `roles` are the roles to watch; empty means all. `ask` takes the roles to ask about (None for all known
+    roles) and a function that returns a role's last reported term. For each role, `ask` returns the readings
+    after that term in order, or only the newest reading if no term was reported yet.
     """
 
     def __init__(
@@ -134,7 +134,7 @@ class Poller:
         self._unheld: set[str] = set()
 
     def run(self) -> None:
-        """Poll until told to stop; log errors and retry."""
+        """Poll until `stop` is set; log errors and retry."""
         roles: frozenset[str] | None = None
         due_s = monotonic()
         while not self._stop_requested.is_set():
@@ -150,7 +150,7 @@ class Poller:
                 return
             roles = self._wake_up.wait(max(0.0, left_s - pause_s), self._is_new)
             if not succeeded:
-                roles = None  # the wake-ups before the failure are used up
+                roles = None  # the failed poll has consumed earlier wake-ups
 
     def poll(self, roles: frozenset[str] | None = None) -> bool:
         """Ask once, about some roles or all, and save the changes; return False after an error."""
@@ -165,9 +165,9 @@ class Poller:
                 self._log_failure(error)
             return False
         if self._last_error == BadConfiguration.__name__:
-            logger.warning("changes are saved again")
+            logger.info("changes are saved again")
         elif self._last_error not in ("", NotFounded.__name__):
-            logger.warning("the cluster answers again")
+            logger.info("the cluster answers again")
         self._failures, self._last_error = 0, ""
         return True
 
@@ -175,14 +175,14 @@ class Poller:
         before = self._outbox.polity
         self._outbox.set_polity(polity)
         if before not in ("", polity):
-            logger.warning(f"the polity is {polity} now, not {before}: its roles are all reported again")
+            logger.warning("the polity is %s now, not %s: its roles are all reported again", polity, before)
 
     def _save(self, reading: Reading) -> None:
         if not reading.term:  # a candidate failed to win the role, or its name is mistyped
             if self._roles and reading.role not in self._unheld:
                 self._unheld.add(reading.role)
                 logger.warning(
-                    f"no node has held {reading.role} yet; `polity roles` lists the roles there are"
+                    "no node has held %s yet; `polity roles` lists the existing roles", reading.role
                 )
             return
         seen = datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
@@ -197,7 +197,7 @@ class Poller:
         )
         if self._outbox.dropped != self._dropped:
             self._dropped = self._outbox.dropped
-            logger.warning(f"too many changes are pending: dropped {self._dropped} that newer ones replace")
+            logger.warning("too many changes are pending: dropped %d superseded changes", self._dropped)
 
     def _is_new(self, role: str, term: int) -> bool:
         is_watched = not self._roles or bool({composed(role), as_seen(role)} & self._roles)
@@ -208,21 +208,22 @@ class Poller:
         is_other_error = kind != self._last_error
         self._last_error = kind
         self._failures += 1
-        if not is_other_error and not should_log(self._failures):
-            return
         times = "" if is_other_error else f" ({self._failures} failures in a row)"
         # The hint of NoQuorum is to try again, which the poller does.
         hint = f". {error.hint}" if error.hint and is_other_error and not isinstance(error, NoQuorum) else ""
-        what = "report changes" if isinstance(error, BadConfiguration) else "determine the role holders"
-        logger.warning(f"cannot {what}{times}: {error}{hint}")
+        extra = occurrence(1 if is_other_error else self._failures)
+        if isinstance(error, BadConfiguration):
+            logger.error("cannot report changes%s: %s%s", times, error, hint, extra=extra)
+        else:
+            logger.warning("cannot determine the role holders%s: %s%s", times, error, hint, extra=extra)
 
 
 def ask_quorum(
     settings: Settings, roles: frozenset[str] | None, last_term: LastTerm, *, should_stop: Callable[[], bool]
 ) -> Iterator[Reading]:
-    """Ask a quorum who holds these roles, or with None all known ones; see `Poller`. Raises PolityError.
+    """Ask a quorum who holds these roles (None: all known roles); see `Poller`. Raises PolityError.
 
-    Each call opens its own session, because agent and electorate may have changed since the last one.
+    Each call opens its own session, because the Serf agent or the electorate may have changed meanwhile.
     """
     with open_session(settings, should_stop=should_stop) as session:
         session.keep_to_own_polity()
@@ -253,7 +254,7 @@ def _history_after(session: Session, role: str, last: int, current: int) -> list
     """Return the tenures after the term `last`, oldest first, as far as the voters remember them."""
     limit = current - last
     while True:
-        # The history begins with the newest tenure, which may be a newer one than `current` by now.
+        # The history starts with the newest tenure, whose term may be above `current` by now.
         history = session.tenures(role, limit=limit, deadline=Deadline(_HISTORY_TIMEOUT_S))
         if not history or history[0].term - last <= limit:
             return [entry for entry in reversed(history) if entry.term > last]

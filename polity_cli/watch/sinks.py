@@ -1,7 +1,7 @@
-"""The sinks to which a watcher delivers changes: lines on stdout, and a command. `webhook.py` has the third.
+"""The sinks to which a watcher delivers changes: stdout and a command. See also `webhook.py`.
 
-A worker delivers one change at a time by calling `deliver`. That returns after a successful delivery, raises
-DeliveryFailed if the change has to be delivered again, and DeliveryStopped if the watcher ended meanwhile.
+A worker delivers one change at a time by calling `deliver`. The call returns after a successful delivery. It
+raises DeliveryFailed if the delivery has to be retried, and DeliveryStopped if the watcher is stopping.
 """
 
 import contextlib
@@ -17,6 +17,7 @@ from time import monotonic, sleep
 from typing import Protocol
 
 from polity_cli.system import locks, processes
+from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.watch.outbox import RoleChange
 
@@ -34,9 +35,9 @@ _LOG_WAIT_AFTER_S = 1.0
 
 
 class DeliveryFailed(Exception):
-    """The change has to be delivered again; the text is the reason.
+    """The delivery has to be retried; the message gives the reason.
 
-    The receiver wants no change at all for `pause_s` seconds.
+    `pause_s` is how long the receiver has asked to be left alone, for changes of all roles.
     """
 
     def __init__(self, reason: str, pause_s: float = 0.0) -> None:
@@ -49,7 +50,7 @@ class SinkClosed(DeliveryFailed):
 
 
 class DeliveryStopped(Exception):
-    """The watcher was told to stop before the change was delivered."""
+    """The watcher was stopped before the change was delivered."""
 
 
 class LineSink:
@@ -68,7 +69,7 @@ class LineSink:
 
     def deliver(self, change: RoleChange) -> None:
         if change != self._partly_written:
-            self._write_rest()  # of the line for another role
+            self._write_rest()  # finish another role's line first
             line = self._line_of(change).encode("utf-8", "backslashreplace")
             self._partly_written, self._rest = change, line + b"\n"
         self._write_rest()
@@ -94,9 +95,9 @@ class LineSink:
 class CommandSink:
     """Runs a shell command for each change; exit code 0 confirms the delivery.
 
-    One command runs at a time, even if the watcher was killed while one was running: the command and its
-    children inherit the lock on the file at `lock_path`. The watcher releases the lock when the command ends.
-    Setting `stop` ends a running command.
+    One command runs at a time, even after a watcher was killed, because the command and its children inherit
+    the lock on the file at `lock_path`. The watcher releases the lock when the command exits. Setting `stop`
+    terminates a running command.
     """
 
     name = "exec"
@@ -122,7 +123,7 @@ class CommandSink:
             self._run(change, () if fd is None else (fd,))
         finally:
             if fd is not None:
-                # Explicitly, because a background process of the command may still have the descriptor.
+                # Closing is not enough: a background process of the command may still have the descriptor.
                 locks.release(fd)
 
     def _lock(self) -> int | None:
@@ -134,8 +135,8 @@ class CommandSink:
             nonlocal log_after_s
             if monotonic() - started_s >= log_after_s:
                 logger.warning(
-                    "waiting for the command of a watcher that was killed: "
-                    f"fuser -v {self._lock_path} shows its processes"
+                    "waiting for the command of a watcher that was killed: fuser -v %s shows its processes",
+                    self._lock_path,
                 )
                 log_after_s *= 4
             return self._stop_requested.is_set()
@@ -173,7 +174,7 @@ class CommandSink:
             raise DeliveryFailed(f"cannot start the command: {error}") from error
         code = self._wait(process)
         if code is None:
-            self._end(process)
+            self._terminate(process)
             if self._stop_requested.is_set():
                 raise DeliveryStopped
             raise DeliveryFailed(f"the command ran for more than {self._timeout_s:g} s and was ended")
@@ -182,19 +183,19 @@ class CommandSink:
             raise DeliveryFailed(f"the command ended with {how}")
 
     def _wait(self, process: subprocess.Popen[bytes]) -> int | None:
-        """Return the exit code, or None if the command has to be ended."""
-        deadline = monotonic() + self._timeout_s
-        while (left_s := deadline - monotonic()) > 0 and not self._stop_requested.is_set():
+        """Return the exit code, or None after a time-out or a stop request."""
+        deadline = Deadline(self._timeout_s)
+        while deadline.left_s() and not self._stop_requested.is_set():
             with contextlib.suppress(subprocess.TimeoutExpired):
-                return process.wait(min(_STOP_CHECK_S, left_s))
+                return process.wait(min(_STOP_CHECK_S, deadline.left_s()))
         return process.poll()
 
-    def _end(self, process: subprocess.Popen[bytes]) -> None:
+    def _terminate(self, process: subprocess.Popen[bytes]) -> None:
         """Send TERM to the command's process group, and KILL to the processes that are left."""
-        deadline = monotonic() + self._kill_grace_s
+        deadline = Deadline(self._kill_grace_s)
         processes.signal_group(process.pid, signal.SIGTERM)
         # `process.wait` must come last: it frees the group's number for other processes.
-        while monotonic() < deadline and any(map(processes.is_running, processes.members(process.pid))):
+        while deadline.left_s() and any(map(processes.is_running, processes.members(process.pid))):
             sleep(_EXIT_CHECK_S)
         processes.signal_group(process.pid, signal.SIGKILL)
         process.wait()

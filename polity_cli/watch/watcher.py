@@ -1,38 +1,41 @@
 """Assembles a watcher: a poller, the outbox, and a delivery worker for each sink.
 
-`polity watch` runs one, and so does `polity agent` if its configuration has a table [watch]. Serf's events
-only speed a watcher up. Without them, the next regular poll finds the change.
+`polity watch` calls `run_watcher`, and `polity agent` starts an `AgentWatcher` if its configuration has a
+table [watch]. Serf's events only speed a watcher up. Without them, the next regular poll finds the change.
 """
 
 import os
 import threading
 from collections.abc import Callable, Mapping
-from time import monotonic
+from contextlib import suppress
+from functools import partial
 
 from polity_cli.client.connect import connect_to_agent
 from polity_cli.client.local import node_name
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.config.watch import WatchSettings
-from polity_cli.errors import PolityError
+from polity_cli.errors import PolityError, Unfit
 from polity_cli.serf.follow import Change
+from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
-from polity_cli.transport.subscription import subscribe
+from polity_cli.system.threads import start_thread
+from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S, subscribe
 from polity_cli.watch.delivery import FIRST_RETRY_S, LONGEST_RETRY_S, DeliveryWorker
 from polity_cli.watch.outbox import Outbox
 from polity_cli.watch.poller import Ask, Poller, WakeUp, ask_quorum
 from polity_cli.watch.sinks import CommandSink, LineSink, Sink, SinkClosed
-from polity_cli.watch.webhook import WebhookSink
+from polity_cli.watch.webhook import WebhookSink, import_requests
 
 _TICK_S = 0.5
 _FAILURE_CHECK_S = 1.0
 _RESTART_S = 10.0
 _CLOSE_TIMEOUT_S = 8.0
-"""Longer than the five seconds between TERM and KILL that a running command has to end."""
+"""Longer than the five seconds between TERM and KILL that a running command gets to exit."""
 
 
 class Watcher:
-    """A poller and the workers of all sinks, each in its own thread. Call `start`, and `close` at the end.
+    """A poller and the workers of all sinks, each in its own thread. Call `start`, and finally `close`.
 
     `state` is the outbox's file; without it nothing outlasts the process. Raises Busy, BadInput and
     BadConfiguration.
@@ -81,22 +84,9 @@ class Watcher:
         for thread in (*self.workers, self._poller):
             thread.start()
 
-    def run(self, wait: Callable[[float], bool]) -> Exception | None:
-        """Run until `wait`, which waits for some seconds, returns True, or until this fails.
-
-        Returns the error that ended it, or None.
-        """
-        self.start()
-        try:
-            while self.failure is None and not wait(_FAILURE_CHECK_S):
-                continue
-            return self.failure
-        finally:
-            self.close()
-
     @property
     def failure(self) -> Exception | None:
-        """The error that ended the watcher: a bug, or SinkClosed if no sink is left."""
+        """The error that stopped the watcher: a bug, or SinkClosed if no sink is left."""
         if not self._poller.is_alive() and not self.stopping.is_set():
             return RuntimeError("the poller's thread has ended")
         failures = [worker.failure for worker in self.workers]
@@ -108,59 +98,108 @@ class Watcher:
         return None
 
     def close(self) -> None:
-        """End all threads. Deliveries that do not end in time are repeated by the next watcher."""
+        """Stop all threads. The next watcher repeats deliveries that do not finish in time."""
         self.stopping.set()
         self.wake_up.wake_for_all()
         for worker in self.workers:
             worker.wake()
-        deadline = monotonic() + _CLOSE_TIMEOUT_S
+        deadline = Deadline(_CLOSE_TIMEOUT_S)
         for thread in (*self.workers, self._poller):
             if thread.is_alive():
-                thread.join(max(0.0, deadline - monotonic()))
+                thread.join(deadline.left_s())
         self.outbox.close()
 
 
 def asker(settings: Settings, should_stop: Callable[[], bool]) -> Ask:
     """Return the function by which a poller asks the cluster of these settings."""
-    return lambda roles, last_term: ask_quorum(settings, roles, last_term, should_stop=should_stop)
+    return partial(ask_quorum, settings, should_stop=should_stop)
 
 
-def run_in_agent(settings: Settings, *, wake_up: WakeUp, stop: threading.Event) -> None:
-    """Run the watcher of the table [watch] until told to stop, and restart it after errors."""
-    plan = settings.watch
-    assert plan is not None
-    last_error = ""
-    while not stop.is_set():
-        try:
-            with connect_to_agent(settings) as serf:
-                node = node_name(serf)
-            watcher = Watcher(
-                plan,
-                node=node,
-                ask=asker(settings, stop.is_set),
-                state=file_of(settings.state_dir, settings.namespace, node, "watch"),
-                wake_up=wake_up,
-            )
-        except PolityError as error:
-            if str(error) != last_error:
-                hint = f". {error.hint}" if error.hint else ""
-                logger.warning(f"cannot report changes: {error}{hint}")
-            last_error = str(error)
-        else:
-            failure = watcher.run(stop.wait)
-            if failure is not None and not stop.is_set():
-                logger.warning(f"the watcher failed and is restarted: {failure}")
-        stop.wait(_RESTART_S)
+def run_watcher(
+    settings: Settings,
+    plan: WatchSettings,
+    *,
+    node: str,
+    state: str | None,
+    wait: Callable[[float], bool],
+    since: Mapping[str, int] | None = None,
+    lines: LineSink | None = None,
+    wake_up: WakeUp | None = None,
+    subscribes: bool = False,
+) -> Exception | None:
+    """Run a watcher until it fails or `wait` returns True. Returns its `failure`; raises as `Watcher` does.
+
+    `wait(seconds)` sleeps, and returns True to stop the watcher. If the watcher `subscribes`, it receives
+    Serf's events on a connection of its own. A caller that has the events already passes them to `wake_up`.
+    """
+    ask = asker(settings, lambda: wait(0.0))
+    watcher = Watcher(plan, node=node, ask=ask, state=state, since=since, lines=lines, wake_up=wake_up)
+    subscriber = None
+    try:
+        if subscribes:
+            follow = partial(follow_events, settings, watcher.wake_up, stop=watcher.stopping)
+            subscriber = start_thread("events", follow)
+        watcher.start()
+        while watcher.failure is None and not wait(_FAILURE_CHECK_S):
+            continue
+        return watcher.failure
+    finally:
+        watcher.close()
+        if subscriber is not None:
+            subscriber.join(DISCONNECT_TIMEOUT_S + 2.0)
+
+
+class AgentWatcher(threading.Thread):
+    """Runs the watcher of the table [watch] until `stop` is set, and restarts it after errors.
+
+    The agent passes its events to `wake_up`.
+    """
+
+    def __init__(self, settings: Settings, stop: threading.Event) -> None:
+        super().__init__(name="watcher", daemon=True)
+        self.wake_up = WakeUp()
+        self._settings = settings
+        self._stop_requested = stop
+
+    def run(self) -> None:
+        settings, plan, stop = self._settings, self._settings.watch, self._stop_requested
+        assert plan is not None
+        if plan.webhook is not None:
+            # Import now: Serf may be down for a long time, and an upgrade may replace the files meanwhile.
+            with suppress(Unfit):  # `run_watcher` raises it again
+                import_requests()
+        last_error = ""
+        while not stop.is_set():
+            try:
+                with connect_to_agent(settings) as serf:
+                    node = node_name(serf)
+                state = file_of(settings.state_dir, settings.namespace, node, "watch")
+                failure = run_watcher(
+                    settings, plan, node=node, state=state, wait=stop.wait, wake_up=self.wake_up
+                )
+                if failure is not None and not stop.is_set():
+                    logger.error("the watcher failed and is restarted: %s", failure)
+            except PolityError as error:
+                if str(error) != last_error:
+                    logger.error(
+                        "cannot report changes: %s%s", error, f". {error.hint}" if error.hint else ""
+                    )
+                last_error = str(error)
+            stop.wait(_RESTART_S)
+
+    def join(self, timeout: float | None = _CLOSE_TIMEOUT_S + 2.0) -> None:
+        """Wait for the thread, by default long enough for the watcher to terminate a running command."""
+        super().join(timeout)
 
 
 def follow_events(settings: Settings, wake_up: WakeUp, *, stop: threading.Event) -> None:
-    """Wake the poller for Serf's events until told to stop."""
+    """Wake the poller for Serf's events until `stop` is set."""
 
     def connection_changed(change: Change) -> None:
         if change.connected:
             wake_up.wake_for_all()  # events may have been missed
         else:
-            logger.warning(f"cannot receive events: {change.error}; trying again in {change.retry_s:.1f} s")
+            logger.warning("cannot receive events: %s; trying again in %.1f s", change.error, change.retry_s)
 
     try:
         subscribe(
@@ -173,14 +212,11 @@ def follow_events(settings: Settings, wake_up: WakeUp, *, stop: threading.Event)
             tick_s=_TICK_S,
         )
     except PolityError as error:
-        logger.warning(f"cannot receive events any more, so changes are reported later: {error}")
+        logger.error("cannot receive events any more, so changes are reported later: %s", error)
 
 
 def _sinks(
-    plan: WatchSettings,
-    state: str | None,
-    lines: LineSink | None,
-    stop: threading.Event,
+    plan: WatchSettings, state: str | None, lines: LineSink | None, stop: threading.Event
 ) -> list[Sink]:
     sinks: list[Sink] = [] if lines is None else [lines]
     if plan.exec is not None:

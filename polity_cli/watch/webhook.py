@@ -6,7 +6,7 @@
     X-Polity-Signature: sha256=...                   HMAC-SHA256 of "TIMESTAMP.BODY" with the secret, in hex
 
 Only a 2xx answer confirms the delivery. Redirections are not followed, because the body would go to a server
-that the user did not name. `requests` is imported only if there is a webhook.
+that the user did not name.
 """
 
 import hashlib
@@ -14,14 +14,18 @@ import hmac
 import json
 import threading
 from collections.abc import Callable
+from concurrent import futures
 from email.utils import parsedate_to_datetime
-from time import monotonic, time
+from time import time
+from types import ModuleType
 from typing import NamedTuple
 from urllib.parse import quote, urlsplit
 
 from polity_cli.config.settings import unquoted
 from polity_cli.errors import BadInput, Unfit
+from polity_cli.system.clock import Deadline
 from polity_cli.system.text import RICH_TEXT, decoded
+from polity_cli.system.threads import run_in_thread
 from polity_cli.version import __version__
 from polity_cli.watch.outbox import RoleChange
 from polity_cli.watch.sinks import DeliveryFailed, DeliveryStopped
@@ -34,11 +38,24 @@ _MAX_HANGING = 4
 _STOP_CHECK_S = 0.1
 
 
+def import_requests() -> ModuleType:
+    """Import the library `requests`. Raises Unfit if it is not installed."""
+    try:
+        # Optional: Debian's package only suggests it, because it depends on ten other packages.
+        import requests  # noqa: PLC0415
+    except ModuleNotFoundError as error:
+        raise Unfit(
+            "webhooks need the Python library requests",
+            hint="install Debian's package python3-requests, or `pip install requests`",
+        ) from error
+    return requests
+
+
 def read_secrets(path: str) -> tuple[bytes, ...]:
     """Return the secret from a file, without whitespace or quotes around it. Raises BadInput.
 
     If the file has quotes, a byte-order mark or UTF-16, its exact bytes follow as a second secret, because a
-    receiver with a copy of the file may use those.
+    receiver with a copy of the file may use the bytes as they are.
     """
     try:
         with open(path, "rb") as file:
@@ -46,7 +63,8 @@ def read_secrets(path: str) -> tuple[bytes, ...]:
     except OSError as error:
         raise BadInput(
             f"cannot read the webhook's secret from {path}: {error.strerror}",
-            hint="the file has only the secret, and this user can read it: openssl rand -hex 32 makes one",
+            hint="the file must contain only the secret and be readable by this user; "
+            "openssl rand -hex 32 makes a secret",
         ) from error
     as_is = data.strip()
     if len(as_is) < MIN_SECRET_BYTES:
@@ -84,35 +102,16 @@ def retry_after_s(header: str, now_s: float) -> float:
 
 
 class _Answer(NamedTuple):
-    """The status code of a response, and for how long the receiver wants no other request."""
+    """The status code of a response, and the seconds of its `Retry-After`."""
 
     code: int
     pause_s: float
 
 
-class _Request(threading.Thread):
-    """One request in its own thread, which may be abandoned. It sets `answer` or `error`."""
-
-    def __init__(self, post: Callable[[], _Answer], on_end: Callable[[], None]) -> None:
-        super().__init__(name="webhook request", daemon=True)
-        self._post = post
-        self._on_end = on_end
-        self.answer = _Answer(0, 0.0)
-        self.error: Exception | None = None
-
-    def run(self) -> None:
-        try:
-            self.answer = self._post()
-        except Exception as error:  # noqa: BLE001 - raised again by `deliver`
-            self.error = error
-        finally:
-            self._on_end()
-
-
 class WebhookSink:
-    """Posts each change to `url`. Reads the secret for every request, so that it can be replaced.
+    """Posts each change to `url`. Reads the secret for every request, so that it can be rotated.
 
-    Setting `stop` ends the wait for an answer.
+    Setting `stop` aborts the wait for an answer.
     """
 
     name = "webhook"
@@ -126,38 +125,29 @@ class WebhookSink:
         stop: threading.Event,
         now_s: Callable[[], float] = time,
     ) -> None:
-        try:
-            import requests
-        except ModuleNotFoundError as error:  # Debian's package does without, as it brings ten others
-            raise Unfit(
-                "webhooks need the Python library requests",
-                hint="install Debian's package python3-requests, or `pip install requests`",
-            ) from error
-
-        self._requests = requests
+        self._requests = import_requests()
         self._url = url
         self._secret_file = secret_file
         self._timeout_s = timeout_s
         self._stop_requested = stop
         self._now_s = now_s
-        self._slots = threading.Semaphore(_MAX_HANGING)
+        self._unfinished: list[futures.Future[_Answer]] = []
 
     def deliver(self, change: RoleChange) -> None:
-        if not self._slots.acquire(blocking=False):
+        self._unfinished = [request for request in self._unfinished if not request.done()]
+        if len(self._unfinished) >= _MAX_HANGING:
             raise DeliveryFailed(f"{self._host()}: {_MAX_HANGING} earlier requests have not ended yet")
-        request = _Request(lambda: self._post(change), self._slots.release)
-        request.start()
-        # The time-outs of `requests` limit neither the DNS lookup nor an answer that arrives byte by byte.
-        deadline = monotonic() + CONNECT_TIMEOUT_S + self._timeout_s
-        while request.is_alive():
-            request.join(_STOP_CHECK_S)
+        # The time-outs of `requests` limit neither the DNS lookup nor an answer that arrives byte by byte. So
+        # the request runs in a thread, which can be abandoned.
+        request = run_in_thread("webhook request", lambda: self._post(change))
+        self._unfinished.append(request)
+        deadline = Deadline(CONNECT_TIMEOUT_S + self._timeout_s)
+        while not futures.wait([request], _STOP_CHECK_S).done:
             if self._stop_requested.is_set():
                 raise DeliveryStopped
-            if monotonic() >= deadline:
+            if not deadline.left_s():
                 raise DeliveryFailed(f"{self._host()}: no answer for {self._timeout_s:g} s")
-        if request.error is not None:
-            raise request.error
-        code, pause_s = request.answer.code, request.answer.pause_s
+        code, pause_s = request.result()
         if 200 <= code < 300:
             return
         if 400 <= code < 500 and code not in _TEMPORARY_REFUSALS:
@@ -178,7 +168,7 @@ class WebhookSink:
     def _post_signed(self, change: RoleChange, secret: bytes) -> _Answer:
         body, timestamp = json.dumps(change.data()).encode("ascii"), str(int(self._now_s()))
         try:
-            # A new connection each time: changes are rare, so a kept one would be closed by the next change.
+            # No connection pool: changes are so rare that an idle connection would time out in between.
             response = self._requests.post(
                 self._url,
                 data=body,
@@ -207,7 +197,7 @@ class WebhookSink:
 
 
 def _reason(error: BaseException) -> str:
-    """Return the text of the innermost error; the outer ones repeat the whole URL."""
+    """Return the text of the innermost error; the outer errors repeat the whole URL."""
     seen: set[int] = set()
     while id(error) not in seen:
         seen.add(id(error))

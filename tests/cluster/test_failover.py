@@ -97,13 +97,13 @@ def test_agents_take_over_the_configured_roles(cluster: ClusterFactory, tmp_path
         wait_for(lambda: holder(n2, "picky") == last, PATIENCE_S, "the only fit node to take over")
         assert end(waiting)[:2] == (0, "3\n")
     for node in (n2, n3, n4):
-        wait_for(lambda node=node: "slow: n1 holds it" in node.voter_log.read_text(), 5, "n1 to be missed")  # type: ignore[misc]
+        wait_for(lambda node=node: "slow: n1 holds it" in node.voter_log.read_text(), 5, "n1 to be missed")
     n1.start()
     for node in (n2, n3, n4):
         wait_for(
             lambda node=node: (
                 f"slow: n1 holds it (term {before['slow']}) and is back" in node.voter_log.read_text()
-            ),  # type: ignore[misc]
+            ),
             PATIENCE_S,
             f"{node.name} to see n1 come back",
         )

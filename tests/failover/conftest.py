@@ -1,5 +1,7 @@
 """The fixture that the tests of this folder share."""
 
+import logging
+
 import pytest
 
 from polity_cli.failover import manager, schedule
@@ -7,11 +9,13 @@ from tests.failover.managing import give
 
 
 @pytest.fixture
-def with_job(simulated, monkeypatch):
+def with_job(simulated, monkeypatch, caplog):
     """Makes a cluster at the time 0 in which n1 holds the role `job`, and fails at `fails_s` if given."""
+    caplog.set_level(logging.INFO, "polity")
 
     def make(fails_s=None, *, holder="n1", voters=3, nodes=3):
         cluster = simulated(voters, nodes)
+        cluster.caplog = caplog
         cluster.keep_time_of(manager)
         monkeypatch.setattr(schedule, "_jitter", lambda: cluster.chance.uniform(0.5, 1.5))
         if holder:

@@ -36,12 +36,12 @@ def manage(cluster, method="run", *, until_s=60.0, is_settled=False, **policy):
         cluster.sleep(seconds)
         return cluster.now_s >= until_s
 
-    log = []
+    cluster.caplog.clear()
     settings = cluster.settings("n2")._replace(roles=(FailoverPolicy("job", **policy),))
-    getattr(FailoverService(settings, wait=wait, log=log.append, is_settled=is_settled), method)()
+    getattr(FailoverService(settings, wait=wait, is_settled=is_settled), method)()
     acts = [done for done in cluster.done if done.outcome.verdict in _ACTIONS]
     return SimpleNamespace(
-        log=log,
+        log=cluster.caplog.messages,
         actions=[_ACTIONS[act.outcome.verdict].format(act.order.holder, act.order.term) for act in acts],
         acted_s=acts[0].begun_s if acts else None,
         queries=sum(done.order.purpose is Purpose.QUERY for done in cluster.done),

@@ -57,4 +57,17 @@ def run_module(module: str, config: Path) -> int:
 def test_errors_are_in_the_hook_s_log(config: Path) -> None:
     config.write_text("[roles.primary]\ntakeover_delay = -1\n")
     assert run_module("polity_cli.failover.hook_process", config) == 1
-    assert "takeover_delay" in (config.parent / "log").read_text()
+    [line] = (config.parent / "log").read_text().splitlines()
+    assert "ERROR polity-hook: cannot manage the roles: " in line
+    assert "takeover_delay" in line
+
+
+def test_an_import_that_fails_during_an_upgrade_is_in_the_hook_s_log(config):
+    program = (
+        "import runpy, sys\n"
+        "sys.modules['polity_cli.client.session'] = None\n"
+        "runpy.run_module('polity_cli.failover.hook_process', run_name='__main__')"
+    )
+    command = [sys.executable, "-c", program, config.parent, "polity", "user"]
+    assert subprocess.run(command, timeout=60, check=False).returncode == 1
+    assert "cannot manage the roles: ModuleNotFoundError" in (config.parent / "log").read_text()

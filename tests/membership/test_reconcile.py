@@ -66,37 +66,37 @@ def test_a_new_node_waits_while_the_electorate_is_full() -> None:
 def test_an_absence_begins_when_it_is_first_seen_and_ends_with_the_return() -> None:
     upkeep = ReconcileSettings(leave_grace_s=100.0)
     left, back = Node("n3", "left", True), Node("n3", "alive", True)
-    seen = Absences().look([left], 1000.0)
+    seen = Absences().updated([left], 1000.0)
     assert seen.over(upkeep, 1099.0) == NOBODY
-    assert seen.look([left], 1050.0) == seen
+    assert seen.updated([left], 1050.0) == seen
     assert seen.over(upkeep, 1100.0) == {"n3"}
-    again = seen.look([back], 1060.0).look([left], 1070.0)
+    again = seen.updated([back], 1060.0).updated([left], 1070.0)
     assert again.over(upkeep, 1169.0) == NOBODY
     assert again.over(upkeep, 1170.0) == {"n3"}
 
 
 def test_setting_the_clock_back_restarts_the_grace_period() -> None:
     left = Node("n3", "left", True)
-    seen = Absences().look([left], 1000.0).look([left], 500.0)
+    seen = Absences().updated([left], 1000.0).updated([left], 500.0)
     assert seen.over(ReconcileSettings(leave_grace_s=100.0), 599.0) == NOBODY
     assert seen.over(ReconcileSettings(leave_grace_s=100.0), 600.0) == {"n3"}
 
 
 def test_failed_nodes_stay_unless_a_limit_is_set() -> None:
-    seen = Absences().look([Node("n3", "failed", True)], 0.0)
+    seen = Absences().updated([Node("n3", "failed", True)], 0.0)
     assert seen.over(ReconcileSettings(), 1e9) == NOBODY
     assert seen.over(ReconcileSettings(strike_failed_after_s=60.0), 60.0) == {"n3"}
-    left = seen.look([Node("n3", "left", True)], 50.0)
+    left = seen.updated([Node("n3", "left", True)], 50.0)
     assert left.over(ReconcileSettings(strike_failed_after_s=60.0, leave_grace_s=60.0), 100.0) == NOBODY
 
 
 def test_a_grace_period_begins_anew_after_a_long_time_without_a_check():
     limits = ReconcileSettings(leave_grace_s=100.0, strike_failed_after_s=100.0)
     absent = [Node("n2", "failed", True), Node("n3", "left", True)]
-    seen = Absences().look(absent, 0.0)
+    seen = Absences().updated(absent, 0.0)
     assert seen.after(20.0) == seen
     assert (seen.may_return(limits, 99.0), seen.may_return(limits, 100.0)) == ({"n3"}, NOBODY)
-    assert seen.after(86400.0).look(absent, 86400.0).over(limits, 86400.0) == {"n2"}
+    assert seen.after(86400.0).updated(absent, 86400.0).over(limits, 86400.0) == {"n2"}
 
 
 # On real agents

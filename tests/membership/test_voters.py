@@ -132,7 +132,6 @@ def test_a_node_leaves_a_change_to_the_one_that_began_it(
         ReconcileSettings(),
         state_dir=str(tmp_path),
         wait=wait,
-        log=lambda line: None,
     )
     assert is_changed == is_abandoned
     assert any(isinstance(message, m.Prepare) for message in cluster.sent) == is_abandoned

@@ -1,10 +1,16 @@
-"""The fixture that the tests of this folder share."""
+"""The fixtures that the tests of this folder share."""
 
+import logging
 import threading
 
 import pytest
 
 from polity_cli.watch.watcher import asker
+
+
+@pytest.fixture(autouse=True)
+def _log_info(caplog):
+    caplog.set_level(logging.INFO, "polity")
 
 
 @pytest.fixture

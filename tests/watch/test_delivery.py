@@ -16,16 +16,13 @@ from tests.support.watching import FakeSink, add, until
 
 
 @contextmanager
-def serving(
-    *sinks: FakeSink, outbox: Outbox, logged: list[str] | None = None, first_retry_s: float = 0.01
-) -> Iterator[list[DeliveryWorker]]:
+def serving(*sinks: FakeSink, outbox: Outbox, first_retry_s: float = 0.01) -> Iterator[list[DeliveryWorker]]:
     stop = threading.Event()
     workers = [
         DeliveryWorker(
             sink,
             outbox,
             stop=stop,
-            log=([] if logged is None else logged).append,
             first_retry_s=first_retry_s,
             longest_retry_s=0.05,
         )
@@ -55,21 +52,21 @@ def test_changes_are_delivered_in_order() -> None:
     assert sink.tried == sink.delivered
 
 
-def test_a_failed_delivery_is_repeated_before_later_changes_of_the_role() -> None:
+def test_a_failed_delivery_is_repeated_before_later_changes_of_the_role(caplog) -> None:
     sink = FakeSink(fails=lambda role, term, attempt: term == 1 and attempt < 5)
-    outbox, logged = Outbox(None, ("fake",)), list[str]()
+    outbox = Outbox(None, ("fake",))
     for term in (1, 2, 3):
         add(outbox, "backup", term)
-    with serving(sink, outbox=outbox, logged=logged):
+    with serving(sink, outbox=outbox):
         until(lambda: outbox.delivered("fake") == {"backup": 3}, "all to be delivered")
     assert sink.tried == [("backup", 1)] * 5 + [("backup", 2), ("backup", 3)]
-    assert [line.split(":")[1] for line in logged] == [
+    assert [line.split(":")[1] for line in caplog.messages] == [
         " backup (term 1) not delivered yet",
         " backup (term 1) not delivered yet (2 failures in a row)",
         " backup (term 1) not delivered yet (4 failures in a row)",
         " backup (term 1) delivered after 5 tries",
     ]
-    assert "as the test wants" in logged[0]
+    assert "as the test wants" in caplog.messages[0]
 
 
 def test_a_failing_role_does_not_delay_other_roles() -> None:
@@ -108,7 +105,8 @@ def test_a_sink_that_hangs_does_not_delay_other_sinks() -> None:
     assert slow.delivered == quick.delivered
 
 
-def test_pauses_between_retries_double_up_to_a_limit() -> None:
+def test_pauses_between_retries_double_up_to_a_limit(monkeypatch) -> None:
+    monkeypatch.setattr("random.uniform", max)
     now = [0.0]
     sink = FakeSink(fails=lambda role, term, attempt: True)
     outbox = Outbox(None, ("fake",))
@@ -117,9 +115,7 @@ def test_pauses_between_retries_double_up_to_a_limit() -> None:
         sink,
         outbox,
         stop=threading.Event(),
-        log=list[str]().append,
         longest_retry_s=300.0,
-        draw=lambda: 0.0,
         now_s=lambda: now[0],
     )
     pauses = []
@@ -148,9 +144,7 @@ def test_a_receiver_that_asks_for_a_pause_gets_no_change_of_any_role_before() ->
     outbox = Outbox(None, ("fake",))
     add(outbox, "backup", 1)
     add(outbox, "primary", 1)
-    worker = DeliveryWorker(
-        Busy(), outbox, stop=threading.Event(), log=list[str]().append, now_s=lambda: now[0]
-    )
+    worker = DeliveryWorker(Busy(), outbox, stop=threading.Event(), now_s=lambda: now[0])
     first = worker._wait_for_change()
     assert first is not None
     worker._deliver(first)
@@ -161,7 +155,7 @@ def test_a_receiver_that_asks_for_a_pause_gets_no_change_of_any_role_before() ->
         now[0] += timeout_s or 0
         return True
 
-    outbox.updated.wait = wait  # type: ignore[method-assign]
+    outbox.updated.wait = wait
     assert worker._wait_for_change() is not None
     assert waited == [600.0]
 
@@ -209,32 +203,33 @@ def test_pending_changes_are_delivered_after_a_restart(tmp_path: Path) -> None:
 @pytest.mark.parametrize("failure", [lambda: SinkClosed("closed"), lambda: ZeroDivisionError("oops")])
 def test_a_closed_or_broken_sink_ends_its_own_worker_only(
     failure: Callable[[], Exception],
+    caplog,
 ) -> None:
     class Bad(FakeSink):
         def deliver(self, change: RoleChange) -> None:
             raise failure()
 
-    bad, good, logged = Bad(name="bad"), FakeSink(name="good"), list[str]()
+    bad, good = Bad(name="bad"), FakeSink(name="good")
     outbox = Outbox(None, ("bad", "good"))
-    with serving(bad, good, outbox=outbox, logged=logged) as (worker, _):
+    with serving(bad, good, outbox=outbox) as (worker, _):
         add(outbox, "backup", 1)
         until(lambda: worker.failure, "its worker to end")
         add(outbox, "backup", 2)
         until(lambda: outbox.delivered("good") == {"backup": 2}, "the good one")
         assert outbox.pending("bad") == ()
     assert isinstance(worker.failure, type(failure()))
-    assert ["a bug" in line for line in logged] == [True] * isinstance(failure(), ZeroDivisionError)
+    assert ["a bug" in line for line in caplog.messages] == [True] * isinstance(failure(), ZeroDivisionError)
 
 
-def test_a_delivery_that_cannot_be_saved_is_logged_and_not_repeated(tmp_path: Path) -> None:
+def test_a_delivery_that_cannot_be_saved_is_logged_and_not_repeated(tmp_path: Path, caplog) -> None:
     folder = tmp_path / "state"
-    outbox, sink, logged = Outbox(str(folder / "file"), ("fake",)), FakeSink(), list[str]()
+    outbox, sink = Outbox(str(folder / "file"), ("fake",)), FakeSink()
     add(outbox, "backup", 1)
     folder.rename(tmp_path / "elsewhere")
-    with serving(sink, outbox=outbox, logged=logged):
-        until(lambda: logged, "the error")
+    with serving(sink, outbox=outbox):
+        until(lambda: caplog.messages, "the error")
         (tmp_path / "elsewhere").rename(folder)
         add(outbox, "backup", 2)
         until(lambda: outbox.delivered("fake") == {"backup": 2}, "the next change")
     assert sink.delivered == [("backup", 1), ("backup", 2)]
-    assert "after a restart it is delivered again" in logged[0]
+    assert "after a restart it is delivered again" in caplog.messages[0]

@@ -31,11 +31,9 @@ def announced(role: str, term: int, *, name: str = "polity") -> UserEvent:
 
 
 def set_up(ask, *, roles=(), every_s=600, state=None):
-    made = SimpleNamespace(
-        outbox=Outbox(state, ("fake",)), wake_up=WakeUp(), stop=threading.Event(), logged=[]
-    )
+    made = SimpleNamespace(outbox=Outbox(state, ("fake",)), wake_up=WakeUp(), stop=threading.Event())
     made.seen = lambda: [(change.role, change.term) for change in made.outbox.pending("fake")]
-    options = {"roles": roles, "every_s": every_s, "ask": ask, "stop": made.stop, "log": made.logged.append}
+    options = {"roles": roles, "every_s": every_s, "ask": ask, "stop": made.stop}
     made.poller = Poller(made.outbox, made.wake_up, node="n9", **options)
     return made
 
@@ -87,13 +85,13 @@ def test_the_first_report_has_the_newest_term_and_later_ones_leave_none_out(role
     assert made.seen() == [("backup", term) for term in (3, 4, 5, 6, 7)]
 
 
-def test_in_another_polity_without_roles_yet_no_term_is_left_out(roles):
+def test_in_another_polity_without_roles_yet_no_term_is_left_out(roles, caplog):
     roles.move(backup=7)
     made = set_up(roles.ask)
     assert made.poller.poll()
     line = found_again(roles.cluster)
     assert made.poller.poll()
-    assert made.logged == [line]
+    assert caplog.messages == [line]
     assert made.poller._is_new("backup", 1)
     roles.move(backup=2)
     assert made.poller.poll()
@@ -184,12 +182,12 @@ def test_only_watched_roles_are_asked_about(roles) -> None:
     assert roles.asked == [frozenset({"backup", "unborn"}), frozenset({"unborn"})]
 
 
-def test_a_watched_role_that_no_node_has_held_is_named_once(roles) -> None:
+def test_a_watched_role_that_no_node_has_held_is_named_once(roles, caplog) -> None:
     roles.move(backup=1)
     made = set_up(roles.ask, roles=("backup", "bakcup"))
     assert made.poller.poll()
     assert made.poller.poll()
-    assert made.logged == ["no node has held bakcup yet; `polity roles` lists the roles there are"]
+    assert caplog.messages == ["no node has held bakcup yet; `polity roles` lists the existing roles"]
 
 
 def test_an_event_is_about_a_watched_role_in_whatever_form_its_name_was_typed() -> None:
@@ -219,45 +217,45 @@ def test_invented_roles_do_not_fill_the_memory() -> None:
 # Errors.
 
 
-def test_a_missing_quorum_is_logged_and_asked_again(roles) -> None:
+def test_a_missing_quorum_is_logged_and_asked_again(roles, caplog) -> None:
     roles.move(backup=1)
     roles.cluster.kill("n1", "n3")
     with polling(roles.ask, every_s=0.3) as made:
-        until(lambda: len(made.logged) >= 2, "two errors")
+        until(lambda: len(caplog.messages) >= 2, "two errors")
         roles.cluster.heal()
         until(lambda: made.seen() == [("backup", 1)], "the change")
-        until(lambda: "answers again" in made.logged[-1], "the recovery")
+        until(lambda: "answers again" in caplog.messages[-1], "the recovery")
     why = "1 of 3 voters answered, 2 are needed; no answer from n1, n3"
-    assert made.logged[0] == f"cannot determine the role holders: {why}"
-    assert made.logged[1] == f"cannot determine the role holders (2 failures in a row): {why}"
+    assert caplog.messages[0] == f"cannot determine the role holders: {why}"
+    assert caplog.messages[1] == f"cannot determine the role holders (2 failures in a row): {why}"
 
 
-def test_repeated_errors_are_logged_ever_more_rarely(roles) -> None:
+def test_repeated_errors_are_logged_ever_more_rarely(roles, caplog) -> None:
     roles.cluster.kill("n1", "n3")
     made = set_up(roles.ask)
     for _ in range(64):
         assert not made.poller.poll()
-    assert len(made.logged) == 7
+    assert len(caplog.messages) == 7
 
 
-def test_a_founding_is_not_logged_as_a_recovery(simulated):
+def test_a_founding_is_not_logged_as_a_recovery(simulated, caplog):
     cluster = simulated(0, 3)
     made = set_up(asker(cluster.settings("n2"), lambda: False))
     assert not made.poller.poll()
     cluster.found(3)
     assert made.poller.poll()
-    [line] = made.logged
+    [line] = caplog.messages
     assert line.startswith("cannot determine the role holders: nobody has founded a polity here. found it")
 
 
-def test_after_an_error_it_asks_about_all_roles(roles) -> None:
+def test_after_an_error_it_asks_about_all_roles(roles, caplog) -> None:
     roles.move(backup=1, primary=1)
     with polling(roles.ask) as made:
         until(lambda: len(made.seen()) == 2, "the first report")
         roles.move(backup=2, primary=2)
         roles.cluster.kill("n1", "n3")
         made.wake_up.wake_for_event(announced("backup", 2), "polity")
-        until(lambda: made.logged, "an error")
+        until(lambda: caplog.messages, "an error")
         roles.cluster.heal()
         made.wake_up.wake_for_event(announced("backup", 2), "polity")
         until(lambda: len(made.seen()) == 4, "both changes")
@@ -273,14 +271,14 @@ def test_readings_before_an_error_count(roles):
     assert made.seen()[2:] == [("backup", 2)]
 
 
-def test_another_polity_is_logged_and_its_roles_are_reported(roles):
+def test_another_polity_is_logged_and_its_roles_are_reported(roles, caplog):
     roles.move(backup=7)
     made = set_up(roles.ask)
     made.poller.poll()
     line = found_again(roles.cluster)
     roles.move(backup=3)
     made.poller.poll()
-    assert (made.seen(), made.logged) == ([("backup", 7), ("backup", 3)], [line])
+    assert (made.seen(), caplog.messages) == ([("backup", 7), ("backup", 3)], [line])
 
 
 def test_an_older_term_is_not_reported():
@@ -289,22 +287,22 @@ def test_an_older_term_is_not_reported():
     assert made.seen() == [("backup", 7), ("backup", 9)]
 
 
-def test_an_error_caused_by_the_stop_is_not_logged(roles):
+def test_an_error_caused_by_the_stop_is_not_logged(roles, caplog):
     made = set_up(asker(roles.cluster.settings("n2"), lambda: True))
     made.stop.set()
     assert not made.poller.poll()
-    assert made.logged == []
+    assert caplog.messages == []
 
 
-def test_an_outbox_that_cannot_be_written_is_logged(roles, tmp_path: Path) -> None:
+def test_an_outbox_that_cannot_be_written_is_logged(roles, tmp_path: Path, caplog) -> None:
     roles.move(backup=1)
     folder = tmp_path / "folder"
     made = set_up(roles.ask, state=str(folder / "state"))
-    poller, logged = made.poller, made.logged
+    poller = made.poller
     folder.rename(tmp_path / "elsewhere")
     assert not poller.poll()
     (tmp_path / "elsewhere").rename(folder)
     assert poller.poll()
     assert made.seen() == [("backup", 1)]
-    assert logged[0].startswith("cannot report changes: cannot save pending changes in ")
-    assert logged[1:] == ["changes are saved again"]
+    assert caplog.messages[0].startswith("cannot report changes: cannot save pending changes in ")
+    assert caplog.messages[1:] == ["changes are saved again"]

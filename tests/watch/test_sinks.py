@@ -91,7 +91,6 @@ class Commands:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.stop = threading.Event()
-        self.logged: list[str] = []
 
     def sink(self, command: str, *, timeout_s: float = 20, kill_grace_s: float = 5) -> CommandSink:
         return CommandSink(
@@ -99,7 +98,6 @@ class Commands:
             timeout_s=timeout_s,
             lock_path=str(self.folder / "state.running"),
             stop=self.stop,
-            log=self.logged.append,
             kill_grace_s=kill_grace_s,
         )
 
@@ -171,7 +169,9 @@ def test_stopping_the_watcher_ends_a_running_command(commands: Commands, tmp_pat
     assert (tmp_path / "output").read_text() == "ended\n"
 
 
-def test_the_next_watcher_waits_for_the_command_of_a_killed_one(commands: Commands, tmp_path: Path) -> None:
+def test_the_next_watcher_waits_for_the_command_of_a_killed_one(
+    commands: Commands, tmp_path: Path, caplog
+) -> None:
     """The command has inherited the lock."""
     up, go, output = tmp_path / "up", tmp_path / "go", tmp_path / "output"
     text = f"touch {up}; until test -e {go}; do sleep 0.02; done; echo $POLITY_TERM >>{output}"
@@ -180,7 +180,7 @@ def test_the_next_watcher_waits_for_the_command_of_a_killed_one(commands: Comman
         "from polity_cli.watch.sinks import CommandSink\n"
         "from tests.support.watching import change\n"
         "sink = CommandSink(sys.argv[1], timeout_s=60, lock_path=sys.argv[2], "
-        "stop=threading.Event(), log=print)\n"
+        "stop=threading.Event())\n"
         "sink.deliver(change(term=1))\n"
     )
     killed = subprocess.Popen([sys.executable, "-c", program, text, str(tmp_path / "state.running")])
@@ -189,8 +189,8 @@ def test_the_next_watcher_waits_for_the_command_of_a_killed_one(commands: Comman
     killed.wait()
     thread = threading.Thread(target=commands.sink(text).deliver, args=(change(term=2),))
     thread.start()
-    until(lambda: commands.logged, "the second watcher to log that it waits")
-    assert "fuser" in commands.logged[0]
+    until(lambda: caplog.messages, "the second watcher to log that it waits")
+    assert "fuser" in caplog.messages[0]
     assert not output.exists()
     go.touch()
     thread.join(30)
@@ -198,7 +198,7 @@ def test_the_next_watcher_waits_for_the_command_of_a_killed_one(commands: Comman
 
 
 def test_a_background_process_of_a_command_does_not_delay_the_next(
-    commands: Commands, tmp_path: Path
+    commands: Commands, tmp_path: Path, caplog
 ) -> None:
     pid = tmp_path / "pid"
     commands.sink(f"sleep 60 & echo $! >{pid}").deliver(change())
@@ -208,13 +208,11 @@ def test_a_background_process_of_a_command_does_not_delay_the_next(
         assert is_running(left)
     finally:
         os.kill(left, signal.SIGKILL)
-    assert commands.logged == []
+    assert caplog.messages == []
 
 
 def test_without_a_lock_file_nothing_is_delivered(tmp_path: Path) -> None:
-    sink = CommandSink(
-        "exit 0", timeout_s=1, lock_path=str(tmp_path / "no" / "lock"), stop=threading.Event(), log=print
-    )
+    sink = CommandSink("exit 0", timeout_s=1, lock_path=str(tmp_path / "no" / "lock"), stop=threading.Event())
     with pytest.raises(DeliveryFailed, match="No such file"):
         sink.deliver(change())
 

@@ -7,6 +7,7 @@ import os
 import subprocess
 import sys
 import threading
+import time
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -14,9 +15,9 @@ import pytest
 
 from polity_cli.config.watch import WatchSettings
 from polity_cli.errors import SerfUnreachable
-from polity_cli.watch.poller import Reading, WakeUp
+from polity_cli.watch.poller import Reading
 from polity_cli.watch.sinks import LineSink, SinkClosed
-from polity_cli.watch.watcher import Watcher, run_in_agent
+from polity_cli.watch.watcher import AgentWatcher, Watcher, run_watcher
 from tests.support.watching import POLITY, receiver, secret_file, until
 
 
@@ -26,7 +27,6 @@ def watching(ask, folder, plan, lines=None):
         plan,
         node="n9",
         ask=ask,
-        log=lambda text: None,
         state=str(folder / "state"),
         lines=lines,
         first_retry_s=0.02,
@@ -58,7 +58,7 @@ def test_each_sink_receives_all_changes_although_another_fails(
         lines = LineSink(out.fileno(), lambda change: f"{change.role} {change.term}")
         with watching(roles.ask, tmp_path, plan, lines) as watcher:
             for term in (2, 3):
-                until(lambda t=term: watcher.outbox.delivered("exec") == {"backup": t - 1}, "exec")  # type: ignore[misc]
+                until(lambda t=term: watcher.outbox.delivered("exec") == {"backup": t - 1}, "exec")
                 roles.move(backup=term)
                 watcher.wake_up.wake("backup", term)
             until(lambda: watcher.outbox.delivered("exec") == {"backup": 3}, "exec")
@@ -79,7 +79,7 @@ from polity_cli.config.watch import WatchSettings
 from polity_cli.watch.poller import Reading
 from polity_cli.watch.watcher import Watcher
 ask = lambda *_: [Reading("{POLITY}", "backup", int(sys.argv[3]), "n1")]
-watcher = Watcher(WatchSettings(exec=sys.argv[2], every_s=600), node="n9", ask=ask, log=print,
+watcher = Watcher(WatchSettings(exec=sys.argv[2], every_s=600), node="n9", ask=ask,
               state=sys.argv[1], first_retry_s=0.02, longest_retry_s=0.05)
 watcher.start()
 signal.pause()
@@ -134,7 +134,7 @@ def test_delivered_changes_are_not_repeated_after_a_restart(roles, tmp_path: Pat
     roles.move(backup=4)
     for _ in range(2):
         with watching(roles.ask, tmp_path, plan) as watcher:
-            until(lambda w=watcher: w.outbox.delivered("exec") == {"backup": 4}, "it")  # type: ignore[misc]
+            until(lambda w=watcher: w.outbox.delivered("exec") == {"backup": 4}, "it")
     roles.move(backup=4, primary=1)
     with watching(roles.ask, tmp_path, plan) as watcher:
         until(lambda: watcher.outbox.delivered("exec") == {"backup": 4, "primary": 1}, "the other")
@@ -162,11 +162,11 @@ def test_a_closed_stdout_ends_the_watcher_if_there_is_no_other_sink(roles, tmp_p
             assert watcher.failure is None
             os.close(reading)
             if command is None:
-                until(lambda w=watcher: isinstance(w.failure, SinkClosed), "the failure")  # type: ignore[misc]
+                until(lambda w=watcher: isinstance(w.failure, SinkClosed), "the failure")
             else:
                 roles.move(backup=2)
                 watcher.wake_up.wake("backup", 2)
-                until(lambda w=watcher: w.outbox.delivered("exec") == {"backup": 2}, "the other")  # type: ignore[misc]
+                until(lambda w=watcher: w.outbox.delivered("exec") == {"backup": 2}, "the other")
                 assert watcher.failure is None
         os.close(writing)
 
@@ -181,18 +181,57 @@ def test_a_poller_that_ended_is_a_failure(tmp_path: Path, monkeypatch: pytest.Mo
         assert "poller" in str(watcher.failure)
 
 
-def test_an_agent_s_watcher_waits_for_serf_and_logs_that_once(roles, tmp_path, monkeypatch):
+def test_an_agent_s_watcher_waits_for_serf_and_logs_that_once(roles, tmp_path, monkeypatch, caplog):
     monkeypatch.setattr("polity_cli.watch.watcher._RESTART_S", 0.0)
     roles.move(backup=1)
     roles.cluster.serf_errors += [SerfUnreachable("no Serf agent answers", hint="start it")] * 3
     settings = roles.cluster.settings("n2")._replace(watch=WatchSettings(exec=f"touch {tmp_path}/told"))
-    stop, logged = threading.Event(), []
-    options = {"wake_up": WakeUp(), "stop": stop, "log": logged.append}
-    thread = threading.Thread(target=run_in_agent, args=(settings,), kwargs=options)
+    stop = threading.Event()
+    thread = AgentWatcher(settings, stop)
     thread.start()
     try:
         until((tmp_path / "told").exists, "the command")
-        assert logged == ["cannot report changes: no Serf agent answers. start it"]
+        assert caplog.messages == ["cannot report changes: no Serf agent answers. start it"]
     finally:
         stop.set()
         thread.join()
+
+
+def test_an_agent_s_watcher_imports_requests_before_serf_answers(roles, monkeypatch, caplog):
+    """An upgrade may replace the library's files while the watcher waits."""
+    imports = []
+    monkeypatch.setattr("polity_cli.watch.watcher.import_requests", lambda: imports.append("requests"))
+    roles.cluster.serf_errors += [SerfUnreachable("no Serf agent answers")]
+    plan = WatchSettings(webhook="http://127.0.0.1:1/", secret_file="secret")
+    stop = threading.Event()
+    thread = AgentWatcher(roles.cluster.settings("n2")._replace(watch=plan), stop)
+    thread.start()
+    until(lambda: caplog.messages, "the error")
+    stop.set()
+    thread.join()
+    assert imports == ["requests"]
+
+
+def test_a_watcher_that_fails_waits_for_its_subscription_to_disconnect(roles, monkeypatch):
+    disconnected = []
+
+    def subscribe(*_, stop, **__):
+        stop.wait(20)
+        time.sleep(0.1)
+        disconnected.append(stop.is_set())
+
+    monkeypatch.setattr("polity_cli.watch.watcher.subscribe", subscribe)
+    reading, writing = os.pipe()
+    os.close(reading)
+    failure = run_watcher(
+        roles.cluster.settings("n2"),
+        WatchSettings(),
+        node="n2",
+        state=None,
+        wait=threading.Event().wait,
+        lines=LineSink(writing, str),
+        subscribes=True,
+    )
+    os.close(writing)
+    assert isinstance(failure, SinkClosed)
+    assert disconnected == [True]

@@ -38,14 +38,12 @@ def sink_of(server: Receiver, folder: Path, *, timeout_s: float = 5) -> WebhookS
 
 
 @contextmanager
-def serving(sink: WebhookSink, outbox: Outbox) -> Iterator[list[str]]:
-    stop, logged = threading.Event(), list[str]()
-    worker = DeliveryWorker(
-        sink, outbox, stop=stop, log=logged.append, first_retry_s=0.01, longest_retry_s=0.05
-    )
+def serving(sink: WebhookSink, outbox: Outbox) -> Iterator[None]:
+    stop = threading.Event()
+    worker = DeliveryWorker(sink, outbox, stop=stop, first_retry_s=0.01, longest_retry_s=0.05)
     worker.start()
     try:
-        yield logged
+        yield
     finally:
         stop.set()
         worker.wake()
@@ -278,28 +276,28 @@ def test_stopping_the_watcher_ends_the_wait_for_an_answer(tmp_path: Path) -> Non
         released.set()
 
 
-def test_failed_deliveries_are_repeated_in_order(tmp_path: Path) -> None:
+def test_failed_deliveries_are_repeated_in_order(tmp_path: Path, caplog) -> None:
     codes = iter([500, 503, 429, 404, 200, 500])
     outbox = Outbox(None, ("webhook",))
     with receiver(lambda request: next(codes, 204)) as server:
-        with serving(sink_of(server, tmp_path), outbox) as logged:
+        with serving(sink_of(server, tmp_path), outbox):
             for term in (1, 2, 3):
                 add(outbox, "backup", term)
             until(lambda: outbox.delivered("webhook") == {"backup": 3}, "all of them")
         terms = [json.loads(request.body)["term"] for request in server.requests]
     assert terms == [1, 1, 1, 1, 1, 2, 2, 3]
-    assert any("not delivered yet" in line for line in logged)
+    assert any("not delivered yet" in line for line in caplog.messages)
 
 
-def test_no_change_is_lost_while_the_server_is_down_and_the_watcher_restarts(tmp_path: Path) -> None:
+def test_no_change_is_lost_while_the_server_is_down_and_the_watcher_restarts(tmp_path: Path, caplog) -> None:
     path = str(tmp_path / "state")
     with receiver() as server:
         pass  # the port is closed now
     outbox = Outbox(path, ("webhook",))
-    with serving(sink_of(server, tmp_path), outbox) as logged:
+    with serving(sink_of(server, tmp_path), outbox):
         for term in (1, 2):
             add(outbox, "backup", term)
-        until(lambda: logged, "an error")
+        until(lambda: caplog.messages, "an error")
     outbox.close()
     with receiver() as another:
         outbox = Outbox(path, ("webhook",))
@@ -356,12 +354,14 @@ def test_a_secret_in_quotes_may_have_them_at_the_receiver_or_not(
         WebhookSink(server.url, str(path), timeout_s=5, stop=threading.Event()).deliver(change())
 
 
-@pytest.mark.parametrize(("text", "logged"), [(None, "cannot read"), ("", "0 bytes"), ("short\n", "5 bytes")])
-def test_a_missing_or_short_secret_is_an_error(tmp_path: Path, text: str | None, logged: str) -> None:
+@pytest.mark.parametrize(
+    ("text", "message"), [(None, "cannot read"), ("", "0 bytes"), ("short\n", "5 bytes")]
+)
+def test_a_missing_or_short_secret_is_an_error(tmp_path: Path, text: str | None, message: str) -> None:
     path = tmp_path / "secret"
     if text is not None:
         path.write_text(text)
-    with pytest.raises(BadInput, match=logged) as caught:
+    with pytest.raises(BadInput, match=message) as caught:
         read_secrets(str(path))
     assert "openssl rand" in caught.value.hint
 
@@ -369,7 +369,7 @@ def test_a_missing_or_short_secret_is_an_error(tmp_path: Path, text: str | None,
 # Imports.
 
 
-def test_requests_is_imported_only_for_a_webhook(tmp_path: Path) -> None:
+def test_the_optional_library_requests_is_needed_only_for_a_webhook(tmp_path: Path) -> None:
     program = (
         "import sys\n"
         "from polity_cli import agent\n"

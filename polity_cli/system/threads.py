@@ -1,0 +1,37 @@
+"""Daemon threads for background work.
+
+`ThreadPoolExecutor` joins its threads at exit, so a call that hangs on a disk or a webhook would keep the
+process from exiting. Daemon threads do not.
+"""
+
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from typing import TypeVar
+
+T = TypeVar("T")
+
+
+def start_thread(name: str, function: Callable[..., object], *args: object) -> threading.Thread:
+    """Call `function` in a new daemon thread. An exception goes to `threading.excepthook`."""
+    thread = threading.Thread(target=function, args=args, name=name, daemon=True)
+    thread.start()
+    return thread
+
+
+def run_in_thread(name: str, function: Callable[[], T]) -> Future[T]:
+    """Call `function` in a new daemon thread. The future of its result cannot be cancelled."""
+    future: Future[T] = Future()
+    future.set_running_or_notify_cancel()
+    start_thread(name, complete, future, function)
+    return future
+
+
+def complete(future: Future[T], function: Callable[[], T]) -> None:
+    """Call `function`, and set its result or exception on `future`."""
+    try:
+        result = function()
+    except BaseException as error:  # noqa: BLE001 - `future.result()` raises it
+        future.set_exception(error)
+    else:
+        future.set_result(result)
