@@ -37,7 +37,7 @@ from polity_cli.serf.types import UserEvent
 from polity_cli.system.clock import Deadline
 
 TWO_OF_THREE = QuorumPercentage(0.5, 2)
-PATIENCE_S = 20.0
+TIMEOUT_S = 20.0
 
 serf = pytest.mark.serf
 
@@ -133,7 +133,7 @@ def voters(cluster: DevCluster) -> Iterator[list[Polity]]:
         polities.append(stack.enter_context(Polity(client, events, state_dir=str(third.state_dir))))
         stack.callback(events.stop)
         with Session(polities[0].serf, namespace="polity", state_dir=str(first.state_dir)) as session:
-            found(session, rule=TWO_OF_THREE, deadline=Deadline(PATIENCE_S))
+            found(session, rule=TWO_OF_THREE, deadline=Deadline(TIMEOUT_S))
         yield polities
 
 
@@ -149,16 +149,16 @@ def test_an_election_returns_the_tenure_and_every_node_sees_the_same_holder(vote
     first, second, third = voters
     assert first.query_role("leader") is None
     election = first.run_election("leader")
-    tenure = election.result(PATIENCE_S)
+    tenure = election.result(TIMEOUT_S)
     assert (tenure.holder, tenure.term) == ("n1", 1)
     assert election.done()
     assert not election.aborted
     assert [polity.query_role("leader") for polity in voters] == ["n1", "n1", "n1"]
     assert second.tenure("leader") == tenure
-    again = first.run_election("leader").result(PATIENCE_S)
+    again = first.run_election("leader").result(TIMEOUT_S)
     assert again == tenure
     with pytest.raises(LostElection) as lost:
-        third.run_election("leader").result(PATIENCE_S)
+        third.run_election("leader").result(TIMEOUT_S)
     assert (lost.value.holder, lost.value.term) == ("n1", 1)
 
 
@@ -166,33 +166,33 @@ def test_an_election_returns_the_tenure_and_every_node_sees_the_same_holder(vote
 def test_a_recall_makes_the_role_vacant_and_fails_if_it_is_vacant(voters: list[Polity]) -> None:
     first, second, third = voters
     with pytest.raises(RoleUnfilled):
-        second.run_recall_election("backup").result(PATIENCE_S)
-    third.run_election("backup").result(PATIENCE_S)
+        second.run_recall_election("backup").result(TIMEOUT_S)
+    third.run_election("backup").result(TIMEOUT_S)
     for guard in ({"holder": "n1"}, {"term": 9}):
         with pytest.raises(GuardFailed):
-            first.run_recall_election("backup", **guard).result(PATIENCE_S)
-    empty = first.run_recall_election("backup", holder="n3", term=1).result(PATIENCE_S)
+            first.run_recall_election("backup", **guard).result(TIMEOUT_S)
+    empty = first.run_recall_election("backup", holder="n3", term=1).result(TIMEOUT_S)
     assert (empty.holder, empty.term) == (None, 2)
     assert first.query_role("backup") is None
     with pytest.raises(RoleUnfilled):
-        third.run_recall_election("backup").result(PATIENCE_S)
+        third.run_recall_election("backup").result(TIMEOUT_S)
 
 
 @serf
 def test_a_transfer_changes_the_holder_and_the_log_has_the_reason(voters: list[Polity]) -> None:
     first, second, third = voters
     with pytest.raises(RoleUnfilled):
-        third.run_transfer("given", "n2").result(PATIENCE_S)
-    first.run_election("given", reason="it was there").result(PATIENCE_S)
+        third.run_transfer("given", "n2").result(TIMEOUT_S)
+    first.run_election("given", reason="it was there").result(TIMEOUT_S)
     with pytest.raises(BadInput, match="does not show n9 alive"):
-        third.run_transfer("given", "n9").result(PATIENCE_S)
+        third.run_transfer("given", "n9").result(TIMEOUT_S)
     with pytest.raises(GuardFailed):
-        third.run_transfer("given", "n2", holder="n3").result(PATIENCE_S)
-    given = third.run_transfer("given", "n2", holder="n1", reason="n1 is to rest").result(PATIENCE_S)
+        third.run_transfer("given", "n2", holder="n3").result(TIMEOUT_S)
+    given = third.run_transfer("given", "n2", holder="n1", reason="n1 is to rest").result(TIMEOUT_S)
     assert (given.holder, given.term) == ("n2", 3)
-    assert second.run_transfer("given", "n2").result(PATIENCE_S) == given
+    assert second.run_transfer("given", "n2").result(TIMEOUT_S) == given
     assert second.query_role("given") == "n2"
-    second.run_recall_election("given", reason="enough").result(PATIENCE_S)
+    second.run_recall_election("given", reason="enough").result(TIMEOUT_S)
     found = [(entry.term, entry.holder, entry.reason) for entry in first.query_log("given")]
     assert found == [(4, None, "enough"), (3, "n2", "n1 is to rest"), (1, "n1", "it was there")]
     assert [entry.term for entry in third.query_log("given", limit=2)] == [4, 3]
@@ -202,7 +202,7 @@ def test_a_transfer_changes_the_holder_and_the_log_has_the_reason(voters: list[P
 @serf
 def test_of_three_candidates_at_once_one_wins_and_the_others_learn_its_name(voters: list[Polity]) -> None:
     elections = [polity.run_election("prize") for polity in voters]
-    errors = [election.exception(PATIENCE_S) for election in elections]
+    errors = [election.exception(TIMEOUT_S) for election in elections]
     [winner] = [at for at, error in enumerate(errors, 1) if error is None]
     for error in errors:
         if error is not None:
@@ -214,7 +214,7 @@ def test_of_three_candidates_at_once_one_wins_and_the_others_learn_its_name(vote
 def test_callbacks_run_when_an_election_ends(voters: list[Polity]) -> None:
     called = threading.Event()
     voters[0].run_election("called").add_done_callback(lambda election: called.set())
-    assert called.wait(PATIENCE_S)
+    assert called.wait(TIMEOUT_S)
 
 
 @serf
@@ -229,16 +229,16 @@ def test_a_quorum_function_can_only_raise_the_quorum(cluster: DevCluster, voters
     voters[2].close()
     with connect(first, vote=False, quorum_func=all_of_them) as strict:
         with pytest.raises((NoQuorum, OutcomeUnknown)):
-            strict.run_election("strict", timeout_s=1.0).result(PATIENCE_S)
+            strict.run_election("strict", timeout_s=1.0).result(TIMEOUT_S)
         assert asked == [3]
     with connect(first, vote=False, quorum_func=lambda population: 1) as lax:
-        assert lax.run_election("lax").result(PATIENCE_S).holder == "n1"
+        assert lax.run_election("lax").result(TIMEOUT_S).holder == "n1"
         voters[1].close()
         with pytest.raises((NoQuorum, OutcomeUnknown)):
-            lax.run_election("laxer", timeout_s=1.0).result(PATIENCE_S)
+            lax.run_election("laxer", timeout_s=1.0).result(TIMEOUT_S)
     with connect(first, vote=False, quorum_func=lambda population: population + 1) as impossible:
         with pytest.raises(BadInput, match="asks for 4 of 3 votes") as caught:
-            impossible.run_election("impossible").result(PATIENCE_S)
+            impossible.run_election("impossible").result(TIMEOUT_S)
         assert caught.value.hint
 
 
@@ -249,14 +249,14 @@ def test_an_election_aborted_after_it_asked_for_votes_may_take_effect(
     for polity in voters[1:]:
         polity.close()
     election = voters[0].run_election("half", wait=True, timeout_s=60.0)
-    began_s = monotonic()
+    started_s = monotonic()
     wait_for(lambda: len(voters[0]._running) == 1, 5.0, "the election to run")
     with pytest.raises(TimeoutError):
         election.result(0.5)
     election.abort()
     with pytest.raises(ElectionAborted) as caught:
-        election.result(PATIENCE_S)
-    assert monotonic() - began_s < 5.0
+        election.result(TIMEOUT_S)
+    assert monotonic() - started_s < 5.0
     assert caught.value.may_take_effect
     assert caught.value.exit_code == 130
     assert election.aborted
@@ -265,7 +265,7 @@ def test_an_election_aborted_after_it_asked_for_votes_may_take_effect(
 
 @serf
 def test_a_recall_aborted_before_its_proposal_cannot_take_effect(voters: list[Polity]) -> None:
-    voters[0].run_election("kept").result(PATIENCE_S)
+    voters[0].run_election("kept").result(TIMEOUT_S)
     for polity in voters[1:]:
         polity.close()
     recall = voters[0].run_recall_election("kept", wait=True, timeout_s=60.0)
@@ -273,7 +273,7 @@ def test_a_recall_aborted_before_its_proposal_cannot_take_effect(voters: list[Po
         recall.result(0.5)
     recall.abort()
     with pytest.raises(ElectionAborted) as caught:
-        recall.result(PATIENCE_S)
+        recall.result(TIMEOUT_S)
     assert not caught.value.may_take_effect
 
 
@@ -286,7 +286,7 @@ def test_closing_aborts_running_operations(voters: list[Polity]) -> None:
         election.result(0.5)
     voters[0].close()
     with pytest.raises(ElectionAborted):
-        election.result(PATIENCE_S)
+        election.result(TIMEOUT_S)
     with pytest.raises(SerfError):
         voters[0].query_role("closed")
 
@@ -302,26 +302,26 @@ def test_an_election_can_be_aborted_before_it_knows_the_electorate(
         election = polity.run_election("anything", timeout_s=60.0)
         election.abort()
         with pytest.raises(ElectionAborted) as caught:
-            election.result(PATIENCE_S)
+            election.result(TIMEOUT_S)
         assert not caught.value.may_take_effect
 
 
 @serf
 def test_closing_is_quick_and_can_be_repeated(voters: list[Polity]) -> None:
     for polity in voters:
-        began_s = monotonic()
+        started_s = monotonic()
         polity.close()
         polity.close()
-        assert monotonic() - began_s < 2.0
+        assert monotonic() - started_s < 2.0
     assert not voters[2].serf.closed, "a client that was passed in stays open"
 
 
 @serf
 def test_invalid_input_is_raised_at_once_or_by_the_result(voters: list[Polity]) -> None:
     with pytest.raises(BadInput):
-        voters[0].run_election("").result(PATIENCE_S)
+        voters[0].run_election("").result(TIMEOUT_S)
     with pytest.raises(BadInput):
-        voters[0].run_election("leader", timeout_s=0.0).result(PATIENCE_S)
+        voters[0].run_election("leader", timeout_s=0.0).result(TIMEOUT_S)
     with pytest.raises(BadInput):
         voters[0].query_role("a\nb")
     with pytest.raises(BadInput):
@@ -335,4 +335,4 @@ def test_a_new_polity_object_votes_in_place_of_a_closed_one(
     for polity in voters[1:]:
         polity.close()
     with connect(cluster["n2"]):
-        assert voters[0].run_election("reopened").result(PATIENCE_S).holder == "n1"
+        assert voters[0].run_election("reopened").result(TIMEOUT_S).holder == "n1"

@@ -1,6 +1,6 @@
 """Runs the checks of `polity doctor` in order: configuration, Serf agent, this node's voter, electorate.
 
-A check is left out if it needs something that an earlier check found missing.
+A check is skipped if it needs something that an earlier check found missing.
 """
 
 from collections.abc import Callable, Iterator
@@ -32,7 +32,7 @@ from polity_cli.transport.serf_queries import VOTER_TAG
 
 
 def run_checks(load: Callable[[], Settings]) -> list[Finding]:
-    """All findings about this node. If `load` finds invalid settings, they are the only finding."""
+    """All findings about this node. If `load` raises for invalid settings, that is the only finding."""
     try:
         settings = load()
     except (BadConfiguration, BadInput) as error:
@@ -67,27 +67,27 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
             f"`polity serf-config{namespace_words(settings.namespace)}`, give it to serf as a -config-file "
             "and restart serf",
         )
-    of_ledger = list(check_ledger(settings, node, votes))
-    yield from of_ledger
+    ledger_findings = list(check_ledger(settings, node, votes))
+    yield from ledger_findings
     if votes:
-        has_ledger = all(finding.level != FAIL for finding in of_ledger)
+        has_ledger = all(finding.level != FAIL for finding in ledger_findings)
         yield from check_voter(settings, serf, node, has_ledger=has_ledger)
     yield from check_direct(settings, serf, node)
     yield check_voters_table(settings.reconcile)
     yield from check_tables(settings, node, serf.stats().get("event_handlers", {}))
     ledger = own_ledger(settings, node)
     try:
-        remembered = None
+        serials = None
         if ledger is not None:
             with suppress(LedgerError):
-                remembered = ledger.known_serials()
+                serials = ledger.known_serials()
         socket = file_of(settings.state_dir, settings.namespace, node, "socket")
         with closing(connect(serf, settings.namespace, socket)) as network:
-            operations = Broadcaster(network, remembered=remembered)
-            yield from check_electorate(operations, node, votes, other_voters(settings, node))
+            voters = Broadcaster(network, remembered=serials)
+            yield from check_electorate(voters, node, votes, other_voters(settings, node))
         if ledger is not None:
             with suppress(LedgerError):
-                ledger.remember(operations.rollbacks.new_serials())
+                ledger.remember(voters.rollbacks.new_serials())
                 used = [role for role in known_roles(ledger) if not tenure_in(ledger, role).is_unused]
                 yield from check_roles(settings, used)
                 yield from check_holders(ledger, [Node(m.name, m.status, False) for m in members])

@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Collection, Iterator, Mapping
-from time import monotonic, sleep
+from time import sleep
 
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
@@ -10,13 +10,14 @@ from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.messages import Fetch
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.serf.client import SerfClient
+from polity_cli.system.clock import Deadline
 from polity_cli.transport.direct import AgentLink
 from polity_cli.transport.directory import ASK_STATUS
 from polity_cli.transport.endpoint import Endpoint, tag_name
 from polity_cli.wire import codec
 
 _TIMEOUT_S = 2.0
-_ASK_AGAIN_S = 0.2
+_RETRY_S = 0.2
 
 
 def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Finding]:
@@ -36,12 +37,12 @@ def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Fi
         if member.status == "alive" and settings.namespace in member.tags
     }
     question = codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0))
-    deadline_s = monotonic() + _TIMEOUT_S
+    deadline = Deadline(_TIMEOUT_S)
     answered = _answers(link, question, endpoints.keys())
     listening = {name for name, endpoint in endpoints.items() if endpoint}
-    # An agent that has restarted has another token. The first question makes this node's agent look for it.
-    while (silent := listening - answered.keys()) and monotonic() < deadline_s:
-        sleep(_ASK_AGAIN_S)
+    # A restarted agent has a new token. The first query makes this node's agent reread the token, so retry.
+    while (silent := listening - answered.keys()) and deadline.left_s():
+        sleep(_RETRY_S)
         answered |= _answers(link, question, silent)
     seen = _answers(link, ASK_STATUS + node.encode(), answered.keys() - {node})
     link.close()
@@ -66,7 +67,7 @@ def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Fi
 
 
 def _check_status(node: str, seen: Mapping[str, bytes]) -> Iterator[Finding]:
-    """Whether other Serf agents show this node alive. `seen` has what each of them shows."""
+    """Whether other Serf agents show this node alive. `seen` has the status that each one reports."""
     shown = {name: answer.decode(errors="replace") for name, answer in sorted(seen.items())}
     others = {name: status for name, status in shown.items() if not status.startswith("alive")}
     if others:
@@ -77,26 +78,28 @@ def _check_status(node: str, seen: Mapping[str, bytes]) -> Iterator[Finding]:
             + ", ".join(f"{name} shows it {status}" for name, status in others.items()),
             "if the node has just returned, perhaps with another address, they accept it within two minutes. "
             "Otherwise open port 7946, TCP and UDP, of this node, and check that `serf members` shows an "
-            "address of it that the others can reach",
+            "address for this node that the others can reach",
         )
 
 
 def _answers(link: AgentLink, message: bytes, voters: Collection[str]) -> dict[str, bytes]:
-    """The direct answers by node. Waits for all `voters` until the agent gives up on the others."""
+    """The direct answers by node. Waits until each of `voters` has answered or the agent gives up on it."""
     answers: dict[str, bytes] = {}
     given_up: set[str] = set()
     if not voters:
         return answers  # without names, the agent would ask all voters
     number = link.ask(message, sorted(voters))
-    deadline_s = monotonic() + _TIMEOUT_S
-    while not answers.keys() | given_up >= set(voters) and monotonic() < deadline_s:
+    deadline = Deadline(_TIMEOUT_S)
+    while not answers.keys() | given_up >= set(voters) and deadline.left_s():
         answer = link.next()
         if answer is None:
             sleep(0.01)
-        elif answer[0] != number:
             continue
-        elif answer[2]:
-            answers[answer[1]] = answer[2]
+        request, node, payload = answer
+        if request != number:
+            continue
+        if payload:
+            answers[node] = payload
         else:
-            given_up.add(answer[1])
+            given_up.add(node)
     return answers

@@ -11,7 +11,7 @@ from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY, Page
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
 from polity_cli.errors import PolityError
-from polity_cli.membership.advice import way_to_spare
+from polity_cli.membership.fault_tolerance import way_to_spare
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
 from polity_cli.voter.ledger import Ledger
@@ -27,25 +27,25 @@ _JOIN = (
 
 
 def check_electorate(
-    operations: Broadcaster, node: str, votes: bool, others: Mapping[str, bytes]
+    voters: Broadcaster, node: str, votes: bool, others: Mapping[str, bytes]
 ) -> Iterator[Finding]:
     """Findings about the electorate, and about the place of `node` in it if that node `votes`.
 
-    `others` has the voters of ledgers on this node that belong to other nodes, by the names of those nodes.
+    `others` maps node names to voter ids, for the ledgers in the state directory that belong to other nodes.
     """
     try:
-        electorate = queries.learn_electorate(operations, deadline=Deadline(_TIMEOUT_S))
+        electorate = queries.learn_electorate(voters, deadline=Deadline(_TIMEOUT_S))
     except PolityError as error:
-        alive = [m.name for m in operations.network.members() if m.votes and m.status == "alive"]
+        alive = [m.name for m in voters.network.members() if m.votes and m.status == "alive"]
         advice = error.hint
         if alive and str(error) == NOBODY_ANSWERED:
             advice = (
                 f"Serf shows {', '.join(sorted(alive))} alive and with the voters' tag. They may be busy: "
-                "the check `voter` of `polity doctor` tells on each of them"
+                "run `polity doctor` on each of them, and see its check `voter`"
             )
         yield Finding("electorate", FAIL, str(error), advice)
         return
-    members = operations.network.members()
+    members = voters.network.members()
     status = {member.name: member.status for member in members}
     is_alone = not any(name != node and word == "alive" for name, word in status.items())
     if electorate is None:
@@ -58,9 +58,9 @@ def check_electorate(
         text = f"electorate {electorate.epoch} is changing: decisions need a quorum of the old and new voters"
         yield Finding("electorate", WARN, text, "`polity voters sync` on any node completes the change")
     tagged = {m.name for m in members if m.votes and m.status == "alive"}
-    present = queries.roll_call(operations, deadline=Deadline(_TIMEOUT_S), enough=tagged.issubset)
+    present = queries.roll_call(voters, deadline=Deadline(_TIMEOUT_S), enough=tagged.issubset)
     has_quorum = _spare(electorate, present) >= 0
-    rolled_back = operations.rollbacks.found
+    rolled_back = voters.rollbacks.found
     yield _check_quorum(electorate, present, status)
     forgotten = sorted({e.node for e in electorate.voters} - status.keys() - present.keys())
     if is_alone and len(electorate.voters) > 1:
@@ -91,7 +91,7 @@ def check_electorate(
 
 
 def check_holders(ledger: Ledger, members: Sequence[Node]) -> Iterator[Finding]:
-    """Roles in this node's ledger whose holders are gone: no other node can win them."""
+    """Warn of roles whose holders are gone, by this node's ledger. No other node can win such a role."""
     for role in known_roles(ledger):
         tenure = ledger.register(role).confirmed
         gone = gone_word(tenure, members)
@@ -101,7 +101,7 @@ def check_holders(ledger: Ledger, members: Sequence[Node]) -> Iterator[Finding]:
 
 
 def _answering(electorate: Electorate, present: Present) -> int:
-    """How many voters of the current roll answered, each from the node that it is enrolled with."""
+    """How many voters of the current roll answered. An answer counts only from the voter's enrolled node."""
     voters = electorate.current.voters
     return sum(e.node in present and present[e.node].voter == e.voter for e in voters)
 
@@ -139,9 +139,11 @@ def _check_changed_nodes(
     if left:
         advice = "start serf there again; if the node is retired or renamed, run `polity voters sync` here"
         yield Finding("left voters", WARN, f"{', '.join(left)}: left Serf, but still enrolled", advice)
-    anew = [name for name in others if name in present and electorate.node_of(present[name].voter) is None]
-    if anew:
-        text = f"{', '.join(anew)}: the node answers with another ledger than the enrolled one"
+    replaced = [
+        name for name in others if name in present and electorate.node_of(present[name].voter) is None
+    ]
+    if replaced:
+        text = f"{', '.join(replaced)}: the node answers with another ledger than the enrolled one"
         advice = "if the old ledger is lost, as with another disk, `polity voters sync` enrols the new one"
         yield Finding("new ledgers", WARN, text, advice)
 
@@ -149,9 +151,9 @@ def _check_changed_nodes(
 def _check_enrolment(
     electorate: Electorate, node: str, voter: bytes, has_quorum: bool, former: Sequence[str]
 ) -> Iterator[Finding]:
-    """Whether this node's voter is enrolled. A voter enrolled with another node is a copy, reported there.
+    """Whether this node's voter is enrolled. `_check_copies` reports a voter enrolled with another node.
 
-    `former` are enrolled nodes that are gone and whose ledgers are here: this node may have had that name.
+    `former` are enrolled nodes that are gone and whose ledgers are here. They may be this node's old names.
     """
     home = electorate.node_of(voter)
     if home == node:
@@ -195,7 +197,7 @@ def _check_copies(electorate: Electorate, node: str, present: Present) -> Iterat
             text = f"{', '.join(copies)} answer with one voter id, {voter.hex()}: their ledger was copied"
         yield Finding(
             "copies",
-            # Other nodes do not count the copy, so it costs only this node its vote.
+            # The copy's votes do not count, so only the node with the copy loses its vote.
             FAIL if node in copies else WARN,
             text,
             "votes of a copy do not count. Stop the voter there, move its ledger away and start it again: "

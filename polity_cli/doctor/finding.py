@@ -11,7 +11,7 @@ FAIL = "FAIL"
 
 
 class Finding(NamedTuple):
-    """What a check found: `level` is ok, warn or FAIL; `advice` says what to do unless it is ok.
+    """What a check found: `level` is ok, warn or FAIL; `advice` says what to do about a problem.
 
     The names of checks are part of the JSON that docs/json.md promises.
     """

@@ -22,7 +22,7 @@ def check_keys(serf: SerfClient) -> Iterator[Finding]:
     if len(answer.keys) == 1:
         yield Finding("keys", OK, "Serf has one key, the same on all nodes that are alive")
         return
-    # Serf does not tell which key is in use, but it does no harm to repeat a step.
+    # Serf does not report which key is in use, so the advice may repeat a step, which is harmless.
     where, steps = "on all nodes that are alive", "`serf keys -use NEW && serf keys -remove OLD`"
     if any(count < answer.num_resp for count in answer.keys.values()):
         where, steps = "but some nodes lack one", f"`serf keys -install NEW`, then {steps}"

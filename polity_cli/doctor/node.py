@@ -4,6 +4,7 @@ import glob
 import os
 from collections.abc import Iterator
 from contextlib import closing, suppress
+from pathlib import Path
 from time import monotonic
 from urllib.parse import unquote
 
@@ -25,7 +26,7 @@ _VOTER_TIMEOUT_S = 2.0
 _BUSY_TIMEOUT_S = 8.0
 """The time limit if a voter should answer. It may be slow: Serf runs its event handlers one by one."""
 _SLOW_MS = 500
-# How long to wait for more answers after the first: as long as a second program on the same node may take.
+# How long to wait after the first answer, in case a second program with the same node name answers too.
 _MORE_ANSWERS_S = 0.1
 _LITTLE_SPACE_MB = 50
 _VOLATILE = ("tmpfs", "ramfs")
@@ -64,16 +65,12 @@ def check_state_dir(settings: Settings) -> Iterator[Finding]:
 def _file_system(path: str) -> str:
     """The type of the file system of a directory, from /proc/mounts; "unknown" if that cannot be read."""
     longest, kind = "", "unknown"
-    real = os.path.realpath(path)
-    try:
-        with open("/proc/mounts", encoding="utf-8", errors="replace") as mounts:
-            for line in mounts:
-                _, point, found, *_ = line.split()
-                is_inside = real == point or real.startswith(point.rstrip("/") + "/")
-                if is_inside and len(point) >= len(longest):
-                    longest, kind = point, found
-    except OSError:
-        pass
+    real = Path(path).resolve()
+    with suppress(OSError), open("/proc/mounts", encoding="utf-8", errors="replace") as mounts:
+        for line in mounts:
+            _, point, found, *_ = line.split()
+            if real.is_relative_to(point) and len(point) >= len(longest):
+                longest, kind = point, found
     return kind
 
 
@@ -83,7 +80,7 @@ def check_hook() -> Finding:
     if path is None:
         advice = "install the package with its scripts, unless `polity agent` votes on this node"
         return Finding("hook", WARN, "polity-hook is not installed", advice)
-    return Finding("hook", OK, f"{path} is installed; the check `voter` tells whether serf runs it")
+    return Finding("hook", OK, f"{path} is installed; the check `voter` shows whether serf runs it")
 
 
 def check_ledger(settings: Settings, node: str, votes: bool) -> Iterator[Finding]:
@@ -112,20 +109,20 @@ def check_ledger(settings: Settings, node: str, votes: bool) -> Iterator[Finding
             f"{report.get('user', 'somebody')} made {node} the only voter of a new polity at "
             f"{report.get('when', 'some time')}: earlier decisions that this node did not know are lost",
             f"see {record}. When no ledger of polity {report.get('old_polity', 'before')} is in use any more "
-            "and you have checked all roles, move that file away to end this warning",
+            "and you have checked all roles, move that file away to clear this warning",
         )
 
 
 def check_voter(settings: Settings, serf: SerfClient, node: str, *, has_ledger: bool) -> Iterator[Finding]:
     """Whether this node's own voter answers a query, as it would for other nodes.
 
-    It cannot answer without a usable ledger; `has_ledger` says whether there is one.
+    `has_ledger` says whether the node has a usable ledger, without which the voter cannot answer.
     """
     program = _voting_program(settings, serf, node)
     timeout_s = _BUSY_TIMEOUT_S if program and has_ledger else _VOTER_TIMEOUT_S
     answers: list[bytes] = []
     if program == "polity agent":
-        # Serf logs an error for a query that outlives its client, so try one whose end is worth waiting for.
+        # Serf logs an error if a client disconnects before its query times out. So try a short query first.
         answers, took_ms = _ask_voter(settings, serf, node, _MORE_ANSWERS_S)
     if not answers:
         answers, took_ms = _ask_voter(settings, serf, node, timeout_s)
@@ -198,7 +195,7 @@ def _silence(settings: Settings, node: str, program: str, has_ledger: bool, wait
 
 
 def _check_answer(settings: Settings, node: str, payload: bytes, took_ms: float) -> Iterator[Finding]:
-    """What the answer of this node's own voter shows."""
+    """Findings about the answer of this node's own voter."""
     try:
         reply = codec.decode_reply(payload)
     except codec.Garbled as error:
@@ -237,7 +234,7 @@ def own_ledger(settings: Settings, node: str) -> Ledger | None:
 
 
 def other_voters(settings: Settings, node: str) -> dict[str, bytes]:
-    """The voter ids in ledgers of other nodes, by node. A renamed node leaves one in its state directory."""
+    """The voter ids in ledgers of other nodes, by node. A renamed node leaves such a ledger behind."""
     found = {}
     start, end = ledger_path(settings.state_dir, settings.namespace, "\n").split("%0a")
     for path in glob.glob(f"{glob.escape(start)}*{end}"):

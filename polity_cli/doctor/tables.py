@@ -19,7 +19,7 @@ def check_tables(settings: Settings, node: str, handlers: Collection[str]) -> It
     has_hook = f"query:{settings.namespace}" in handlers
 
     def has_agent(kind: str) -> bool:
-        """Whether an agent does this work: one has the lock, or there is no hook, so an agent must vote."""
+        """Whether an agent holds the lock `kind`. On a node without the hook, an agent is assumed to run."""
         return not has_hook or is_locked(file_of(settings.state_dir, settings.namespace, node, kind))
 
     if settings.watch is not None and settings.watch.secret_file is not None:
@@ -35,7 +35,7 @@ def check_tables(settings: Settings, node: str, handlers: Collection[str]) -> It
             "does not run",
             "if the hook votes on this node, run `polity watch` with the same options as a service",
         )
-    # Serf names only one handler for each event, and that may belong to another program than the hook.
+    # Serf names only one handler for each event, and that handler may not be the hook.
     has_member_events = any(event.startswith(("member-failed", "*")) for event in handlers)
     if settings.roles and not has_member_events and not has_agent("succession"):
         yield Finding(
@@ -61,7 +61,7 @@ def check_voters_table(limits: ReconcileSettings) -> Finding:
 
 
 def check_roles(settings: Settings, roles: Collection[str]) -> Iterator[Finding]:
-    """Findings about the names of these roles, which are in use, and about tables [roles.NAME] for others."""
+    """Findings about the names of the `roles` in use, and about tables [roles.NAME] that match no role."""
     used = Counter(map(composed, roles))
     for name, forms in sorted(used.items()):
         if forms > 1:
@@ -77,7 +77,7 @@ def check_roles(settings: Settings, roles: Collection[str]) -> Iterator[Finding]
             continue
         alike = sorted(role for role in roles if settings.misspelt_table(role) == policy.role)
         if alike:
-            # With an invisible character the name is written as TOML takes it.
+            # An invisible character is shown as an escape sequence that TOML accepts.
             is_pasted = invisible_in(alike[0]) is not None
             why = "which has an invisible character" if is_pasted else "a role in use: case matters"
             text = f"[roles.{policy.role}] does not apply to {shell_word(alike[0])}, {why}"
@@ -85,6 +85,6 @@ def check_roles(settings: Settings, roles: Collection[str]) -> Iterator[Finding]
             yield Finding("roles", WARN, text, f"write [roles.{name}] in {settings.config}")
         elif invisible := invisible_in(policy.role):
             text = f"[roles.{policy.role}] is for no role in use: its name has an invisible character"
-            yield Finding("roles", WARN, text, f"type the name anew, without {invisible}")
+            yield Finding("roles", WARN, text, f"retype the name without {invisible}")
         else:
             yield Finding("roles", OK, f"[roles.{policy.role}] is for a role that no node has held yet")

@@ -1,8 +1,7 @@
-"""What the voters' state means: the answer of `polity voters`, with advice."""
+"""The JSON answer of `polity voters`, and advice on the voters' state."""
 
 from polity_cli.consensus.rollback import way_out
 from polity_cli.membership.fault_tolerance import advice
-from polity_cli.membership.fault_tolerance import way_to_spare as way_to_spare
 from polity_cli.membership.voters import VoterList
 
 

@@ -44,7 +44,7 @@ def change_electorate(
 
     def adjust(change: Reconfiguration) -> Reconfiguration:
         change = change._replace(pace=voters.pace())
-        # 0 is kept: some voters do not know messages about several roles.
+        # A size of 0 must stay: it means that some voters do not support messages about several roles.
         return change._replace(message_bytes=voters.network.message_bytes) if change.message_bytes else change
 
     outcome = voters.drive(
@@ -62,7 +62,7 @@ def change_electorate(
 
 
 def _changed_anyway(outcome: ReconfigurationOutcome) -> str:
-    """The first words of TwoPolities' hint after a change of the electorate: its outcome."""
+    """Describe the outcome of the change, for the start of the hint of TwoPolities."""
     if outcome.verdict is ReconfigurationVerdict.CHANGED:
         return f"changed nevertheless in the polity that was asked: electorate {outcome.electorate.epoch}; "
     return warning(outcome.may_take_effect)
@@ -101,7 +101,7 @@ def change_in_doubt(silent: str = "") -> OutcomeUnknown:
     """The error for a change of the electorate that may still take effect."""
     return OutcomeUnknown(
         f"it is not known whether the change was decided{silent}",
-        hint="run the same command again: it completes what was begun, then does the rest",
+        hint="run the same command again: it completes the interrupted change, then does the rest",
     )
 
 

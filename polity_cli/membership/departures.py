@@ -1,7 +1,7 @@
 """Asks the voters whether a node that Serf has forgotten left on purpose (see `voter/departures.py`).
 
-A node counts as left if a quorum saw it leave and not come back. Any two quorums share a voter, so this
-quorum knows of each return that another quorum has seen.
+A node counts as left if a quorum saw it leave and not come back. Any two quorums share a voter, so if any
+quorum has seen the node return, no quorum reports that it has left.
 """
 
 from polity_cli.client.session import Session
@@ -10,7 +10,7 @@ from polity_cli.transport.serf_queries import RELAY_FACTOR
 from polity_cli.voter.departures import NO, YES, query_name
 
 _TIMEOUTS_S = (1.0, 10.0)
-"""Serf does not repeat a lost query, and hooks on a busy machine may need many seconds."""
+"""Two attempts, because Serf does not resend a lost query. The second is long enough for busy hooks."""
 
 
 def has_left(session: Session, name: str) -> bool:

@@ -1,8 +1,8 @@
-"""Takes a node out of its polity for good, after two polities that were founded apart met in one cluster.
+"""Takes a node out of its polity for good, after two separately founded polities met in one cluster.
 
 No vote of one polity counts in the other, and two decided histories cannot be merged. So one polity has to
-be given up, node by node. Its roles are written to a file first, with their terms, because resources that use
-the terms as fencing tokens remember them. Then the node's ledger is set aside and a new one takes its place.
+be given up, node by node. The node first writes the roles and their terms to a file, because resources that
+use the terms as fencing tokens remember them. Then it sets its ledger aside and creates a new ledger.
 The new voter belongs to no polity, and the other polity enrols it like any new node.
 """
 
@@ -26,7 +26,7 @@ _ROLL_CALL_S = 3.0
 
 
 class RoleState(NamedTuple):
-    """The latest known tenure of a role. `source` is "quorum" if it was decided now, else "ledger"."""
+    """The latest known tenure of a role. `source` is "quorum" if a quorum confirmed it, else "ledger"."""
 
     role: str
     tenure: Tenure
@@ -36,7 +36,7 @@ class RoleState(NamedTuple):
 class Inventory(NamedTuple):
     """What a node gives up when it leaves its polity.
 
-    `same` and `others` are the nodes that answered, of this polity and of another one.
+    Of the nodes that answered, `same` belong to this polity and `others` to a different polity.
     """
 
     polity: bytes
@@ -56,7 +56,7 @@ class Kept(NamedTuple):
 def take_inventory(session: Session, *, deadline: Deadline) -> Inventory | None:
     """What this node would give up; None if it belongs to no polity. Raises Unfit if it has no ledger.
 
-    The roles come from a quorum of the polity if there is one, the others from this node's ledger.
+    The tenures come from a quorum if the polity still has one, and otherwise from this node's ledger.
     """
     if session.ledger is None:
         raise Unfit(
@@ -92,7 +92,7 @@ def leave(session: Session, inventory: Inventory) -> Kept:
     if leased_s:
         raise Unfit(
             f"a command of `polity run` may still be running on some node, for {leased_s} s at most",
-            hint="the other polity would not know of that command. End it if it runs, and try again in "
+            hint="the other polity would not know of that command. Stop it if it runs, and try again in "
             f"{leased_s} s",
         )
     base = f"{path}.dissolved-{strftime('%Y-%m-%dT%H-%M-%SZ', gmtime())}"

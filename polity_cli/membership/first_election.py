@@ -35,7 +35,7 @@ def elect_or_found(
     try:
         return elect()
     except NotFounded:
-        # Needed once in the life of a cluster, so no other election loads it.
+        # Imported here to keep the code of founding, needed once per cluster, out of ordinary elections.
         from polity_cli.membership.founding import found  # noqa: PLC0415
     found(session, deadline=deadline)
     return elect()

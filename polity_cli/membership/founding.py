@@ -19,7 +19,7 @@ from polity_cli.errors import (
 from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec, electorate_codec
 
-_LEAST_VOTERS = 3
+_MIN_VOTERS = 3
 
 
 def found(
@@ -31,7 +31,7 @@ def found(
 ) -> tuple[Electorate, bool]:
     """Found the polity with all members that have the voters' tag.
 
-    Returns its record, and False if it was already founded. There must be at least `expect` voters; the
+    Returns its record, and whether this call founded it. There must be at least `expect` voters; the
     default is the minimum of the rule, but at least 3. Raises FoundingRefused, which names the nodes that
     do not answer or are in the way, and OutcomeUnknown if the polity may be founded later.
     """
@@ -41,7 +41,7 @@ def found(
     members = session.members()
     candidates = [node for node in members if node.votes and node.status in ("alive", "failed", "leaving")]
     # With one or two voters, none may ever fail. Such a polity must be asked for explicitly.
-    expected = max(rule.min_votes, _LEAST_VOTERS) if expect is None else expect
+    expected = max(rule.min_votes, _MIN_VOTERS) if expect is None else expect
     if len(candidates) < max(1, expected):
         names = ", ".join(node.name for node in candidates) or "none"
         raise FoundingRefused(
@@ -91,7 +91,7 @@ def run_founding(
     except codec.Garbled as error:
         raise FoundingRefused(
             f"the record of an earlier founding cannot be read: {error}",
-            hint="polity may be older on this node than on the node that began that founding",
+            hint="polity may be older on this node than on the node that started that founding",
         ) from error
     assert outcome is not None
     return outcome
@@ -122,7 +122,7 @@ def error_of_founding(outcome: BootstrapOutcome, status: Mapping[str, str], name
             )
         case BootstrapVerdict.CLASH if outcome.other is None:
             return FoundingRefused(
-                "another founding is under way and did not end in time",
+                "another founding is under way and did not finish in time",
                 hint="wait for it, or run `polity found` again",
             )
         case BootstrapVerdict.CLASH:

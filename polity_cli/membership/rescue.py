@@ -1,19 +1,19 @@
-"""`polity voters rescue`: makes one voter's ledger the whole electorate, because a person decided so.
+"""`polity voters rescue`: makes one voter's ledger the whole electorate, on an operator's decision.
 
 `consensus/rescue.py` explains why, and computes the new content. This module applies it to the ledger's file,
 under the ledger's write lock and before any other process can see any of it:
 
 1. It copies the ledger to a file beside it, with the date in the name.
-2. It writes a record of the rescue beside it, as JSON: who did it, and to which roles.
+2. It writes a JSON record of the rescue beside the ledger: who did it, and which roles it affects.
 3. It rewrites the ledger in one transaction.
 
-After a crash before the end of step 3, the ledger is unchanged. A copy and a record may remain, of a polity
-that never existed; its id is in their names, so `reports_on` ignores them. The voter's program may run
-meanwhile, because each of its answers is a transaction too.
+After a crash before the end of step 3, the ledger is unchanged. A copy and a record may remain, but
+their names have the id of a polity that never came to exist, so `reports_on` ignores them. The hook or agent
+may run during a rescue, because each of its answers is a transaction too.
 
-From then on the voter takes part in nothing of the old polity, so the copy stays its latest state. Unlike any
-other copy of a ledger, it may therefore be put back, which undoes the rescue. That is safe only if no other
-node was enrolled since, and no resource has seen a term of the new polity.
+After the rescue, the voter takes no part in the old polity, so the copy remains its latest state there.
+Unlike any other copy of a ledger, this copy may therefore be restored, which undoes the rescue. Restoring is
+safe only if no other node was enrolled since, and no resource has seen a term of the new polity.
 """
 
 import json
@@ -69,7 +69,7 @@ class Memory(NamedTuple):
 class Rescued(NamedTuple):
     """A ledger before and after a rescue.
 
-    `kept` is the copy of the old one, `record` the file with the record.
+    `kept` is the path of the old ledger's copy, and `record` is the path of the rescue's record.
     """
 
     before: Memory
@@ -78,7 +78,7 @@ class Rescued(NamedTuple):
     record: str
 
     def changes(self) -> list[tuple[Remembered, int]]:
-        """Each role after the rescue, but with the `known` of before, and its old term: 0 if it had none."""
+        """Each role's new tenure, with `known` as before the rescue, and its old term (0 if it had none)."""
         old = {row.role: row for row in self.before.roles}
         return [
             (row._replace(known=old[row.role].known), old[row.role].term)
@@ -106,7 +106,7 @@ def find_ledger(state_dir: str, namespace: str, node: str | None) -> tuple[str, 
 def show(path: str, node: str) -> Memory:
     """Read a ledger. Raises Unfit if there is none, or if it belongs to no polity."""
     with closing(_open(path, node)) as ledger, ledger.transaction(ELECTORATE):
-        return _remembered(ledger, node)
+        return _read_memory(ledger, node)
 
 
 def carry_out(
@@ -120,7 +120,7 @@ def carry_out(
     """Make the voter of this ledger the only voter of a new polity. Raises Unfit and BadInput."""
     also = [check_role(role) for role in also]
     with closing(_open(path, node)) as ledger, ledger.transaction(ELECTORATE) as turn:
-        before = _remembered(ledger, node)
+        before = _read_memory(ledger, node)
         if before.electorate.node_of(before.me.voter) != node:
             voters = ", ".join(e.node for e in before.electorate.voters)
             raise Unfit(
@@ -137,7 +137,7 @@ def carry_out(
         new = rules.rescue(
             registers,
             node,
-            # A known role needs no second one beside it, under another form of its name.
+            # Skip roles that the ledger already has under another form of their name.
             also=[composed(role) for role in also if not forms_of(role, registers)],
             jump=jump,
             rng=rng or SystemRandomness(),
@@ -148,10 +148,10 @@ def carry_out(
         try:
             copy_ledger(path, kept)
             turn.become(new.me, new.record, dict(new.registers))
-            done = Rescued(before, _remembered(ledger, node), kept, record)
+            done = Rescued(before, _read_memory(ledger, node), kept, record)
             _write(record, _report(done, strftime("%Y-%m-%dT%H:%M:%SZ", now)))
         except PolityError:
-            # The ledger stays in use and the copy gets out of date, so it must never be put back.
+            # The ledger stays in use and the copy gets out of date, so it must never be restored.
             with suppress(OSError):
                 os.unlink(kept)
             raise
@@ -161,14 +161,14 @@ def carry_out(
 def reports_on(path: str, polity: bytes) -> list[tuple[str, dict[str, object]]]:
     """The records of rescues that created this polity from this ledger: the path and content of each.
 
-    The file's name tells enough, so a file counts even if somebody has damaged its content.
+    The file's name identifies the polity, so a file counts even if its content is damaged.
     """
     folder, name = os.path.split(path)
-    begin = f"{name.removesuffix('.ledger')}.rescue-"
+    prefix = f"{name.removesuffix('.ledger')}.rescue-"
     found = []
     with suppress(OSError):
         for other in sorted(os.listdir(folder or ".")):
-            if other.startswith(begin) and other.endswith(".json"):
+            if other.startswith(prefix) and other.endswith(".json"):
                 record, report = os.path.join(folder, other), None
                 with suppress(OSError, ValueError), open(record, "rb") as file:
                     report = json.loads(file.read())  # also with a byte-order mark or in UTF-16
@@ -191,7 +191,7 @@ def _open(path: str, node: str) -> Ledger:
         folder, name = os.path.split(path)
         raise Unfit(
             f"{node} has no ledger at {path}",
-            hint=f"list the ledgers with `ls {folder}`; their names begin with the namespace, here "
+            hint=f"list the ledgers with `ls {folder}`; their names start with the namespace, here "
             f"{name.partition('@')[0]}",
         )
     return ledger
@@ -201,13 +201,13 @@ def _registers(ledger: Ledger) -> dict[str, Register]:
     return {role: ledger.register(role) for role in (ELECTORATE, *ledger.roles(limit=-1))}
 
 
-def _remembered(ledger: Ledger, node: str) -> Memory:
+def _read_memory(ledger: Ledger, node: str) -> Memory:
     me = ledger.me()
     if me.polity == NO_POLITY:
         raise Unfit(
             f"the ledger of {node} belongs to no polity, so there is nothing to rescue",
             hint="try another node; if no ledger is left, found a new polity with `polity found`, whose "
-            "terms begin at 0",
+            "terms start at 0",
         )
     data = ledger.record(me.digest)
     if data is None:
@@ -248,7 +248,7 @@ def _report(done: Rescued, when: str) -> dict[str, object]:
 
 
 def _user() -> str:
-    """The user that runs this, and the user who called sudo."""
+    """The current user, and the user who called sudo, if any."""
     try:
         name = pwd.getpwuid(os.getuid()).pw_name
     except KeyError:

@@ -1,8 +1,8 @@
 """Lists the voters and their state, and changes the electorate.
 
-A change begins as a wish (`consensus/enrolment.py`). A plan shows the effect of the wish, and consensus
-decides the change (`consensus/reconfiguration.py`). Other nodes may change the electorate at the same time: a
-change that is under way is completed first, and the wish is then applied to the new electorate.
+A `Wish` (`consensus/enrolment.py`) says which voters to add or remove, and a `Plan` shows its effect.
+Consensus decides the change (`consensus/reconfiguration.py`). Other nodes may change the electorate at the
+same time. A change under way is completed first, and the wish is then applied to the new electorate.
 """
 
 from collections.abc import Collection, Iterable
@@ -56,7 +56,7 @@ class VoterList(NamedTuple):
 
     @property
     def spare(self) -> int:
-        """How many answering voters a quorum can spare; below 0, how many it lacks."""
+        """How many more voters answer than a quorum needs; negative if too few answer."""
         present = {bytes.fromhex(row.voter) for row in self.voters if row.enrolled and row.answers}
         return min(roll.count(present) - roll.q for roll in self.electorate.rolls)
 
@@ -180,7 +180,7 @@ def wish_to_remove(nodes: Collection[str], found: VoterList) -> Wish:
 
 
 def wish_to_replace(session: Session, old: str, new: str, found: VoterList) -> Wish:
-    """The wish to replace the voter of `old` by the one of `new`, perhaps the same node with a new ledger."""
+    """The wish to replace the voter of `old` by the voter of `new`. `new` may be `old` with a new ledger."""
     old = known_as(old, [e.node for e in found.electorate.voters])
     new = known_as(new, [node.name for node in session.members()])
     if new != old and any(e.node == new for e in found.electorate.goal.voters):
@@ -213,8 +213,8 @@ def carry_out(
 ) -> Changed:
     """Change the electorate, or complete a change that is under way; a quorum always confirms the result.
 
-    `found` is a recent `voter_list`; it is taken again if other nodes change the electorate meanwhile. Raises
-    NoQuorum if nothing of this can take effect, and OutcomeUnknown if it may, or if a change is incomplete.
+    `found` is a recent `voter_list`, which is read again if other nodes change the electorate meanwhile.
+    Raises NoQuorum if the change cannot take effect, and OutcomeUnknown if it may, or if it is incomplete.
     Raises Unfit if too few of the new voters answer, unless the change `may_block`, and BadInput if the
     quorum rule does not fit the number of voters.
     """
@@ -239,7 +239,7 @@ def carry_out(
         )
         session.records.adopt(outcome.electorate)
         carried = outcome.carried or carried
-        # The record of the next epoch settles what was proposed in this one.
+        # Once the next epoch has a record, no proposal of this epoch can take effect.
         in_doubt = outcome.may_take_effect or (in_doubt and outcome.electorate.epoch == electorate.epoch)
         if outcome.verdict in (ReconfigurationVerdict.CHANGED, ReconfigurationVerdict.NOTHING):
             if wish.applied_to(outcome.electorate.current) == outcome.electorate.current:

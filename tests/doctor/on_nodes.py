@@ -6,7 +6,7 @@ from polity_cli.devcluster import DevNode
 from tests.cluster.commands import OK, Answer, ask
 from tests.support.clusters import ClusterFactory
 
-PATIENCE_S = 30
+TIMEOUT_S = 30
 
 
 def configure(node: DevNode, before: str, after: str) -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from polity_cli.devcluster import DevNode, wait_for
 from tests.cluster.commands import OK, UNFIT, ask
-from tests.doctor.on_nodes import PATIENCE_S, configure, found, three_agents
+from tests.doctor.on_nodes import TIMEOUT_S, configure, found, three_agents
 
 
 def rename_ledger(node: DevNode, before: str, after: str) -> None:
@@ -20,13 +20,13 @@ def test_a_renamed_node_is_told_how_to_keep_its_place(cluster):
     n3.leave()
     configure(n3, '"node_name": "n3"', '"node_name": "db3"')
     n3.start()
-    wait_for(lambda: n1.members().get("db3") == "alive", PATIENCE_S, "n1 to see db3")
+    wait_for(lambda: n1.members().get("db3") == "alive", TIMEOUT_S, "n1 to see db3")
     advice = "`polity voters replace n3 db3`"
 
     def enrolment() -> str:
         return found(ask(n3, "doctor"), "enrolment")["advice"]
 
-    wait_for(lambda: advice in enrolment(), PATIENCE_S, "the advice", seen=enrolment)
+    wait_for(lambda: advice in enrolment(), TIMEOUT_S, "the advice", seen=enrolment)
     n3.kill_voter()
     for file in n3.state_dir.glob("polity@db3.ledger*"):
         file.unlink()
@@ -38,5 +38,5 @@ def test_a_renamed_node_is_told_how_to_keep_its_place(cluster):
     # Do what it says.
     rename_ledger(n3, "db3", "n3")
     n3.start_voter()
-    wait_for(lambda: ask(n3, "voters", "replace", "n3", "db3").code == OK, PATIENCE_S, "db3 to replace n3")
+    wait_for(lambda: ask(n3, "voters", "replace", "n3", "db3").code == OK, TIMEOUT_S, "db3 to replace n3")
     assert ask(n3, "doctor").code == OK

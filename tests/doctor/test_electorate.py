@@ -75,13 +75,13 @@ def test_a_voter_that_has_left_is_named_even_if_more_may_fail(status):
     assert advised == (["n5: left Serf, but still enrolled"] if status == "left" else [])
 
 
-def test_other_nodes_tell_that_a_voter_has_another_disk():
+def test_other_nodes_report_that_a_voter_has_another_disk():
     cluster, _ = founded(5)
     cluster.add("n5", MemoryLedger(voter_id(6)))
     found = findings(cluster, "n1")["new ledgers"]
     assert (found.level, found.text[:3]) == (WARN, "n5:")
     assert "polity voters sync" in found.advice
-    assert "new ledgers" not in findings(cluster, "n5"), "the check of its enrolment tells"
+    assert "new ledgers" not in findings(cluster, "n5"), "the check of its enrolment reports it"
 
 
 def test_voters_that_are_alive_but_silent_are_not_called_missing():

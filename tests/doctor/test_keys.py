@@ -7,7 +7,7 @@ import json
 
 from polity_cli.devcluster import wait_for
 from tests.cluster.commands import ask, wait_until_gossiped
-from tests.doctor.on_nodes import PATIENCE_S, found
+from tests.doctor.on_nodes import TIMEOUT_S, found
 from tests.support.clusters import ClusterFactory
 
 
@@ -23,7 +23,7 @@ def test_a_half_rotated_key_is_found_and_not_shown(cluster: ClusterFactory) -> N
             keys = found(answer, "keys")
             return keys["level"] == level and words in keys["text"] + keys["advice"]
 
-        wait_for(is_said, PATIENCE_S, f"the doctor to say {words!r}")
+        wait_for(is_said, TIMEOUT_S, f"the doctor to say {words!r}")
 
     wait_for_keys("ok", "one key")
     with n1.serf() as serf:

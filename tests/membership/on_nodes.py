@@ -8,7 +8,7 @@ from polity_cli.devcluster import DevNode
 from polity_cli.voter.ledger import Ledger
 from tests.cluster.commands import OK, ask, ledger_of
 
-PATIENCE_S = 60
+TIMEOUT_S = 60
 
 
 def enrolled(node: DevNode) -> dict[str, str]:

@@ -44,6 +44,10 @@ def test_the_advice_is_a_step_that_can_work(found, said, not_said):
     ("failed", "may_fail", "has_quorum"), [("n5", 1, True), ("n4 n5", 0, True), ("n3 n4 n5", 0, False)]
 )
 def test_the_summary_counts_only_voters_that_answer(failed, may_fail, has_quorum):
-    told = summary(five(failed=failed))
-    assert (told["may_fail"], told["may_fail_at_most"], told["has_quorum"]) == (may_fail, 2, has_quorum)
-    assert bool(told["hint"]) == (may_fail == 0)
+    reported = summary(five(failed=failed))
+    assert (reported["may_fail"], reported["may_fail_at_most"], reported["has_quorum"]) == (
+        may_fail,
+        2,
+        has_quorum,
+    )
+    assert bool(reported["hint"]) == (may_fail == 0)

@@ -17,7 +17,7 @@ from polity_cli.serf.types import Response
 from polity_cli.transport.port import Node
 from polity_cli.voter.departures import NO, YES
 from tests.cluster.commands import OK, ask, founded
-from tests.membership.on_nodes import PATIENCE_S, enrolled
+from tests.membership.on_nodes import TIMEOUT_S, enrolled
 from tests.simulator.cluster import roll
 from tests.simulator.electorates import POLITY
 from tests.support.clusters import ClusterFactory
@@ -46,7 +46,7 @@ class Serf:
     ],
     ids=["a quorum", "a lost answer", "silence", "a return", "no voter", "too few to ask"],
 )
-def test_only_a_quorum_can_tell_that_a_node_left(alive, rounds, expected):
+def test_only_a_quorum_can_confirm_that_a_node_left(alive, rounds, expected):
     session = SimpleNamespace(
         serf=Serf(rounds),
         namespace="polity",
@@ -63,15 +63,15 @@ def test_agents_remove_a_node_that_left_but_not_a_failed_one_though_serf_forgets
 ) -> None:
     config = tmp_path / "polity.toml"
     config.write_text("[voters]\nleave_grace_s = 22\n")
-    # Serf looks every 15 s for nodes that it can forget.
+    # Serf checks every 15 s for nodes that it can forget.
     forgets = {"tombstone_timeout": "4s", "reconnect_timeout": "4s"}
     env = {"POLITY_TEND": "1", "POLITY_CONFIG": str(config)}
     nodes = founded(cluster(5, voters="agent", env=env, serf_config=forgets))
     n1, _, _, n4, n5 = nodes.nodes
     n5.kill()
     n4.leave()
-    wait_for(lambda: not {"n4", "n5"} & n1.members().keys(), PATIENCE_S, "Serf to forget n4 and n5")
-    wait_for(lambda: "n4" not in enrolled(n1), PATIENCE_S, "n4 to be removed")
+    wait_for(lambda: not {"n4", "n5"} & n1.members().keys(), TIMEOUT_S, "Serf to forget n4 and n5")
+    wait_for(lambda: "n4" not in enrolled(n1), TIMEOUT_S, "n4 to be removed")
     assert set(enrolled(n1)) == {"n1", "n2", "n3", "n5"}
 
 
@@ -95,7 +95,7 @@ def test_hooks_remember_who_left_when_every_serf_has_forgotten(
         def are_there() -> bool:
             return all(len(list(node.state_dir.glob("*.left"))) == count for node in some)
 
-        wait_for(are_there, PATIENCE_S, "Serf to start the hooks")
+        wait_for(are_there, TIMEOUT_S, "Serf to start the hooks")
 
     for node in nodes.nodes:
         file = node.folder / "serf.json"
@@ -121,7 +121,7 @@ def test_hooks_remember_who_left_when_every_serf_has_forgotten(
         time.sleep(2)  # each question starts a hook on every node
         return "n5" not in enrolled(n1)
 
-    wait_for(is_removed, PATIENCE_S, "n5 to be removed")
+    wait_for(is_removed, TIMEOUT_S, "n5 to be removed")
     assert enrolled(n1).keys() == {"n1", "n2", "n3", "n4"}
 
 
@@ -133,15 +133,15 @@ def test_an_agent_that_missed_the_return_of_a_node_does_not_remove_it(cluster, t
     n1, n2, n3, n4, n5 = nodes.nodes
     n4.leave()
     absences = n1.state_dir / "polity@n1.absences"
-    wait_for(lambda: absences.exists() and "left" in absences.read_text(), PATIENCE_S, "n1 to see n4 leave")
+    wait_for(lambda: absences.exists() and "left" in absences.read_text(), TIMEOUT_S, "n1 to see n4 leave")
     n1.kill()
     n4.start()
-    wait_for(lambda: {n.members()["n4"] for n in (n2, n3, n5)} == {"alive"}, PATIENCE_S, "n4 to be back")
+    wait_for(lambda: {n.members()["n4"] for n in (n2, n3, n5)} == {"alive"}, TIMEOUT_S, "n4 to be back")
     n4.kill()
-    wait_for(lambda: {n.members()["n4"] for n in (n2, n3, n5)} == {"failed"}, PATIENCE_S, "n4 to fail")
+    wait_for(lambda: {n.members()["n4"] for n in (n2, n3, n5)} == {"failed"}, TIMEOUT_S, "n4 to fail")
     n1.start()
     nodes.wait_converged()
     assert "n4" not in n1.members()
     n5.leave()  # its time is over later than that of n4 would be
-    wait_for(lambda: "n5" not in enrolled(n2), PATIENCE_S, "n5 to be removed")
+    wait_for(lambda: "n5" not in enrolled(n2), TIMEOUT_S, "n5 to be removed")
     assert enrolled(n2).keys() == {"n1", "n2", "n3", "n4"}

@@ -15,7 +15,7 @@ from polity_cli.devcluster import wait_for
 from polity_cli.membership.reconcile import Absences, is_due
 from polity_cli.transport.port import Node
 from tests.cluster.commands import OK, ask, founded, ledger_files
-from tests.membership.on_nodes import PATIENCE_S, enrolled, identity
+from tests.membership.on_nodes import TIMEOUT_S, enrolled, identity
 from tests.simulator.cluster import roll
 from tests.simulator.electorates import POLITY, voter_id
 from tests.support.clusters import ClusterFactory
@@ -63,7 +63,7 @@ def test_a_new_node_waits_while_the_electorate_is_full() -> None:
     assert due(full, new_node, gone=frozenset({"n7"}))
 
 
-def test_an_absence_begins_when_it_is_first_seen_and_ends_with_the_return() -> None:
+def test_an_absence_starts_when_it_is_first_seen_and_ends_with_the_return() -> None:
     upkeep = ReconcileSettings(leave_grace_s=100.0)
     left, back = Node("n3", "left", True), Node("n3", "alive", True)
     seen = Absences().updated([left], 1000.0)
@@ -90,7 +90,7 @@ def test_failed_nodes_stay_unless_a_limit_is_set() -> None:
     assert left.over(ReconcileSettings(strike_failed_after_s=60.0, leave_grace_s=60.0), 100.0) == NOBODY
 
 
-def test_a_grace_period_begins_anew_after_a_long_time_without_a_check():
+def test_a_grace_period_restarts_after_a_long_time_without_a_check():
     limits = ReconcileSettings(leave_grace_s=100.0, strike_failed_after_s=100.0)
     absent = [Node("n2", "failed", True), Node("n3", "left", True)]
     seen = Absences().updated(absent, 0.0)
@@ -106,13 +106,13 @@ def test_agents_enrol_new_voters_and_replace_one_that_lost_its_ledger(cluster: C
     nodes = founded(cluster(3, voters="agent", env={"POLITY_TEND": "1"}))
     n1 = nodes.nodes[0]
     n4 = nodes.add_node()
-    wait_for(lambda: set(enrolled(n1)) == {"n1", "n2", "n3", "n4"}, PATIENCE_S, "n4 to be enrolled")
+    wait_for(lambda: set(enrolled(n1)) == {"n1", "n2", "n3", "n4"}, TIMEOUT_S, "n4 to be enrolled")
     before = enrolled(n1)
     n4.kill()
     for file in ledger_files(n4):
         file.unlink()
     n4.start()
-    wait_for(lambda: enrolled(n1)["n4"] != before["n4"], PATIENCE_S, "n4 to be enrolled with its new ledger")
+    wait_for(lambda: enrolled(n1)["n4"] != before["n4"], TIMEOUT_S, "n4 to be enrolled with its new ledger")
     assert ask(n4, "elect", "leader").code == OK
 
 
@@ -123,7 +123,7 @@ def test_restarting_a_node_does_not_change_the_electorate(cluster: ClusterFactor
     before = enrolled(n1)
     n4.leave()
     wait_for(
-        lambda: ask(n1, "voters").data["voters"][3]["status"] == "left", PATIENCE_S, "Serf to show n4 as left"
+        lambda: ask(n1, "voters").data["voters"][3]["status"] == "left", TIMEOUT_S, "Serf to show n4 as left"
     )
     n4.start()
     nodes.wait_converged()
@@ -141,7 +141,7 @@ def test_without_agents_commands_keep_the_voters_in_line_with_the_cluster(
     n1, n2, _, n4, n5 = nodes.nodes
     before = identity(n4).voter.hex()  # a command would start a check, and put off the next by a minute
     n5.leave()
-    wait_for(lambda: n2.members()["n5"] == "left", PATIENCE_S, "n2 to see n5 leave")
+    wait_for(lambda: n2.members()["n5"] == "left", TIMEOUT_S, "n2 to see n5 leave")
     n4.kill()
     for file in n4.state_dir.iterdir():
         file.unlink()
@@ -156,11 +156,11 @@ def test_without_agents_commands_keep_the_voters_in_line_with_the_cluster(
         now = enrolled(n1)
         return now.keys() == {"n1", "n2", "n3", "n4"} and now["n4"] != before
 
-    wait_for(is_in_line, 2 * PATIENCE_S, "n4 to be enrolled anew, and n5 to be removed")
+    wait_for(is_in_line, 2 * TIMEOUT_S, "n4 to be enrolled anew, and n5 to be removed")
 
 
 @pytest.mark.parametrize("command", ["voters", pytest.param("doctor", marks=pytest.mark.slow)])
-def test_with_hooks_a_look_at_the_voters_enrols_one_that_lost_its_ledger(cluster, command):
+def test_with_hooks_listing_the_voters_enrols_one_that_lost_its_ledger(cluster, command):
     nodes = cluster(3, voters="hook", env={"POLITY_TEND": "1"})
     n1, _, n3 = nodes.nodes
     assert ask(n1, "found", "--expect", "3", "--min-votes", "2").code == OK
@@ -172,5 +172,5 @@ def test_with_hooks_a_look_at_the_voters_enrols_one_that_lost_its_ledger(cluster
         assert ask(n1, *words).data["outcome"] == "planned"
     assert not [file for node in nodes.nodes for file in node.state_dir.glob("*.reconciled")]
     ask(n1, command)
-    wait_for(lambda: identity(n1).epoch == 3, PATIENCE_S, "n3 to be enrolled with its new ledger")
+    wait_for(lambda: identity(n1).epoch == 3, TIMEOUT_S, "n3 to be enrolled with its new ledger")
     assert [row["answers"] for row in ask(n1, "voters").data["voters"]] == [True] * 3

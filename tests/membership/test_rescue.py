@@ -34,11 +34,11 @@ def test_a_rescued_voter_decides_alone_in_higher_terms_and_enrols_others(five: F
     assert five.do(Purpose.QUERY, ROLES[0]).verdict is Verdict.NO_QUORUM
     done = rescue.carry_out(five.path, "n1", also=["missing here"])
     alone = done.after.electorate
-    told = {
+    reported = {
         role: five.do(Purpose.QUERY, role, electorate=alone).tenure
         for role in (*ROLES, "missing here", "new")
     }
-    assert {role: (tenure.term, tenure.holder) for role, tenure in told.items() if tenure} == {
+    assert {role: (tenure.term, tenure.holder) for role, tenure in reported.items() if tenure} == {
         ROLES[0]: (1_000_001, "n3"),
         ROLES[1]: (1_000_002, None),
         ROLES[2]: (1_000_001, "n4"),

@@ -12,7 +12,7 @@ from polity_cli.devcluster import DevNode
 
 @contextmanager
 def polity_agent(node: DevNode, *args: str) -> Iterator[subprocess.Popen[str]]:
-    """Runs an additional `polity agent` for the node. The block begins when it votes."""
+    """Runs an additional `polity agent` for the node. The block starts when it votes."""
     with node.popen("agent", *args) as agent:
         assert agent.stderr is not None
         line = agent.stderr.readline()

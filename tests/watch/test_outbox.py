@@ -80,7 +80,7 @@ def test_since_counts_in_whatever_form_an_earlier_version_has_stored_the_name(pa
         assert add(outbox, role, 5)
 
 
-def test_a_new_sink_begins_with_the_present_state_and_a_returning_one_continues(path: Path) -> None:
+def test_a_new_sink_starts_with_the_present_state_and_a_returning_one_continues(path: Path) -> None:
     outbox = Outbox(str(path), ("a",))
     add(outbox, "backup", 1)
     outbox.mark_delivered("a", outbox.pending("a")[0])
@@ -94,7 +94,7 @@ def test_a_new_sink_begins_with_the_present_state_and_a_returning_one_continues(
     assert terms(outbox, "b") == [("backup", 0, 2)]
 
 
-def test_in_another_polity_terms_begin_again_and_pending_changes_are_kept(path: Path) -> None:
+def test_in_another_polity_terms_restart_and_pending_changes_are_kept(path: Path) -> None:
     outbox = Outbox(str(path), ("a",))
     add(outbox, "backup", 7)
     outbox.mark_delivered("a", outbox.pending("a")[0])
@@ -108,7 +108,7 @@ def test_in_another_polity_terms_begin_again_and_pending_changes_are_kept(path: 
     assert add(outbox, "backup", 2, polity="beef")
 
 
-def test_in_another_polity_terms_begin_again_for_unused_sinks_too(path: Path) -> None:
+def test_in_another_polity_terms_restart_for_unused_sinks_too(path: Path) -> None:
     outbox = Outbox(str(path), ("a", "b"))
     add(outbox, "backup", 57)
     for sink in ("a", "b"):

@@ -63,7 +63,7 @@ def found_again(cluster):
 # Queries.
 
 
-def test_it_begins_with_all_roles_and_asks_about_the_role_of_an_event(roles) -> None:
+def test_it_starts_with_all_roles_and_asks_about_the_role_of_an_event(roles) -> None:
     roles.move(backup=3, primary=2)
     roles.cluster.session("n1").recall("vain")
     with polling(roles.ask) as made:

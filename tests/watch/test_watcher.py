@@ -185,12 +185,12 @@ def test_an_agent_s_watcher_waits_for_serf_and_logs_that_once(roles, tmp_path, m
     monkeypatch.setattr("polity_cli.watch.watcher._RESTART_S", 0.0)
     roles.move(backup=1)
     roles.cluster.serf_errors += [SerfUnreachable("no Serf agent answers", hint="start it")] * 3
-    settings = roles.cluster.settings("n2")._replace(watch=WatchSettings(exec=f"touch {tmp_path}/told"))
+    settings = roles.cluster.settings("n2")._replace(watch=WatchSettings(exec=f"touch {tmp_path}/delivered"))
     stop = threading.Event()
     thread = AgentWatcher(settings, stop)
     thread.start()
     try:
-        until((tmp_path / "told").exists, "the command")
+        until((tmp_path / "delivered").exists, "the command")
         assert caplog.messages == ["cannot report changes: no Serf agent answers. start it"]
     finally:
         stop.set()
