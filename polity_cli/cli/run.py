@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 import click
 
-from polity_cli.cli import run_command, run_report
+from polity_cli.cli import run_command, run_report, terminal
 from polity_cli.cli.options import Command, Options, from_home, reason_option, seconds_option, with_options
 from polity_cli.consensus.slot import NO_SLOT, check_slot
 from polity_cli.errors import BadInput
@@ -21,7 +21,7 @@ class _Run(Command):
 
 
 def _with_dashes(words: list[str], params: Iterable[click.Parameter]) -> list[str]:
-    """Insert `--` before CMD if it is missing. CMD begins with the second word that is no option."""
+    """Insert `--` before CMD if it is missing. CMD starts at the second word that is not an option."""
     with_value = {
         name
         for param in params
@@ -70,18 +70,18 @@ def _with_dashes(words: list[str], params: Iterable[click.Parameter]) -> list[st
     help="Like --slot, with an ID of your own. Each ID must come after the last, like dates: 2026-11-24.",
 )
 @seconds_option("--check", 5.0, "How often to ask a quorum whether this node still holds ROLE.")
-@seconds_option("--grace", 30.0, "How long CMD may run on if no quorum confirms that.")
-@seconds_option("--kill-grace", 10.0, "The time between TERM and KILL when CMD is ended.")
+@seconds_option("--grace", 30.0, "How long CMD may keep running without a confirmation from a quorum.")
+@seconds_option("--kill-grace", 10.0, "The time between TERM and KILL when CMD is stopped.")
 @click.option(
     "--no-new-privileges",
     is_flag=True,
     help="Keep CMD from using sudo and the like, so that polity can always end it. No effect for root.",
 )
-# Accepted because it was needed before it became the default.
+# The default. Units that were written for earlier versions still pass it.
 @click.option("--new-privileges", is_flag=True, hidden=True, expose_value=False)
 @reason_option
 @with_options(
-    wait="Stand by until this node wins ROLE. Only each single election is limited by --timeout.",
+    wait="Stand by until this node wins ROLE. --timeout then limits only each election.",
     has_json=False,
 )
 def run(
@@ -98,18 +98,18 @@ def run(
     no_new_privileges: bool,
     reason: str,
     options: Options,
-) -> None:
+) -> int:
     """Run CMD while this node holds ROLE: win ROLE, run CMD, and give ROLE back when CMD has ended.
 
     The exit code is that of CMD: 128 + N if signal N ended it, and 126 or 127 if it cannot be started. If
-    ROLE is lost, polity ends CMD and all processes that CMD has started, with TERM and after --kill-grace
+    ROLE is lost, polity stops CMD and all processes that CMD has started, with TERM and after --kill-grace
     with KILL, and exits with 122. Signals are passed on to CMD. Its environment has POLITY_ROLE, POLITY_TERM
     and POLITY_NODE; the term is a fencing token, see `polity guard`.
 
     CMD runs no longer than --grace and --kill-grace together after a quorum last confirmed that this node
     holds ROLE, even if polity itself is killed or stopped. If another node has just lost ROLE, CMD starts
     only after the command there must have ended. Processes of other users, such as those that CMD starts by
-    sudo, may run longer: polity may not end them, and names them on stderr.
+    sudo, may run longer: polity is not allowed to kill them, and names them on stderr.
 
     With --slot or --slot-id, CMD runs at most once for each slot in the whole cluster, even if it is very
     short or clocks differ. If the slot was used already, polity exits with 3, as it does if another node
@@ -118,13 +118,24 @@ def run(
     with run_report.of_failure(report, role):
         bounds = Bounds(check, grace, kill_grace)
         slot = _slot(line, slot_id, keep)
-        job = Job(role, argv, bounds, slot, line is not None, reason, options.location.words())
+        job = Job(
+            role,
+            argv,
+            bounds,
+            slot,
+            is_cron_slot=line is not None,
+            reason=reason,
+            connection_options=options.location.words(),
+            timeout_s=options.timeout,
+            wait=options.wait,
+            keep=keep,
+        )
         run_command.check(job, options)
         if no_new_privileges:
             renounce(argv[0])
-    run_command.RunCommand(
-        job, options, keep=keep, conflict_exit_code=conflict_exit_code, report=report
-    ).run()
+    terminal.never_wait_for_stderr()
+    terminal.log_to_terminal()
+    return run_command.execute(job, options, conflict_exit_code=conflict_exit_code, report=report)
 
 
 def _slot(line: str | None, slot_id: str | None, keep: bool) -> str:

@@ -46,7 +46,7 @@ def content(
 
 @contextmanager
 def of_failure(path: str | None, role: str) -> Iterator[None]:
-    """Report a PolityError that prevents the run from beginning, and raise it again."""
+    """Report a PolityError that prevents the run from starting, and raise it again."""
     try:
         yield
     except PolityError as error:
@@ -80,12 +80,12 @@ def _stream(path: str) -> int | None:
         return None
     same = [fd for fd, about in _open_files() if os.path.samestat(there, about)]
     for fd in same:
-        # An inheritable descriptor is one that polity was started with. CMD has inherited it and may have
+        # polity itself inherited every descriptor that is inheritable. CMD has inherited it and may have
         # written to it, so append the report there.
         if os.get_inheritable(fd) and fcntl(fd, F_GETFL) & os.O_ACCMODE != os.O_RDONLY:
             return fd
     if not stat.S_ISCHR(there.st_mode) and not all(map(os.get_inheritable, same)):
-        # For example /dev/fd/8, where polity has opened a lock file and the user nothing.
+        # For example /dev/fd/8, which is polity's lock file because the user opened nothing there.
         raise OSError(errno.EBADF, "polity uses that file itself")
     if stat.S_ISREG(there.st_mode):
         return None

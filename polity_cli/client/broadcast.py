@@ -225,7 +225,7 @@ class Broadcaster:
         return None
 
     def alive(self, voters: Collection[Enrolled]) -> frozenset[bytes]:
-        """The voters worth waiting for: Serf shows their nodes alive, and their ledgers were not rolled back."""
+        """The voters worth waiting for: alive in Serf, and with a ledger that was not rolled back."""
         names = {node.name for node in self.network.members() if node.status == "alive"}
         return frozenset(
             e.voter for e in voters if e.node in names and not self.rollbacks.has(e.node, e.voter)

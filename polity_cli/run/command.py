@@ -19,7 +19,8 @@ class Command:
     """A command that runs: a child of this process that leads a process group of its own.
 
     This process must be a subreaper (`processes.adopt_orphans`). Descendants of the command that lose their
-    parent, as daemons do, then become its children, and are found there. So it must start nothing else.
+    parent, as daemons do, then become its children, which is how they are found. So this process must start
+    no other children.
     """
 
     def __init__(self, pid: int, parent_death: ParentDeathSignal) -> None:
@@ -63,15 +64,15 @@ class Command:
         return is_allowed
 
     def ask_to_end(self, grace_s: float) -> None:
-        """Send TERM to all processes, except those that got one within the last `grace_s`.
+        """Send TERM to all processes, except those that got a TERM within the last `grace_s`.
 
         Some programs abort their clean-up at a second TERM.
         """
         self.was_asked_to_end = True
         running = self.running()
-        is_told = boottime_s() < self._term_sent_s + grace_s
-        told = set(processes.members(self.pid)) if is_told else set()
-        processes.signal_all(set(running) - told, signal.SIGTERM)
+        has_term = boottime_s() < self._term_sent_s + grace_s
+        signalled = set(processes.members(self.pid)) if has_term else set()
+        processes.signal_all(set(running) - signalled, signal.SIGTERM)
         processes.signal_all(running, signal.SIGCONT)
 
     def kill(self, running: Iterable[int]) -> None:
@@ -88,7 +89,7 @@ class Command:
     def reap(self) -> int:
         """Reap everything that has ended, and return the first process's status, as waitpid(2) does.
 
-        If that process still runs, this returns the status of a killed one.
+        If that process still runs, this returns the status of a killed process.
         """
         pid, status = os.waitpid(self.pid, os.WNOHANG)
         self.reap_orphans()

@@ -1,4 +1,4 @@
-"""Asks a quorum again and again whether this node still holds the role."""
+"""Polls a quorum to confirm that this node still holds the role."""
 
 import os
 import threading
@@ -6,19 +6,20 @@ from contextlib import suppress
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
-from polity_cli.run.held_role import LONGEST_ASK_S, HeldRole
-from polity_cli.system.clock import boottime_s
+from polity_cli.run.held_role import HeldRole
+from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.system.clock import Deadline, boottime_s
 
 _READ_LEDGER_S = 0.5
 ANSWERED = b"\0"
-"""Not the number of a signal: those come through the same pipe."""
+"""Signal numbers arrive through the same pipe, and no signal has the number 0."""
 
 
 class Confirmer(threading.Thread):
     """Asks every `check_s` seconds, and at once if this node's voter has seen a newer term.
 
-    `answers` are pairs: the time of the question, and the tenure or the error that came of it. After each,
-    this writes to the pipe `wake`.
+    `answers` holds pairs: the time of a query, and the resulting tenure or error. After each answer the
+    thread writes to the pipe `wake`.
     """
 
     def __init__(self, held: HeldRole) -> None:
@@ -44,15 +45,15 @@ class Confirmer(threading.Thread):
             next_s = boottime_s() + self._check_s
 
     def _ask(self) -> Tenure | PolityError:
-        limit_s = min(LONGEST_ASK_S, self._held.job.bounds.grace_s / 2)
+        limit_s = min(QUERY_TIMEOUT_S, self._held.job.bounds.grace_s / 2)
         try:
             with self._held.session(limit_s) as session:
-                return self._held.confirm(session, timeout_s=limit_s)
+                return self._held.confirm(session, Deadline(limit_s))
         except PolityError as error:
             return error
 
     def _wait_until(self, next_s: float) -> bool:
-        """Wait until the next question is due. True if there is none, because `stop` was called."""
+        """Sleep until the next query is due. Returns True if `stop` was called."""
         while (left_s := next_s - boottime_s()) > 0:
             if self._stopped.wait(min(_READ_LEDGER_S, left_s)):
                 return True

@@ -1,8 +1,8 @@
 """Finds the slot of a cron line: the latest time at which cron would have run it.
 
-A line means what it means to Debian's cron, or to cronie if only that accepts it. Its times are in the time
-zone of cron. The slot is written in UTC, because the end of summer time repeats an hour of local time. Nodes
-with the same line and the same time zone get the same slot, even if they start at different times.
+A line is read as Debian's cron reads it, or as cronie does if only cronie accepts it. Its times are in the
+time zone of cron. The slot is written in UTC, because the end of summer time repeats an hour of local time.
+Nodes with the same line and the same time zone get the same slot, even if they start at different times.
 """
 
 import os
@@ -42,7 +42,7 @@ def slot_of(line: str, now: datetime | None = None) -> str:
     # Add in UTC, because sums of local times are wrong around the repeated hour.
     end = (now.astimezone(UTC) + _MINUTE).replace(second=0, microsecond=0)
     last = end
-    # Cron runs a daily job only in the first of two repeated hours. So during the second one, also search
+    # Cron runs a daily job only in the first of two repeated hours. So during the second hour, also search
     # back from the end of that hour, where local time is unambiguous again.
     while last.astimezone(now.tzinfo).fold:
         last += _MINUTE
@@ -125,7 +125,7 @@ def _field_hint(field: str) -> str:
     if "~" in field:
         return "slots need times that are the same on all nodes, not random ones"
     if re.fullmatch(r"\w+-\w+(/\d+)?", field):
-        return "a range begins with its lower end; write two for one that wraps around: 22-23,0-2"
+        return "a range starts with its lower end; write a range that wraps around as two: 22-23,0-2"
     if re.search(r"[A-Za-z]{4}", field):
         return "names of days and months have three letters: mon, jan"
     return _HINT

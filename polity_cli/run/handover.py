@@ -3,38 +3,39 @@
 A holder may learn late that it lost the role, and its command takes time to end. So each run has a *lease*.
 Before the command starts, and with every confirmation, the runner does two things in this order:
 
-1. It tells a quorum of voters how long the command may still run.
+1. It records with a quorum of voters how long the command may still run.
 2. It asks a quorum who holds the role.
 
 The command may run that long only if both succeed, and the role is still this node's in the same term. The
-watchdog ends it in time, even if the node is cut off, asleep, or has lost the runner.
+watchdog stops the command in time, even if the node is cut off or suspended, or the runner is dead.
 
-The next holder asks a quorum for the latest lease and waits until that is over. This is enough:
+The next holder asks a quorum for the latest lease and waits until that lease is over. This is enough:
 
 - The two quorums share a voter, and this voter knew of the lease when the next holder asked. Otherwise the
   next holder was chosen before step 2, and step 2 would have shown that the role was lost.
 - Only the latest lease counts, because a command starts only after all earlier ones must have ended.
-- The runner counts a lease from its request, the voter from the arrival of that request. So the voter's lease
-  ends later. It is also a quarter longer than the command's limits, as clocks may run at different speeds.
+- The runner counts from the moment it sends the request, and the voter from the moment the request arrives,
+  so the voter's lease ends later. The lease is also a quarter longer than the command's limits, because
+  clocks may run at different speeds.
 
 The next holder need not wait in these cases:
 
 - The role was *released*: its holder gave it back after its command had ended. The voters decided that
   together with the vacancy.
 - This is the first tenure.
-- The voter on the lease's node reports that the command of that tenure, or of a later one, has ended.
-- The lease is of this node, and this process knows that nothing runs by it: it took the lease itself without
-  starting a command, or the earlier run was killed and has left no process.
+- The voter on the lease's node reports that the command of that tenure, or of a later tenure, has ended.
+- The lease belongs to this node, and this process knows that no command runs under it: either this process
+  took the lease and started nothing, or the earlier run was killed and has left no process.
 
-Each run begins its own tenure (`cli/run_acquire.py`), so no two runs share one. Two containers on one node
-can both find that their node holds the role, because no lock keeps them apart. If the first one has a lease,
-the second one sees it (`is_run_here`), and leaves the role alone. Else the second one begins a new tenure,
-and the first one finds its own over when it asks a quorum.
+Each run starts its own tenure (`candidacy.py`), so no two runs share a tenure. Runs in two containers on one
+node can both find that their node holds the role, because no lock keeps them apart. If the first run has a
+lease, the second run sees the lease (`is_run_here`) and leaves the role alone. Otherwise the second run
+starts a new tenure, and the first run learns at its next confirmation that its own tenure is over.
 
-A change of the electorate can leave no voter that knows the latest lease. So it tells the new voters when all
-earlier leases will be over (`consensus/reconfiguration.py`). The next holder waits for that time as well,
-unless the command of the tenure just before its own is known to have ended. The end of an
-older command is not enough, because the remaining voters may not know of a later one.
+After a change of the electorate, it may be that no voter knows the latest lease. So the change records with
+the new voters when all earlier leases will be over (`consensus/reconfiguration.py`). The next holder waits
+for that time as well, unless the command of the preceding tenure is known to have ended. The end of an older
+command is not enough, because the remaining voters may not know of a later command.
 """
 
 from typing import NamedTuple
@@ -55,19 +56,21 @@ class Wait(NamedTuple):
     term: int = 0
 
 
-def wait_for_runs(session: Session, role: str, tenure: Tenure, *, ended_up_to: int, timeout_s: float) -> Wait:
-    """How long this node, whose run began this tenure, has to wait before it starts its command.
+def wait_for_runs(
+    session: Session, role: str, tenure: Tenure, *, ended_up_to: int, deadline: Deadline
+) -> Wait:
+    """How long this node, whose run has won this tenure, has to wait before it starts its command.
 
     The caller knows that all commands of this node up to the term `ended_up_to` have ended. Raises NoQuorum,
     SerfError.
     """
     if tenure.released or tenure.term <= 1:
         return Wait()
-    leases = session.leases(role, deadline=Deadline(timeout_s))
+    leases = session.leases(role, deadline=deadline)
     latest = _latest(leases)
     older_s = max(lease.older_s for lease in leases)
     if latest.term > tenure.term:
-        return Wait()  # this tenure is over, as the next question to the voters will show
+        return Wait()  # this tenure is over, as the next query will show
     if latest.node is None or not max(latest.left_s, older_s):
         return Wait(older_s)
     has_ended = latest.node == session.node and latest.term <= ended_up_to
@@ -76,21 +79,21 @@ def wait_for_runs(session: Session, role: str, tenure: Tenure, *, ended_up_to: i
     return Wait(older_s if latest.term < tenure.term - 2 else 0)
 
 
-def lease_left_s(session: Session, role: str, tenure: Tenure, *, timeout_s: float) -> int:
+def lease_left_s(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> int:
     """How long a command may still run in this tenure if its run does not renew the lease.
 
     Raises NoQuorum, SerfError.
     """
-    latest = _latest(session.leases(role, deadline=Deadline(timeout_s)))
+    latest = _latest(session.leases(role, deadline=deadline))
     return latest.left_s if (latest.node, latest.term) == (tenure.holder, tenure.term) else 0
 
 
-def is_run_here(session: Session, role: str, tenure: Tenure, *, timeout_s: float) -> bool:
+def is_run_here(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
     """Whether another run on this node may have a command in this tenure, which the node holds already.
 
     Raises NoQuorum, SerfError.
     """
-    latest = _latest(session.leases(role, deadline=Deadline(timeout_s)))
+    latest = _latest(session.leases(role, deadline=deadline))
     is_its_lease = (latest.node, latest.term) == (session.node, tenure.term)
     return is_its_lease and latest.left_s > 0 and not _has_ended(session, role, latest)
 

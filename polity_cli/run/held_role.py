@@ -1,9 +1,4 @@
-"""A role that this node holds for a job: how it is confirmed and given back, and how its end is noted.
-
-A node runs one command per role at a time. A run holds the lock of its role, and the locked file says which
-term the node holds (`voter/run_locks.py`). If all processes that look after a job are killed, an agent or a
-later run finds the role in that file and gives it back.
-"""
+"""A role that this node holds for a job: confirming it, recording the end of its command, giving it back."""
 
 import os
 from collections.abc import Callable, Iterator
@@ -18,16 +13,14 @@ from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import BadConfiguration, NoQuorum, OutcomeUnknown, PolityError
-from polity_cli.run.job import Job
+from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.run_locks import RunLock
 
-LONGEST_ASK_S = 5.0
-
 
 class HeldRole(NamedTuple):
-    """The role of a job in the tenure that its run began."""
+    """The role of a job in the tenure that its run has won."""
 
     job: Job
     settings: Settings
@@ -51,26 +44,24 @@ class HeldRole(NamedTuple):
             session.names.remember_name(self.job.role, self.job.role)
             yield session
 
-    def confirm(self, session: Session, *, timeout_s: float) -> Tenure:
+    def confirm(self, session: Session, deadline: Deadline) -> Tenure:
         """Renew the lease of the command, and then ask a quorum who holds the role.
 
-        Only an answer that was asked for after the renewal lets a command run on (`handover.py`). Raises
-        NoQuorum.
+        The order matters: only a query that is sent after the renewal lets the command continue
+        (`handover.py`). Raises NoQuorum.
         """
-        deadline = Deadline(timeout_s)
-        self._renew(session, timeout_s)
+        self._renew(session, deadline)
         outcome = session.who(self.job.role, deadline=deadline)
         if outcome.tenure is None:
             raise NoQuorum(f"no answer from {', '.join(outcome.silent) or 'a quorum'}")
         return outcome.tenure
 
-    def use_slot(self, session: Session, *, timeout_s: float) -> Tenure:
+    def use_slot(self, session: Session, deadline: Deadline) -> Tenure:
         """Like `confirm`, but also use the slot of the job, if the role is still held.
 
-        Raises PolityError. Then the slot may be used or not, and the command must not begin.
+        Raises PolityError. The slot may then count as used or not, and the command must not start.
         """
-        deadline = Deadline(timeout_s)
-        self._renew(session, timeout_s)
+        self._renew(session, deadline)
         outcome = session.use_slot(self.job.role, self.tenure, self.job.slot, deadline=deadline)
         if outcome.verdict in (Verdict.USED, Verdict.GUARD) and outcome.tenure is not None:
             return outcome.tenure
@@ -83,7 +74,7 @@ class HeldRole(NamedTuple):
         )
 
     def is_held_in(self, tenure: Tenure) -> bool:
-        """Whether this node still holds the role for this run if `tenure` is the current one."""
+        """Whether this node still holds the role for this run, given that `tenure` is the current tenure."""
         return (tenure.holder, tenure.term) == (self.node, self.tenure.term)
 
     def newest_term_here(self) -> int:
@@ -96,9 +87,10 @@ class HeldRole(NamedTuple):
             return max(register.confirmed.term, register.tenure.term)
 
     def note_end(self) -> None:
-        """Tell this node's own voter that the command of this tenure has ended, or will never start.
+        """Record with this node's voter that the command of this tenure has ended, or will never start.
 
-        Other nodes ask this voter before they start their command. Without the note they wait for the lease.
+        Other nodes ask this voter before they start their command. Without the record they wait for the
+        lease.
         """
         with suppress(PolityError):
             ledger = self._own_ledger()
@@ -118,7 +110,6 @@ class HeldRole(NamedTuple):
     def give_back(
         self,
         *,
-        timeout_s: float,
         released: bool,
         reason: str,
         spares_slot: bool = False,
@@ -126,12 +117,12 @@ class HeldRole(NamedTuple):
     ) -> bool:
         """Resign. Returns False if this node did not hold the role in this term any more.
 
-        `released` tells the voters that the command has ended, as `note_end` does. `spares_slot` says that
-        none has begun in this term, nor will, so that the slot is free. Raises PolityError if the role could
-        not be given back. Then the run file still names it, and agents on this node keep trying.
+        `released` records that the command has ended, as `note_end` does. `spares_slot` records that no
+        command has started in this term or will start, so the slot stays free. Raises PolityError if the role
+        could not be given back. The run file then still names the role, and this node's voter retries.
         """
-        role = self.job.role
-        with self.session(min(timeout_s, LONGEST_ASK_S), should_stop) as session:
+        role, timeout_s = self.job.role, self.job.timeout_s
+        with self.session(min(timeout_s, QUERY_TIMEOUT_S), should_stop) as session:
             if released and session.ledger is not None:
                 with suppress(PolityError):
                     self._save_end(session.ledger)
@@ -146,14 +137,14 @@ class HeldRole(NamedTuple):
             )
             check_given_back(session, role, outcome)
             if session.ledger is not None:
-                with suppress(PolityError):  # without the serials, some rollbacks may not be detected
+                with suppress(PolityError):  # without the serial numbers, only some rollbacks go undetected
                     session.ledger.remember(session.voters.rollbacks.new_serials())
         with suppress(BadConfiguration):  # an agent will find nothing to give back, and clear the file
             self.lock.clear()
         return outcome.verdict is Verdict.RECALLED
 
-    def _renew(self, session: Session, timeout_s: float) -> None:
-        session.renew(self.job.role, self.tenure.term, self.job.bounds.lease_s, deadline=Deadline(timeout_s))
+    def _renew(self, session: Session, deadline: Deadline) -> None:
+        session.renew(self.job.role, self.tenure.term, self.job.bounds.lease_s, deadline=deadline)
 
     def _save_end(self, ledger: Ledger) -> None:
         ledger.save_end(self.job.role, self.tenure.term, self.electorate.polity)
@@ -173,7 +164,7 @@ def check_given_back(session: Session, role: str, outcome: Outcome) -> None:
 
 @contextmanager
 def in_one_polity(session: Session) -> Iterator[None]:
-    """Ignore voters of other polities: no command may end because one of their nodes has joined."""
+    """Ignore voters of other polities: a node of theirs that joins Serf must not stop a command."""
     session.voters.ignores_other_polities = True
     try:
         yield

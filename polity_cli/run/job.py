@@ -3,10 +3,13 @@
 from math import ceil
 from typing import NamedTuple
 
+from polity_cli.client.session import DEFAULT_TIMEOUT_S
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.consensus.slot import NO_SLOT
 from polity_cli.errors import BadInput
 
+QUERY_TIMEOUT_S = 5.0
+"""The usual time limit of a query that a run sends to the voters."""
 _CLOCKS_DIFFER = 1.1 / 0.9
 """Linux lets a clock run up to a tenth too fast or too slow while it is corrected (adjtimex(2))."""
 
@@ -29,7 +32,7 @@ class Bounds(NamedTuple):
         return ceil(self.longest_s * _CLOCKS_DIFFER) + 2
 
     def check(self, policy: FailoverPolicy | None = None) -> None:
-        """Raise BadInput if these would end a healthy command, or let one outlive its role.
+        """Raise BadInput if these bounds would stop a healthy command, or let a command outlive its role.
 
         `policy` is this node's failover policy for the role.
         """
@@ -59,6 +62,21 @@ class Job(NamedTuple):
     is_cron_slot: bool = False
     """Whether the slot is a time of a cron line."""
     reason: str = ""
-    """Why, for the log of the role."""
+    """The reason that the log of the role shows."""
     connection_options: tuple[str, ...] = ()
     """The command line options that say where the agent and the ledger are."""
+    timeout_s: float = DEFAULT_TIMEOUT_S
+    """The time limit of each election."""
+    wait: bool = False
+    """Whether to stand by while the role cannot be won."""
+    keep: bool = False
+    """Whether the node keeps the role after the command has ended."""
+
+    @property
+    def query_timeout_s(self) -> float:
+        """The time limit of a query between the election and the start of the command.
+
+        Slow voters get much time, because giving up would give the role back. But the command keeps half of
+        its grace, which it needs until the next confirmation.
+        """
+        return max(QUERY_TIMEOUT_S, min(self.timeout_s, self.bounds.grace_s / 2))

@@ -16,14 +16,15 @@ _PR_SET_PDEATHSIG = 1
 def launch(argv: Sequence[str], ignored: Collection[int]) -> Command:
     """Start a command in a process group of its own. It ignores the `ignored` signals.
 
-    Raises OSError if it cannot be started.
+    Raises OSError if it cannot be started. `subprocess` would not do: it neither runs a script without a #!
+    line, nor leaves the child unreaped (`Command.has_ended`).
     """
     words = (ctypes.c_char_p * (len(argv) + 1))(*map(os.fsencode, argv), None)
     parent, parent_death = os.getpid(), ParentDeathSignal()
     failure_r, failure_w = os.pipe()
     pid = os.fork()
     if pid == 0:
-        _become(words, parent, parent_death, ignored, failure_w)
+        _exec(words, parent, parent_death, ignored, failure_w)
     parent_death.release_group_end()
     os.close(failure_w)
     failure = os.read(failure_r, 16)
@@ -34,7 +35,7 @@ def launch(argv: Sequence[str], ignored: Collection[int]) -> Command:
     return Command(pid, parent_death)
 
 
-def _become(
+def _exec(
     words: ctypes.Array[ctypes.c_char_p],
     parent: int,
     parent_death: ParentDeathSignal,
@@ -43,8 +44,8 @@ def _become(
 ) -> NoReturn:
     libc = ctypes.CDLL(None, use_errno=True)
     try:
-        # This covers the time until `arm` is called. Where a service may use no unix sockets, it is all there
-        # is.
+        # prctl covers the time until `arm` is called. It is the only protection in a service that may not use
+        # unix sockets.
         libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
         if os.getppid() != parent:
             os._exit(1)  # the parent was killed before prctl took effect

@@ -22,18 +22,18 @@ class Orphans:
         processes.adopt_orphans()
         self._watchdog = watchdog
         self._earlier = set(processes.children(os.getpid())) - {watchdog}
-        """This process had these when the run began, so other code may wait for them."""
+        """Children from before the run are not reaped here, since other code may wait for them."""
         self._unrelated = self._earlier
 
     def note_unrelated(self) -> None:
-        """Remember the children of this process, and reap them. The watchdog must live."""
+        """Record the current children as unrelated, and reap them. Call this only while the watchdog lives."""
         children = set(processes.children(os.getpid())) - {self._watchdog}
         for child in children - self._earlier:
             reap(child)
         self._unrelated = self._unrelated | children
 
     def kill(self) -> list[int] | None:
-        """Kill the command's processes. Return those that still run, or None if it had none."""
+        """Kill the command's processes. Return the survivors, or None if there was no process to kill."""
         until_s, orphans = boottime_s() + KILL_TAKES_S, list[int]()
         while boottime_s() < until_s:
             found = list(set(processes.children(os.getpid())) - self._unrelated)
@@ -43,5 +43,5 @@ class Orphans:
             for child in orphans:
                 processes.signal_all(processes.family(child), signal.SIGKILL)
                 reap(child)
-            sleep(_POLL_S)  # next, this process adopts the children of the killed ones
+            sleep(_POLL_S)  # next, this process adopts the children of the killed processes
         return [pid for child in orphans for pid in processes.family(child) if processes.is_running(pid)]

@@ -1,7 +1,7 @@
-"""`polity run --no-new-privileges`: the command cannot become a process that polity may not end.
+"""`polity run --no-new-privileges`: the command cannot start a process that polity is not allowed to kill.
 
-sudo(8) starts processes of root, which only root can kill. They could run on after the role was lost, while
-another node already runs its command.
+sudo(8) starts processes of root, which only root can kill. They could keep running after the role was lost,
+while another node already runs its command.
 """
 
 import ctypes
@@ -17,7 +17,7 @@ _PR_CAP_AMBIENT, _PR_CAP_AMBIENT_LOWER, _CAP_SETUID = 47, 3, 7
 
 
 def renounce(program: str) -> None:
-    """Deny new privileges to this process and to all that it starts, for good. Root is not affected.
+    """Deny new privileges to this process and to all its descendants, permanently. Root is not affected.
 
     Raises BadInput if `program` itself needs them.
     """
@@ -31,7 +31,7 @@ def renounce(program: str) -> None:
         )
     prctl = ctypes.CDLL(None).prctl
     prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
-    # A service may have this capability as an ambient one, and the command would inherit it.
+    # A service may have this capability as an ambient capability, and the command would inherit it.
     prctl(_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_LOWER, _CAP_SETUID, 0, 0)
 
 

@@ -1,14 +1,14 @@
 """Runs a command for as long as a quorum confirms that this node holds the role.
 
 While the command runs, a thread asks a quorum every `check_s` seconds who holds the role. A positive answer
-confirms the role as of the moment of the question. The command is ended in two cases:
+confirms the role as of the moment of the query. The command is stopped in two cases:
 
 - at once, if the role is vacant, held by another node, or held in another term;
 - when no quorum has confirmed the role for `grace_s` seconds, because then this node cannot know.
 
-It gets TERM first, and KILL `kill_grace_s` seconds later. So nothing of it runs later than
+The command gets TERM first, and KILL `kill_grace_s` seconds later. So none of its processes runs later than
 `grace_s + kill_grace_s` after the last confirmation, and the next holder waits that long (`handover.py`). The
-watchdog keeps the deadline, because it can outlive this process (`watchdog.py`).
+watchdog enforces the deadline, because the watchdog can outlive this process (`watchdog.py`).
 """
 
 import errno
@@ -17,72 +17,86 @@ import select
 import signal
 from collections.abc import Callable
 from contextlib import suppress
-from signal import Signals
-from typing import NamedTuple
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
 from polity_cli.run.command import KILL_TAKES_S
 from polity_cli.run.confirmer import ANSWERED, Confirmer
 from polity_cli.run.held_role import HeldRole
+from polity_cli.run.job import Job
+from polity_cli.run.lifecycle import Ended
 from polity_cli.run.orphans import Orphans
 from polity_cli.run.watchdog import cannot_end
 from polity_cli.run.watchdog_link import WatchdogLink
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
+from polity_cli.system.log import logger
+from polity_cli.system.signals import STOP_SIGNALS
+from polity_cli.voter.run_locks import RunLock
 
+ROLE_LOST = 122
+"""The exit code of a run that has lost its role."""
 _START_FAILURES = {errno.ENOENT: 127, errno.EAGAIN: 125, errno.ENOMEM: 125}
-_LOOK_S = 0.5
+_IDLE_S = 0.5
 """After this time without an event, the runner checks the watchdog, and starts the confirmer."""
 _POLL_S = 0.05
 _WATCHDOG_LATE_S = 0.25
 """How late the command may end before the runner assumes that the watchdog does not work."""
 _WATCHDOG_READS_S = 1.0
-"""How long the watchdog may take to read `stop` on a busy machine. The kill grace begins after that."""
-_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
-"""These are passed on to the command."""
+"""How long the watchdog may take to read `stop` on a busy machine. The kill grace starts after that."""
+_SIGNALS = (*STOP_SIGNALS, signal.SIGUSR1, signal.SIGUSR2)
+"""These signals are passed on to the command."""
 
 
-class Ended(NamedTuple):
-    """How a run ended. `code` is the command's exit code, or the one that env(1) would give in its place.
+class SupervisedCommand:
+    """The `Work` of `polity run`: the job's command under a watchdog, in a process without other threads.
 
-    `lost` says why the role was lost, and `unstarted` why the command was not started, each if that happened.
-    If `may_run_on`, some processes of the command may still run.
+    `cancelled_by` returns the number of a signal that has asked the run to stop, or 0. If this process is
+    killed before `close`, the watchdog gives the role back.
     """
 
-    code: int
-    lost: str = ""
-    unstarted: str = ""
-    may_run_on: bool = False
+    def __init__(self, cancelled_by: Callable[[], int]) -> None:
+        self._cancelled_by = cancelled_by
+        self._watchdog = WatchdogLink()
+
+    def prepare(self, job: Job, node: str, lock: RunLock) -> None:
+        with suppress(OSError):  # the runner tries again, and reports the error
+            self._watchdog.prepare(job, node, lock)
+
+    def dismiss(self) -> None:
+        self._watchdog.dismiss()
+
+    def run(self, held: HeldRole) -> Ended:
+        runner = Runner(held, self._watchdog)
+        runner.start(self._cancelled_by)
+        return runner.wait()
+
+    def close(self) -> None:
+        self._watchdog.close()
 
 
 class Runner:
-    """Runs the command of a job once, in a process without other threads. `say` prints a message.
+    """Has the watchdog start the command, and relays signals and confirmations to the watchdog."""
 
-    Call `close` when the role was given back or is to be kept. If this process is killed before that, the
-    watchdog gives the role back.
-    """
-
-    def __init__(self, held: HeldRole, say: Callable[[str], None], watchdog: WatchdogLink) -> None:
+    def __init__(self, held: HeldRole, watchdog: WatchdogLink) -> None:
         self._held = held
         self._bounds = held.job.bounds
-        self._say = say
         self._deadline_s = held.confirmed_s + self._bounds.grace_s
         self._watchdog = watchdog
         self._confirmer = Confirmer(held)
         self._wake = -1
-        """A pipe with the numbers of signals, and with what the confirmer writes."""
+        """A pipe that receives the number of each signal, and a byte for each answer of the confirmer."""
         self._pid = 0
         self._ended: Ended | None = None
         self._lost = ""
         self._has_survivors = False
         self._is_doubtful = False
-        """No quorum answered the last question."""
+        """No quorum answered the last query."""
 
     def start(self, cancelled_by: Callable[[], int]) -> None:
         """Start the command. From now on signals are passed on to it.
 
-        `cancelled_by` returns the number of a signal that came before, or 0. Then nothing is started.
+        If `cancelled_by` returns the number of an earlier signal, nothing is started.
         """
         try:
             self._wake, self._confirmer.wake = os.pipe()
@@ -100,11 +114,11 @@ class Runner:
         self._watchdog.order(f"until {self._deadline_s}")
         if cancelling := cancelled_by():
             self._watchdog.order(f"signal {cancelling}")
-        self._forward_signals()  # before `go`, so that a signal that asks for the end cancels the start
+        self._forward_signals()  # before `go`, so that a stop signal cancels the start
         self._watchdog.order(f"go {self._held.tenure.term}")
 
     def wait(self) -> Ended:
-        """Wait until the command has ended, and end it if the role is lost."""
+        """Wait until the command has ended, and stop it if the role is lost."""
         if self._ended is None:
             orphans = Orphans(self._watchdog.pid)
             ready = select.poll()
@@ -119,26 +133,22 @@ class Runner:
 
     def _wait_for_events(self, ready: select.poll, orphans: Orphans) -> None:
         left_s = self._latest_end_s() - boottime_s()
-        found = ready.poll(1000 * min(_LOOK_S, max(_POLL_S, left_s)))
+        found = ready.poll(1000 * min(_IDLE_S, max(_POLL_S, left_s)))
         for fd, _ in found:
             if fd == self._wake:
                 self._forward_signals()
             elif events := os.read(fd, 4096):
                 for event in events.decode().splitlines():
-                    self._take_event(*event.split())
+                    self._handle_event(*event.split())
             else:
                 self._end_without_watchdog(orphans)
         while self._confirmer.answers:
             self._apply(*self._confirmer.answers.pop(0))
         if not found:
             self._check_watchdog(orphans)
-            if not self._confirmer.is_alive():  # short commands need none
-                with suppress(RuntimeError):  # this user may have no more threads now
+            if not self._confirmer.is_alive():  # a short command ends before it needs a confirmation
+                with suppress(RuntimeError):  # this user has reached the limit of threads; retry later
                     self._confirmer.start()
-
-    def close(self) -> None:
-        """Let the watchdog exit."""
-        self._watchdog.close()
 
     def _forward_signals(self) -> None:
         with suppress(BlockingIOError):
@@ -146,8 +156,8 @@ class Runner:
                 if number != ANSWERED[0]:
                     self._watchdog.order(f"signal {number}")
 
-    def _take_event(self, word: str, *rest: str) -> None:
-        """Take an event of the watchdog."""
+    def _handle_event(self, word: str, *rest: str) -> None:
+        """Handle an event of the watchdog."""
         match word:
             case "started":
                 self._pid = int(rest[0])
@@ -155,27 +165,31 @@ class Runner:
                 self._ended = self._unstarted(int(rest[0]))
             case "cancelled":
                 why = "interrupted; nothing was started"
-                self._say(why)
+                logger.info(why)
                 self._ended = Ended(128 + int(rest[0]), unstarted=why)
             case "late":
                 self._lose("its last confirmation is too old", "The command was not started")
-                self._ended = Ended(122, self._lost, unstarted=self._lost)
+                self._ended = Ended(ROLE_LOST, self._lost, unstarted=self._lost)
             case "refused":
-                name = Signals(int(rest[0])).name
-                self._say(
-                    f"cannot pass {name} on, because the command runs as another user. To end it: "
-                    f"`sudo kill -- -{self._pid}`"
+                name = signal.Signals(int(rest[0])).name
+                logger.warning(
+                    "cannot pass %s on, because the command runs as another user. To end it: "
+                    "`sudo kill -- -%d`",
+                    name,
+                    self._pid,
                 )
             case "stopping":
                 self._lose(f"no quorum has confirmed it for {self._bounds.grace_s:g} s")
             case "left":
-                self._say(
-                    f"{self._held.job.argv[0]} has ended, and polity ends what it has left behind: "
-                    f"{' '.join(rest)}. Run servers in the foreground, such as `nginx -g 'daemon off;'`"
+                logger.warning(
+                    "%s has ended, and polity stops the processes that it has left behind: %s. "
+                    "Run servers in the foreground, such as `nginx -g 'daemon off;'`",
+                    self._held.job.argv[0],
+                    " ".join(rest),
                 )
             case "survivors":
                 self._has_survivors = True
-                self._say(cannot_end(map(int, rest)))
+                logger.error("%s", cannot_end(map(int, rest)))
             case "ended":
                 code = os.waitstatus_to_exitcode(int(rest[0]))
                 self._ended = Ended(
@@ -185,27 +199,31 @@ class Runner:
     def _unstarted(self, number: int) -> Ended:
         """Report a command that could not be started for this errno; the exit code is that of env(1)."""
         why = f"{self._held.job.argv[0]} cannot be started: {os.strerror(number)}"
-        self._say(why)
+        logger.error("%s", why)
         return Ended(_START_FAILURES.get(number, 126), unstarted=why)
 
     def _apply(self, asked_s: float, answer: Tenure | PolityError) -> None:
-        """Extend the deadline, or end the command, according to what a quorum answered."""
+        """Extend the deadline, or stop the command, according to what a quorum answered."""
         held, role = self._held, self._held.job.role
         if self._lost or self._ended is not None:
             return  # a late answer does not change that
         if isinstance(answer, PolityError):
             left_s = self._deadline_s - boottime_s()
             if not self._is_doubtful:
-                self._say(
-                    f"no quorum confirms that {held.node} still holds {role}: {answer}. "
-                    f"The command will be ended in {max(0.0, left_s):.0f} s unless one does"
+                logger.warning(
+                    "no quorum confirms that %s still holds %s: %s. "
+                    "Without a confirmation the command will be stopped in %.0f s",
+                    held.node,
+                    role,
+                    answer,
+                    max(0.0, left_s),
                 )
             self._is_doubtful = True
         elif held.is_held_in(answer):
             self._deadline_s = asked_s + self._bounds.grace_s
             self._watchdog.order(f"until {self._deadline_s}")
             if self._is_doubtful:
-                self._say(f"a quorum confirms again that {held.node} holds {role}")
+                logger.info("a quorum confirms again that %s holds %s", held.node, role)
             self._is_doubtful = False
         else:
             self._watchdog.order("stop")  # before the message, because writing that may block
@@ -213,18 +231,25 @@ class Runner:
             holder = f"{answer.holder} holds it" if answer.holder else "it is vacant"
             self._lose(f"{holder} (term {answer.term})")
 
-    def _lose(self, why: str, consequence: str = "The command is being ended") -> None:
-        self._confirmer.stop()  # another question would extend the lease for which the next holder waits
+    def _lose(self, why: str, consequence: str = "The command is being stopped") -> None:
+        self._confirmer.stop()  # another query would extend the lease for which the next holder waits
         if not self._lost:
             held, self._lost = self._held, why
-            self._say(f"{held.node} has lost {held.job.role} (term {held.tenure.term}): {why}. {consequence}")
+            logger.error(
+                "%s has lost %s (term %d): %s. %s",
+                held.node,
+                held.job.role,
+                held.tenure.term,
+                why,
+                consequence,
+            )
 
     def _latest_end_s(self) -> float:
         """When a working watchdog has killed the command at the latest."""
         return self._deadline_s + self._bounds.kill_grace_s + _WATCHDOG_LATE_S
 
     def _check_watchdog(self, orphans: Orphans) -> None:
-        """Kill the watchdog and the command if the watchdog was stopped, and so did not end the command."""
+        """Kill the watchdog and the command if the watchdog is frozen and has missed the deadline."""
         pid = self._watchdog.pid
         state = processes.state_of(pid)
         if state not in ("", "Z"):
@@ -243,7 +268,7 @@ class Runner:
         self._lose("the watchdog of its command was killed")
         left = orphans.kill()
         if left:
-            self._say(cannot_end(left))
+            logger.error("%s", cannot_end(left))
         # The watchdog may have been killed before it could report the start.
         has_run = self._pid != 0 or left is not None
         self._ended = Ended(128 + signal.SIGKILL, self._lost, may_run_on=has_run)

@@ -1,4 +1,4 @@
-"""The commands of a role's slots, from its log: when each began, and how it ended.
+"""The commands of a role's slots, from its log: when each command started, and how it ended.
 
 The reason with which a role is given back says how the command has ended.
 """
@@ -15,7 +15,7 @@ from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.slot import NO_SLOT, is_after, order_of
 from polity_cli.errors import NoQuorum, SerfError, SlotTaken
 from polity_cli.run.cron import latest_slots, time_of
-from polity_cli.run.held_role import LONGEST_ASK_S
+from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline, utc
 
 NOT_STARTED = "nothing was started"
@@ -23,7 +23,7 @@ KILLED = "polity run was killed"
 _ENDED_WITH = "the command ended with "
 _LONG_H = 2
 _MAY_TAKE_S = 300
-"""How late a command may begin: the election takes time, and it may have to wait for an earlier command."""
+"""How late a command may start: the election takes time, and an earlier command may still run."""
 
 
 def ended_with(code: int) -> str:
@@ -37,7 +37,7 @@ class Fate(Enum):
     CUT_OFF = "cut_off"
     """The role was lost, or polity was killed, before the command had ended."""
     MISSED = "missed"
-    """No command has begun."""
+    """No command has started."""
 
 
 class SlotRun(NamedTuple):
@@ -51,11 +51,11 @@ class SlotRun(NamedTuple):
     ended_at: int | None = None
     exit_code: int | None = None
     reason: str = ""
-    """Why it was cut off."""
+    """Why the command was cut off."""
 
     @property
     def how_it_ended(self) -> str:
-        """In words for people."""
+        """The fate as the end of a sentence."""
         took = ""
         if self.begun_at is not None and self.ended_at is not None:
             took = f" after {max(0, self.ended_at - self.begun_at)} s"
@@ -87,7 +87,7 @@ class SlotRun(NamedTuple):
 
 
 def slot_runs(entries: Sequence[HistoryEntry]) -> list[SlotRun]:
-    """The commands that have begun for slots in these tenures, the newest first, as the tenures are."""
+    """The commands that these tenures started for slots. Tenures and commands are listed newest first."""
     runs = []
     for index, entry in enumerate(entries):
         if not entry.slot:
@@ -107,7 +107,7 @@ def slot_runs(entries: Sequence[HistoryEntry]) -> list[SlotRun]:
 
 
 def why_lost(runs: Sequence[SlotRun], slot: str) -> str:
-    """Why no command has finished for a slot that cannot be used any more; "" if one has, or still may."""
+    """Why a slot that can no longer be used has no finished command; "" if it has one, or may get one."""
     run = next((run for run in runs if run.slot == slot), None)
     if run is not None:
         return f"its command {run.how_it_ended}" if run.fate is Fate.CUT_OFF else ""
@@ -119,7 +119,7 @@ def why_lost(runs: Sequence[SlotRun], slot: str) -> str:
 def not_run(session: Session, role: str, slot: str) -> SlotTaken | None:
     """The error for a used slot whose command did not run, or may not have; None if it ran in time."""
     with suppress(NoQuorum, SerfError):
-        if why := why_lost(slot_runs(session.tenures(role, deadline=Deadline(LONGEST_ASK_S))), slot):
+        if why := why_lost(slot_runs(session.tenures(role, deadline=Deadline(QUERY_TIMEOUT_S))), slot):
             return SlotTaken(
                 f"the slot {slot} of {role} is lost: {why}",
                 is_news=True,
@@ -142,7 +142,7 @@ def _hours_since(slot: str) -> float:
 
 
 def due_slots(line: str, count: int) -> list[str]:
-    """The latest slots of a cron line for which a command must have begun by now. Raises BadInput."""
+    """The latest slots of a cron line for which a command must have started by now. Raises BadInput."""
     before_s = time() - _MAY_TAKE_S
     # A line has at most one slot a minute.
     slots = latest_slots(line, count + _MAY_TAKE_S // 60)
@@ -150,7 +150,7 @@ def due_slots(line: str, count: int) -> list[str]:
 
 
 def with_missed(runs: Sequence[SlotRun], due: Sequence[str]) -> list[SlotRun]:
-    """These runs, and a missed one for each slot that was `due` and that is not among them, newest first.
+    """These runs, plus a missed run for each `due` slot that has no run, newest first.
 
     Slots before the oldest run are left out, because the voters may have forgotten their commands.
     """

@@ -1,8 +1,9 @@
-"""Lets only one `polity run` of a role wait on this node for a slot of a cron line: the run for the latest.
+"""Lets only one `polity run` of a role wait on this node for a cron slot: the run for the latest slot.
 
 Otherwise runs would pile up while one command takes longer than the time between two slots. Each waiting run
-locks one byte of a common file: the byte's position is the time of its slot, in minutes. So a run finds the
-others by asking for locks from its own position on. The kernel ends a lock with its process.
+locks one byte of a common file: the byte's position is the time of its slot, in minutes. A run finds the
+runs for the same or a later slot by testing for locks from its own position on. The kernel releases a lock
+when its process ends.
 """
 
 import errno
@@ -16,7 +17,7 @@ from polity_cli.run.cron import slot_at, time_of
 from polity_cli.voter.run_locks import file_of_role
 
 _FLOCK = "hhqqi4x"
-"""`struct flock` of fcntl(2): the kind of lock, SEEK_SET, the first byte, how many, and a process."""
+"""`struct flock` of fcntl(2): type, whence, start, length and process ID."""
 
 
 class Turn:
@@ -28,15 +29,15 @@ class Turn:
         self._fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
 
     def other(self) -> str:
-        """The slot of another run that waits for the same time or a later one; "" if this run may wait.
+        """The slot of another run that waits for the same or a later time; "" if this run may wait.
 
         Raises OSError.
         """
-        kind, _, minute, _, _ = self._ask(fcntl.F_OFD_GETLK, 0)  # 0: up to the last byte
+        kind, _, minute, _, _ = self._fcntl(fcntl.F_OFD_GETLK, 0)  # 0: up to the last byte
         if kind != fcntl.F_UNLCK:
             return slot_at(60 * max(minute, self._minute))
         try:
-            self._ask(fcntl.F_OFD_SETLK, 1)
+            self._fcntl(fcntl.F_OFD_SETLK, 1)
         except OSError as error:
             if error.errno not in (errno.EAGAIN, errno.EACCES):  # another run was faster
                 raise
@@ -46,15 +47,15 @@ class Turn:
         """End the wait, so that another run may wait."""
         os.close(self._fd)
 
-    def _ask(self, command: int, length: int) -> tuple[int, ...]:
+    def _fcntl(self, command: int, length: int) -> tuple[int, ...]:
         lock = struct.pack(_FLOCK, fcntl.F_WRLCK, os.SEEK_SET, self._minute, length, 0)
         return struct.unpack(_FLOCK, fcntl.fcntl(self._fd, command, lock))
 
 
 def turn_of(settings: Settings, role: str, slot: str) -> Turn:
-    """The turn of a run on this node. The agent's address stands for the node's name: it may be down.
+    """The turn of a run on this node. Raises OSError.
 
-    Raises OSError.
+    The file is named after the Serf agent's address, because the node's name is unknown while Serf is down.
     """
     place = settings.state_dir, settings.namespace, settings.rpc_addr
     return Turn(file_of_role(*place, composed(role), "turn"), slot)

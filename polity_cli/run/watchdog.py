@@ -1,4 +1,4 @@
-"""The watchdog of `polity run`: a process that starts the command, and ends it at a deadline.
+"""The watchdog of `polity run`: a process that starts the command, and stops it at a deadline.
 
 `polity run` (the runner) forks the watchdog (`watchdog_link.py`). They exchange lines through two pipes:
 
@@ -6,21 +6,21 @@
     until SECONDS    ────►                         sets the deadline, by CLOCK_BOOTTIME
     go TERM          ────►                         starts the command in a process group of its own
                      ◄────      started PID        or `failed ERRNO`
-                     ◄────      cancelled NUMBER   not started: a signal that asks for the end came first
+                     ◄────      cancelled NUMBER   not started: a stop signal came first
                      ◄────      late               not started: the deadline has passed
     signal NUMBER    ────►                         sends the signal to the whole process group
                      ◄────      refused NUMBER     the whole group runs as other users, so it got no signal
-    stop             ────►                         ends the command: TERM to all of its processes, and KILL to
-                                                   those that still run after the kill grace
-                     ◄────      stopping           the deadline has passed: ends the command likewise
-                     ◄────      left PROCESSES     the command has ended by itself; ends its processes
-                     ◄────      survivors PID...   these processes could not be ended
+    stop             ────►                         stops the command: TERM to all of its processes, and KILL
+                                                   to any that still run after the kill grace
+                     ◄────      stopping           the deadline has passed: stops the command likewise
+                     ◄────      left PROCESSES     the command has ended by itself; stops its other processes
+                     ◄────      survivors PID...   these processes could not be killed
                      ◄────      ended STATUS       all is over; the status is that of waitpid(2)
     done             ────►                         the watchdog may exit
 
-The watchdog keeps the deadline, so that a runner that hangs, is stopped or was killed cannot keep the command
-running past it. If the pipe closes without `done`, the runner is dead: the watchdog ends the command at once,
-and then gives the role back. Before `go` it only exits, since it knows of no term. If the watchdog itself is
+The watchdog enforces the deadline, so the command cannot overrun it even if the runner hangs, is frozen or
+was killed. If the pipe closes without `done`, the runner is dead: the watchdog stops the command at once, and
+then gives the role back. Before `go` the watchdog knows no term, and only exits. If the watchdog itself is
 killed, the kernel kills the command's process group (`parent_death.py`).
 """
 
@@ -42,14 +42,14 @@ from polity_cli.system.signals import STOP_SIGNALS
 _POLL_S = 0.05
 _CHECK_STOPPED_S = 0.5
 _POLL_KILLED_S = 0.005
-_NAMED = 5
+_MOST_NAMED = 5
 """How many processes a message names at most."""
 _LINGER_S = 0.3
 """How long processes that outlive the command, such as a `tee`, may take to end by themselves."""
 
 
 class Duty(NamedTuple):
-    """What a watchdog has to do."""
+    """The command that a watchdog supervises, and how to give its role back."""
 
     role: str
     argv: Sequence[str]
@@ -59,7 +59,7 @@ class Duty(NamedTuple):
     locks: Sequence[int]
     """The descriptors of the run's lock, which the watchdog keeps while it lives."""
     resign: Sequence[str]
-    """The beginning of the command line of `give_back`."""
+    """The first words of the command line of `give_back`."""
 
     def give_back(self, term: str) -> list[str]:
         """The program that gives the role back if the runner is dead."""
@@ -67,7 +67,7 @@ class Duty(NamedTuple):
 
 
 def serve(duty: Duty, orders: int, events: int, mask: Collection[int] = ()) -> NoReturn:
-    """Watch over the command of the runner, which is the parent of this process, and exit.
+    """Supervise the command of the runner, which is the parent of this process, and exit.
 
     `mask` are the signals that were blocked when polity was started.
     """
@@ -108,17 +108,17 @@ class _Watchdog:
         self._runner_group = os.getpgid(os.getppid())
         self._buffer = b""
         self._deadline_s = 0.0
-        self._must_end = False
+        self._must_stop = False
         self._is_done = False
         self.term = ""
         """The term in which the runner holds the role; empty until `go`."""
         self.is_orphan = False
         """The runner is dead."""
         self.survivors: list[int] = []
-        """Processes of the command that could not be ended."""
+        """Processes of the command that could not be killed."""
 
     def serve(self) -> None:
-        """Start the command, let it run, end its remaining processes, and wait until the runner is done."""
+        """Start the command, let it run, stop its remaining processes, and wait until the runner is done."""
         command = self._start() if self._may_start() else None
         if command is not None:
             self._let_run(command)
@@ -127,10 +127,10 @@ class _Watchdog:
             self._follow_orders()
 
     def _may_start(self) -> bool:
-        """Wait for `go`. False if a signal has cancelled it, or if it comes too late or not at all."""
+        """Wait for `go`. False if a signal has cancelled the start, or `go` comes too late or never."""
         cancelled_by = ""
         while not self.term:
-            # Also look at the orders after `go` that wait in the pipe.
+            # Also read the orders that follow `go` in the pipe.
             for word, *rest in self._next_orders():
                 if word == "go":
                     self.term = os.environ["POLITY_TERM"] = rest[0]
@@ -156,8 +156,8 @@ class _Watchdog:
         return command
 
     def _let_run(self, command: Command) -> None:
-        """Return when the command has ended, or must end now."""
-        while not (command.has_ended() or self._must_end or self._is_done):
+        """Return when the command has ended, or must be stopped now."""
+        while not (command.has_ended() or self._must_stop or self._is_done):
             left_s = self._deadline_s - boottime_s()
             if left_s <= 0:
                 self._report("stopping")
@@ -168,22 +168,22 @@ class _Watchdog:
             self._follow_orders(command, min(left_s, pause_s), command.end_fd)
 
     def _end(self, command: Command) -> None:
-        """End all processes of the command, because the role is given back next, and report its status."""
-        # If the deadline has passed, the kill grace counts from there. After a sleep that lasted through
-        # both, the command gets no more time, and its stopped processes are not continued.
+        """Stop all processes of the command, because the role is given back next, and report its status."""
+        # If the deadline has passed, the kill grace counts from there. If the machine was suspended past
+        # deadline and kill grace, the command gets no more time, and its frozen processes are not continued.
         kill_at_s = min(boottime_s(), self._deadline_s) + self._duty.kill_grace_s
         ended_by_itself = command.has_ended() and not command.was_asked_to_end
         linger_until_s = boottime_s() + _LINGER_S if ended_by_itself else 0.0
-        is_told, killed_at_s = False, 0.0
+        is_signalled, killed_at_s = False, 0.0
         while not self._is_done:
-            began_s = boottime_s()
+            search_started_s = boottime_s()
             command.reap_orphans()
             running = command.running()
             now_s = boottime_s()
             if not running:
                 break
             # Search less often for the processes of a command that has started thousands.
-            pause_s = min(max(_POLL_S, 10 * (now_s - began_s)), kill_at_s - now_s)
+            pause_s = min(max(_POLL_S, 10 * (now_s - search_started_s)), kill_at_s - now_s)
             if now_s >= kill_at_s:
                 if killed_at_s and now_s >= killed_at_s + KILL_TAKES_S:
                     self.survivors = running
@@ -191,14 +191,14 @@ class _Watchdog:
                     break
                 command.kill(running)
                 killed_at_s = killed_at_s or now_s
-                pause_s = max(_POLL_KILLED_S, now_s - began_s)
+                pause_s = max(_POLL_KILLED_S, now_s - search_started_s)
             elif now_s < linger_until_s:
                 pause_s = _POLL_S
-            elif not is_told:
+            elif not is_signalled:
                 if ended_by_itself:
-                    self._report(f"left {processes.describe(running[:_NAMED])}")
+                    self._report(f"left {processes.describe(running[:_MOST_NAMED])}")
                 command.ask_to_end(self._duty.kill_grace_s)
-                is_told = True
+                is_signalled = True
             self._follow_orders(command, pause_s, None if command.has_ended() else command.end_fd)
         hand_terminal(command.pid, self._runner_group)
         self._report(f"ended {command.reap()}")
@@ -206,10 +206,10 @@ class _Watchdog:
     def _follow_orders(
         self, command: Command | None = None, limit_s: float | None = None, end_fd: int | None = None
     ) -> None:
-        """Carry out the next orders. Waits for them at most this long, or until `end_fd` is readable."""
+        """Carry out the next orders. Waits for them for `limit_s` at most, or until `end_fd` is readable."""
         for word, *rest in self._next_orders(limit_s, end_fd):
             if word == "stop":
-                self._must_end = True
+                self._must_stop = True
             elif word == "signal" and command is not None and not command.signal(int(rest[0])):
                 self._report(f"refused {rest[0]}")
 
@@ -221,7 +221,7 @@ class _Watchdog:
             return
         data = os.read(self._orders, 4096)
         if not data:
-            self.is_orphan = self._must_end = True
+            self.is_orphan = self._must_stop = True
         *lines, self._buffer = (self._buffer + data).split(b"\n")
         for line in lines:
             order = line.decode().split()
@@ -236,7 +236,7 @@ class _Watchdog:
 
 
 def cannot_end(pids: Iterable[int]) -> str:
-    """What to tell the user about processes of the command that could not be ended."""
+    """The message about processes of the command that could not be killed."""
     return (
         f"cannot end {processes.describe(pids)}. Another node that takes the role waits no longer than "
         "--grace and --kill-grace, and may then start its command while this still runs"

@@ -26,7 +26,7 @@ class WatchdogLink:
         self._duty: watchdog.Duty | None = None
 
     def prepare(self, job: Job, node: str, lock: RunLock) -> None:
-        """Fork a watchdog for this job, unless one is waiting for it. Raises OSError.
+        """Fork a watchdog for this job, unless one is already waiting. Raises OSError.
 
         Starting a new interpreter would take ten times as long. Only a process without threads may fork:
         otherwise the child could inherit a lock that nobody releases.
@@ -41,7 +41,7 @@ class WatchdogLink:
             os.write(self.orders, line.encode() + b"\n")
 
     def dismiss(self) -> None:
-        """End a watchdog that has got no order. It shares the run's lock, so it must not outlive the run."""
+        """Kill a watchdog that has received no order. It shares the lock, and must not outlive the run."""
         if self.pid and not self._has(os.WEXITED):
             os.kill(self.pid, signal.SIGKILL)
         self.close()
@@ -61,7 +61,7 @@ class WatchdogLink:
             os.waitpid(self.pid, 0)
 
     def _has(self, changes: int) -> bool:
-        """Whether the watchdog has exited or stopped, as these flags of waitid(2) ask."""
+        """Whether the watchdog is in one of the states that these flags of waitid(2) select."""
         try:
             return os.waitid(os.P_PID, self.pid, changes | os.WNOHANG | os.WNOWAIT) is not None
         except ChildProcessError:  # if SIGCHLD is ignored, the kernel reaps children at once
@@ -76,9 +76,9 @@ class WatchdogLink:
             pipes += os.pipe()
             orders_r, orders_w, events_r, events_w = pipes
             if not (pid := os.fork()):
-                os.close(orders_w)  # listing the other descriptors takes a free one
+                os.close(orders_w)  # frees a descriptor, which listing the other descriptors needs
                 _become_watchdog(duty, orders_r, events_w, mask)
-            os.set_blocking(orders_w, False)  # a watchdog that was stopped does not read
+            os.set_blocking(orders_w, False)  # a frozen watchdog does not read
             self.pid, self.orders, self.events, self._duty = pid, orders_w, events_r, duty
             pipes = [orders_r, events_w]
         finally:
@@ -103,7 +103,7 @@ def duty_of(job: Job, node: str, lock: RunLock) -> watchdog.Duty:
 def _become_watchdog(duty: watchdog.Duty, orders: int, events: int, mask: Collection[int]) -> None:
     try:
         signal.set_wakeup_fd(-1)
-        gc.freeze()  # the garbage of the runner may own descriptors whose numbers are used anew here
+        gc.freeze()  # collecting the runner's garbage could close descriptor numbers that are reused here
         _close_others({orders, events, *duty.locks})
         os.setpgid(0, 0)
         watchdog.serve(duty, orders, events, mask)
@@ -114,7 +114,7 @@ def _become_watchdog(duty: watchdog.Duty, orders: int, events: int, mask: Collec
 
 
 def _close_others(mine: Collection[int]) -> None:
-    """Close what a new program would not inherit, except these descriptors."""
+    """Close the descriptors that exec(2) would close, except `mine`."""
     for fd in map(int, os.listdir("/proc/self/fd")):
         with suppress(OSError):  # the descriptor that listed the folder is closed by now
             if fd not in mine and not os.get_inheritable(fd):

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import click
 import pytest
+from polity_cli.cli.run_acquire import Acquisition
 
 from polity_cli.cli import terminal
 from polity_cli.cli.interruption import Interruption
 from polity_cli.cli.options import Location, Options
 from polity_cli.cli.run import run as run_command
-from polity_cli.cli.run_acquire import Acquisition
 from polity_cli.cli.run_command import RunCommand
 from polity_cli.errors import NoQuorum
 from polity_cli.run import privileges, runner

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.cli.arguments import Location, Options
+from polity_cli.cli.options import Location, Options
 from polity_cli.cli.run_command import check
 from polity_cli.run.job import Job
 from tests.support.commands import environment, listener, polity, shell

@@ -12,6 +12,11 @@ from tests.run.watchdogs import start as start
 
 
 @pytest.fixture(autouse=True)
+def _log_all_levels(caplog):
+    caplog.set_level("INFO", "polity")
+
+
+@pytest.fixture(autouse=True)
 def _signals() -> Iterator[None]:
     """Restores what the runner changes for good, as its process has nothing else to do."""
     numbers = (*_SIGNALS, signal.SIGTSTP, signal.SIGTTOU)

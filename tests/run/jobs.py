@@ -11,7 +11,8 @@ from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Bounds, Job
-from polity_cli.run.runner import Ended, Runner
+from polity_cli.run.lifecycle import Ended
+from polity_cli.run.runner import Runner
 from polity_cli.run.watchdog_link import WatchdogLink
 from polity_cli.system.clock import boottime_s
 from polity_cli.voter import run_locks
@@ -43,10 +44,12 @@ def held_role(
 
 def run(runner: Runner, cancelled_by: Callable[[], int] = lambda: 0) -> Ended:
     runner.start(cancelled_by)
-    return runner.wait()
+    try:
+        return runner.wait()
+    finally:
+        runner._watchdog.close()
 
 
-def make_runner(folder: Path, *argv: str, said: list[str] | None = None, **options: object) -> Runner:
-    """A runner of a command under that role. `said` gets its messages."""
-    said = [] if said is None else said
-    return Runner(held_role(folder, *argv, **options), said.append, WatchdogLink())  # type: ignore[arg-type]
+def make_runner(folder: Path, *argv: str, **options: object) -> Runner:
+    """A runner of a command under that role."""
+    return Runner(held_role(folder, *argv, **options), WatchdogLink())

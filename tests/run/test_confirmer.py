@@ -21,8 +21,8 @@ def test_each_answer_or_error_wakes_the_runner_and_has_the_time_of_its_question(
     held, error = held_role(tmp_path, bounds=Bounds(check_s=0.0, grace_s=3.0)), NoQuorum("nobody answers")
     confirmer, asked = Confirmer(held), []
 
-    def confirm(_, session, *, timeout_s):
-        asked.append((boottime_s(), timeout_s))
+    def confirm(_, session, deadline):
+        asked.append((boottime_s(), deadline.left_s()))
         if len(asked) == 1:
             raise error
         confirmer.stop()
@@ -38,7 +38,7 @@ def test_each_answer_or_error_wakes_the_runner_and_has_the_time_of_its_question(
     assert [answer for _, answer in confirmer.answers] == [error, held.tenure]
     for (dated_s, _), (began_s, timeout_s) in zip(confirmer.answers, asked, strict=True):
         assert dated_s <= began_s
-        assert timeout_s == 1.5, "the grace leaves room for a second question"
+        assert 1.0 < timeout_s <= 1.5, "the grace leaves room for a second question"
 
 
 def test_a_newer_term_causes_one_question(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,6 +11,7 @@ from polity_cli.consensus.messages import Lease
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.run.handover import Wait, is_run_here, wait_for_runs
+from polity_cli.system.clock import Deadline
 
 FIRST = VACANT.filled_by("n1", b"claim--1")
 MINE = FIRST.emptied(b"claim--2").filled_by("n2", b"claim--3")
@@ -43,7 +44,9 @@ class Quorum:
 
 
 def wait(quorum: Quorum, tenure: Tenure = MINE, *, ended_up_to: int = 0) -> Wait:
-    return wait_for_runs(cast(Session, quorum), "job", tenure, ended_up_to=ended_up_to, timeout_s=1.0)
+    return wait_for_runs(
+        cast(Session, quorum), "job", tenure, ended_up_to=ended_up_to, deadline=Deadline(1.0)
+    )
 
 
 def test_after_a_release_there_is_no_wait_and_no_question() -> None:
@@ -93,7 +96,7 @@ def test_a_lease_of_a_later_term_shows_that_the_role_was_lost() -> None:
 )
 def test_another_run_on_this_node_is_found_by_its_lease(latest: Lease, ended: int, is_run: bool) -> None:
     session = cast(Session, Quorum(latest, lease(), ended=ended))
-    assert is_run_here(session, "job", MINE, timeout_s=1.0) is is_run
+    assert is_run_here(session, "job", MINE, deadline=Deadline(1.0)) is is_run
 
 
 def test_without_a_lease_there_is_no_wait() -> None:

@@ -10,6 +10,7 @@ import pytest
 from polity_cli.consensus.messages import Accept, Prepare, Read, Renew
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import NoQuorum, OutcomeUnknown
+from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import ledger_path
 from tests.run.jobs import held_role
 from tests.support.ledgers import open_ledger
@@ -23,7 +24,7 @@ def test_a_slot_that_no_quorum_has_confirmed_lets_no_command_begin(simulated, tm
     cluster.sent.clear()
     cluster.on_ask = lambda message: isinstance(message, lost_at) and cluster.kill("n2", "n3")
     with pytest.raises(error):
-        held.use_slot(cluster.session("n1"), timeout_s=1.0)
+        held.use_slot(cluster.session("n1"), Deadline(1.0))
     assert isinstance(cluster.sent[0], Renew)
 
 
@@ -42,9 +43,9 @@ def test_the_run_file_names_the_role_until_it_is_given_back(simulated, tmp_path)
     )
     held.lock.write("job", 1)
     with cluster.without("n2", "n3"), pytest.raises(NoQuorum):
-        held.give_back(timeout_s=1.0, released=True, reason="")
+        held.give_back(released=True, reason="")
     assert held.lock.read() == ("job", 1)
-    assert held.give_back(timeout_s=1.0, released=True, reason="")
+    assert held.give_back(released=True, reason="")
     assert held.lock.read() is None
 
 
@@ -76,12 +77,12 @@ def test_a_term_that_the_own_voter_has_only_accepted_counts_as_the_newest(tmp_pa
 def test_the_lease_is_renewed_before_the_question_for_the_holder(simulated, tmp_path):
     """In the other order, the next holder could ask for leases in between and not see this one."""
     cluster, held = simulated(3), held_role(tmp_path)
-    assert held.confirm(cluster.session("n1"), timeout_s=1.0) == VACANT
+    assert held.confirm(cluster.session("n1"), Deadline(1.0)) == VACANT
     renew, read = cluster.sent
     assert (renew.role, renew.term, renew.lasts_s, type(read)) == ("job", 7, 51, Read)
     cluster.before("who", cluster.kill, "n2", "n3")
     with pytest.raises(NoQuorum):
-        held.confirm(cluster.session("n1"), timeout_s=1.0)
+        held.confirm(cluster.session("n1"), Deadline(1.0))
 
 
 def test_a_job_asks_only_its_own_polity(simulated, tmp_path):
@@ -89,4 +90,4 @@ def test_a_job_asks_only_its_own_polity(simulated, tmp_path):
     cluster.found_another("n4")
     held = held_role(tmp_path)._replace(settings=cluster.settings("n1"), electorate=cluster.record)
     with held.session(1.0) as session:
-        assert held.confirm(session, timeout_s=1.0) == VACANT
+        assert held.confirm(session, Deadline(1.0)) == VACANT

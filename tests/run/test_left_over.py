@@ -12,6 +12,7 @@ import pytest
 from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.errors import NoQuorum
 from polity_cli.run.left_over import clear, give_back
+from polity_cli.system.clock import Deadline
 from polity_cli.voter import run_locks
 from tests.run.jobs import ELECTORATE, SETTINGS, held_role
 from tests.support.needs import demand
@@ -21,7 +22,7 @@ def session_of(**verdicts):
     """A session on n1 whose recall of each role has this verdict."""
     return SimpleNamespace(
         node="n1",
-        operations=SimpleNamespace(),
+        voters=SimpleNamespace(),
         electorate=lambda: ELECTORATE,
         recall=lambda role, **_: Outcome(verdicts[role], None, None, frozenset(), frozenset(), 2, 3, 1),
     )
@@ -36,26 +37,26 @@ def lock(tmp_path):
     lock.close()
 
 
-def test_a_role_left_held_is_given_back_although_another_polity_has_joined(simulated):
+def test_a_role_left_held_is_given_back_although_another_polity_has_joined(simulated, caplog):
     cluster = simulated(3, 4)
-    session, said = cluster.session("n1"), []
+    session = cluster.session("n1")
     place = cluster.folder, "polity", "n1"
     for role, term in (("known", 1), ("not known yet", 0)):
         session.elect(role)
         with closing(run_locks.lock_run(*place, role, agent=cluster.folder)) as lock:
             lock.write(role, term)
     cluster.found_another("n4")
-    give_back(session, cluster.settings("n1"), said.append)
+    give_back(session, cluster.settings("n1"))
     recalls = {done.order.role: done.order for done in cluster.done[2:]}
     assert {role: order.term for role, order in recalls.items()} == {"known": 1, "not known yet": None}
     for order in recalls.values():  # not released, because processes of the command may still run
         assert (order.final, order.released, order.reason) == (True, False, "left held by an earlier run")
     assert not session.voters.ignores_other_polities
-    assert len(said) == 2
+    assert len(caplog.messages) == 2
     assert list(run_locks.orphans(*place)) == []
 
 
-def test_a_role_without_a_quorum_is_kept_for_later_and_delays_no_other(tmp_path):
+def test_a_role_without_a_quorum_is_kept_for_later_and_delays_no_other(tmp_path, caplog):
     place = str(tmp_path), "polity", "n1"
     verdicts = {
         "silent": Verdict.NO_QUORUM,
@@ -67,15 +68,14 @@ def test_a_role_without_a_quorum_is_kept_for_later_and_delays_no_other(tmp_path)
         lock = run_locks.lock_run(*place, role, agent=str(tmp_path))
         lock.write(role, 7)
         lock.close()
-    said = []
-    give_back(session_of(**verdicts), SETTINGS._replace(state_dir=str(tmp_path)), said.append)
+    give_back(session_of(**verdicts), SETTINGS._replace(state_dir=str(tmp_path)))
     assert {role for role, _, _ in run_locks.orphans(*place)} == {"silent", "quiet"}
-    assert said == ["gave held back, which an earlier run on n1 had left held"]
+    assert caplog.messages == ["gave held back, which an earlier run on n1 had left held"]
 
 
 def test_no_new_run_begins_while_the_earlier_one_may_hold_the_role(lock):
     with pytest.raises(NoQuorum):
-        clear(session_of(job=Verdict.NO_QUORUM), lock, timeout_s=1.0)
+        clear(session_of(job=Verdict.NO_QUORUM), lock, Deadline(1.0))
     assert lock.read() == ("job", 7)
 
 
@@ -85,7 +85,7 @@ def test_an_earlier_command_has_ended_only_if_root_finds_none_of_its_processes(l
 
     def ended_up_to():
         lock.write(role, 7)
-        term = clear(session_of(**{role: Verdict.RECALLED}), lock, timeout_s=1.0)
+        term = clear(session_of(**{role: Verdict.RECALLED}), lock, Deadline(1.0))
         assert lock.read() is None
         return term
 

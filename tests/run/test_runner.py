@@ -17,7 +17,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.devcluster import wait_for
 from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.job import Bounds
-from polity_cli.run.runner import Ended
+from polity_cli.run.lifecycle import Ended
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.processes import is_running
 from polity_cli.voter import run_locks
@@ -28,19 +28,17 @@ BRIEF = Bounds(check_s=0.2, grace_s=3.0, kill_grace_s=0.5)
 
 
 @pytest.mark.parametrize("when", ["before", "meanwhile"])
-def test_a_signal_before_the_start_cancels_it(tmp_path: Path, when: str) -> None:
+def test_a_signal_before_the_start_cancels_it(caplog, tmp_path: Path, when: str) -> None:
     def cancelled_by() -> int:
         if when == "before":
             return signal.SIGTERM
         os.kill(os.getpid(), signal.SIGTERM)  # by now the runner passes signals on to the command
         return 0
 
-    said: list[str] = []
-    runner = make_runner(tmp_path, "/bin/sh", "-c", f"touch {tmp_path}/started", said=said)
+    runner = make_runner(tmp_path, "/bin/sh", "-c", f"touch {tmp_path}/started")
     why = "interrupted; nothing was started"
     assert run(runner, cancelled_by) == Ended(128 + signal.SIGTERM, unstarted=why)
-    runner.close()
-    assert said == [why]
+    assert caplog.messages == [why]
     assert not (tmp_path / "started").exists()
 
 
@@ -69,7 +67,6 @@ def test_runs_with_different_state_directories_exclude_each_other(tmp_path: Path
     assert not is_free(agent="fe80::1" * 40)
     long.close()
     assert run(runner, lose_own_locks).unstarted
-    runner.close()
     assert is_free()
 
 
@@ -81,7 +78,6 @@ def test_the_commands_own_variables_replace_inherited_ones(
     seen = tmp_path / "seen"
     runner = make_runner(tmp_path, "/bin/sh", "-c", f"echo $POLITY_ROLE $POLITY_TERM $POLITY_NODE >{seen}")
     assert run(runner) == Ended(0)
-    runner.close()
     assert seen.read_text() == "job 7 n1\n"
 
 
@@ -90,7 +86,6 @@ def test_a_command_finds_its_own_slot_and_no_older_one(tmp_path: Path, slot: str
     seen = tmp_path / "seen"
     runner = make_runner(tmp_path, "/bin/sh", "-c", f'echo "<$POLITY_SLOT>" >{seen}', slot=slot)
     assert run(runner) == Ended(0)
-    runner.close()
     assert seen.read_text() == f"<{slot}>\n"
 
 
@@ -99,7 +94,6 @@ def test_the_command_inherits_open_files(tmp_path: Path) -> None:
     os.set_inheritable(writing, True)
     runner = make_runner(tmp_path, "/bin/sh", "-c", f"echo mine >/dev/fd/{writing}")
     assert run(runner) == Ended(0)
-    runner.close()
     os.close(writing)
     assert os.read(reading, 100) == b"mine\n"
     os.close(reading)
@@ -108,20 +102,17 @@ def test_the_command_inherits_open_files(tmp_path: Path) -> None:
 def test_the_command_has_the_limits_of_polity(tmp_path: Path) -> None:
     runner = make_runner(tmp_path, "/bin/sh", "-c", f"cat /proc/self/limits >{tmp_path}/limits")
     assert run(runner) == Ended(0)
-    runner.close()
     assert (tmp_path / "limits").read_text() == Path("/proc/self/limits").read_text()
 
 
-def test_without_an_agent_the_command_ends_when_its_grace_is_over(tmp_path: Path) -> None:
-    said: list[str] = []
+def test_without_an_agent_the_command_ends_when_its_grace_is_over(caplog, tmp_path: Path) -> None:
     began_s = boottime_s()
     text = "trap '' TERM; sleep 30; sleep 30"
-    runner = make_runner(tmp_path, "/bin/sh", "-c", text, said=said, bounds=BRIEF)
+    runner = make_runner(tmp_path, "/bin/sh", "-c", text, bounds=BRIEF)
     ended = run(runner)
     assert 3.5 <= boottime_s() - began_s < 6.0
-    runner.close()
     assert ended == Ended(128 + signal.SIGKILL, "no quorum has confirmed it for 3 s")
-    assert [text.partition(":")[0] for text in said] == [
+    assert [text.partition(":")[0] for text in caplog.messages] == [
         "no quorum confirms that n1 still holds job",
         "n1 has lost job (term 7)",
     ]
@@ -146,7 +137,6 @@ def test_a_stopped_watchdog_cannot_keep_the_command_running(tmp_path: Path) -> N
     assert boottime_s() - began_s < 3.5 + 0.25 + 0.4, "it ends a moment after the deadline at the latest"
     is_over.set()
     helper.join()
-    runner.close()
     assert ended == Ended(128 + signal.SIGKILL, "no quorum has confirmed it for 3 s", may_run_on=True)
     wait_for(lambda: not is_running(int((tmp_path / "pid").read_text())), 2, "the command to end")
 
@@ -169,7 +159,6 @@ def test_when_the_watchdog_is_killed_the_runner_kills_the_rest_of_the_command(
         helper.start()
         ended = run(runner)
         helper.join()
-        runner.close()
         assert (ended.code, ended.may_run_on) == (128 + signal.SIGKILL, True)
         wait_for(lambda: not is_running(int(child.read_text())), 10, "it to end")
         assert another.poll() is None, "an earlier child of this process is unrelated"
@@ -188,9 +177,8 @@ def test_a_watchdog_that_is_killed_before_it_reports_the_start_may_leave_process
         wait_for(lambda: child.exists() and child.read_text(), 20, "the command to run")
         os.kill(runner._watchdog.pid, signal.SIGKILL)
 
-    monkeypatch.setattr(runner, "_take_event", kill_the_watchdog_first)
+    monkeypatch.setattr(runner, "_handle_event", kill_the_watchdog_first)
     ended = run(runner)
-    runner.close()
     assert ended.may_run_on
     wait_for(lambda: not is_running(int(child.read_text())), 10, "it to end")
 
@@ -208,7 +196,6 @@ def test_a_thread_that_cannot_be_started_is_tried_again(
     monkeypatch.setattr(Confirmer, "start", refuse)
     runner = make_runner(tmp_path, "/bin/sleep", "60", bounds=BRIEF)
     assert run(runner).lost == "no quorum has confirmed it for 3 s"
-    runner.close()
     assert len(tries) > 1
 
 
@@ -222,29 +209,24 @@ def test_unrelated_orphans_are_reaped(tmp_path: Path, monkeypatch: pytest.Monkey
         monkeypatch.undo()
 
     runner = make_runner(tmp_path, "/bin/sleep", "1.5")
-    monkeypatch.setattr(runner, "_take_event", leave_an_orphan)  # instead of the event `started`
+    monkeypatch.setattr(runner, "_handle_event", leave_an_orphan)  # instead of the event `started`
     assert run(runner) == Ended(0)
-    runner.close()
     assert not Path(f"/proc/{orphans[0]}").exists()
 
 
-def test_a_server_that_went_into_the_background_is_named_with_what_to_do(tmp_path: Path) -> None:
-    said: list[str] = []
-    runner = make_runner(tmp_path, "/bin/sh", "-c", "setsid -f sleep 60", said=said)
+def test_a_server_that_went_into_the_background_is_named_with_what_to_do(caplog, tmp_path: Path) -> None:
+    runner = make_runner(tmp_path, "/bin/sh", "-c", "setsid -f sleep 60")
     assert run(runner) == Ended(0)
-    runner.close()
-    (line,) = said
+    (line,) = caplog.messages
     assert "sleep (process " in line
     assert "Run servers in the foreground" in line
 
 
-def test_too_long_arguments_are_reported(tmp_path: Path) -> None:
-    said: list[str] = []
-    runner = make_runner(tmp_path, "/bin/true", "x" * 200_000, said=said)
+def test_too_long_arguments_are_reported(caplog, tmp_path: Path) -> None:
+    runner = make_runner(tmp_path, "/bin/true", "x" * 200_000)
     why = "/bin/true cannot be started: Argument list too long"
     assert run(runner) == Ended(126, unstarted=why)
-    runner.close()
-    assert said == [why]
+    assert caplog.messages == [why]
 
 
 @pytest.mark.parametrize("number", [errno.ENOMEM, errno.EAGAIN])
@@ -257,7 +239,6 @@ def test_a_lack_of_memory_or_processes_has_its_own_exit_code(
     monkeypatch.setattr(os, "fork", refuse)
     runner = make_runner(tmp_path, "/bin/true")
     ended = run(runner)
-    runner.close()
     assert ended == Ended(125, unstarted=f"/bin/true cannot be started: {os.strerror(number)}")
 
 
@@ -284,14 +265,12 @@ def test_signals_are_passed_on_to_the_command(tmp_path: Path) -> None:
         runner = make_runner(tmp_path, sys.executable, "-S", "-c", program, *words)
         # Cancel if a signal has no handler, because it would end the tests.
         ended = run(runner, lambda: signal.SIGTERM * (signal.SIG_DFL in map(signal.getsignal, numbers)))
-        runner.close()
     assert ended == Ended(0)
 
 
 def test_nothing_is_started_after_the_deadline(tmp_path: Path) -> None:
     runner = make_runner(tmp_path, "/bin/sh", "-c", f"touch {tmp_path}/started", ago_s=31.0)
     ended = run(runner)
-    runner.close()
     assert ended == Ended(122, ended.lost, unstarted="its last confirmation is too old")
     assert not (tmp_path / "started").exists()
 
@@ -313,17 +292,18 @@ def test_a_watchdog_that_reads_no_orders_does_not_block_the_runner(tmp_path: Pat
         return signal.SIGTERM
 
     assert run(runner, look).unstarted
-    runner.close()
     assert may_block == [False]
 
 
-def test_the_command_is_ended_before_the_message(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_command_is_ended_before_the_message(
+    caplog, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Writing the message may block until somebody reads it."""
-    done: list[str] = []
-    runner = make_runner(tmp_path, "/bin/true", said=done)
-    monkeypatch.setattr(runner._watchdog, "order", done.append)
+    done = []
+    runner = make_runner(tmp_path, "/bin/true")
+    monkeypatch.setattr(runner._watchdog, "order", lambda line: done.append((line, len(caplog.messages))))
     runner._apply(boottime_s(), Tenure(9, "n2", b"claim---"))
-    assert (done[0], len(done)) == ("stop", 2)
+    assert (done, len(caplog.messages)) == ([("stop", 0)], 1)
 
 
 def test_the_grace_counts_from_the_question(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

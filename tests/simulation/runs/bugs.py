@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from polity_cli.cli import run_acquire
-from polity_cli.cli.run_acquire import Acquisition
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, OutcomeUnknown
-from polity_cli.run import left_over
+from polity_cli.run import left_over, lifecycle
+from polity_cli.run.candidacy import Candidacy
 from polity_cli.run.handover import Wait
 from polity_cli.run.held_role import HeldRole
+from polity_cli.run.lifecycle import Run
 from polity_cli.run.runner import Runner
 from polity_cli.voter import leases
 from tests.simulation.runs.plan import LONG_BOUNDS, Incident, Kind, RunPlan, Schedule
@@ -25,9 +25,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     import pytest
-
-    from polity_cli.cli.command import Invocation
-    from polity_cli.voter.run_locks import RunLock
 
     Patch = pytest.MonkeyPatch
 
@@ -56,7 +53,7 @@ def a_final_recall_is_an_ordinary_one(patch: Patch) -> None:
 
 @bug
 def a_new_holder_does_not_wait(patch: Patch) -> None:
-    patch.setattr(run_acquire, "wait_for_runs", lambda *_, **__: Wait())
+    patch.setattr(lifecycle, "wait_for_runs", lambda *_, **__: Wait())
 
 
 @bug
@@ -104,18 +101,20 @@ def an_unused_role_is_given_back_as_released(patch: Patch) -> None:
 def a_role_that_was_taken_over_gets_no_new_term(patch: Patch) -> None:
     """An earlier version did this. But two runs may find at once that their node holds the role."""
 
-    patch.setattr(Acquisition, "_take_over", lambda self, invocation, lock, held: held)
+    patch.setattr(Candidacy, "_start_term", lambda self, session, job, lock, held: held)
 
 
 @bug
 def a_new_term_does_not_wait_for_the_term_before(patch: Patch) -> None:
-    shipped = Acquisition._take_over
+    shipped = Run._win
 
-    def take_over(self: Acquisition, invocation: Invocation, lock: RunLock, held: Tenure) -> Tenure | None:
-        self._ended_up_to = held.term
-        return shipped(self, invocation, lock, held)
+    def win(self, *arguments):
+        held = shipped(self, *arguments)
+        if held is not None:
+            self._ended_up_to = held.tenure.term - 2  # a transfer skips a term
+        return held
 
-    patch.setattr(Acquisition, "_take_over", take_over)
+    patch.setattr(Run, "_win", win)
 
 
 @bug
@@ -137,9 +136,9 @@ def a_slot_is_freed_although_its_command_began(patch: Patch) -> None:
 def a_command_begins_although_it_is_unknown_whether_its_slot_is_used(patch: Patch) -> None:
     shipped = HeldRole.use_slot
 
-    def use_slot(self: HeldRole, session: Session, *, timeout_s: float) -> Tenure:
+    def use_slot(self: HeldRole, session: Session, deadline) -> Tenure:
         try:
-            return shipped(self, session, timeout_s=timeout_s)
+            return shipped(self, session, deadline)
         except (NoQuorum, OutcomeUnknown):
             return self.tenure
 
@@ -148,16 +147,16 @@ def a_command_begins_although_it_is_unknown_whether_its_slot_is_used(patch: Patc
 
 @bug
 def an_election_in_doubt_is_forgotten(patch: Patch) -> None:
-    shipped = Acquisition._win
+    shipped = Candidacy.win
 
-    def win(self: Acquisition, invocation: Invocation, lock: RunLock) -> Tenure | None:
+    def win(self, session, job, lock) -> Tenure | None:
         try:
-            return shipped(self, invocation, lock)
+            return shipped(self, session, job, lock)
         except OutcomeUnknown:
             lock.clear()
             raise
 
-    patch.setattr(Acquisition, "_win", win)
+    patch.setattr(Candidacy, "win", win)
 
 
 RANDOM = {

@@ -8,8 +8,9 @@ from signal import SIGTERM
 from typing import TYPE_CHECKING
 
 from polity_cli.cli.options import Location, Options
-from polity_cli.cli.run_command import RunCommand
+from polity_cli.cli.run_command import execute
 from polity_cli.run.job import Job
+from polity_cli.run.lifecycle import Run
 from tests.judges.runs import Event
 from tests.simulation.runs.command import FakeRunner, FakeWatchdog
 from tests.simulation.runs.process import Process
@@ -52,8 +53,20 @@ class Call:
             ),
         )
         job = Job(plan.role, (name,), plan.bounds, plan.slot, connection_options=options.location.words())
-        self._command = RunCommand(job, options, keep=plan.keep, conflict_exit_code=plan.conflict_exit_code)
-        self.process = Process(environment.net, name, plan.node, self._command.run, self._check_end)
+        job = job._replace(timeout_s=plan.timeout_s, wait=plan.wait, keep=plan.keep)
+        self._run = None
+        self._signal = 0
+
+        def work():
+            environment.exit_codes[name] = execute(job, options, conflict_exit_code=plan.conflict_exit_code)
+
+        self.process = Process(environment.net, name, plan.node, work, self._check_end)
+
+    def make_run(self, *arguments):
+        """Make the shipped run, and keep it for signals and for its lock."""
+        self._run = Run(*arguments)
+        self._run._frontend.interruption.signal = self._signal
+        return self._run
 
     @property
     def watchdog(self) -> FakeWatchdog | None:
@@ -63,14 +76,16 @@ class Call:
     def is_over(self) -> bool:
         return self.process.is_over and (self.watchdog is None or self.watchdog.process.is_over)
 
-    def make_runner(self, held: HeldRole, say: Callable[[str], None]) -> FakeRunner:
+    def make_runner(self, held: HeldRole, link) -> FakeRunner:
         """Make the runner of its command."""
-        self.runner = FakeRunner(held, say, self.plan.node, self._environment, self._make_watchdog)
+        self.runner = FakeRunner(held, self.plan.node, link, self._environment, self._make_watchdog)
         return self.runner
 
     def stop(self) -> None:
         """Send it a TERM, which it passes on to its command."""
-        self._command._acquisition.interruption.signal = SIGTERM
+        self._signal = SIGTERM
+        if self._run is not None:
+            self._run._frontend.interruption.signal = SIGTERM
         if self.watchdog is not None:
             self.watchdog.obey("signal")
 
@@ -95,7 +110,7 @@ class Call:
         self._note(Event(kind, held.job.role, held.tenure.term, held.node, self.name, now_s, held.job.slot))
 
     def _check_end(self) -> None:
-        lock = self._command._acquisition._lock
+        lock = self._run and self._run.lock
         if self.is_over:
             if lock is not None:
                 lock.close()

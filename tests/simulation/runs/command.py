@@ -13,7 +13,8 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from polity_cli.cli.resign import resign
-from polity_cli.run.runner import Ended, Runner
+from polity_cli.run.lifecycle import Ended
+from polity_cli.run.runner import Runner
 from polity_cli.run.watchdog_link import duty_of
 from tests.simulation.runs.process import Process, current
 
@@ -142,13 +143,13 @@ class FakeRunner(Runner):
     def __init__(
         self,
         held: HeldRole,
-        say: Callable[[str], None],
         node: str,
+        link: FakeLink,
         environment: Environment,
         make_watchdog: Callable[[HeldRole], FakeWatchdog],
     ) -> None:
-        self._link = FakeLink()
-        super().__init__(held, say, self._link)  # type: ignore[arg-type]
+        self._link = link
+        super().__init__(held, link)
         self._environment = environment
         self._node = node
         self._make_watchdog = make_watchdog

@@ -7,27 +7,29 @@ the node's voter.
 
 from __future__ import annotations
 
+import logging
 import os
 import re
-from typing import TYPE_CHECKING, NoReturn
+from typing import TYPE_CHECKING
 
-from polity_cli.cli import command, run_acquire, run_command, run_waiting, terminal
+from polity_cli.cli import command, terminal
 from polity_cli.cli.interruption import Interruption
 from polity_cli.client import session as session_module
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.session import Session
-from polity_cli.config.settings import DEFAULT_NAMESPACE
+from polity_cli.config.environment import DEFAULT_NAMESPACE
 from polity_cli.errors import SerfUnreachable
 from polity_cli.failover import manager, schedule, service
-from polity_cli.run import confirmer, runner, slots
+from polity_cli.run import candidacy, confirmer, lifecycle, runner, slots, standby
 from polity_cli.serf.client import SerfClient
 from polity_cli.system import clock, locks
+from polity_cli.system.log import logger
 from polity_cli.transport.port import Node
 from polity_cli.voter import handler, run_locks
 from polity_cli.voter.ledger import Ledger
 from polity_cli.voter.schema import ledger_path
 from tests.simulation.runs.command import FakeLink
-from tests.simulation.runs.process import Gone, Process, current
+from tests.simulation.runs.process import Process, current
 from tests.simulator.electorates import enter, founding_record, voter_id
 from tests.simulator.memory_ledger import MemoryLedger
 from tests.simulator.network import DETECTION_S, Seeded, SimNet, SimPort
@@ -42,7 +44,7 @@ if TYPE_CHECKING:
     from tests.simulator.faults import Parcel
 
 _PORT = 7373
-_MODULES = (clock, service, command, runner, confirmer, locks, run_acquire, run_waiting, manager)
+_MODULES = (clock, service, command, runner, confirmer, locks, candidacy, lifecycle, standby, manager)
 """The modules that read clocks or sleep."""
 
 
@@ -85,7 +87,7 @@ class Environment:
                 if callable(getattr(module, name, None)):
                     patch.setattr(module, name, played)
         patch.setattr(schedule, "_jitter", lambda: self.net.chance.uniform(0.5, 1.5))
-        patch.setattr(run_waiting, "_jitter", lambda: self.net.chance.uniform(0.5, 1.0))
+        patch.setattr(standby, "random", self.net.chance)
         # The names of these sockets are shared by the whole machine, which may run several simulations at
         # once.
         place = run_locks._node_socket
@@ -94,19 +96,20 @@ class Environment:
             "_node_socket",
             lambda namespace, node, role, agent: place(namespace, node, role, f"{self._place()} {agent}"),
         )
-        patch.setattr(run_command, "WatchdogLink", FakeLink)
+        patch.setattr(runner, "WatchdogLink", FakeLink)
         patch.setattr(session_module, "Broadcaster", self._operation_runner)
         patch.setattr(session_module, "connect", lambda agent, *_: _Port(self, agent.node).network())
         patch.setattr(Ledger, "open", lambda path, *_, **__: self._ledgers[path])
         patch.setattr(Ledger, "open_existing", lambda path, *_, **__: self._ledgers[path])
         patch.setattr(SerfClient, "connect", lambda addr, **_: _Agent(self, addr.partition(":")[0]))
-        patch.setattr(Interruption, "listen", lambda *_, **__: None)
+        patch.setattr(Interruption, "listen", lambda *_, **__: current().check_alive())
         patch.setattr(Interruption, "note_requests", lambda self: None)
-        patch.setattr(terminal, "exit_now", self._exit)
         patch.setattr(slots, "time", lambda: self.time_of_day(current().node))
         patch.setattr(terminal, "never_wait_for_stderr", lambda: None)  # that would be for the whole process
-        for module in (terminal, run_waiting):
-            patch.setattr(module, "say", self.say)
+        patch.setattr(terminal, "say", self.say)
+        patch.setattr(logger, "handlers", [_Log(self)])
+        patch.setattr(logger, "propagate", False)
+        patch.setattr(logger, "isEnabledFor", lambda level: level >= logging.INFO)
         patch.setattr(terminal, "write_answer", self._emit)
 
     def container(self, program: str) -> str:
@@ -120,10 +123,6 @@ class Environment:
     def time_of_day(self, node: str) -> float:
         """The time of day by the clock of this node."""
         return self.started_at + self.net.now_s + self.fast_s.get(node, 0.0)
-
-    def _exit(self, code: int) -> NoReturn:
-        self.exit_codes[current().name] = code
-        raise Gone
 
     def say(self, text: str) -> None:
         self.said.setdefault(current().name, []).append(text)
@@ -168,6 +167,15 @@ class Environment:
     def _operation_runner(self, port: _Port, **rest: Any) -> Broadcaster:
         rng = Seeded(self.net.chance.getrandbits(64), self.net.clock)
         return Broadcaster(port, clock=self.net.clock, rng=rng, **rest)
+
+
+class _Log(logging.Handler):
+    def __init__(self, environment):
+        super().__init__()
+        self._environment = environment
+
+    def emit(self, record):
+        self._environment.say(f"polity: {record.getMessage()}")
 
 
 class _Ledger(MemoryLedger):

@@ -52,6 +52,10 @@ class Process(threading.Thread):
         self._net.call_at(until_s, self._alarm, self._sleeps, node=self.node)
         self._back.release()
         self._turn.acquire()
+        self.check_alive()
+
+    def check_alive(self) -> None:
+        """Keep a killed process from cleaning up while its thread unwinds."""
         if self._is_killed:
             raise Gone
 

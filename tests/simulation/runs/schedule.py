@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
 
+from polity_cli.cli import run_command
 from polity_cli.config.settings import load
 from polity_cli.consensus import messages as m
 from polity_cli.errors import PolityError
@@ -62,11 +63,8 @@ class Simulation:
         net = self.environment.net
         with pytest.MonkeyPatch.context() as patch:
             self.environment.set_up(patch)
-            patch.setattr(
-                runner,
-                "Runner",
-                lambda held, say, _: self._call_named(held.job.argv[0]).make_runner(held, say),
-            )
+            patch.setattr(run_command, "Run", lambda *args: self._call_named(current().name).make_run(*args))
+            patch.setattr(runner, "Runner", lambda *args: self._call_named(current().name).make_runner(*args))
             self._set_faults()
             for node in self.environment.nodes:
                 if self.schedule.has_direct_way:
@@ -234,7 +232,7 @@ class Simulation:
 
     def _give_back(self, session: Session) -> None:
         settings = load(state_dir=self.environment.folder, config=os.devnull)
-        give_back(session, settings, self.environment.say)
+        give_back(session, settings)
 
     def _finish(self) -> None:
         """End all faults and runs, and check the promises."""

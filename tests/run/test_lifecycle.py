@@ -1,19 +1,18 @@
 """How `polity run` on node n1 acquires its role, up to the moment when the command may start."""
 
-import os
 from contextlib import closing, nullcontext
 from unittest.mock import Mock
 
 import pytest
 
-from polity_cli.cli import command, run_acquire, run_waiting
-from polity_cli.cli.arguments import Location, Options
-from polity_cli.cli.interruption import Interruption
-from polity_cli.cli.run_acquire import Acquisition
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.operation import Purpose
 from polity_cli.errors import Busy, LostElection, NoQuorum, OutcomeUnknown, SerfUnreachable, TwoPolities
+from polity_cli.run import candidacy, lifecycle, standby
+from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
+from polity_cli.run.lifecycle import Run
+from polity_cli.system.clock import Deadline
 from polity_cli.voter.run_locks import lock_run
 from tests.simulator.faults import Slow
 
@@ -21,30 +20,27 @@ JOB = Job("job", ("true",), Bounds(check_s=1.0, grace_s=4.0, kill_grace_s=1.0))
 
 
 @pytest.fixture
-def cluster(simulated, monkeypatch):
+def cluster(simulated):
     made = simulated(3, 4)
-    made.keep_time_of(command, run_acquire, run_waiting)
-    for method in ("listen", "note_requests"):  # they would take the signals of the tests
-        monkeypatch.setattr(Interruption, method, lambda *_: None)
+    made.keep_time_of(candidacy, lifecycle, standby)
     return made
 
 
 def acquire(cluster, error=None, match=None, *, job=JOB, timeout_s=15.0):
-    """Returns the acquisition, which fails with `error` if given; `noted` is the term in its run file."""
-    place = Location(cluster.settings("n1").rpc_addr, state_dir=cluster.folder, config=os.devnull)
-    acquisition = Acquisition(job, Options(timeout_s, location=place), watchdog=Mock())
+    """Returns the run, which fails with `error` if given; `noted` is the term in its run file."""
+    run = Run(job._replace(timeout_s=timeout_s), Mock(), lambda: cluster.settings("n1"), Frontend())
     with pytest.raises(error, match=match) if error else nullcontext():
-        acquisition.held = acquisition.acquire()
-    with closing(acquisition._lock) as lock:
-        acquisition.noted = (lock.read() or (None, None))[1]
-    return acquisition
+        run.acquire()
+    with closing(run.lock) as lock:
+        run.noted = (lock.read() or (None, None))[1]
+    return run
 
 
 def after_a_run_on_n2(cluster, lease_s):
     """n2 has lost the role, but its command may run for so long."""
     n2 = cluster.session("n2")
     n2.elect("job")
-    n2.renew("job", 1, lease_s)
+    n2.renew("job", 1, lease_s, deadline=Deadline(5))
     n2.recall("job")
 
 
@@ -56,9 +52,9 @@ def test_the_grace_counts_from_the_question(cluster):
     cluster.faults = [Slow(node, 0.3) for node in cluster.voters()]
     asked_s = []
     cluster.before("renew", lambda: asked_s.append(cluster.now_s))
-    acquisition = acquire(cluster)
-    assert acquisition.held.confirmed_s == asked_s[0] < cluster.now_s - 1.0
-    assert acquisition.noted == acquisition.held.tenure.term == 1
+    run = acquire(cluster)
+    assert run.held.confirmed_s == asked_s[0] < cluster.now_s - 1.0
+    assert run.noted == run.held.tenure.term == 1
 
 
 @pytest.mark.parametrize(
@@ -92,24 +88,26 @@ def test_failures_do_not_lose_the_role_during_the_wait(cluster):
 
 def test_a_lease_renewed_after_the_loss_of_the_role_does_not_extend_the_wait(cluster):
     after_a_run_on_n2(cluster, 2)
-    cluster.at(0.5, cluster.session("n2").renew, "job", 1, 9)
+    cluster.at(0.5, cluster.session("n2").renew, "job", 1, 9, deadline=Deadline(5))
     assert 2.0 < acquire(cluster).held.confirmed_s < 2.5
 
 
 def test_a_role_lost_before_the_start_is_not_given_back(cluster):
     cluster.before("renew", cluster.session("n3").transfer, "job", "n2")
-    acquisition = acquire(cluster, LostElection)
-    assert (acquisition.held, acquisition.noted) == (None, None), "there is nothing to give back"
+    run = acquire(cluster, LostElection)
+    assert (run.held, run.noted) == (None, None), "there is nothing to give back"
     assert cluster.now_s < 1.0, "a run without a slot does not wait for the holder"
-    assert cluster.session("n2").ended("job", "n1") == 1, "others need not wait for its lease"
+    assert cluster.session("n2").ended("job", "n1", deadline=Deadline(5)) == 1, (
+        "others need not wait for its lease"
+    )
 
 
 def test_a_role_that_was_held_gets_a_new_term(cluster):
     after_a_run_on_n2(cluster, 1)
     cluster.session("n1").elect("job")
-    acquisition = acquire(cluster)
-    assert acquisition.noted == acquisition.held.tenure.term == 5
-    assert 1.0 < acquisition.held.confirmed_s < 1.5
+    run = acquire(cluster)
+    assert run.noted == run.held.tenure.term == 5
+    assert 1.0 < run.held.confirmed_s < 1.5
 
 
 def test_a_run_leaves_the_role_to_another_one_on_its_node(cluster):
@@ -118,12 +116,12 @@ def test_a_run_leaves_the_role_to_another_one_on_its_node(cluster):
     other.elect("job")
     cluster.before("transfer", lambda: other.transfer("job", "n1", anew=True))
     assert acquire(cluster, Busy, match).held is None, "the other one was the first to begin a new term"
-    other.renew("job", 3, 9)
+    other.renew("job", 3, 9, deadline=Deadline(5))
     assert acquire(cluster, Busy, match).held is None, "the other one has a lease"
     other.recall("job", released=True)
     cluster.before("renew", other.transfer, "job", "n1", anew=True)
-    acquisition = acquire(cluster, Busy, match)
-    assert (acquisition.held, acquisition.noted) == (None, None), "the other one took the role over"
+    run = acquire(cluster, Busy, match)
+    assert (run.held, run.noted) == (None, None), "the other one took the role over"
 
 
 def test_after_a_recall_during_the_transfer_there_is_a_new_election(cluster):
@@ -145,16 +143,16 @@ def test_while_the_outcome_is_unknown_the_run_file_names_the_role(cluster, error
     if method == "transfer":
         cluster.session("n1").elect("job")
     cluster.before(method, setattr, cluster, "on_ask", disturb)
-    acquisition = acquire(cluster, error)
-    assert (acquisition.held, acquisition.noted) == (None, 0), "so that an agent gives it back"
+    run = acquire(cluster, error)
+    assert (run.held, run.noted) == (None, 0), "so that an agent gives it back"
 
 
 def test_a_role_that_was_won_is_given_back_without_a_quorum(cluster):
     after_a_run_on_n2(cluster, 9)
     cluster.before("leases", lose_the_quorum, cluster)
-    acquisition = acquire(cluster, NoQuorum)
-    assert acquisition.noted == acquisition.held.tenure.term == 3
-    assert not acquisition.is_free, "an earlier command may still run"
+    run = acquire(cluster, NoQuorum)
+    assert run.noted == run.held.tenure.term == 3
+    assert not run.is_free, "an earlier command may still run"
 
 
 def test_a_role_that_another_run_may_use_is_not_in_the_run_file(cluster):

@@ -1,0 +1,263 @@
+"""The steps of a run, in the order that keeps two commands of a role apart.
+
+1. Lock the role on this node, so that the node runs one command per role at a time.
+2. Win the role in a new term, which belongs to this run alone (`candidacy.py`).
+3. Wait until the earlier command, on this or another node, has ended (`handover.py`).
+4. Record a lease, and have a quorum confirm the role (`held_role.py`).
+5. Start the work, and stop it if a quorum no longer confirms the role (`runner.py`).
+6. Give the role back.
+
+A run that loses the role before step 5 starts over at step 2. A job that may wait also retries after a lost
+election or a missing quorum (`standby.py`).
+
+Whenever this process may hold the role, the run file (`voter/run_locks.py`) names the role. So an agent or
+the next run can give the role back if this process is killed.
+
+This module knows neither terminal nor signals: those belong to the `Frontend` and to the `Work`.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from math import ceil
+from time import sleep
+from typing import NamedTuple, Protocol
+
+from polity_cli.client.explain import shell_word
+from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
+from polity_cli.errors import BadInput, Busy, FoundingRefused, PolityError, SlotTaken, Unfit
+from polity_cli.run import left_over
+from polity_cli.run.candidacy import Candidacy, leave_term
+from polity_cli.run.frontend import Frontend
+from polity_cli.run.handover import wait_for_runs
+from polity_cli.run.held_role import HeldRole
+from polity_cli.run.job import QUERY_TIMEOUT_S, Job
+from polity_cli.run.slots import NOT_STARTED, ended_with
+from polity_cli.run.standby import StandBy
+from polity_cli.system.clock import Deadline, boottime_s
+from polity_cli.system.log import logger
+from polity_cli.voter.run_locks import RunLock, has_runner, lock_run
+
+_HANDOVER_POLL_S = 1.0
+_LOCK_POLL_S = 0.2
+_SHORTAGES = (OSError, MemoryError)
+"""Raised when open files or memory run out. That must not hide the exit code of the command."""
+
+
+class Ended(NamedTuple):
+    """How the work ended. `code` is the command's exit code, or the code that env(1) would give instead.
+
+    `lost` is the reason if the role was lost, and `unstarted` the reason if the command was not started. If
+    `may_run_on`, some processes of the command may still run.
+    """
+
+    code: int
+    lost: str = ""
+    unstarted: str = ""
+    may_run_on: bool = False
+
+
+class Work(Protocol):
+    """What a run does while it holds the role."""
+
+    def prepare(self, job: Job, node: str, lock: RunLock) -> None:
+        """Get ready during the election, so that the work can start right after it."""
+
+    def dismiss(self) -> None:
+        """Undo `prepare`, because the work will not start for now."""
+
+    def run(self, held: HeldRole) -> Ended:
+        """Work for as long as a quorum confirms the role."""
+
+    def close(self) -> None:
+        """Clean up after `run`, once the role has been given back or is to be kept."""
+
+
+class Run:
+    """One run of a job. `load_settings` is called for each attempt, since a run may stand by for months.
+
+    `held` is the role once it is won, and `given_back` says whether this run has given it back since.
+    """
+
+    def __init__(
+        self, job: Job, work: Work, load_settings: Callable[[], Settings], frontend: Frontend
+    ) -> None:
+        self.job = job
+        self.node = ""
+        self.lock: RunLock | None = None
+        self.held: HeldRole | None = None
+        self.given_back = False
+        self._work = work
+        self._load_settings = load_settings
+        self._frontend = frontend
+        self._candidacy = Candidacy(frontend)
+        self._standby = StandBy(job, load_settings, frontend)
+        self._last_session: Session | None = None
+        self._ended_up_to = 0
+        """No command of this node runs in this term or in an earlier term."""
+        self._earlier_until_s = 0.0
+        """When all commands of earlier terms must have ended, by `boottime_s`; 0 while that is unknown."""
+
+    @property
+    def is_free(self) -> bool:
+        """Whether the role is won and all earlier commands are known to have ended."""
+        return self.held is not None and self.held.tenure.term <= self._ended_up_to
+
+    def execute(self) -> Ended:
+        """Take all steps. Raises PolityError if the work cannot start."""
+        try:
+            held = self.acquire()
+        except BaseException:
+            if self.held is not None:
+                self._give_back(self.held, NOT_STARTED, released=self.is_free, spares_slot=True)
+            raise
+        else:
+            ended = self._work.run(held)
+            self.release(held, ended)
+            self._work.close()
+            return ended
+        finally:
+            if self._last_session is not None and not self.given_back:  # giving back saves them too
+                self._last_session.save_serials()
+
+    def acquire(self) -> HeldRole:
+        """Take steps 1 to 4, and retry where the job allows it. Raises PolityError."""
+        try:
+            while not self._frontend.should_stop():
+                try:
+                    if held := self._attempt():
+                        return held
+                except PolityError as error:
+                    if not self._may_retry(error):
+                        raise
+                    self._work.dismiss()  # it would take memory for as long as this run stands by
+                    self._standby.wait(error, may_give_way=self.held is None)
+            raise not_started()
+        except BaseException:
+            self._work.dismiss()
+            raise
+        finally:
+            self._standby.close()
+
+    def release(self, held: HeldRole, ended: Ended) -> None:
+        """Take step 6, or keep the role if the job asks for that."""
+        if ended.may_run_on:
+            held.note_survivors()
+        if self.job.keep and not ended.unstarted and not ended.lost:
+            if not ended.may_run_on:
+                held.note_end()
+            held.lock.clear()
+            return
+        reason = NOT_STARTED if ended.unstarted else ended.lost or ended_with(ended.code)
+        self._give_back(held, reason, released=not ended.may_run_on, spares_slot=bool(ended.unstarted))
+
+    def _attempt(self) -> HeldRole | None:
+        """Take steps 1 to 4 once. Returns None if the role was lost on the way."""
+        settings = self._load_settings()
+        with self._frontend.session(settings, self.job.timeout_s) as session:
+            self.node, self._last_session = session.node, session
+            lock = self.lock or self._lock(session, settings)
+            held = self.held or self._win(session, settings, lock)
+            if held is None:
+                return None
+            self._wait_for_earlier_commands(session, held)
+            return self._confirm(session, held)
+
+    def _may_retry(self, error: PolityError) -> bool:
+        # A refused founding is worth a retry, because the missing voters may still come.
+        is_final = isinstance(error, BadInput | Unfit | SlotTaken) and not isinstance(error, FoundingRefused)
+        # An error during the wait for an earlier command must not cost the role that was won, nor its slot.
+        is_handing_over = self.held is not None and boottime_s() < self._earlier_until_s
+        return (self.job.wait or is_handing_over) and not is_final and not self._frontend.should_stop()
+
+    def _lock(self, session: Session, settings: Settings) -> RunLock:
+        """Lock the role on this node. Raises Busy if another run has the lock."""
+        role = session.names.name_of(self.job.role, deadline=Deadline(self.job.timeout_s))
+        self.job = self.job._replace(role=role)
+        place = settings.namespace, session.node, role
+        address = next((node.address for node in session.members() if node.name == session.node), "")
+        # An agent also holds the lock while it gives back the role of a killed run, for this long at most.
+        deadline = Deadline(QUERY_TIMEOUT_S)
+        while (lock := lock_run(settings.state_dir, *place, agent=address)) is None:
+            if self._frontend.should_stop():
+                raise not_started()
+            if not deadline.left_s() or (not self.job.wait and has_runner(*place, agent=address)):
+                raise Busy(
+                    f"another `polity run` of {role} is under way on {session.node}",
+                    hint="only one can run at a time; with --wait, this one waits for its turn",
+                )
+            self._frontend.show_progress(f"another `polity run` of {role} on {session.node}")
+            sleep(_LOCK_POLL_S)
+        self.lock = lock
+        self._work.prepare(self.job, session.node, lock)
+        return lock
+
+    def _win(self, session: Session, settings: Settings, lock: RunLock) -> HeldRole | None:
+        ended_up_to = left_over.clear(session, lock, Deadline(self.job.timeout_s))
+        self._ended_up_to = max(self._ended_up_to, ended_up_to)
+        tenure = self._candidacy.win(session, self.job, lock)
+        if tenure is None:
+            return None
+        self.held = HeldRole(self.job, settings, session.node, tenure, session.electorate(), lock)
+        self._earlier_until_s = 0.0
+        lock.write(self.job.role, tenure.term)  # after `held` is set, so that a full disk gives the role back
+        if note := session.names.note_on_case(self.job.role, tenure):
+            logger.warning("%s", note)
+        return self.held
+
+    def _wait_for_earlier_commands(self, session: Session, held: HeldRole) -> None:
+        role, term = self.job.role, held.tenure.term
+        while not self._frontend.should_stop():
+            deadline = Deadline(self.job.query_timeout_s)
+            wait = wait_for_runs(session, role, held.tenure, ended_up_to=self._ended_up_to, deadline=deadline)
+            # The wait never grows: an earlier holder that renews its lease now learns that it lost the role.
+            until_s = boottime_s() + wait.left_s
+            self._earlier_until_s = min(self._earlier_until_s or until_s, until_s)
+            left_s = self._earlier_until_s - boottime_s()
+            if left_s <= 0:
+                self._ended_up_to = term  # this term's command has not started yet
+                return
+            where = f" on {wait.node}" if wait.node else ""
+            self._standby.report_once(
+                f"{self.node} holds {role} (term {term}); the command starts once the earlier one{where} has "
+                f"ended, in {ceil(left_s)} s at most",
+                topic=term,
+            )
+            sleep(min(left_s, _HANDOVER_POLL_S))
+        raise not_started()
+
+    def _confirm(self, session: Session, held: HeldRole) -> HeldRole | None:
+        """Have a quorum confirm the role, and use the slot. Returns None if the role was lost."""
+        asked_s = boottime_s()
+        confirm = held.use_slot if self.job.slot else held.confirm
+        current = confirm(session, Deadline(self.job.query_timeout_s))
+        if held.is_held_in(current):
+            self.held = held._replace(tenure=current, confirmed_s=asked_s)
+            return self.held
+        held.note_end()  # other nodes need not wait for the lease
+        self.held = None
+        leave_term(held.lock, self.job.role, self.node, current)
+        return None
+
+    def _give_back(self, held: HeldRole, reason: str, *, released: bool, spares_slot: bool) -> None:
+        """Give the role back. A failure is only reported, because this node's voter retries."""
+        try:
+            with self._frontend.giving_back(held) as should_stop:
+                self.given_back = held.give_back(
+                    released=released, spares_slot=spares_slot, reason=reason, should_stop=should_stop
+                )
+        except (PolityError, *_SHORTAGES) as error:
+            if released:
+                with suppress(*_SHORTAGES):
+                    held.note_end()
+            self._frontend.report(
+                f"{held.job.role} (term {held.tenure.term}) is not given back yet: {error}",
+                hint="the voter on this node keeps trying; to do it yourself: "
+                f"`polity resign {shell_word(held.job.role)}`",
+                is_urgent=True,
+            )
+
+
+def not_started() -> PolityError:
+    """The error of a run that was interrupted before its command started."""
+    return PolityError("interrupted; nothing was started")
