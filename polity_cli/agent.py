@@ -113,7 +113,7 @@ class Agent:
             if self._watcher is not None:
                 self._watcher.wake_up.wake_for_event(event, self._settings.namespace)
             if self._http is not None:
-                self._http.hear(event)
+                self._http.on_event(event)
 
     def _start_voting(self, client: SerfClient) -> None:
         """Open the ledger, if this is the first connection, and announce that the voter is ready."""
@@ -131,7 +131,7 @@ class Agent:
         if self._watcher is not None:
             self._watcher.wake_up.wake_for_all()  # events may have been missed
         if self._http is not None:
-            self._http.begin(node, self._ledger.path)
+            self._http.start_answering(node, self._ledger.path)
 
     def _exchange_messages(self, node: str) -> None:
         """Answer the agents of other voters directly, and let this node's processes reach them."""

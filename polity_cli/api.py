@@ -17,10 +17,10 @@ from polity_cli.client.explain import error_of
 from polity_cli.client.local import node_name
 from polity_cli.client.pool import SessionPool
 from polity_cli.client.session import DEFAULT_TIMEOUT_S, TENURES, Session
-from polity_cli.config import settings
+from polity_cli.config import environment, settings
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.operation import Outcome, Purpose
-from polity_cli.consensus.rollback import way_out
+from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import (
     ElectionAborted,
@@ -88,15 +88,15 @@ class Polity:
         serf: SerfClient,
         events: Iterable[Event] | None = None,
         *,
-        namespace: str = settings.DEFAULT_NAMESPACE,
+        namespace: str = environment.DEFAULT_NAMESPACE,
         state_dir: str | None = None,
         quorum_func: Callable[[int], int] | None = None,
     ) -> None:
         self.serf = serf
         self.log = logger
         self.quorum_func = quorum_func
-        self._namespace = settings.check_namespace(namespace)
-        self._state_dir = state_dir or settings.load_for_voter()[0]
+        self._namespace = environment.check_namespace(namespace)
+        self._state_dir = state_dir or environment.load_for_voter()[0]
         self._closed = threading.Event()
         self._running: set[Election] = set()
         self._sessions = SessionPool(
@@ -259,7 +259,7 @@ class Polity:
                 yield session
             finally:
                 if session.rolled_back:
-                    self.log.warning("%s", way_out(session.rolled_back))
+                    self.log.warning("%s", rollback_advice(session.rolled_back))
 
     def _start(
         self, purpose: Purpose, operation: Callable[..., Outcome], role: str, timeout_s: float

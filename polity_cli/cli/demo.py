@@ -103,7 +103,7 @@ def _serve_http(settings: Settings, node: str) -> Iterator[str]:
     """Serve HTTP as a node's agent does, and yield the URL."""
     http = HttpSettings(settings.rpc_addr.rpartition(":")[0])
     service = HttpService(settings._replace(http=http))
-    service.begin(node, ledger_path(settings.state_dir, settings.namespace, node))
+    service.start_answering(node, ledger_path(settings.state_dir, settings.namespace, node))
     thread = threading.Thread(target=service.run, daemon=True)
     thread.start()
     try:
@@ -115,7 +115,7 @@ def _serve_http(settings: Settings, node: str) -> Iterator[str]:
 
 def _summary(settings: Settings) -> str:
     """Summarize the status page in one line."""
-    status: dict[str, Any] = Status(settings).look().data
+    status: dict[str, Any] = Status(settings).read().data
     if status["outcome"] != "told":
         return str(status["error"])
     voters = [voter for voter in status["electorate"]["voters"] if voter["enrolled"]]

@@ -25,7 +25,7 @@ def metrics(output: str | None, location: Location) -> int:
     `polity_has_quorum` is then 0.
     """
     settings = location.settings()
-    text = Metrics(settings).text(Status(settings, is_once=True).look().data)
+    text = Metrics(settings).text(Status(settings, is_once=True).read().data)
     if output is None:
         return 0 if write_answer(text.decode().rstrip()) else 1
     try:

@@ -7,7 +7,7 @@ from polity_cli.cli import terminal
 from polity_cli.client.broadcast import Replied, Sent, Waiting
 from polity_cli.consensus.describe import describe
 from polity_cli.consensus.messages import Accept, Announce, Prepare, Query, Read, Reply, Stand, State
-from polity_cli.consensus.rollback import way_out
+from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.consensus.tally import vote_of
 from polity_cli.errors import SerfError
 from polity_cli.transport.port import Node
@@ -16,7 +16,7 @@ _SHOWN_AFTER_S = 1.0
 
 # What an operation waits for in each phase. The phases of a founding are shown under their own names.
 _AWAITED = {
-    "look": "answers",
+    "read": "answers",
     "stand": "votes",
     "prepare": "promises",
     "accept": "acceptances",
@@ -77,7 +77,7 @@ class Progress:
         """Remove the status line, and report unreadable answers and nodes whose ledgers were rolled back."""
         self.clear()
         if rolled_back:
-            terminal.say(way_out(rolled_back))
+            terminal.say(rollback_advice(rolled_back))
         if unreadable:
             plural = "" if unreadable == 1 else "s"
             sender = "another version of polity, or another program"

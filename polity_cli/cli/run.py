@@ -116,6 +116,7 @@ def run(
     holds ROLE. CMD finds the slot in POLITY_SLOT.
     """
     with run_report.of_failure(report, role):
+        terminal.log_to_terminal()
         bounds = Bounds(check, grace, kill_grace)
         slot = _slot(line, slot_id, keep)
         job = Job(
@@ -134,7 +135,6 @@ def run(
         if no_new_privileges:
             renounce(argv[0])
     terminal.never_wait_for_stderr()
-    terminal.log_to_terminal()
     return run_command.execute(job, options, conflict_exit_code=conflict_exit_code, report=report)
 
 

@@ -7,12 +7,10 @@ import contextlib
 import logging
 import os
 import sys
-from typing import NoReturn
 
-from polity_cli.cli.interruption import handle_stop_signals, stop_timer
 from polity_cli.cli.stderr import StderrWriter
 from polity_cli.errors import PolityError
-from polity_cli.system.log import JournalFormatter, log_to, stderr_is_journal
+from polity_cli.system.log import JournalFormatter, LineFormatter, log_to, stderr_is_journal
 
 # How long a finished command waits for a blocked stderr to accept the last lines.
 _LAST_LINES_S = 5.0
@@ -58,7 +56,7 @@ def say(text: str) -> None:
 
 def log_to_terminal(prefix: str = "polity: ") -> None:
     """Print the log with `say`, each line after `prefix`. Raises BadConfiguration for an unknown level."""
-    formatter = JournalFormatter if stderr_is_journal() else logging.Formatter
+    formatter = JournalFormatter if stderr_is_journal() else LineFormatter
     handler = _SayHandler()
     handler.setFormatter(formatter(f"{prefix}%(message)s"))
     log_to(handler)
@@ -66,8 +64,6 @@ def log_to_terminal(prefix: str = "polity: ") -> None:
 
 class _SayHandler(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
-        # Escape the message first, so that only a traceback has several lines.
-        record.msg, record.args = printable(record.getMessage()), None
         for line in self.format(record).split("\n"):
             say(line)
 
@@ -137,13 +133,6 @@ def flush() -> None:
             stream.flush()
     if _writer is not None:
         _writer.flush(_LAST_LINES_S)
-
-
-def exit_now(code: int) -> NoReturn:
-    stop_timer()
-    handle_stop_signals(lambda *_: os._exit(code))
-    flush()
-    os._exit(code)
 
 
 def _close_stdout() -> None:

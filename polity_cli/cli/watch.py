@@ -4,7 +4,6 @@ import hashlib
 import json
 import os
 import sys
-from threading import Thread
 
 import click
 
@@ -22,12 +21,8 @@ from polity_cli.system.shortage import end_on_shortage
 from polity_cli.system.signals import StopSignal
 from polity_cli.watch.outbox import RoleChange
 from polity_cli.watch.sinks import LineSink, SinkClosed
-from polity_cli.watch.watcher import Watcher, asker, follow_events
+from polity_cli.watch.watcher import run_watcher
 from polity_cli.watch.webhook import read_secrets
-
-_FAILURE_CHECK_S = 1.0
-_DISCONNECT_S = 12.0
-"""Long enough for a clean disconnect from the Serf agent."""
 
 
 @click.command(
@@ -121,30 +116,17 @@ def watch(
         node = node_name(serf)
     if state is None and (command or webhook):
         state = _default_state_file(watch_settings, settings, node)
-    watcher = Watcher(
+    end_on_shortage()
+    failure = run_watcher(
+        settings,
         watch_settings,
         node=node,
-        ask=asker(settings, lambda: stop_signal.number != 0),
         state=state,
+        wait=stop_signal.wait,
         since=last_terms,
         lines=lines,
+        subscribes=not no_events,
     )
-    events = Thread(
-        target=follow_events,
-        args=(settings, watcher.wake_up),
-        kwargs={"stop": watcher.stopping},
-        daemon=True,
-    )
-    end_on_shortage()
-    if not no_events:
-        events.start()
-    watcher.start()
-    while watcher.failure is None and not stop_signal.wait(_FAILURE_CHECK_S):
-        continue
-    failure = watcher.failure
-    watcher.close()
-    if events.is_alive():
-        events.join(_DISCONNECT_S)
     if stop_signal.number:
         return 128 + stop_signal.number
     if isinstance(failure, SinkClosed):

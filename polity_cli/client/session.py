@@ -5,7 +5,6 @@ ledger) and runs the operation to its outcome. The library adds futures, and the
 """
 
 import os
-import threading
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from typing import Self
@@ -35,6 +34,7 @@ from polity_cli.consensus.tenure import (
 from polity_cli.errors import BadInput, LedgerError
 from polity_cli.serf.client import SerfClient
 from polity_cli.system.clock import Deadline
+from polity_cli.system.threads import start_thread
 from polity_cli.transport import outcomes
 from polity_cli.transport.direct import connect
 from polity_cli.transport.port import Node
@@ -129,7 +129,7 @@ class Session:
             return
         arguments = self.ledger.path, self.node, serials
         if in_background:
-            threading.Thread(target=_save_serials, args=arguments, name="polity serials", daemon=True).start()
+            start_thread("polity serials", _save_serials, *arguments)
         else:
             _save_serials(*arguments)
 

@@ -6,11 +6,14 @@ from typing import NamedTuple
 
 from polity_cli.config.direct import DirectSettings, direct_settings
 from polity_cli.config.duration import duration_setting
-from polity_cli.config.environment import DEFAULT_NAMESPACE as DEFAULT_NAMESPACE
-from polity_cli.config.environment import check_namespace as check_namespace
-from polity_cli.config.environment import config_path, default_state_dir, variable
-from polity_cli.config.environment import load_for_voter as load_for_voter
-from polity_cli.config.environment import unquoted as unquoted
+from polity_cli.config.environment import (
+    DEFAULT_NAMESPACE,
+    check_namespace,
+    config_path,
+    default_state_dir,
+    unquoted,
+    variable,
+)
 from polity_cli.config.failover import FailoverPolicy, failover_policies
 from polity_cli.config.file import locate, read_config, read_text, setting_error
 from polity_cli.config.http import HttpSettings, http_settings

@@ -24,7 +24,7 @@ class Purpose(Enum):
 
 
 class Phase(Enum):
-    READ = "look"
+    READ = "read"
     STAND = "stand"
     PREPARE = "prepare"
     ACCEPT = "accept"

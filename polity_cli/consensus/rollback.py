@@ -123,7 +123,7 @@ class RollbackDetector:
             self._known = {**self._known, source: serial}
 
 
-def way_out(nodes: Iterable[str]) -> str:
+def rollback_advice(nodes: Iterable[str]) -> str:
     """The message that the ledgers of these nodes were rolled back, and what to do."""
     names = sorted(nodes)
     what = "its ledger was rolled back to an older state: its vote is refused"

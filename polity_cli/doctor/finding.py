@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from polity_cli.consensus.rollback import way_out
+from polity_cli.consensus.rollback import rollback_advice
 
 OK = "ok"
 WARN = "warn"
@@ -24,5 +24,5 @@ class Finding(NamedTuple):
 
 def rollback(check: str, nodes: Iterable[str]) -> Finding:
     """The finding that the ledgers of these nodes were rolled back."""
-    text, _, advice = way_out(nodes).partition(". ")
+    text, _, advice = rollback_advice(nodes).partition(". ")
     return Finding(check, FAIL, text, advice)

@@ -12,8 +12,8 @@ from polity_cli.errors import LedgerError
 from polity_cli.http.holding import VALID_S
 from polity_cli.http.role_reader import RoleReader
 from polity_cli.http.server import Response
-from polity_cli.http.threads import run_in_thread
 from polity_cli.system.clock import boottime_s
+from polity_cli.system.threads import run_in_thread
 from polity_cli.voter.ledger import Ledger
 
 _CHECK_EVERY_S = 1.0

@@ -21,9 +21,9 @@ from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import BadInput, LedgerError, NoQuorum
 from polity_cli.http.held_roles import HeldRolesFile
 from polity_cli.http.holding import Reading, updated
-from polity_cli.http.threads import shared_future
 from polity_cli.system.clock import Deadline, boottime_s, utc
 from polity_cli.system.log import logger, occurrence
+from polity_cli.system.threads import shared_future
 
 _TIMEOUT_S = 1.5
 """A slower answer is of little use to a load balancer."""

@@ -1,8 +1,6 @@
 """The HTTP service of `polity agent`, configured by the table [http]: the routes and their threads."""
 
 import socket
-import threading
-from collections.abc import Callable
 from contextlib import closing, suppress
 
 from polity_cli.config.paths import file_of
@@ -18,6 +16,7 @@ from polity_cli.http.roles import Roles
 from polity_cli.http.server import Server
 from polity_cli.serf.types import Event, UserEvent
 from polity_cli.system.log import logger
+from polity_cli.system.threads import start_thread
 from polity_cli.transport.listener import listen_locally
 from polity_cli.transport.outcomes import reports
 from polity_cli.voter.ledger import Ledger
@@ -44,21 +43,21 @@ class HttpService:
         self._server = Server(settings.http.host, settings.http.port, routes)
 
     def run(self) -> None:
-        _start_thread("http-reader", self._reader.run)
+        start_thread("http-reader", self._reader.run)
         self._server.run()
 
     def stop(self) -> None:
         self._reader.stop()
         self._server.stop()
 
-    def begin(self, node: str, path: str) -> None:
+    def start_answering(self, node: str, path: str) -> None:
         """Start to answer for `node`, whose ledger is at `path`. Call this again after each reconnection."""
         self._roles.node = node
         self._health.set_ledger(path, node)
-        _start_thread("http-held-roles", self._read_held_roles, node, path)
+        start_thread("http-held-roles", self._read_held_roles, node, path)
         if not self._is_counting:
             self._is_counting = True
-            _start_thread("http-count", self._count_operations, node)
+            start_thread("http-count", self._count_operations, node)
 
     def _count_operations(self, node: str) -> None:
         """Count the operations that the processes of this node report."""
@@ -79,15 +78,10 @@ class HttpService:
             if held:
                 self._reader.request(held, fresh=True)
 
-    def hear(self, event: Event) -> None:
+    def on_event(self, event: Event) -> None:
         """Read a role at once if a Serf event announces that the role has changed hands."""
         if isinstance(event, UserEvent) and event.name == self._namespace:
             with suppress(codec.Garbled):
                 message = codec.decode_message(event.payload)
                 if isinstance(message, Announce) and message.role:
                     self._roles.on_announcement(message.role, message.tenure)
-
-
-def _start_thread(name: str, target: Callable[..., None], *args: str) -> None:
-    """Start a thread whose errors go to `threading.excepthook`, because no caller waits for its result."""
-    threading.Thread(target=target, args=args, name=name, daemon=True).start()

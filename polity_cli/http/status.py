@@ -59,7 +59,7 @@ class Status:
         self._roles: list[dict[str, object]] = []
         self._confirmed_at: int | None = None
 
-    def look(self) -> View:
+    def read(self) -> View:
         """Return the state of the cluster. Blocks while it asks the voters, if the cache has expired."""
         with self._lock:
             if monotonic() >= self._expires_s:

@@ -9,7 +9,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.http.durations import Durations
 from polity_cli.http.server import Response, Route
 from polity_cli.http.status import Status
-from polity_cli.http.threads import run_in_thread
+from polity_cli.system.threads import run_in_thread
 
 _METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 _FILES = {
@@ -37,8 +37,8 @@ def routes(settings: Settings, durations: Durations) -> dict[str, Route]:
     metrics = Metrics(settings, durations)
     return {
         **file_routes(),
-        "/status": BlockingRoute(lambda: Response(200, "application/json", status.look().body)),
-        "/metrics": BlockingRoute(lambda: Response(200, _METRICS_TYPE, metrics.text(status.look().data))),
+        "/status": BlockingRoute(lambda: Response(200, "application/json", status.read().body)),
+        "/metrics": BlockingRoute(lambda: Response(200, _METRICS_TYPE, metrics.text(status.read().data))),
     }
 
 

@@ -1,6 +1,6 @@
 """The JSON answer of `polity voters`, and advice on the voters' state."""
 
-from polity_cli.consensus.rollback import way_out
+from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.membership.fault_tolerance import advice
 from polity_cli.membership.voters import VoterList
 
@@ -41,7 +41,7 @@ def advice_on_voters(voter_list: VoterList) -> str:
     if voter_list.electorate.is_joint:
         parts.append("The electorate is changing: `polity voters sync` on any node completes the change.")
     if rolled_back:
-        parts.append(f"{way_out(rolled_back)}.")
+        parts.append(f"{rollback_advice(rolled_back)}.")
     if copies:
         parts.append(
             f"{', '.join(copies)}: the ledger is a copy of another node's. Stop the voter there and move the "

@@ -17,7 +17,7 @@ from polity_cli.consensus.messages import NO_POLITY, Page
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
-from polity_cli.consensus.rollback import way_out
+from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.membership.change import blocked, change_electorate, change_in_doubt, error_of_change
 from polity_cli.system.clock import Deadline
@@ -150,7 +150,7 @@ def wish_to_add(session: Session, nodes: Iterable[str], found: VoterList) -> Wis
         if name not in members:
             raise BadInput(f"Serf knows no node called {name}", hint=f"it knows {', '.join(sorted(members))}")
         if name not in present and any(row.set_back and row.node == name for row in found.voters):
-            raise Unfit(f"the ledger of {name} was rolled back", hint=way_out([name]))
+            raise Unfit(f"the ledger of {name} was rolled back", hint=rollback_advice([name]))
         if name not in present:
             raise Unfit(
                 f"{name} ({members[name].status}) does not answer as a voter",

@@ -103,14 +103,3 @@ def stderr_is_journal() -> bool:
         stderr = os.fstat(sys.stderr.fileno())
         return os.environ.get("JOURNAL_STREAM") == f"{stderr.st_dev}:{stderr.st_ino}"
     return False
-
-
-def should_log(count: int) -> bool:
-    """Return whether to log this occurrence of an event: the 1st, 2nd, 4th, 8th and so on."""
-    return count & (count - 1) == 0
-
-
-def report_bug() -> None:
-    """Report the error that is being handled as if it had ended this thread, which goes on."""
-
-    threading.excepthook(threading.ExceptHookArgs([*sys.exc_info(), threading.current_thread()]))

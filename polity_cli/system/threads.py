@@ -19,10 +19,16 @@ def start_thread(name: str, function: Callable[..., object], *args: object) -> t
     return thread
 
 
-def run_in_thread(name: str, function: Callable[[], T]) -> Future[T]:
-    """Call `function` in a new daemon thread. The future of its result cannot be cancelled."""
+def shared_future() -> Future[T]:
+    """Return a future that cannot be cancelled, so that one waiter's time-out does not affect the others."""
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()
+    return future
+
+
+def run_in_thread(name: str, function: Callable[[], T]) -> Future[T]:
+    """Call `function` in a new daemon thread. The future of its result cannot be cancelled."""
+    future: Future[T] = shared_future()
     start_thread(name, complete, future, function)
     return future
 

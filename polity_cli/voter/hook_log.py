@@ -6,7 +6,7 @@ import syslog
 from contextlib import suppress
 
 from polity_cli.errors import BadConfiguration
-from polity_cli.system.log import SYSLOG_PRIORITIES, log_to, logger
+from polity_cli.system.log import SYSLOG_PRIORITIES, LineFormatter, log_to, logger
 
 
 def log_as_hook() -> None:
@@ -35,7 +35,7 @@ class _FileHandler(logging.Handler):
         super().__init__()
         self._path = path
         self.setFormatter(
-            logging.Formatter("%(asctime)s %(levelname)s polity-hook: %(message)s", "%Y-%m-%dT%H:%M:%S%z")
+            LineFormatter("%(asctime)s %(levelname)s polity-hook: %(message)s", "%Y-%m-%dT%H:%M:%S%z")
         )
 
     def emit(self, record: logging.LogRecord) -> None:
@@ -47,14 +47,12 @@ class _FileHandler(logging.Handler):
 class _SyslogHandler(logging.Handler):
     """Logs by syslog(3), which finds the daemon's socket by itself and does not fail if there is none."""
 
+    def __init__(self) -> None:
+        super().__init__()
+        self.setFormatter(LineFormatter())
+
     def emit(self, record: logging.LogRecord) -> None:
         with suppress(Exception):  # there is nowhere left to report an error
             text = self.format(record).encode(errors="replace").decode()  # a name may not be UTF-8
             syslog.openlog("polity-hook", 0, syslog.LOG_DAEMON)
             syslog.syslog(SYSLOG_PRIORITIES[record.levelno], text)
-
-
-def log(text: str, *, is_error: bool = True) -> None:
-    """Write one line to the hook's log."""
-    log_as_hook()
-    logger.log(logging.ERROR if is_error else logging.INFO, "%s", text)

@@ -21,7 +21,7 @@ from types import ModuleType
 from typing import NamedTuple
 from urllib.parse import quote, urlsplit
 
-from polity_cli.config.settings import unquoted
+from polity_cli.config.environment import unquoted
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.system.clock import Deadline
 from polity_cli.system.text import RICH_TEXT, decoded

@@ -191,7 +191,7 @@ def wait_until_settled(cluster: DevCluster) -> None:
 
 def wait_until_voting(cluster: DevCluster) -> None:
     for node in cluster.nodes:
-        wait_for(lambda log=node.voter_log: "voting as" in log.read_text(), 20, f"{node.name} to vote")  # type: ignore[misc]
+        wait_for(lambda log=node.voter_log: "voting as" in log.read_text(), 20, f"{node.name} to vote")
 
 
 def recall(node: DevNode) -> None:
@@ -239,7 +239,7 @@ def measure_crowd(report: Report, cluster: DevCluster, rounds: int) -> None:
         wait_until_settled(cluster)
         bare.append(bare_query(cluster.nodes[0], fast, bare_s))
         times: dict[str, tuple[float, Verdict]] = {}
-        gate = threading.Barrier(5, action=lambda crowd_s=crowd_s: time.sleep(crowd_s))  # type: ignore[misc]
+        gate = threading.Barrier(5, action=lambda crowd_s=crowd_s: time.sleep(crowd_s))
 
         def stand(
             node: DevNode, times: dict[str, tuple[float, Verdict]] = times, gate: threading.Barrier = gate

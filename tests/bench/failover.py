@@ -145,7 +145,7 @@ def one_death(cluster: NetCluster, number: int) -> Death:
 def wait_for_holder(cluster: NetCluster) -> Tenure:
     """The tenure on which all voters agree, once the restarted node trusts its Serf agent's member list."""
     for node in cluster.nodes if cluster.voters == "agent" else []:
-        wait_for(lambda node=node: "voting as" in node.voter_log.read_text(), 20, f"{node.name} to vote")  # type: ignore[misc]
+        wait_for(lambda node=node: "voting as" in node.voter_log.read_text(), 20, f"{node.name} to vote")
     time.sleep(SETTLE_S + 3.0)
     with watched(cluster.nodes) as machines:
 

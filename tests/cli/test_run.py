@@ -8,17 +8,16 @@ from pathlib import Path
 
 import click
 import pytest
-from polity_cli.cli.run_acquire import Acquisition
 
 from polity_cli.cli import terminal
 from polity_cli.cli.interruption import Interruption
 from polity_cli.cli.options import Location, Options
 from polity_cli.cli.run import run as run_command
-from polity_cli.cli.run_command import RunCommand
+from polity_cli.cli.run_command import execute
 from polity_cli.errors import NoQuorum
-from polity_cli.run import privileges, runner
+from polity_cli.run import runner
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.runner import Ended
+from polity_cli.run.lifecycle import Ended, Run
 from tests.run.jobs import held_role
 
 OPTIONS = Options(15.0, False, False, False, Location())
@@ -58,19 +57,14 @@ def test_a_role_is_given_back_unless_the_user_keeps_it(
 
     monkeypatch.setattr(runner.Runner, "start", lambda *_: None)
     monkeypatch.setattr(runner.Runner, "wait", lambda _: ended)
-    monkeypatch.setattr(runner.Runner, "close", lambda *_: None)
     monkeypatch.setattr(HeldRole, "give_back", give_back)
-    monkeypatch.setattr(terminal, "exit_now", sys.exit)
     # Signals and timers would affect the test process.
     for name in ("listen", "note_requests"):
         monkeypatch.setattr(Interruption, name, lambda *_, **__: None)
     held = held_role(tmp_path, "true")
     held.lock.write("job", 7)
-    monkeypatch.setattr(Acquisition, "acquire", lambda _: held)
-    monkeypatch.setattr(terminal, "never_wait_for_stderr", lambda: None)
-    with pytest.raises(SystemExit) as left:
-        RunCommand(held.job, OPTIONS, keep=keep).run()
-    assert (left.value.code, told) == (code, given_back)
+    monkeypatch.setattr(Run, "acquire", lambda _: held)
+    assert (execute(held.job._replace(keep=keep), OPTIONS), told) == (code, given_back)
     # Term 0 means that processes may still run.
     assert held.lock.read() == (("job", 0 if ended.may_run_on else 7) if given_back else None)
 
@@ -80,8 +74,10 @@ def test_a_role_is_given_back_unless_the_user_keeps_it(
 )
 def test_new_privileges_are_denied_only_on_request(monkeypatch, words, denied):
     programs = []
-    monkeypatch.setattr(privileges, "renounce", programs.append)
-    monkeypatch.setattr(RunCommand, "run", lambda _: None)
+    monkeypatch.setattr("polity_cli.cli.run.renounce", programs.append)
+    monkeypatch.setattr("polity_cli.cli.run_command.execute", lambda *_, **__: 0)
+    for name in ("never_wait_for_stderr", "log_to_terminal"):  # they would change the whole test process
+        monkeypatch.setattr(terminal, name, lambda: None)
     argv = ["job", *words, "--", "true"]
     monkeypatch.setattr(sys, "argv", ["polity", "run", *argv])
     run_command.main(argv, standalone_mode=False)

@@ -403,7 +403,7 @@ def test_an_outcome_is_reported_even_if_the_agent_fails_right_after_it() -> None
             raise SerfUnreachable("the agent is gone")
         return listen(timeout_s)
 
-    cluster.network.listen = fail_after_the_vote  # type: ignore[method-assign]
+    cluster.network.listen = fail_after_the_vote
     assert elect(cluster, record).verdict is Verdict.WON
 
 

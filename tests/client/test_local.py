@@ -15,9 +15,10 @@ from tests.simulator.calls import elect
 from tests.simulator.cluster import founded
 from tests.simulator.electorates import ROLE
 from tests.simulator.faults import Drop, Only, Way
+from tests.support.strategies import builds
 
 names = st.text("aex \u00e9\u00df\u0301\u0323\u00c5\u1e9b\u4e2d", max_size=6)
-tenures = st.builds(Tenure, st.integers(0, 3), st.sampled_from([None, "n1", "n2"]), st.just(b"a claim."))
+tenures = builds(Tenure, st.integers(0, 3), st.sampled_from([None, "n1", "n2"]), st.just(b"a claim."))
 
 
 @pytest.mark.parametrize(("name", "error"), [("", SerfProtocolError), ("n" * 200, Unfit)])

@@ -114,10 +114,10 @@ def test_a_watcher_retries_when_clocks_jump(nodes: DevCluster, tmp_path: Path) -
             go.unlink(missing_ok=True)
             before = log.read_text() if log.exists() else ""
             assert ask(n2, verb, "watched").code == OK
-            wait_for(lambda b=before: "not delivered yet" in log.read_text()[len(b) :], 30, "a failure")  # type: ignore[misc]
+            wait_for(lambda b=before: "not delivered yet" in log.read_text()[len(b) :], 30, "a failure")
             step(n1, off_s)
             go.touch()
-            wait_for(lambda t=term: lines(reported)[-1:] == [str(t)], 15, f"term {term} to be delivered")  # type: ignore[misc]
+            wait_for(lambda t=term: lines(reported)[-1:] == [str(t)], 15, f"term {term} to be delivered")
     assert lines(reported) == ["1", "2"]
 
 

@@ -144,7 +144,7 @@ def test_the_role_is_given_back_after_a_second_signal(nodes: DevCluster, tmp_pat
         with running(n1, "job", "--", "/bin/sh", "-c", f"echo $$ >{tmp_path}/started; exec sleep 60") as run:
             pid = pid_in(tmp_path / "started")
             run.terminate()
-            wait_for(lambda pid=pid: not is_running(pid), 20, "the command to end")  # type: ignore[misc]
+            wait_for(lambda pid=pid: not is_running(pid), 20, "the command to end")
             run.terminate()
             assert end(run) == (128 + signal.SIGTERM, "", "")
         assert ask(n2, "who", "job").code == VACANT
@@ -219,7 +219,7 @@ def test_a_recall_ends_the_command_at_once(nodes: DevCluster, tmp_path: Path) ->
         recalled = time.time()
         code, _, err = end(run)
     assert code == LOST
-    assert "n1 has lost job (term 1): it is vacant (term 2). The command is being ended" in err
+    assert "n1 has lost job (term 1): it is vacant (term 2). The command is being stopped" in err
     # The node's voter learned of the recall, so the run need not wait for its next query.
     assert last_alive(started) - recalled < 15.0
     outcome = json.loads(report.read_text())

@@ -10,8 +10,8 @@ from polity_cli.consensus.rollback import (
     ROLLED_BACK,
     SERIAL_ENTRY_BYTES,
     RollbackDetector,
+    rollback_advice,
     serials_for,
-    way_out,
 )
 
 V1, V2 = b"voter--1", b"voter--2"
@@ -167,5 +167,5 @@ def test_a_voter_that_reports_its_own_rollback_is_refused_for_good() -> None:
 
 
 def test_the_way_out_names_the_nodes_and_the_command() -> None:
-    assert way_out(["n3"]).startswith("n3: its ledger was rolled back")
-    assert "`polity voters add n1 n3`" in way_out(["n3", "n1"])
+    assert rollback_advice(["n3"]).startswith("n3: its ledger was rolled back")
+    assert "`polity voters add n1 n3`" in rollback_advice(["n3", "n1"])

@@ -26,7 +26,7 @@ def cluster() -> Iterator[DevCluster]:
     with DevCluster(5, voters="agent") as made:
         for node in made.nodes:
             wait_for(
-                lambda log=node.voter_log: log.exists() and "voting as" in log.read_text(),  # type: ignore[misc]
+                lambda log=node.voter_log: log.exists() and "voting as" in log.read_text(),
                 20,
                 f"{node.name} to vote",
             )

@@ -89,7 +89,7 @@ def test_cron_and_timer_start_at_the_times_that_polity_is_told() -> None:
     words = shlex.split(command)
     assert words[words.index("--slot") + 1] == times
     unit = configparser.ConfigParser(interpolation=None)
-    unit.optionxform = str  # type: ignore[assignment,method-assign]
+    unit.optionxform = str
     unit.read([SAMPLES / "backup.timer", SAMPLES / "backup.service"])
     line = shlex.split(unit["Service"]["ExecStart"])
     slot = line[line.index("--slot") + 1]

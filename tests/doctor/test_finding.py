@@ -1,6 +1,6 @@
 """Findings that several checks share."""
 
-from polity_cli.consensus.rollback import way_out
+from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.doctor.finding import FAIL, rollback
 
 
@@ -8,7 +8,7 @@ def test_a_rollback_fails_names_the_nodes_and_keeps_the_way_out_for_the_advice()
     finding = rollback("ledgers", ["n2", "n3"])
     assert (finding.check, finding.level) == ("ledgers", FAIL)
     assert "n2, n3" in finding.text
-    assert f"{finding.text}. {finding.advice}" == way_out(["n2", "n3"])
+    assert f"{finding.text}. {finding.advice}" == rollback_advice(["n2", "n3"])
 
 
 def test_the_dots_of_a_host_name_do_not_end_the_text():

@@ -36,7 +36,7 @@ def halt_at(when: str, kind: str) -> None:
         waiting.clear()
         os.kill(os.getpid(), signal.SIGSTOP)
 
-    Broadcaster.ask = ask  # type: ignore[method-assign]
+    Broadcaster.ask = ask
 
 
 if __name__ == "__main__":

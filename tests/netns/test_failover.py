@@ -51,11 +51,11 @@ def test_only_roles_of_the_minority_are_taken_over(networks: None, tmp_path: Pat
         assert register_of(n1, "theirs").confirmed.term == before["theirs"], "n1 cannot know yet"
         gone = f"ours: n3 holds it (term {before['ours']}) and is failed in Serf"
         for node in (n1, n2):
-            wait_for(lambda node=node: gone in node.voter_log.read_text(), 60, f"{node.name} to miss n3")  # type: ignore[misc]
+            wait_for(lambda node=node: gone in node.voter_log.read_text(), 60, f"{node.name} to miss n3")
         cluster.heal()
         back = f"ours: n3 holds it (term {before['ours']}) and is back; nothing is done"
         for node in (n1, n2):
-            wait_for(lambda node=node: back in node.voter_log.read_text(), 30, f"{node.name} to see n3")  # type: ignore[misc]
+            wait_for(lambda node=node: back in node.voter_log.read_text(), 30, f"{node.name} to see n3")
         now = {role: ask(n1, "who", role).data for role in before}
         assert (now["ours"]["holder"], now["ours"]["term"]) == ("n3", before["ours"])
         assert now["theirs"]["term"] == before["theirs"] + 2, "no node may take it back"

@@ -54,7 +54,7 @@ def test_no_command_of_a_paused_node_runs_beside_another(networks: None, tmp_pat
         recalled_s = boottime_s()
         try:
             for role in ("machine", "serf"):
-                wait_for(lambda role=role: beats(role, "n2"), ASLEEP_S, f"n2 to take over {role}")  # type: ignore[misc]
+                wait_for(lambda role=role: beats(role, "n2"), ASLEEP_S, f"n2 to take over {role}")
             assert not beats("runner", "n2"), "its node and the process that gives the role back are there"
             time.sleep(max(0.0, asleep_s + ASLEEP_S - boottime_s()))
 

@@ -107,7 +107,7 @@ def test_later_times_have_later_slots() -> None:
         ("61 * * * *", "'61' is not a valid minute", "0 3 * * *"),
         ("~ 3 * * *", "'~' is not a valid minute", "random"),
         ("0 22-2 * * *", "'22-2' is not a valid hour", "22-23,0-2"),
-        ("0 3 * * fri-mon", "'fri-mon' is not a valid day-of-week", "write two"),
+        ("0 3 * * fri-mon", "'fri-mon' is not a valid day-of-week", "as two"),
         ("0 3 * * sunday", "'sunday' is not a valid day-of-week", "three letters"),
         ("0 0 30 2 *", "never runs", "crontab"),
         ("@reboot", "@reboot names no time", "@daily"),

@@ -32,13 +32,13 @@ class Quorum:
         self._ended = ended
         self.asked: list[str] = []
 
-    def leases(self, role: str, *, timeout_s: float) -> list[Lease]:
+    def leases(self, role: str, *, deadline) -> list[Lease]:
         self.asked.append("a quorum")
         if not self._leases:
             raise NoQuorum("nobody answers")
         return list(self._leases)
 
-    def ended(self, role: str, node: str, *, timeout_s: float) -> int:
+    def ended(self, role: str, node: str, *, deadline) -> int:
         self.asked.append(node)
         return self._ended
 

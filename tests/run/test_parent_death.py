@@ -33,9 +33,9 @@ def test_when_the_watchdog_is_killed_the_command_dies_with_its_group(start: Star
 def test_without_sockets_the_command_itself_dies_with_the_watchdog(start: Start) -> None:
     """systemd's `RestrictAddressFamilies=` can forbid them. Then its process group is not killed."""
     program = (
-        "import errno, runpy, _socket, sys\n"
+        "import errno, runpy, socket, sys\n"
         "def refuse(): raise OSError(errno.EAFNOSUPPORT, 'there are none')\n"
-        "_socket.socketpair = refuse\n"
+        "socket.socketpair = refuse\n"
         "del sys.argv[:3]\n"
         "runpy.run_module('tests.run.watchdog_process', run_name='__main__')"
     )

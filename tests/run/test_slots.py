@@ -86,7 +86,7 @@ def test_a_slot_is_due_some_minutes_after_its_time(
 ) -> None:
     at = datetime.fromisoformat(f"2026-11-24T03:{now}+00:00")
     monkeypatch.setattr(slots, "time", at.timestamp)
-    monkeypatch.setattr(cron, "latest_slots", lambda line, count: _slots_before(line, at, count))
+    monkeypatch.setattr(slots, "latest_slots", lambda line, count: _slots_before(line, at, count))
     assert slots.due_slots("0 3 * * *", 1) == due
 
 
@@ -98,7 +98,7 @@ class Log:
     """A session that knows this log."""
 
     def __init__(self, *entries: HistoryEntry) -> None:
-        self.tenures = lambda role, timeout_s: list(entries)
+        self.tenures = lambda role, deadline: list(entries)
 
 
 def test_a_slot_that_was_not_run_is_news_and_one_that_was_is_not() -> None:

@@ -109,6 +109,6 @@ def test_a_command_stopped_from_the_terminal_is_continued(start: Start) -> None:
     # The watchdog is stopped first. Otherwise it may continue the command before this test sees it stopped.
     for target, number in ((runner.watchdog.pid, signal.SIGSTOP), (pid, signal.SIGTSTP)):
         os.kill(target, number)
-        wait_for(lambda target=target: state_of(target) == "T", TIMEOUT_S, "it to be stopped")  # type: ignore[misc]
+        wait_for(lambda target=target: state_of(target) == "T", TIMEOUT_S, "it to be stopped")
     runner.watchdog.send_signal(signal.SIGCONT)
     wait_for(lambda: state_of(pid) != "T", TIMEOUT_S, "it to be continued")

@@ -12,7 +12,7 @@ import os
 import re
 from typing import TYPE_CHECKING
 
-from polity_cli.cli import command, terminal
+from polity_cli.cli import invocation, terminal
 from polity_cli.cli.interruption import Interruption
 from polity_cli.client import session as session_module
 from polity_cli.client.broadcast import Broadcaster
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from tests.simulator.faults import Parcel
 
 _PORT = 7373
-_MODULES = (clock, service, command, runner, confirmer, locks, candidacy, lifecycle, standby, manager)
+_MODULES = (clock, service, invocation, runner, confirmer, locks, candidacy, lifecycle, standby, manager)
 """The modules that read clocks or sleep."""
 
 

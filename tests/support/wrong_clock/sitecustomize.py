@@ -44,7 +44,7 @@ def _install() -> None:
     }
     for name, patch in patches.items():
         setattr(time, name, patch)
-    datetimes.datetime = _DateTime  # type: ignore[misc]
+    datetimes.datetime = _DateTime
 
 
 _install()
