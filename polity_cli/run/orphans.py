@@ -26,7 +26,7 @@ class Orphans:
         self._unrelated = self._earlier
 
     def note_unrelated(self) -> None:
-        """Children from before the run. Other code may wait for them, so they are not reaped."""
+        """Record the current children as unrelated, and reap them. The watchdog must be alive."""
         children = set(processes.children(os.getpid())) - {self._watchdog}
         for child in children - self._earlier:
             reap(child)

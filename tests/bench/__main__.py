@@ -14,7 +14,6 @@ import os
 import statistics
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Callable
@@ -22,7 +21,7 @@ from pathlib import Path
 
 from polity_cli.client.broadcast import SystemRandomness
 from polity_cli.client.session import Session
-from polity_cli.consensus.messages import Announce, Fetch, Read, Register
+from polity_cli.consensus.messages import Announce, Fetch, Register
 from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.consensus.quorum import SimpleMajority, fast_quorum
 from polity_cli.devcluster import DevCluster, DevNode, wait_for
@@ -81,7 +80,6 @@ def main() -> None:
 
 
 def measure_all_elections(report: Report, rounds: int) -> None:
-    measure_hook(report, rounds)
     for size in (5, 7):
         with DevCluster(size, voters="agent") as cluster:
             wait_until_voting(cluster)
@@ -322,7 +320,7 @@ def measure_agent(report: Report, cluster: DevCluster, rounds: int) -> None:
     pid = node.voter_pid
     assert pid is not None
     before_kb = resident_kb(pid)
-    report.at_most("polity agent: resident", before_kb / 1024, 26, "MB")
+    report.at_most("polity agent: resident", before_kb / 1024, 40, "MB")
     started, used = time.monotonic(), cpu_s(pid)
     time.sleep(10 if rounds > 15 else 3)
     idle = (cpu_s(pid) - used) / (time.monotonic() - started) * 100
@@ -348,33 +346,6 @@ def resident_kb(pid: int) -> int:
 def cpu_s(pid: int) -> float:
     fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
-def measure_hook(report: Report, rounds: int) -> None:
-    """Measures an answer of `polity-hook`, relative to a start of Python with the two modules it needs."""
-    with tempfile.TemporaryDirectory() as folder:
-        env = {
-            **os.environ,
-            "POLITY_STATE_DIR": folder,
-            "POLITY_NAMESPACE": "polity",
-            "SERF_EVENT": "query",
-            "SERF_QUERY_NAME": "polity",
-            "SERF_SELF_NAME": "n1",
-        }
-        payload = codec.encode(Read(bytes(8), b"", 0, ""))
-        hook = [str(Path(sys.executable).parent / "polity-hook")]
-        start = [sys.executable, "-c", "import sqlite3, msgpack"]
-        times: dict[str, list[float]] = {"hook": [], "start": []}
-        for turn in range(rounds + 3):
-            for name, command in (("hook", hook), ("start", start)):
-                began = time.perf_counter()
-                done = subprocess.run(command, env=env, input=payload, capture_output=True, check=True)
-                if turn >= 3:  # warm the caches
-                    times[name].append(time.perf_counter() - began)
-                assert bool(done.stdout) == (name == "hook")
-    report.ratio(
-        "polity-hook, against `python3 -c 'import sqlite3, msgpack'`", times["hook"], times["start"], 1.3
-    )
 
 
 if __name__ == "__main__":

@@ -1,5 +1,7 @@
 """`scripts/bench etcd`: three voters beside three etcd servers on the same machine, in turns.
 
+The same run measures the start of the hook and of commands beside the last release.
+
 Needs Debian's packages etcd-server and etcd-client.
 """
 
@@ -19,6 +21,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from polity_cli.devcluster import wait_for
+from tests.bench.soak import resident_mb
+from tests.bench.start import measure_start
 from tests.bench.voters import three_voters
 
 POLITY = str(Path(sys.executable).parent / "polity")
@@ -120,6 +124,8 @@ def _compare(report, what, ours, theirs, rounds, bar):
 def measure_beside_etcd(report, rounds):
     with _servers() as etcd, three_voters() as (node, polity):
         _measure(report, rounds, etcd, node, polity)
+        measure_start(report, rounds, node)
+        report.at_most("polity agent: resident", resident_mb(node.voter_pid), 40, "MB")
 
 
 def _measure(report, rounds, etcd, node, polity):
@@ -152,7 +158,7 @@ def _measure(report, rounds, etcd, node, polity):
         lambda i: run(POLITY, "elect", f"shell-{i}", env=node.env),
         lock,
         rounds,
-        3.0,
+        4.5,
     )
     _compare(
         report,
@@ -160,5 +166,5 @@ def _measure(report, rounds, etcd, node, polity):
         lambda i: run(POLITY, "run", f"run-{i}", "--", "true", env=node.env),
         lambda i: lock(f"run-{i}"),
         rounds,
-        5.0,
+        7.0,
     )

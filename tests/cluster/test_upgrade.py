@@ -3,29 +3,24 @@
 from __future__ import annotations
 
 import json
+import shutil
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from polity_cli.devcluster import DevCluster, wait_for
+from tests.support.releases import RELEASES, ROOT, export
 
-EARLIER = "691cdb0"
-ROOT = Path(__file__).parents[2]
 AGENT = 'PYTHONPATH=$(cat "$POLITY_STATE_DIR/../source") exec "$0" -m polity_cli agent'
 
 
-@pytest.fixture(scope="module")
-def earlier(tmp_path_factory):
-    """The source of the earlier version, from git."""
+@pytest.fixture(params=RELEASES)
+def earlier(request, tmp_path_factory):
+    """The source of a released version."""
     folder = tmp_path_factory.mktemp("earlier")
-    archive = subprocess.run(
-        ["git", "archive", EARLIER, "polity_cli"], cwd=ROOT, capture_output=True, check=False
-    )
-    if archive.returncode:
-        pytest.skip(f"there is no commit {EARLIER} in this checkout")
-    subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
+    if not export(request.param, folder):
+        pytest.skip(f"there is no commit {request.param} in this checkout")
     return folder
 
 
@@ -84,3 +79,25 @@ def test_a_cluster_elects_at_each_step_of_an_upgrade(earlier, tmp_path):
         code, answer = cluster.ask(second, "log", "kept")
         (entry,) = answer["tenures"]
         assert (entry["holder"], entry["reason"]) == ("n1", "before the upgrade")
+
+
+@pytest.mark.slow
+def test_a_run_that_stands_by_while_its_files_are_replaced_starts_its_command(earlier, tmp_path):
+    with DevCluster(3, voters="agent") as cluster:
+        holder, waiter, _ = cluster.nodes
+        assert holder.polity("found", "--expect", "3", "--min-votes", "2", "--wait").returncode == 0
+        assert holder.polity("elect", "web").returncode == 0
+        log = tmp_path / "stderr"
+        words = ["run", "web", "--wait", "--check", "0.5", "--", "sh", "-c", "sleep 1; exit 42"]
+        env = {**waiter.env, "PYTHONPATH": str(earlier)}
+        with log.open("w") as stderr:
+            run = subprocess.Popen([sys.executable, "-P", "-m", "polity_cli", *words], env=env, stderr=stderr)
+        try:
+            wait_for(lambda: "standing by" in log.read_text(), 30, "the run to stand by")
+            shutil.rmtree(earlier / "polity_cli")
+            shutil.copytree(ROOT / "polity_cli", earlier / "polity_cli")
+            assert holder.polity("resign", "web", "--released").returncode == 0
+            assert run.wait(60) == 42, log.read_text()
+        finally:
+            run.kill()
+        assert holder.polity("who", "web").returncode == 4, "the role was given back"

@@ -1,0 +1,49 @@
+"""Processor time of the processes that start often, beside the last release in the same run."""
+
+import os
+import resource
+import subprocess
+import sys
+from tempfile import TemporaryDirectory
+
+from polity_cli.consensus.messages import Read
+from polity_cli.wire import codec
+from tests.support.releases import RELEASES, ROOT, export
+
+_RELEASE = RELEASES[-1]
+_COMMAND = "polity_cli.cli.main"
+
+
+def measure_start(report, rounds, node):
+    """Measures the hook, `polity elect` and `polity run` on a node of a founded cluster."""
+    with TemporaryDirectory() as release, TemporaryDirectory() as state_dir:
+        assert export(_RELEASE, release), f"this checkout lacks the commit {_RELEASE}"
+        query = {
+            "POLITY_STATE_DIR": state_dir,
+            "POLITY_NAMESPACE": "polity",
+            "SERF_EVENT": "query",
+            "SERF_QUERY_NAME": "polity",
+            "SERF_SELF_NAME": "n1",
+        }
+        cases = (
+            ("polity-hook", ("polity_cli.hook", "polity_cli.voter.hook"), (), {**os.environ, **query}, 2.0),
+            ("polity elect", (_COMMAND, _COMMAND), ("elect", "start"), node.env, 3.0),
+            ("polity run", (_COMMAND, _COMMAND), ("run", "start-run", "--", "true"), node.env, 3.0),
+        )
+        for name, modules, words, env, bar in cases:
+            times = [], []
+            for _ in range(rounds + 2):
+                for source, module, taken in zip((ROOT, release), modules, times, strict=True):
+                    taken.append(_processor_s(module, words, {**env, "PYTHONPATH": str(source)}))
+            now, before = (taken[2:] for taken in times)  # the first rounds warm the caches
+            report.ratio(f"{name}: processor time, to {_RELEASE}", now, before, bar)
+
+
+def _processor_s(module, words, env):
+    command = [sys.executable, "-P", "-c", f"from {module} import main; main()", *words]
+    payload = codec.encode(Read(bytes(8), b"", 0, ""))
+    before = resource.getrusage(resource.RUSAGE_CHILDREN)
+    done = subprocess.run(command, env=env, input=payload, capture_output=True, check=True)
+    after = resource.getrusage(resource.RUSAGE_CHILDREN)
+    assert done.stdout or "run" in words, "there was no answer"
+    return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
