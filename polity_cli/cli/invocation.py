@@ -66,7 +66,11 @@ class Invocation:
         return round(monotonic() - self._started, 3)
 
     def connect(self, *, warn_of_rollbacks: bool = True) -> Session:
-        """Connect to the local Serf agent and return a session. A later signal lets operations finish."""
+        """Connect to the local Serf agent and return a session.
+
+        Once connected, a stop signal no longer aborts the command at once: the operation first gets time to
+        report its outcome.
+        """
         self._await_agent()
         progress = self._progress
         session = self._session = self._resources.enter_context(
@@ -87,7 +91,10 @@ class Invocation:
         return session
 
     def open_ledger(self) -> tuple[str, Ledger]:
-        """Return this node's name and ledger, for --cached. Asks only the Serf agent, for the name."""
+        """Return this node's name and ledger, for --cached.
+
+        The name comes from the local Serf agent. No voter is asked.
+        """
         self._await_agent()
         with connect_to_agent(self.settings, self.options.timeout) as serf:
             node = node_name(serf)
@@ -126,7 +133,7 @@ class Invocation:
     def save_serials(self) -> None:
         """Save the serial numbers that the session has seen. This waits for the disk, so it comes last."""
         if self._session is not None:
-            with suppress(Interrupted):  # the answer is printed, and its exit code stands
+            with suppress(Interrupted):  # the answer is already printed, so a signal keeps the exit code
                 self._session.save_serials()
 
     def _await_agent(self) -> None:
@@ -158,6 +165,9 @@ def open_invocation(command: str, options: Options) -> Iterator[Invocation]:
 
 
 def _is_undecided(error: PolityError) -> bool:
-    """Return whether an operation stopped without a decision. An interrupted founding is FoundingRefused."""
+    """Return whether an operation stopped without a decision.
+
+    FoundingRefused counts too, because an interrupted founding raises that error.
+    """
     is_open = error.exit_code in (NoQuorum.exit_code, OutcomeUnknown.exit_code)
     return is_open or isinstance(error, FoundingRefused)

@@ -61,7 +61,10 @@ class Waiting(NamedTuple):
 
 
 def two_polities(mine: bytes, found: Mapping[str, bytes], warning: str = "") -> TwoPolities:
-    """The error for a cluster with several polities. `mine` was asked; `found` maps nodes to their polity."""
+    """The error for a cluster with several polities.
+
+    `mine` is the polity that the operation addressed. `found` maps each node that answered to its polity.
+    """
 
     def of(polity: bytes) -> str:
         nodes = sorted(node for node, belongs in found.items() if belongs == polity)
@@ -144,9 +147,12 @@ class Broadcaster:
     ) -> S:
         """Run a state machine from its first step to its outcome, and return its last state.
 
-        `unsent` is the state before the first step. `adjust` updates the state before each event, for example
-        with the current `pace`. If the Serf agent fails, this raises SerfError if the operation cannot take
-        effect, and otherwise OutcomeUnknown, whose hint ends with `advice`.
+        `unsent` is the state before the first step: the machine gives up from that state if the deadline or a
+        stop request comes before the first message is sent. `adjust` updates the state before each event, for
+        example with the current `pace`.
+
+        A failure of the Serf agent raises OutcomeUnknown, whose hint ends with `advice`, if the operation may
+        still take effect. Otherwise the failure raises SerfError.
         """
         sent = unsent or step.state
         while True:
@@ -188,7 +194,8 @@ class Broadcaster:
     ) -> Iterator[Received]:
         """Send a query, repeat it while voters are silent, and yield the answers until the deadline.
 
-        `is_over` gets the number of sends so far, and may end the query before the next send.
+        Before each send, `is_over` is called with the number of sends so far. If it returns True, the query
+        ends.
         """
         asks, ask_at = 0, self.clock()
         answered: set[str] = set()
@@ -215,7 +222,10 @@ class Broadcaster:
         self.watch(Sent(message, again))
 
     def listen(self, until_s: float) -> Received | None:
-        """Return the next answer; None after `until_s`, or if its ledger was rolled back."""
+        """Wait for the next answer until `until_s`, but for _STOP_CHECK_S at most.
+
+        Returns None if no answer arrives, or if the answer is from a voter whose ledger was rolled back.
+        """
         received = self.network.listen(max(0.0, min(until_s - self.clock(), _STOP_CHECK_S)))
         if received is not None and received.reply.attempt in self._attempts:
             self.polities[received.node] = received.reply.polity

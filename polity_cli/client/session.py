@@ -47,7 +47,7 @@ TENURES = 20
 """The default length of a role's log."""
 _FEW_NAMES = 10
 _LISTED = 10
-"""A list of all roles takes as long as reading a tenth of them one by one."""
+"""Listing this many roles takes about as long as querying a single role."""
 
 
 class Session:
@@ -57,8 +57,9 @@ class Session:
     is no polity, Unfit if this node or the electorate has another problem, and NoQuorum if too few voters
     answer. Without a `deadline`, an operation may take DEFAULT_TIMEOUT_S.
 
-    `ledger` is None if this node has no ledger that this user can write. `founded` is the first record of the
-    polity if this session founded it. If an `electorate` is given, the session stays with that polity.
+    `ledger` is None if this node has no ledger that this user can write. If this session founded the polity,
+    `founded` is the first record of the electorate. If an `electorate` is given, the session uses only the
+    polity of that electorate.
     """
 
     def __init__(
@@ -159,9 +160,11 @@ class Session:
         """Stand for `role` with this node as the candidate.
 
         The verdict is WON, HELD, LOST, TAKEN, NO_QUORUM or UNKNOWN. `quorum_func` may ask for more votes than
-        the electorate's rule. With a `slot`, the role is won only if the slot comes after all that were used;
-        HELD says nothing about the slot. Winning uses the slot, unless `spares_slot` leaves that to
-        `use_slot`. `reason` is shown in the log of the role.
+        the electorate's rule. `reason` is shown in the log of the role.
+
+        With a `slot`, the role is won only if that slot is later than every slot used so far. HELD says
+        nothing about the slot. Winning marks the slot as used; with `spares_slot`, the slot stays free until
+        the caller calls `use_slot`.
         """
         if slot != NO_SLOT:
             check_slot(slot)
@@ -178,7 +181,7 @@ class Session:
         return self._run(order, deadline, quorum_func)
 
     def use_slot(self, role: str, tenure: Tenure, slot: str, *, deadline: Deadline | None = None) -> Outcome:
-        """Use a slot in the tenure that this process has won, just before its command starts.
+        """Mark a slot as used, in the tenure that this process has won. Call just before the command starts.
 
         The verdict is USED, GUARD if the tenure is over, TAKEN, NO_QUORUM or UNKNOWN.
         """
@@ -198,7 +201,7 @@ class Session:
         final: bool = False,
         reason: str = "",
     ) -> Outcome:
-        """Make `role` vacant, but only if `holder` holds it and in `term`, if these are given.
+        """Make `role` vacant. If `holder` or `term` is given, the current tenure must match.
 
         The holder sets `released` if its commands for the role have ended. The process that won the term sets
         `spares_slot` if no command has started, which keeps the slot free. With `final`, earlier operations
@@ -232,7 +235,7 @@ class Session:
         anew: bool = False,
         reason: str = "",
     ) -> Outcome:
-        """Transfer `role` to the node `to`, but only if `holder` holds it and in `term`, if these are given.
+        """Transfer `role` to the node `to`. If `holder` or `term` is given, the current tenure must match.
 
         The role is not vacant in between. The verdict is TRANSFERRED, HELD (`to` already holds the role),
         VACANT, GUARD, NO_QUORUM or UNKNOWN. With `anew`, a new term begins even if `to` already holds the
@@ -279,7 +282,10 @@ class Session:
     def who_is_meant(
         self, role: str, *, deadline: Deadline | None = None, retry: bool = False
     ) -> tuple[str, Outcome]:
-        """Like `who`, for the role that a person means. Also returns the name that the voters know."""
+        """Like `who`, but if `role` is unused and a role in use looks the same, query that role instead.
+
+        Returns the role's name as the voters know it, and the outcome.
+        """
         deadline = deadline or Deadline(DEFAULT_TIMEOUT_S)
         name = self.names.name_of(role, deadline=deadline)
         outcome = self.who(name, deadline=deadline, retry=retry)
@@ -315,7 +321,8 @@ class Session:
         deadline = deadline or Deadline(DEFAULT_TIMEOUT_S)
         found: dict[str, Tenure] = {}
         listed = None
-        # Not for few roles: finding out that voters of earlier versions make no lists takes seconds.
+        # Query a few roles one by one: voters of earlier versions cannot list the holders, and it takes
+        # seconds to find that out.
         if roles is None or (len(roles) > _FEW_NAMES and self.is_listing_quicker(len(roles))):
             with self._following(deadline) as electorate:
                 listed = queries.list_holders(self.voters, electorate, deadline=deadline)
@@ -324,7 +331,7 @@ class Session:
             for name in names:
                 found[name] = self.tenure_of(name, deadline=deadline, retry=retry)
         for role in roles or ():
-            # Other names may mean a role that is listed in another form.
+            # Look up only ASCII names in the list: a non-ASCII name may be listed in another Unicode form.
             tenure = listed[0].get(role) if listed and role.isascii() else None
             if tenure is not None and not tenure.is_unused:
                 found[role] = tenure
@@ -348,8 +355,9 @@ class Session:
     ) -> list[HistoryEntry]:
         """Return the latest tenures of `role` that a quorum knows to be chosen, newest first.
 
-        This first asks for the current tenure, unless the caller passes it as `current`. `role` must then be
-        the name that the voters know.
+        This first asks for the current tenure, unless the caller passes it as `current`. With `current`,
+        `role` must be the name that the voters know.
+
         Tenures may be missing if voters have forgotten them or were enrolled later; see
         `consensus/history.py`.
         """
@@ -373,7 +381,7 @@ class Session:
         return queries.ask_end(self.voters, role, node, polity=polity, deadline=deadline)
 
     def renew(self, role: str, term: int, lasts_s: int, *, deadline: Deadline) -> None:
-        """Record with a quorum that a command may run for `role` here, in `term`, for the next `lasts_s`."""
+        """Have a quorum record a lease: this node may run a command for `role` in `term` for `lasts_s`."""
         role = self.names.name_of(role, deadline=deadline)
         with self._following(deadline) as electorate:
             queries.renew(self.voters, electorate, role, self.node, term, lasts_s, deadline=deadline)
@@ -392,7 +400,7 @@ class Session:
         self.records.follow(electorate)
 
     def _node_named(self, name: str) -> str:
-        """Return a node's name as Serf has it, although it was typed in another form or case."""
+        """Return Serf's spelling of a node name, which may have been typed in another form or case."""
         if name == self.node:
             return name
         names = [node.name for node in self.members()]
@@ -409,7 +417,8 @@ class Session:
         forgets = order.purpose is Purpose.FORGET
         role = self.names.name_of(order.role, holder=order.holder, forgets=forgets, deadline=deadline)
         if order.purpose is Purpose.ELECT and self.names.for_elections(role) != role:
-            # Nobody is elected while a node still holds the other form of the name.
+            # The role exists under two Unicode forms of its name, and elections use only one form. Elect
+            # nobody while a node still holds the role under the other form.
             outcome = self.who(role, deadline=deadline)
             if outcome.tenure is None:
                 return outcome
@@ -451,10 +460,10 @@ class Session:
         return outcome
 
     def _hint(self, role: str, electorate: Electorate) -> Register | None:
-        """The register of a role in this node's own ledger, if its voter has entered this record.
+        """Return the role's register from this node's ledger, which may save the operation a round trip.
 
-        With a register of another epoch, an election would stand on a base that all voters refuse, and end as
-        unknown.
+        Returns None unless this node's voter is enrolled in `electorate` and is in the same epoch. An
+        election based on a register of another epoch would be refused by all voters, and end as UNKNOWN.
         """
         if self.ledger is None:
             return None

@@ -3,7 +3,7 @@
     READ     reads the role from a quorum; a settled tenure may already be the answer
     STAND    only in the first attempt of an election: asks for votes in the fast round, and for promises
     PREPARE  collects promises
-    ACCEPT   has recovered the current tenure and applied the operation to it; sends the result
+    ACCEPT   applies the operation to the tenure recovered from the promises; asks voters to accept the result
     YIELD    other proposers are active or voters are slow: backs off for a random time, then READs
     DONE     has an outcome
 
@@ -12,12 +12,13 @@
 
 The outcome is always true, because:
 
-- A verdict other than UNKNOWN is reported only if it is certain: q voters accepted the result (ACCEPT), f
-  voters voted for the result (STAND), q voters replied NO (STAND), or a quorum's states settle it (READ).
+- A verdict other than UNKNOWN is reported only if it is certain: a quorum accepted the result (ACCEPT), a
+  fast quorum voted for the result (STAND), a quorum replied NO (STAND), or the states of a quorum settle the
+  tenure (READ).
 - An abandoned attempt may still take effect (see `verdicts.py`). While that is possible, READ reports HELD,
-  LOST or VACANT only if all attempts proposed one term and the settled tenure has that term, since a term has
-  only one tenure. In all other cases the operation goes through ACCEPT at a ballot above its earlier
-  attempts, after which they can no longer take effect.
+  LOST or VACANT only if all attempts proposed the same term and the settled tenure has that term: a term has
+  only one tenure, so the attempts have lost. In all other cases the operation goes through ACCEPT at a ballot
+  above its earlier attempts, after which those attempts can no longer take effect.
 - An attempt belongs to one epoch. If there is a newer epoch, the operation continues there with a new attempt
   (`enter_epoch`), and reuses neither ballots nor replies.
 """
@@ -88,7 +89,11 @@ def enter_epoch(op: Proposer, electorate: Electorate, now_s: float, rng: Randomn
 def on_reply(
     op: Proposer, node: str, reply: Reply, now_s: float, rng: Randomness, codec: Codec
 ) -> Step[Proposer]:
-    """Handle a node's reply. Ignores a voter on another node than its own: that is a copied ledger."""
+    """Handle a node's reply.
+
+    A voter's state counts only if it comes from the node on which the voter is enrolled. From any other node,
+    it comes from a copy of the voter's ledger.
+    """
     if op.phase is Phase.DONE:
         return Step(op)
     if isinstance(reply, State):
@@ -128,7 +133,7 @@ def on_state(op: Proposer, state: State, now_s: float, rng: Randomness) -> Step[
             return _after_prepare(op, now_s, rng)
         case Phase.ACCEPT:
             return _after_accept(op, now_s, rng)
-        case _:  # YIELD: slow voters may still decide the ballot, unless the last phase was a READ
+        case _:  # YIELD: late replies may still decide the ballot, unless they answer a READ
             decided = _decided(op) if op.ballot.proposer == op.attempt else None
             return Step(op) if decided is None else decided
 
@@ -180,7 +185,7 @@ def _enter(op: Proposer, phase: Phase, now_s: float) -> Step[Proposer]:
 
 
 def _wait_factor(op: Proposer) -> int:
-    """The multiple of the first wait that the operation waits now.
+    """The backoff factor for waits, which grows with the number of attempts and resends.
 
     A hook starts a process for each request. Voters that have fallen behind would never catch up if all
     operations kept resending at the initial rate.
@@ -213,7 +218,8 @@ def _stand(op: Proposer, base: Chosen, now_s: float, rng: Randomness) -> Step[Pr
 
 
 def _prepare(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
-    # This may outbid another proposer. Read at least twice before outbidding again.
+    # PREPARE may outbid another proposer. Reset `unsettled`, so that it takes two more reads without a
+    # settled tenure before `_not_settled` outbids again.
     return _enter(_new_ballot(op, rng)._replace(unsettled=1), Phase.PREPARE, now_s)
 
 
@@ -278,7 +284,8 @@ def _after_read(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
 
 def _not_settled(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
     op = op._replace(unsettled=op.unsettled + 1)
-    # Completing a proposal in flight means outbidding its proposer, so first give that proposer time.
+    # Another proposal is in flight. Completing it here would outbid its proposer, so first give that proposer
+    # time to finish.
     if op.unsettled < op.pace.reads:
         return _yield(op, now_s, rng)
     return _prepare(op, now_s, rng)

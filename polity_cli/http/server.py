@@ -8,9 +8,10 @@
 A route that ends with a slash receives the rest of the path, decoded: `/role/a%20b` calls `role("a b")`. Any
 other route matches only its own path, and receives "". Query strings and request headers are ignored.
 
-Routes run on the event loop, so they must leave the disk and the voters to other threads. The server sends a
-response as soon as its route returns, without yielding to the loop in between, and then closes the
-connection. HEAD and OPTIONS get the status and headers of GET, without the body.
+Routes run on the event loop, so they must not wait for the disk or the voters: other threads do that. The
+server sends a response as soon as its route returns, without yielding to the loop in between, and then closes
+the connection. HEAD and OPTIONS get the status and headers of GET, without the body; for OPTIONS,
+Content-Length is 0.
 """
 
 import asyncio
@@ -161,7 +162,8 @@ def _listen(host: str, port: int) -> socket.socket:
         dualstack_ipv6=host == "::" and socket.has_dualstack_ipv6(),
     )
     listener.setblocking(False)
-    # The kernel holds a connection back until data arrives, so most clients never count towards the limit.
+    # The kernel delays the accept until data arrives. So most clients are answered at once, and never count
+    # towards _MAX_CLIENTS.
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 1)
     return listener
 

@@ -9,10 +9,10 @@
                      ◄────      cancelled NUMBER   not started: a stop signal came first
                      ◄────      late               not started: the deadline has passed
     signal NUMBER    ────►                         sends the signal to the whole process group
-                     ◄────      refused NUMBER     the whole group runs as other users, so it got no signal
+                     ◄────      refused NUMBER     not sent: all processes of the group belong to other users
     stop             ────►                         stops the command: TERM to all of its processes, and KILL
                                                    to any that still run after the kill grace
-                     ◄────      stopping           the deadline has passed: stops the command likewise
+                     ◄────      stopping           the deadline has passed: stops the command as for `stop`
                      ◄────      left PROCESSES     the command has ended by itself; stops its other processes
                      ◄────      survivors PID...   these processes could not be killed
                      ◄────      ended STATUS       all is over; the status is that of waitpid(2)
@@ -20,8 +20,9 @@
 
 The watchdog enforces the deadline, so the command cannot overrun it even if the runner hangs, is frozen or
 was killed. If the pipe closes without `done`, the runner is dead: the watchdog stops the command at once, and
-then gives the role back. Before `go` the watchdog knows no term, and only exits. If the watchdog itself is
-killed, the kernel kills the command's process group (`parent_death.py`).
+then gives the role back, unless some processes could not be killed. If the runner dies before `go`, the
+watchdog knows no term to give back, and just exits. If the watchdog itself is killed, the kernel kills the
+command's process group (`parent_death.py`).
 """
 
 import os
@@ -85,8 +86,8 @@ def serve(duty: Duty, orders: int, events: int, mask: Collection[int] = ()) -> N
     if watchdog.is_orphan and watchdog.survivors:
         _warn(cannot_end(watchdog.survivors))
     elif watchdog.is_orphan and watchdog.term:
-        # Pass the locks on, so that no other run starts here until it is decided whether the role is given
-        # back.
+        # The program that gives the role back inherits the locks, so that no other run of the role starts on
+        # this node until that program has finished.
         for lock in duty.locks:
             os.set_inheritable(lock, True)
         with suppress(OSError):  # stdout or stderr may be closed
@@ -169,8 +170,8 @@ class _Watchdog:
 
     def _end(self, command: Command) -> None:
         """Stop all processes of the command, because the role is given back next, and report its status."""
-        # If the deadline has passed, the kill grace counts from there. If the machine was suspended past
-        # deadline and kill grace, the command gets no more time, and its frozen processes are not continued.
+        # The kill grace starts now, or at the deadline if that has passed. So if the machine was suspended
+        # until after the kill grace, the command gets KILL at once, with no TERM or CONT before it.
         kill_at_s = min(boottime_s(), self._deadline_s) + self._duty.kill_grace_s
         ended_by_itself = command.has_ended() and not command.was_asked_to_end
         linger_until_s = boottime_s() + _LINGER_S if ended_by_itself else 0.0
@@ -182,7 +183,7 @@ class _Watchdog:
             now_s = boottime_s()
             if not running:
                 break
-            # Search less often for the processes of a command that has started thousands.
+            # If the command has thousands of processes, the search for them is slow, so search less often.
             pause_s = min(max(_POLL_S, 10 * (now_s - search_started_s)), kill_at_s - now_s)
             if now_s >= kill_at_s:
                 if killed_at_s and now_s >= killed_at_s + KILL_TAKES_S:

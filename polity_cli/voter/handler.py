@@ -1,8 +1,8 @@
 """The request handler of a voter: applies one message to the ledger, and returns at most one reply.
 
-Save, then speak: `answer` and `respond` return a reply only after its transaction was committed. If the
-commit fails, there is no reply. The hook, the agent, the library and the simulator all call these two
-functions. No other code of a voter both changes the ledger and replies.
+A voter saves before it replies: `answer` and `respond` return a reply only after the transaction was
+committed. If the commit fails, there is no reply. The hook, the agent, the library and the simulator all call
+these two functions. No other code of a voter both changes the ledger and replies.
 """
 
 from polity_cli.consensus import acceptor, history, horizon
@@ -19,7 +19,7 @@ _ROLE_LIST_HEAD_BYTES = 64
 """The size of a role list without the names: three ids, epoch, lease, serial, and msgpack's overhead."""
 _TENURES_PER_REPLY = 32
 _MIN_BYTES_PER_ROLE = {m.ListRegisters: 50, m.ListBallots: 28}
-"""The fewest bytes that a role takes in an answer. Only roles that never had a holder take less."""
+"""The fewest bytes that a role takes in an answer if it ever had a holder. Other roles may take less."""
 _MAX_LISTED_ROLES = 4000
 """Limits how long one list occupies a voter: some tens of milliseconds."""
 
@@ -108,7 +108,7 @@ def _receive_many(ledger: Ledger, message: m.ManyQuery) -> m.Reply:
 
 
 def _reason_of(message: m.Message, register: m.Register) -> str:
-    """Return the reason to store with the tenure, if this message's tenure was accepted."""
+    """Return the reason to store with the tenure: empty unless the message's tenure was accepted."""
     if isinstance(message, m.Accept | m.Stand) and register.tenure == message.tenure:
         return message.reason
     return ""
@@ -145,8 +145,8 @@ def _list_registers(ledger: Ledger, query: m.ListRegisters, reply_bytes: int) ->
     """Return the encoded list of registers, from a cache if the ledger has not changed.
 
     The metrics and watchers of all nodes poll for the same list. Each change of a register, by any process,
-    increases the serial in the voter's identity. So the cached list is valid as long as the identity is the
-    same as before the list was read.
+    increases the serial in the voter's identity. So the cache key includes the identity, which is read
+    before the list: any later change makes the cached list invalid.
     """
     key = ledger.me(), query._replace(attempt=b""), reply_bytes
     if key != ledger.last_list[0]:
@@ -182,7 +182,10 @@ def _list(ledger: Ledger, query: m.ListRegisters | m.ListBallots, reply_bytes: i
 def _with_horizon(
     registers: list[tuple[str, m.Register]], electorate: m.Register
 ) -> tuple[tuple[str, m.Register], ...]:
-    """Return registers as a `Read` reports them. Some may be below the horizon, but not deleted yet."""
+    """Apply the horizon (`consensus/horizon.py`) to the registers, as a `Read` does.
+
+    The ledger may still hold registers that are below the horizon and have not been deleted yet.
+    """
     confirmed, accepted = electorate.confirmed_ballot, horizon.accepted(electorate)
     return tuple((role, horizon.applied(register, confirmed, accepted)) for role, register in registers)
 

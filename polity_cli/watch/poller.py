@@ -35,7 +35,7 @@ _MAX_NAMES = 1000
 _FIRST_RETRY_S = 1.0
 _QUERY_TIMEOUT_S = 5.0
 _LIST_TIMEOUT_S = 15.0
-"""As for `polity roles`: slow hooks need 6 s for a hundred roles."""
+"""The same timeout as for `polity roles`: slow hooks need 6 s to list a hundred roles."""
 _HISTORY_TIMEOUT_S = 60.0
 """The history comes in pages of a dozen tenures, and each page takes a round of gossip."""
 
@@ -86,7 +86,10 @@ class WakeUp:
                     self.wake(message.role, message.tenure.term)
 
     def wait(self, timeout_s: float, is_new: Callable[[str, int], bool]) -> frozenset[str] | None:
-        """Wait for roles whose announced term is new. None means all roles, and is returned on time-out."""
+        """Wait until events announce new terms, and return the roles of those terms.
+
+        Returns None, which means all roles, after the timeout or a wake-up for all roles.
+        """
         deadline = monotonic() + timeout_s
         while True:
             with self._changed:
@@ -94,10 +97,12 @@ class WakeUp:
                     self._changed.wait(max(0.0, deadline - monotonic()))
                 terms, self._terms = self._terms, {}
                 is_all, self._all = self._all, False
-            # Outside the lock: `is_new` may wait for the disk, and the voter's thread must not.
+            # Call `is_new` outside the lock: it may wait for the disk, which would block the voter's thread
+            # in `wake`.
             roles = frozenset(role for role, term in terms.items() if is_new(role, term))
             if is_all or monotonic() >= deadline:
-                return None  # even if some roles are new, so that a flood of events delays no other role
+                # Even if `roles` is not empty: a flood of events must not delay the poll of all other roles.
+                return None
             if roles:
                 return roles
 
@@ -107,7 +112,7 @@ class Poller:
 
     `roles` are the roles to watch; empty means all. `ask` takes the roles to ask about (None for all known
     roles) and a function that returns a role's last reported term. For each role, `ask` returns the readings
-    after that term in order, or only the newest reading if no term was reported yet.
+    of the later terms, oldest first. If no term was reported yet, `ask` returns only the newest reading.
     """
 
     def __init__(
@@ -150,7 +155,7 @@ class Poller:
                 return
             roles = self._wake_up.wait(max(0.0, left_s - pause_s), self._is_new)
             if not succeeded:
-                roles = None  # the failed poll has consumed earlier wake-ups
+                roles = None  # ask about all roles, because the wake-ups for the failed poll are lost
 
     def poll(self, roles: frozenset[str] | None = None) -> bool:
         """Ask once, about some roles or all, and save the changes; return False after an error."""
@@ -209,7 +214,7 @@ class Poller:
         self._last_error = kind
         self._failures += 1
         times = "" if is_other_error else f" ({self._failures} failures in a row)"
-        # The hint of NoQuorum is to try again, which the poller does.
+        # Omit the hint of NoQuorum: it says to try again, and the poller retries anyway.
         hint = f". {error.hint}" if error.hint and is_other_error and not isinstance(error, NoQuorum) else ""
         extra = occurrence(1 if is_other_error else self._failures)
         if isinstance(error, BadConfiguration):
@@ -242,7 +247,7 @@ def _readings(session: Session, roles: frozenset[str] | None, last_term: LastTer
     for role, tenure in tenures.items():
         last = last_term(polity, role)
         if tenure.is_forgotten and not (last or 0) % 2:
-            continue  # the role was vacant already, so its holder has not changed
+            continue  # an even term is a vacancy: the role was already vacant before it was forgotten
         if last is not None and last < tenure.term - 1:
             for entry in _history_after(session, role, last, tenure.term):
                 if entry.term < tenure.term:
