@@ -14,9 +14,10 @@ import sys
 import threading
 import time
 from contextlib import suppress
+from functools import partial
 
 from polity_cli.client.connect import connect_to_agent, open_session
-from polity_cli.client.local import node_name
+from polity_cli.client.local import enrolled_nodes, node_name
 from polity_cli.client.session import Session
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.paths import file_of
@@ -155,6 +156,7 @@ class Agent:
             open_voter=open_voter,
             connect=self._connect,
             listen_on=(direct.host, direct.port),
+            enrolled=partial(enrolled_nodes, ledger_path(state_dir, namespace, node), node),
         )
         self._exchange.run()
 

@@ -34,7 +34,7 @@ class Interruption:
         self._ignores_signals = False
 
     def listen(self, on_slow: Callable[[], None], *, has_asked: bool = False) -> None:
-        """Install the signal handlers. Calls `on_slow` after a second, unless `note_requests` comes first.
+        """Install the signal handlers. Calls `on_slow` after a second, unless `defer_signals` comes first.
 
         `on_slow` runs in a signal handler, so it may only write. `has_asked` means that requests have already
         been sent. Signals within the first second are then ignored, because they were meant for the step that
@@ -50,7 +50,7 @@ class Interruption:
         signal.signal(signal.SIGALRM, self._on_alarm)
         signal.setitimer(signal.ITIMER_REAL, 1.0)
 
-    def note_requests(self) -> None:
+    def defer_signals(self) -> None:
         """Stop the timer. From now on requests may take effect, so a signal lets the operation finish."""
         stop_timer()
         self._has_asked, self._ignores_signals = True, False

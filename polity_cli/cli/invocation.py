@@ -87,7 +87,7 @@ class Invocation:
             )
         )
         progress.members = session.members
-        self.interruption.note_requests()
+        self.interruption.defer_signals()
         return session
 
     def open_ledger(self) -> tuple[str, Ledger]:
@@ -99,7 +99,7 @@ class Invocation:
         with connect_to_agent(self.settings, self.options.timeout) as serf:
             node = node_name(serf)
         self._progress.clear()
-        self.interruption.note_requests()
+        self.interruption.defer_signals()
         ledger = open_ledger(self.settings.state_dir, self.settings.namespace, node)
         return node, self._resources.enter_context(closing(ledger))
 
@@ -169,5 +169,5 @@ def _is_undecided(error: PolityError) -> bool:
 
     FoundingRefused counts too, because an interrupted founding raises that error.
     """
-    is_open = error.exit_code in (NoQuorum.exit_code, OutcomeUnknown.exit_code)
-    return is_open or isinstance(error, FoundingRefused)
+    is_undecided = error.exit_code in (NoQuorum.exit_code, OutcomeUnknown.exit_code)
+    return is_undecided or isinstance(error, FoundingRefused)

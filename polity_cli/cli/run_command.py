@@ -1,5 +1,6 @@
 """What `polity run` does with its job: checks it, runs it, and turns the result into an exit code."""
 
+from contextlib import suppress
 from time import monotonic
 
 from polity_cli.cli import run_report, terminal
@@ -43,6 +44,8 @@ def execute(job: Job, options: Options, *, conflict_exit_code: int = 3, report: 
     try:
         ended = run.execute()
     except (PolityError, Interrupted) as error:
+        if run.has_started:  # a report that says "not_started" would invite a second run
+            raise
         outcome = "not_started"
         code, reason = _report_failure(error, frontend.interruption, run, conflict_exit_code)
     else:
@@ -63,6 +66,8 @@ def execute(job: Job, options: Options, *, conflict_exit_code: int = 3, report: 
             seconds=monotonic() - started,
         )
         run_report.write(report, content)
+    with suppress(Interrupted):  # the exit code stands
+        run.save_serials()
     return code
 
 
@@ -75,7 +80,7 @@ def _report_failure(
         error = PolityError(interruption.message())
     elif number and (run.held is not None or not isinstance(error, OutcomeUnknown)):
         error = not_started()
-    interruption.note_requests()  # stops its timer
+    interruption.defer_signals()  # stops its timer
     code = 128 + number if number else error.exit_code
     if code == LostElection.exit_code:
         code = conflict_exit_code

@@ -38,7 +38,7 @@ class TerminalFrontend(Frontend):
         try:
             with open_session(settings, timeout_s, watch=progress, should_stop=self.should_stop) as session:
                 progress.members = session.members
-                self.interruption.note_requests()
+                self.interruption.defer_signals()
                 try:
                     yield session
                 finally:
@@ -58,7 +58,7 @@ class TerminalFrontend(Frontend):
                 raise PolityError("interrupted") from error
             raise
         finally:
-            interruption.note_requests()  # stops its timer
+            interruption.defer_signals()  # stops its timer
             status.clear()
 
     def show_progress(self, text: str) -> None:

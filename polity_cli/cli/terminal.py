@@ -55,7 +55,7 @@ def say(text: str) -> None:
 
 
 def log_to_terminal(prefix: str = "polity: ") -> None:
-    """Print the log with `say`, each line after `prefix`. Raises BadConfiguration for an unknown level."""
+    """Print the log with `say`, each line after `prefix`."""
     formatter = JournalFormatter if stderr_is_journal() else LineFormatter
     handler = _SayHandler()
     handler.setFormatter(formatter(f"{prefix}%(message)s"))

@@ -15,7 +15,7 @@ from polity_cli.consensus import survey
 from polity_cli.consensus.ballot import ID_BYTES, round_of_time
 from polity_cli.consensus.electorate import Electorate, Enrolled
 from polity_cli.consensus.machine import Machine, Randomness, S, Step
-from polity_cli.consensus.operation import Pace
+from polity_cli.consensus.operation import Pace, Purpose, Verdict
 from polity_cli.consensus.rollback import RollbackDetector, Source
 from polity_cli.errors import OutcomeUnknown, SerfError, TwoPolities
 from polity_cli.system.clock import Deadline
@@ -121,6 +121,8 @@ class Broadcaster:
         self.polities: dict[str, bytes] = {}
         self.electorate: Electorate | None = None
         self.ignores_other_polities = False
+        self.on_outcome: Callable[[Purpose, Verdict, float], None] | None = None
+        """Called after each operation on a role, with its duration in seconds."""
         self._attempts: set[bytes] = set()
         self.rng: Randomness = rng or SystemRandomness()
         self.watch = watch

@@ -5,14 +5,18 @@ Commands with `--cached` need no session, only this module.
 
 import os
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import closing, suppress
 
 from polity_cli.client.explain import shell_word
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry, merged
+from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.names import composed, forms_of, look_alikes
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, MAX_TERM, Tenure, check_name, check_role
-from polity_cli.errors import BadInput, SerfProtocolError, Unfit
+from polity_cli.errors import BadInput, LedgerError, SerfProtocolError, Unfit
 from polity_cli.serf.client import SerfClient
 from polity_cli.voter.ledger import Ledger, ledger_path
+from polity_cli.wire import electorate_codec
 
 
 def node_name(serf: SerfClient) -> str:
@@ -37,6 +41,23 @@ def open_ledger(state_dir: str, namespace: str, node: str) -> Ledger:
             "POLITY_STATE_DIR); without --cached the voters are asked",
         )
     return ledger
+
+
+def entered_record(ledger: Ledger) -> Electorate | None:
+    """The record of the electorate that this node's voter has entered; None if it belongs to no polity."""
+    me = ledger.me()
+    data = ledger.record(me.digest) if me.polity != NO_POLITY else None
+    return electorate_codec.decode_record(data) if data else None
+
+
+def enrolled_nodes(path: str, node: str) -> set[str] | None:
+    """The nodes of the electorate by the ledger at `path`; None if the ledger cannot tell."""
+    with suppress(LedgerError):
+        if ledger := Ledger.open_existing(path, node):
+            with closing(ledger):
+                record = entered_record(ledger)
+            return None if record is None else {voter.node for voter in record.voters}
+    return None
 
 
 def known_tenure(ledger: Ledger, role: str) -> Tenure:

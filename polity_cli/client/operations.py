@@ -28,6 +28,7 @@ def run_operation(
     was decided, or that the operation may still take effect.
     """
     voters.start()
+    started_s = voters.clock()
     alive = voters.alive(electorate.voters)
     first = proposer.start(order, electorate, local=local, alive=alive, now_s=voters.clock(), rng=voters.rng)
 
@@ -46,6 +47,8 @@ def run_operation(
         advice="ask `polity who`",
     )
     assert op.outcome is not None
+    if voters.on_outcome is not None:
+        voters.on_outcome(order.purpose, op.outcome.verdict, voters.clock() - started_s)
     voters.electorate = op.electorate
     if op.outcome.chosen is not None:
         news = m.Announce(op.electorate.polity, op.electorate.epoch, order.role, *op.outcome.chosen)

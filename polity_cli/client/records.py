@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from polity_cli.client import queries
 from polity_cli.client.broadcast import Broadcaster, two_polities
+from polity_cli.client.local import entered_record
 from polity_cli.consensus import epochs
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY
@@ -39,9 +40,7 @@ class ElectorateRecords:
     def stored(self) -> Electorate | None:
         """Return the current record without asking other nodes; None if this node knows none."""
         if self.current is None and self._ledger is not None:
-            me = self._ledger.me()
-            data = self._ledger.record(me.digest) if me.polity != NO_POLITY else None
-            self.current = electorate_codec.decode_record(data) if data else None
+            self.current = entered_record(self._ledger)
         return self.current
 
     def find(self, deadline: Deadline) -> Electorate | None:

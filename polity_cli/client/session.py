@@ -7,6 +7,7 @@ ledger) and runs the operation to its outcome. The library adds futures, and the
 import os
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from typing import Self
 
 from polity_cli.client import queries
@@ -46,7 +47,7 @@ _SAVE_TIMEOUT_S = 0.5
 TENURES = 20
 """The default length of a role's log."""
 _FEW_NAMES = 10
-_LISTED = 10
+_ROLES_PER_QUERY = 10
 """Listing this many roles takes about as long as querying a single role."""
 
 
@@ -76,14 +77,14 @@ class Session:
         self.namespace = namespace
         self.node = node_name(serf)
         self.founded: Electorate | None = None
-        counts = file_of(state_dir, namespace, self.node, "counts")
-        self._counts_socket = counts if os.path.exists(counts) else None
         self.ledger = _open_ledger(ledger_path(state_dir, namespace, self.node), self.node)
         self._network = connect(serf, namespace, file_of(state_dir, namespace, self.node, "socket"))
         try:
             serials = None if self.ledger is None else self.ledger.known_serials()
             self.voters = Broadcaster(self._network, watch=watch, should_stop=should_stop, remembered=serials)
             self._network.serial_entries = self.voters.rollbacks.serial_entries
+            if os.path.exists(counts := file_of(state_dir, namespace, self.node, "counts")):
+                self.voters.on_outcome = partial(outcomes.report, counts)
             self.records = ElectorateRecords(self.voters, self.ledger, electorate)
             self.names = RoleNames(self.voters, self.records, self.ledger, self.node)
         except BaseException:
@@ -342,8 +343,8 @@ class Session:
 
     def is_listing_quicker(self, count: int) -> bool:
         """Whether a list of all roles probably takes less time than questions about `count` of them."""
-        few = _LISTED * count
-        return count > 1 and self.ledger is not None and len(self.ledger.roles(limit=few + 1)) <= few
+        limit = _ROLES_PER_QUERY * count
+        return count > 1 and self.ledger is not None and len(self.ledger.roles(limit=limit + 1)) <= limit
 
     def tenures(
         self,
@@ -444,8 +445,7 @@ class Session:
                     hint="it may ask for more votes than the electorate's rule, but not for more than "
                     "there are",
                 )
-            started_s = self.voters.clock()
-            outcome = run_operation(
+            return run_operation(
                 self.voters,
                 order._replace(at_least=at_least),
                 electorate,
@@ -453,11 +453,6 @@ class Session:
                 deadline=deadline,
                 at_least_of=wanted,
             )
-        if self._counts_socket is not None:
-            outcomes.report(
-                self._counts_socket, order.purpose, outcome.verdict, self.voters.clock() - started_s
-            )
-        return outcome
 
     def _hint(self, role: str, electorate: Electorate) -> Register | None:
         """Return the role's register from this node's ledger, which may save the operation a round trip.

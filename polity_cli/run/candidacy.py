@@ -7,6 +7,9 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import Busy, FoundingRefused, LostElection, NoQuorum, SlotTaken
+
+# `elect_or_found` imports this late, and by then an upgrade may have replaced the files of a waiting run.
+from polity_cli.membership import founding  # noqa: F401
 from polity_cli.membership.first_election import elect_or_found
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import is_run_here, lease_left_s
@@ -54,7 +57,9 @@ class Candidacy:
         if error is not None:
             raise error
         assert tenure is not None
-        return tenure if outcome.verdict is Verdict.WON else self._start_term(session, job, lock, tenure)
+        if outcome.verdict is Verdict.WON:
+            return tenure
+        return self._start_term(session, job, lock, tenure, deadline)
 
     def _elect(self, session: Session, job: Job, deadline: Deadline) -> Outcome:
         """Stand for the role. A job that may wait retries quickly while a new cluster's voters start."""
@@ -70,7 +75,9 @@ class Candidacy:
                 self._frontend.show_progress(str(error))
                 sleep(_FOUNDING_RETRY_S)
 
-    def _start_term(self, session: Session, job: Job, lock: RunLock, held: Tenure) -> Tenure | None:
+    def _start_term(
+        self, session: Session, job: Job, lock: RunLock, held: Tenure, deadline: Deadline
+    ) -> Tenure | None:
         """Start a new term of a role that this node already holds, by a transfer to this node.
 
         No other node can win the role in between. Raises Busy if another run on this node uses the role.
@@ -84,7 +91,7 @@ class Candidacy:
             session.node,
             holder=session.node,
             term=held.term,
-            deadline=Deadline(job.timeout_s),
+            deadline=deadline,
             anew=True,
             reason=job.reason or _NEW_TERM,
         )

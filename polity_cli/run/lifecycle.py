@@ -23,7 +23,7 @@ from time import sleep
 from typing import NamedTuple, Protocol
 
 from polity_cli.client.explain import shell_word
-from polity_cli.client.session import Session
+from polity_cli.client.session import DEFAULT_TIMEOUT_S, Session
 from polity_cli.config.settings import Settings
 from polity_cli.errors import BadInput, Busy, FoundingRefused, PolityError, SlotTaken, Unfit
 from polity_cli.run import left_over
@@ -41,7 +41,7 @@ from polity_cli.voter.run_locks import RunLock, has_runner, lock_run
 _HANDOVER_POLL_S = 1.0
 _LOCK_POLL_S = 0.2
 _SHORTAGES = (OSError, MemoryError)
-"""Raised when open files or memory run out. That must not hide the exit code of the command."""
+"""Raised when open files or memory run out. Such an error must not hide the command's exit code."""
 
 
 class Ended(NamedTuple):
@@ -76,7 +76,8 @@ class Work(Protocol):
 class Run:
     """One run of a job. `load_settings` is called for each attempt, since a run may stand by for months.
 
-    `held` is the role once it is won, and `given_back` says whether this run has given it back since.
+    `held` is the role once it is won. `has_started` says whether the run has reached step 5, and `given_back`
+    whether it has given the role back.
     """
 
     def __init__(
@@ -86,6 +87,7 @@ class Run:
         self.node = ""
         self.lock: RunLock | None = None
         self.held: HeldRole | None = None
+        self.has_started = False
         self.given_back = False
         self._work = work
         self._load_settings = load_settings
@@ -104,21 +106,23 @@ class Run:
         return self.held is not None and self.held.tenure.term <= self._ended_up_to
 
     def execute(self) -> Ended:
-        """Take all steps. Raises PolityError if the work cannot start."""
+        """Take all steps. Raises PolityError."""
         try:
             held = self.acquire()
         except BaseException:
             if self.held is not None:
                 self._give_back(self.held, NOT_STARTED, released=self.is_free, spares_slot=True)
             raise
-        else:
-            ended = self._work.run(held)
-            self.release(held, ended)
-            self._work.close()
-            return ended
-        finally:
-            if self._last_session is not None and not self.given_back:  # giving back saves them too
-                self._last_session.save_serials()
+        self.has_started = True
+        ended = self._work.run(held)
+        self.release(held, ended)
+        self._work.close()
+        return ended
+
+    def save_serials(self) -> None:
+        """Save the serial numbers of the voters. This waits for the disk, so report the result first."""
+        if self._last_session is not None and not self.given_back:  # giving back has saved newer numbers
+            self._last_session.save_serials()
 
     def acquire(self) -> HeldRole:
         """Take steps 1 to 4, and retry where the job allows it. Raises PolityError."""
@@ -156,6 +160,9 @@ class Run:
         settings = self._load_settings()
         with self._frontend.session(settings, self.job.timeout_s) as session:
             self.node, self._last_session = session.node, session
+            # For each attempt anew: of a name with two stored forms, the form that counts may have changed.
+            role = session.names.name_of(self.job.role, deadline=Deadline(DEFAULT_TIMEOUT_S))
+            self.job = self.job._replace(role=role)
             lock = self.lock or self._lock(session, settings)
             held = self.held or self._win(session, settings, lock)
             if held is None:
@@ -166,14 +173,14 @@ class Run:
     def _may_retry(self, error: PolityError) -> bool:
         # A refused founding is worth a retry, because the missing voters may still come.
         is_final = isinstance(error, BadInput | Unfit | SlotTaken) and not isinstance(error, FoundingRefused)
-        # An error during the wait for an earlier command must not cost the role that was won, nor its slot.
+        # While an earlier command is awaited, even a job that does not wait retries. Otherwise one error
+        # would cost the role and its slot.
         is_handing_over = self.held is not None and boottime_s() < self._earlier_until_s
         return (self.job.wait or is_handing_over) and not is_final and not self._frontend.should_stop()
 
     def _lock(self, session: Session, settings: Settings) -> RunLock:
         """Lock the role on this node. Raises Busy if another run has the lock."""
-        role = session.names.name_of(self.job.role, deadline=Deadline(self.job.timeout_s))
-        self.job = self.job._replace(role=role)
+        role = self.job.role
         place = settings.namespace, session.node, role
         address = next((node.address for node in session.members() if node.name == session.node), "")
         # An agent also holds the lock while it gives back the role of a killed run, for this long at most.
@@ -200,7 +207,8 @@ class Run:
             return None
         self.held = HeldRole(self.job, settings, session.node, tenure, session.electorate(), lock)
         self._earlier_until_s = 0.0
-        lock.write(self.job.role, tenure.term)  # after `held` is set, so that a full disk gives the role back
+        # Write after setting `held`: if the disk is full, `execute` then gives the role back.
+        lock.write(self.job.role, tenure.term)
         if note := session.names.note_on_case(self.job.role, tenure):
             logger.warning("%s", note)
         return self.held
@@ -210,7 +218,8 @@ class Run:
         while not self._frontend.should_stop():
             deadline = Deadline(self.job.query_timeout_s)
             wait = wait_for_runs(session, role, held.tenure, ended_up_to=self._ended_up_to, deadline=deadline)
-            # The wait never grows: an earlier holder that renews its lease now learns that it lost the role.
+            # Never extend the wait: an earlier holder that renews its lease from now on learns that it has
+            # lost the role, and stops.
             until_s = boottime_s() + wait.left_s
             self._earlier_until_s = min(self._earlier_until_s or until_s, until_s)
             left_s = self._earlier_until_s - boottime_s()

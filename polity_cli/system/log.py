@@ -9,8 +9,6 @@ import threading
 from contextlib import suppress
 from typing import TextIO
 
-from polity_cli.errors import BadConfiguration
-
 logger = logging.getLogger("polity")
 
 SYSLOG_PRIORITIES = {
@@ -45,11 +43,9 @@ def log_to(handler: logging.Handler) -> None:
     logger.handlers = [handler]
     logger.propagate = False
     name = os.environ.get("POLITY_LOG_LEVEL") or "info"
-    if name.lower() not in _LEVELS:
-        raise BadConfiguration(
-            f"POLITY_LOG_LEVEL is {name!r}, which is no level", hint=f"use one of {', '.join(_LEVELS)}"
-        )
-    logger.setLevel(_LEVELS[name.lower()])
+    logger.setLevel(_LEVELS.get(name.lower(), logging.INFO))
+    if name.lower() not in _LEVELS:  # no reason to stop a voter or to skip a job
+        logger.warning("POLITY_LOG_LEVEL is %r, and is ignored; use one of %s", name, ", ".join(_LEVELS))
 
 
 def log_to_stderr(program: str) -> None:

@@ -3,7 +3,7 @@
 Serf drops the tag when it restarts or reloads its configuration, so every poll checks the tag.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple, TypeVar
 
 from polity_cli.errors import SerfError, SerfRequestError
@@ -20,8 +20,7 @@ ASK_STATUS = b"status of "
 No message to a voter starts with the prefix. Agents of earlier versions do not answer the request.
 """
 _MAX_LINKED_NON_VOTERS = 16
-"""Up to this many agents without the voter's tag are linked like voters, since a node stays in the electorate
-for a while after its tag is removed. More would cost too much: a TLS connection takes 300 KB in asyncio."""
+"""Up to this many non-voters are linked like voters. A TLS connection takes 300 KB in asyncio."""
 
 
 class ClusterView(NamedTuple):
@@ -34,7 +33,7 @@ class ClusterView(NamedTuple):
     unlinked: frozenset[str]
     """The voters that run no agent, or an agent without direct connections."""
     non_voters: frozenset[str]
-    """The agents that were never seen with the voter's tag, this agent included; empty if there are few.
+    """The agents that are neither tagged as voters nor enrolled, this agent included; empty if there are few.
 
     They get only messages that are addressed to them, and their connections are closed soon after use.
     """
@@ -43,16 +42,23 @@ class ClusterView(NamedTuple):
 class Directory:
     """Makes the exchange's calls to Serf, and reconnects after an error. Not thread-safe.
 
-    Every method may raise SerfError.
+    `enrolled` returns the nodes of the electorate, or None if this node does not know them. Every method may
+    raise SerfError.
     """
 
-    def __init__(self, connect: Callable[[], SerfClient], namespace: str, node: str) -> None:
+    def __init__(
+        self,
+        connect: Callable[[], SerfClient],
+        namespace: str,
+        node: str,
+        enrolled: Callable[[], Collection[str] | None] = lambda: None,
+    ) -> None:
         self._connect = connect
         self._namespace = namespace
         self._node = node
         self._serf: SerfClient | None = None
         self._refusals = 0
-        self._ever_tagged: set[str] = set()
+        self._enrolled = enrolled
 
     def close(self) -> None:
         if self._serf is not None:
@@ -72,7 +78,6 @@ class Directory:
         if own is not None and me.tags.get(tag) != str(own):
             self._set_tag(tag, str(own))
         tagged = {member.name for member in members if member.tags.get(self._namespace) == VOTER_TAG}
-        self._ever_tagged = tagged | self._ever_tagged.intersection(member.name for member in members)
         peers = {}
         unlinked = set()
         for member in members:
@@ -84,10 +89,15 @@ class Directory:
                 peers[member.name] = Peer(endpoint.host or member.addr, endpoint)
             elif member.status == "alive" and member.name in tagged:
                 unlinked.add(member.name)
-        non_voters = {me.name, *peers} - self._ever_tagged
-        if len(non_voters) <= _MAX_LINKED_NON_VOTERS:
-            non_voters.clear()
-        return ClusterView(me.addr, peers, frozenset(unlinked), frozenset(non_voters))
+        return ClusterView(me.addr, peers, frozenset(unlinked), self._non_voters({me.name, *peers} - tagged))
+
+    def _non_voters(self, untagged: set[str]) -> frozenset[str]:
+        if len(untagged) <= _MAX_LINKED_NON_VOTERS:
+            return frozenset()
+        enrolled = (
+            self._enrolled()
+        )  # a node still votes after its tag is removed, until the electorate changes
+        return frozenset() if enrolled is None else frozenset(untagged.difference(enrolled))
 
     def status_of(self, node: bytes) -> bytes:
         """Return the status and address that Serf shows for a node."""

@@ -4,8 +4,8 @@
                                                             └── TLS ── agent of another voter
 
 Each agent publishes a Serf tag with its port, the fingerprint of its certificate and a token. Certificate and
-token are new at each start, and the handshake in `connection.py` checks both. So exactly the nodes that can
-read the tags of Serf's members can talk to the voters, as with Serf queries.
+token are new at each start, and the handshake in `connection.py` checks both. So a node can talk to the
+voters only if it can read the tags of Serf's members. Those are the nodes that can send Serf queries too.
 
 Messages may get lost here, as in Serf: they are dropped if a connection fails or its reader is too slow. The
 process that sent a message then sends it by Serf as well (see `direct.py`).
@@ -15,7 +15,7 @@ import asyncio
 import secrets
 import socket
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
@@ -43,7 +43,7 @@ T = TypeVar("T")
 _POLL_EVERY_S = 5.0
 _ACCEPT_RETRY_S = 1.0
 _NON_VOTER_IDLE_S = 2.0
-"""Replaces IDLE_S for links from and to `ClusterView.non_voters`. Longer than any answer takes."""
+"""The idle time-out, instead of IDLE_S, if either end of a link is in `ClusterView.non_voters`."""
 _MAX_UNAUTHENTICATED = 64
 """How many peers may be in the handshake at a time. A few more can wait in the kernel's backlog."""
 _MAX_QUEUED = 100
@@ -58,7 +58,8 @@ class Exchange:
     """Answers other agents, and passes messages between them and the processes of this node.
 
     `path` is the unix socket for those processes. `open_voter` is called once by each thread that answers
-    messages. `listen_on` is a host and a port; an empty host means this node's address in Serf.
+    messages. `listen_on` is a host and a port; an empty host means this node's address in Serf. For
+    `enrolled` see `Directory`.
     """
 
     def __init__(
@@ -70,6 +71,7 @@ class Exchange:
         open_voter: Callable[[], Voter],
         connect: Callable[[], SerfClient],
         listen_on: tuple[str, int],
+        enrolled: Callable[[], Collection[str] | None] = lambda: None,
     ) -> None:
         self._node = node
         self._path = path
@@ -77,7 +79,7 @@ class Exchange:
         self._voter = _LazyVoter(open_voter)
         self._bulk_voter = _LazyVoter(open_voter)
         self._bulk_thread = _BackgroundThread("exchange-many-roles")
-        self._directory = Directory(connect, namespace, node)
+        self._directory = Directory(connect, namespace, node, enrolled)
         self._directory_thread = _BackgroundThread("exchange-directory")
         self._token = secrets.token_urlsafe(SECRET_BYTES)
         self._client_context = client_context()
@@ -160,7 +162,8 @@ class Exchange:
 
     def _update_links(self, view: ClusterView) -> None:
         for node, link in list(self._links.items()):
-            # A restarted Serf agent lacks the endpoint's tag until the polity agent beside it sets it again.
+            # Keep a responsive link whose tag is missing: Serf drops the tag at a restart, and that node's
+            # polity agent soon sets it again.
             if view.peers.get(node) == link.peer or (node in view.unlinked and link.is_responsive):
                 is_temporary = node in view.non_voters or self._node in view.non_voters
                 link.close_if_idle(_NON_VOTER_IDLE_S if is_temporary else IDLE_S)
@@ -222,8 +225,8 @@ class Exchange:
         """Send a message to all voters.
 
         If no majority can be reached directly, this node's voter is asked only after another voter has
-        answered. Serf's queries reach the other voters later, so otherwise every candidate would get its own
-        vote first, and the vote would split; see `SerfNetwork.ask`.
+        answered. The other voters then get the message by Serf, which is slower. Without this delay, every
+        candidate would get its own vote first, and the vote would split; see `SerfNetwork.ask`.
         """
         links = {node: link for node, link in self._links.items() if node not in self._non_voters}
         others = [*links, *self._unlinked]

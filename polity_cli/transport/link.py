@@ -8,6 +8,7 @@ from math import inf
 from time import monotonic
 
 from polity_cli.transport.connection import (
+    IDLE_S,
     MAX_UNSENT_BYTES,
     PEER_ERRORS,
     Connection,
@@ -58,7 +59,8 @@ class Link:
             self._reset()
 
     def close_if_idle(self, idle_s: float) -> None:
-        if monotonic() > self._last_used_s + idle_s:
+        """Close the connection after `idle_s` without a request, or after IDLE_S while an answer is due."""
+        if monotonic() > self._last_used_s + (IDLE_S if self._pending else idle_s):
             self.close()
 
     def ask(self, message: bytes, on_answer: Callable[[bytes | None], None]) -> None:

@@ -5,7 +5,6 @@ import os
 import syslog
 from contextlib import suppress
 
-from polity_cli.errors import BadConfiguration
 from polity_cli.system.log import SYSLOG_PRIORITIES, LineFormatter, log_to, logger
 
 
@@ -15,11 +14,7 @@ def log_as_hook() -> None:
     Neither this function nor a later log call raises or prints anything.
     """
     path = os.environ.get("POLITY_HOOK_LOG")
-    try:
-        log_to(_FileHandler(path) if path else _SyslogHandler())
-    except BadConfiguration as error:  # a bad POLITY_LOG_LEVEL must not stop a hook
-        logger.setLevel(logging.INFO)
-        logger.warning("%s; %s", error, error.hint)
+    log_to(_FileHandler(path) if path else _SyslogHandler())
 
 
 def log_error(message: str, *args: object) -> None:

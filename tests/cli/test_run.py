@@ -14,7 +14,7 @@ from polity_cli.cli.interruption import Interruption
 from polity_cli.cli.options import Location, Options
 from polity_cli.cli.run import run as run_command
 from polity_cli.cli.run_command import execute
-from polity_cli.errors import NoQuorum
+from polity_cli.errors import BadConfiguration, NoQuorum
 from polity_cli.run import runner
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.lifecycle import Ended, Run
@@ -59,7 +59,7 @@ def test_a_role_is_given_back_unless_the_user_keeps_it(
     monkeypatch.setattr(runner.Runner, "wait", lambda _: ended)
     monkeypatch.setattr(HeldRole, "give_back", give_back)
     # Signals and timers would affect the test process.
-    for name in ("listen", "note_requests"):
+    for name in ("listen", "defer_signals"):
         monkeypatch.setattr(Interruption, name, lambda *_, **__: None)
     held = held_role(tmp_path, "true")
     held.lock.write("job", 7)
@@ -114,3 +114,14 @@ def test_the_words_of_the_command_stay_as_they_are(words, options, command):
     }
     assert (found["role"], " ".join(found["argv"])) == ("r", command)
     assert [option for option, is_given in changed.items() if is_given] == given
+
+
+def test_a_failure_after_the_command_is_not_reported_as_not_started(tmp_path, monkeypatch):
+    held = held_role(tmp_path, "true")
+    monkeypatch.setattr(Run, "acquire", lambda _: held)
+    monkeypatch.setattr(runner.SupervisedCommand, "run", lambda *_: Ended(0))
+    held.lock.close()
+    held.lock.fd = -1  # the run file cannot be cleared
+    with pytest.raises(BadConfiguration):
+        execute(held.job._replace(keep=True), OPTIONS, report=str(tmp_path / "report"))
+    assert not (tmp_path / "report").exists()

@@ -7,7 +7,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from polity_cli.client.local import current_form, known_history, known_tenure, node_name, open_ledger
+from polity_cli.client.local import (
+    current_form,
+    enrolled_nodes,
+    known_history,
+    known_tenure,
+    node_name,
+    open_ledger,
+)
 from polity_cli.consensus.names import composed, forms_of
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import SerfProtocolError, Unfit
@@ -62,3 +69,8 @@ def test_all_forms_of_a_name_mean_the_same_role(name, own, others, holder):
     assert found in (held or used or [None])
     if forms[0] in (held or used):
         assert found == forms[0], "the composed one"
+
+
+def test_the_enrolled_nodes_are_known_only_to_a_node_that_has_entered_a_record(simulated):
+    simulated(3, 4)
+    assert [enrolled_nodes("", node) for node in ("n1", "n4")] == [{"n1", "n2", "n3"}, None]

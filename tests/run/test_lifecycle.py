@@ -168,3 +168,16 @@ def test_what_an_earlier_run_has_left_is_given_back_first(cluster):
     assert acquire(cluster).held.tenure.term == 3
     first = cluster.done[1]
     assert (first.order.purpose, first.order.term, first.timeout_s) == (Purpose.RECALL, 1, 15.0)
+
+
+def test_a_run_that_stood_by_holds_the_form_of_the_name_that_it_has_won(cluster):
+    """Earlier versions stored both forms. Confirming the other form would stop a healthy command."""
+    composed, decomposed = "caf\u00e9", "cafe\u0301"
+    n2 = cluster.session("n2")
+    for name in (composed, decomposed):
+        n2.names.remember_name(name, name)
+        n2.elect(name)
+    n2.recall(composed, released=True)
+    cluster.at(2.0, n2.recall, decomposed, released=True)
+    held = acquire(cluster, job=JOB._replace(role=composed, wait=True)).held
+    assert held.is_held_in(n2.tenure_of(held.job.role))

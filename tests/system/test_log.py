@@ -49,8 +49,8 @@ def test_the_environment_sets_the_level(log_of, level, shown):
     assert messages(log_of(EACH_LEVEL, level=level)) == list(shown)
 
 
-def test_an_unknown_level_is_refused(log_of):
-    assert "BadConfiguration: POLITY_LOG_LEVEL is 'loud'" in log_of("", level="loud", exit_code=1)[-1]
+def test_an_unknown_level_is_reported_and_stops_nothing(log_of):
+    assert "WARNING polity agent: POLITY_LOG_LEVEL is 'loud'" in log_of("", level="loud")[-1]
 
 
 def test_lines_for_the_journal_start_with_their_priority(log_of):

@@ -73,6 +73,7 @@ def agents(serf, tmp_path, *nodes, has_tag=True, listen_on=("127.0.0.1", 0)):
             open_voter=lambda node=node: Voter(node),
             connect=lambda node=node: serf.connect(node),
             listen_on=listen_on,
+            enrolled=tuple,
         )
         started[exchange] = threading.Thread(target=exchange.run)
         started[exchange].start()

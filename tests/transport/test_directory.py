@@ -88,13 +88,16 @@ def test_a_refused_tag_is_logged_sparingly_and_does_not_hide_the_others(caplog):
     assert "exceeds limit of 512 bytes" in caplog.text
 
 
-def test_many_agents_without_the_tag_are_non_voters_unless_they_once_had_it():
-    untagged = [member(f"n{i}", endpoint=OTHER, votes=False) for i in range(3, 4 + _MAX_LINKED_NON_VOTERS)]
-    serf = Serf(member("n1", endpoint=OWN), member("n2", endpoint=OTHER), *untagged[1:])
-    directory = Directory(serf.connect, "polity", "n1")
+def test_many_agents_without_the_tag_are_non_voters_unless_they_may_be_enrolled():
+    untagged = [member(f"n{i}", endpoint=OTHER, votes=False) for i in range(2, 3 + _MAX_LINKED_NON_VOTERS)]
+    serf = Serf(member("n1", endpoint=OWN), *untagged[1:])
+    enrolled = {"n1", "n2"}
+    directory = Directory(serf.connect, "polity", "n1", lambda: enrolled)
     assert directory.poll(OWN).non_voters == set()
-    serf.members_now = (member("n1", endpoint=OWN), member("n2", endpoint=OTHER, votes=False), *untagged)
-    assert directory.poll(OWN).non_voters == {node.name for node in untagged}
+    serf.members_now = (member("n1", endpoint=OWN), *untagged)
+    assert directory.poll(OWN).non_voters == {node.name for node in untagged[1:]}
+    enrolled = None
+    assert directory.poll(OWN).non_voters == set()
 
 
 def test_the_directory_reconnects_after_an_error():

@@ -101,7 +101,7 @@ def an_unused_role_is_given_back_as_released(patch: Patch) -> None:
 def a_role_that_was_taken_over_gets_no_new_term(patch: Patch) -> None:
     """An earlier version did this. But two runs may find at once that their node holds the role."""
 
-    patch.setattr(Candidacy, "_start_term", lambda self, session, job, lock, held: held)
+    patch.setattr(Candidacy, "_start_term", lambda self, session, job, lock, held, deadline: held)
 
 
 @bug

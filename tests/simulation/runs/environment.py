@@ -103,7 +103,7 @@ class Environment:
         patch.setattr(Ledger, "open_existing", lambda path, *_, **__: self._ledgers[path])
         patch.setattr(SerfClient, "connect", lambda addr, **_: _Agent(self, addr.partition(":")[0]))
         patch.setattr(Interruption, "listen", lambda *_, **__: current().check_alive())
-        patch.setattr(Interruption, "note_requests", lambda self: None)
+        patch.setattr(Interruption, "defer_signals", lambda self: None)
         patch.setattr(slots, "time", lambda: self.time_of_day(current().node))
         patch.setattr(terminal, "never_wait_for_stderr", lambda: None)  # that would be for the whole process
         patch.setattr(terminal, "say", self.say)
