@@ -94,7 +94,7 @@ def test_a_role_with_an_invisible_character_is_found_by_what_people_see(node, se
         assert node.polity("log", seen).returncode == 0
     assert node.polity("who", "we").returncode == 4
     with monkeypatch.context() as patch:
-        patch.setattr(session.voters, "list_roles", None)  # it would take seconds if there are many
+        patch.setattr("polity_cli.client.queries.list_roles", None)  # it takes seconds with many roles
         assert session.who_is_meant("we")[0] == "we"
 
     # Two roles with one visible name would be one job that runs twice.

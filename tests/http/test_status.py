@@ -23,7 +23,7 @@ def test_rows_follow_tenures_and_serf(cluster):
 
     def first_row():
         cluster.sleep(1000)
-        view = reader.look()
+        view = reader.read()
         assert json.loads(view.body) == view.data
         return [view.data["roles"][0][key] for key in ("term", "reason", "holder_status")]
 
@@ -45,10 +45,10 @@ def test_two_polities_are_named_also_without_a_quorum(cluster):
 def test_a_costly_read_is_cached_for_longer(cluster, monkeypatch, takes_s, pause_s):
     monkeypatch.setattr(status, "thread_time", count(0, takes_s).__next__)
     reader = status.Status(cluster.settings("n1"))
-    reader.look()
+    reader.read()
     cluster.sleep(1000)
-    view = reader.look()
+    view = reader.read()
     cluster.sleep(pause_s - 0.1)
-    assert reader.look() is view
+    assert reader.read() is view
     cluster.sleep(0.2)
-    assert reader.look() is not view
+    assert reader.read() is not view

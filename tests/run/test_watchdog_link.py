@@ -25,9 +25,8 @@ def prepared(folder, *argv):
 
 def output_of(held, link, folder):
     """Run the job, whose command writes the file `out`."""
-    runner = Runner(held, print, link)
+    runner = Runner(held, link)
     assert run(runner).code == 0
-    runner.close()
     return (folder / "out").read_text().split()
 
 
