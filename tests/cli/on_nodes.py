@@ -1,4 +1,4 @@
-"""Commands in new processes on the nodes of a cluster, with checks of their exit code and streams."""
+"""Commands on the nodes of a cluster, with checks of their exit code and streams."""
 
 from __future__ import annotations
 
@@ -6,12 +6,13 @@ import json
 from typing import Any
 
 from polity_cli.devcluster import DevCluster, DevNode
+from tests.support.forked_commands import run_on
 from tests.support.shapes import mismatches
 
 
 def ask(node: DevNode, *words: str, code: int) -> dict[str, Any]:
     """Runs `polity WORDS --json`; checks exit code, streams and keys, and returns the object."""
-    done = node.polity(*words, "--json")
+    done = run_on(node, *words, "--json")
     assert done.returncode == code, done
     assert done.stdout.count("\n") == 1, done
     answer = json.loads(done.stdout)
@@ -25,7 +26,7 @@ def ask(node: DevNode, *words: str, code: int) -> dict[str, Any]:
 
 def run(node: DevNode, *words: str, code: int) -> tuple[str, str]:
     """Runs `polity WORDS` and returns its stdout and stderr."""
-    done = node.polity(*words)
+    done = run_on(node, *words)
     assert done.returncode == code, done
     return done.stdout, done.stderr
 

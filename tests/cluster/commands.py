@@ -18,7 +18,7 @@ from polity_cli.consensus.messages import Register
 from polity_cli.devcluster import DevCluster, DevNode, wait_for
 from polity_cli.errors import SerfTimeout
 from polity_cli.voter.ledger import Ledger, ledger_path
-from tests.support.forked_commands import can_fork, fork_server
+from tests.support.forked_commands import run_on
 
 OK, NO, VACANT, NO_QUORUM, UNKNOWN, SERF, UNFIT = 0, 3, 4, 5, 6, 7, 8
 LOST = 122
@@ -53,10 +53,7 @@ def in_json(args: Sequence[str]) -> list[str]:
 
 def ask(node: DevNode, *args: str, timeout_s: float = 90) -> Answer:
     """Runs `polity ARGS --json` on a node. The process is forked, if that makes no difference."""
-    env = node.env
-    if type(node) is DevNode and can_fork(env):
-        return _answer(node, args, fork_server().run(in_json(args), env, timeout_s=timeout_s))
-    return ask_in_new_process(node, *args, timeout_s=timeout_s)
+    return _answer(node, args, run_on(node, *in_json(args), timeout_s=timeout_s))
 
 
 def ask_in_new_process(node: DevNode, *args: str, timeout_s: float = 90) -> Answer:

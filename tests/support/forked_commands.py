@@ -5,7 +5,7 @@ while voters need the processor too. A server process imports the modules once a
 child has its own session, environment, arguments, output and exit code, and is killed with all processes that
 it started. It starts at the point where a new process has finished its imports.
 
-`tests/cli/on_nodes.py` and all tests with `DevNode.polity` or `DevNode.popen` start new processes. So
+All tests with `DevNode.polity` or `DevNode.popen` start new processes. So
 must commands whose environment changes the start of Python itself; see `can_fork`.
 
 The server and its children exit with the process that started it.
@@ -31,6 +31,7 @@ from typing import NoReturn
 
 from polity_cli.cli.group import COMMANDS, cli
 from polity_cli.cli.main import main
+from polity_cli.devcluster import DevNode
 from tests.support.pidfd import pidfd_open
 
 ROOT = Path(__file__).parents[2]
@@ -131,6 +132,13 @@ def can_fork(env: Mapping[str, str]) -> bool:
         return {name: value for name, value in by.items() if name.startswith(_INTERPRETER_VARIABLES)}
 
     return seen(env) == seen(os.environ)
+
+
+def run_on(node: DevNode, *args: str, timeout_s: float = 90) -> subprocess.CompletedProcess[str]:
+    """Runs `polity ARGS` on a node. The process is forked, if that makes no difference."""
+    if type(node) is DevNode and can_fork(node.env):
+        return fork_server().run(args, node.env, timeout_s=timeout_s)
+    return node.polity(*args, timeout_s=timeout_s)
 
 
 # The server process.
