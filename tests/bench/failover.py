@@ -27,7 +27,6 @@ from polity_cli.devcluster import Voters, wait_for
 from polity_cli.failover.policy import SETTLE_S
 from polity_cli.serf.client import SerfClient
 from polity_cli.voter.ledger import Ledger, ledger_path
-from tests.bench.__main__ import Report
 from tests.netns.cluster import NetCluster, NetNode
 from tests.netns.namespace import obstacle
 
@@ -68,7 +67,7 @@ def watched(nodes: list[NetNode]) -> Iterator[list[Machine]]:
         yield machines
 
 
-def measure_successions(report: Report, rounds: int) -> None:
+def measure_successions(report, rounds: int) -> None:
     reason = obstacle()
     if reason is not None:
         sys.exit(f"not here: {reason}")
@@ -76,7 +75,7 @@ def measure_successions(report: Report, rounds: int) -> None:
     measure(report, "hook", rounds)
 
 
-def measure(report: Report, voters: Voters, rounds: int) -> None:
+def measure(report, voters: Voters, rounds: int) -> None:
     with tempfile.TemporaryDirectory() as folder:
         config = Path(folder) / "polity.toml"
         config.write_text(f"[roles.{ROLE}]\ntakeover_delay = 0\n")
