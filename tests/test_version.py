@@ -1,5 +1,6 @@
 """The version of polity."""
 
+from importlib.metadata import distribution
 from pathlib import Path
 
 from polity_cli import __version__
@@ -13,3 +14,9 @@ def test_the_changelog_names_this_version():
 
 def test_the_package_runs_as_the_command_and_prints_its_version() -> None:
     assert polity("--version").stdout == f"polity {__version__}\n"
+
+
+def test_the_programs_are_entry_points():
+    """Installers write a wrapper for an entry point, which also starts in a path with a blank."""
+    points = distribution("polity").entry_points.select(group="console_scripts")
+    assert {point.name for point in points if callable(point.load())} == {"polity", "polity-hook"}

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.netns.namespace import ENV
-from tests.samples.hosts import node_json, on_all, wait_until_together
+from tests.samples.hosts import node_json, on_all, wait_for, wait_until_together
 from tests.samples.machine import ROOT, Site, obstacle
 from tests.samples.page import recipe
 from tests.support.needs import demand
@@ -84,11 +84,16 @@ def test_the_package_is_installed_elects_and_is_removed(debian: Site) -> None:
     on_all(debian, "polity doctor")
     db3.do("polity run backup --slot '0 3 * * *' -- true")  # with the bundled cronsim
     assert "see `polity --help`" in db3.run("polity bogus").stderr  # with Debian's click
+    logged = db1.do("journalctl --unit polity --priority info..info --output cat")
+    assert re.search(r"^[\dT:-]+ polity agent: voting as db1 ", logged, re.MULTILINE), logged
+    db2.install("/etc/polity/polity.toml", '[http]\nlisten = "127.0.0.1:7380"\n')
 
     # An upgrade restarts a running agent, and a removal leaves the ledger.
     old = db2.property("polity", "MainPID")
     db2.do("dpkg --install polity_*.deb")
     assert db2.property("polity", "MainPID") not in (old, "0")
+    check = "import urllib.request as u; print(u.urlopen('http://127.0.0.1:7380/health').status)"
+    wait_for(lambda: db2.run(f'python3 -c "{check}"').stdout == "200\n", 30, "an answer by Debian's h11")
     db3.do("\n".join(line for _, line in next(recipe("Removing polity"))))
     left = db3.do("find /etc /usr /var -name '*polity*' -not -path '/var/lib/polity/*'").splitlines()
     assert left == ["/var/lib/polity"]
