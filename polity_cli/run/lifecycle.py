@@ -160,9 +160,6 @@ class Run:
         settings = self._load_settings()
         with self._frontend.session(settings, self.job.timeout_s) as session:
             self.node, self._last_session = session.node, session
-            # For each attempt anew: of a name with two stored forms, the form that counts may have changed.
-            role = session.names.name_of(self.job.role, deadline=Deadline(DEFAULT_TIMEOUT_S))
-            self.job = self.job._replace(role=role)
             lock = self.lock or self._lock(session, settings)
             held = self.held or self._win(session, settings, lock)
             if held is None:
@@ -180,7 +177,7 @@ class Run:
 
     def _lock(self, session: Session, settings: Settings) -> RunLock:
         """Lock the role on this node. Raises Busy if another run has the lock."""
-        role = self.job.role
+        role = self._resolve_name(session)
         place = settings.namespace, session.node, role
         address = next((node.address for node in session.members() if node.name == session.node), "")
         # An agent also holds the lock while it gives back the role of a killed run, for this long at most.
@@ -205,6 +202,7 @@ class Run:
         tenure = self._candidacy.win(session, self.job, lock)
         if tenure is None:
             return None
+        self._resolve_name(session, holder=session.node)  # of two stored forms, the election chooses one
         self.held = HeldRole(self.job, settings, session.node, tenure, session.electorate(), lock)
         self._earlier_until_s = 0.0
         # Write after setting `held`: if the disk is full, `execute` then gives the role back.
@@ -212,6 +210,12 @@ class Run:
         if note := session.names.note_on_case(self.job.role, tenure):
             logger.warning("%s", note)
         return self.held
+
+    def _resolve_name(self, session: Session, holder: str | None = None) -> str:
+        """Continue with the name under which the voters know the role, and return that name."""
+        role = session.names.name_of(self.job.role, holder=holder, deadline=Deadline(DEFAULT_TIMEOUT_S))
+        self.job = self.job._replace(role=role)
+        return role
 
     def _wait_for_earlier_commands(self, session: Session, held: HeldRole) -> None:
         role, term = self.job.role, held.tenure.term

@@ -1,6 +1,7 @@
 """How `polity run` on node n1 acquires its role, up to the moment when the command may start."""
 
 from contextlib import closing, nullcontext
+from random import Random
 from unittest.mock import Mock
 
 import pytest
@@ -20,9 +21,10 @@ JOB = Job("job", ("true",), Bounds(check_s=1.0, grace_s=4.0, kill_grace_s=1.0))
 
 
 @pytest.fixture
-def cluster(simulated):
+def cluster(simulated, monkeypatch):
     made = simulated(3, 4)
     made.keep_time_of(candidacy, lifecycle, standby)
+    monkeypatch.setattr(standby, "random", Random(1))
     return made
 
 
@@ -170,7 +172,8 @@ def test_what_an_earlier_run_has_left_is_given_back_first(cluster):
     assert (first.order.purpose, first.order.term, first.timeout_s) == (Purpose.RECALL, 1, 15.0)
 
 
-def test_a_run_that_stood_by_holds_the_form_of_the_name_that_it_has_won(cluster):
+@pytest.mark.parametrize("when", ["while it sleeps", "as it stands"])
+def test_a_run_that_stood_by_holds_the_form_of_the_name_that_it_has_won(cluster, when):
     """Earlier versions stored both forms. Confirming the other form would stop a healthy command."""
     composed, decomposed = "caf\u00e9", "cafe\u0301"
     n2 = cluster.session("n2")
@@ -178,6 +181,9 @@ def test_a_run_that_stood_by_holds_the_form_of_the_name_that_it_has_won(cluster)
         n2.names.remember_name(name, name)
         n2.elect(name)
     n2.recall(composed, released=True)
-    cluster.at(2.0, n2.recall, decomposed, released=True)
+    if when == "as it stands":
+        cluster.before("elect", n2.recall, decomposed, released=True)
+    else:
+        cluster.at(0.7, n2.recall, decomposed, released=True)
     held = acquire(cluster, job=JOB._replace(role=composed, wait=True)).held
     assert held.is_held_in(n2.tenure_of(held.job.role))

@@ -43,7 +43,8 @@ def _install() -> None:
         "clock_gettime": lambda which: _now() if which == time.CLOCK_REALTIME else _clock_gettime(which),
     }
     for name, patch in patches.items():
-        setattr(time, name, patch)
+        # Like the built-in functions, these must not bind as methods: `logging` keeps one in a class.
+        setattr(time, name, staticmethod(patch))
     datetimes.datetime = _DateTime
 
 
