@@ -267,7 +267,7 @@ class Polity:
         """Run `operation(session, role, deadline=...)` in a new thread."""
         election = Election()
         self._running.add(election)
-        election.add_done_callback(lambda _: self._running.discard(election))
+        election.add_done_callback(self._running.discard)
 
         def run() -> Tenure:
             try:
