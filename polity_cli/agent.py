@@ -124,7 +124,9 @@ class Agent:
             self._ledger = Ledger.open(path, node)
             _check(self._ledger)
             departures = Departures(self._settings.state_dir, self._settings.namespace, node)
-            self._voter = Voter(self._ledger, self._settings.namespace, departures)
+            self._voter = Voter(
+                self._ledger, self._settings.namespace, departures, on_change=self._wake_waiters
+            )
             self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
         logger.info("voting as %s with %s", node, self._ledger.path)
         _notify_systemd(f"READY=1\nSTATUS=voting as {node}")
@@ -147,7 +149,7 @@ class Agent:
             path = ledger_path(state_dir, namespace, node)
             ledger = Ledger.open(path, node, busy_timeout_s=_EXCHANGE_BUSY_TIMEOUT_S)
             ledger.let_log_grow()  # the main thread's voter truncates the log
-            return Voter(ledger, namespace)
+            return Voter(ledger, namespace, on_change=self._wake_waiters)
 
         self._exchange = Exchange(
             node=node,
@@ -159,6 +161,10 @@ class Agent:
             enrolled=partial(enrolled_nodes, ledger_path(state_dir, namespace, node), node),
         )
         self._exchange.run()
+
+    def _wake_waiters(self, key: str) -> None:
+        if self._exchange is not None:
+            self._exchange.notify(key)
 
     def _connection_changed(self, change: Change) -> None:
         if not change.connected:

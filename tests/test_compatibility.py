@@ -21,6 +21,7 @@ from polity_cli.consensus.ballot import FAST, Ballot
 from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import Leased, Register
+from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.rollback import ROLLED_BACK, serial_entry
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
@@ -332,6 +333,13 @@ MESSAGES = [
         m.ListTenures(ID, POLITY, 7, "backup", 9),
         "97040ac408617474656d707431c408706f6c6974792d3107a66261636b757009",
     ),
+    (m.AskQueue(ID, POLITY, "backup"), "950412c408617474656d707431c408706f6c6974792d31a66261636b7570"),
+    (
+        m.Queue(ID, VOTER, POLITY, 7, RoleQueue(HELD, 5, 1500, 9, (Place("n3", 1, 8, 0),)), 41),
+        "98042bc408617474656d707431c408766f7465722d2d31c408706f6c6974792d3107959705a26e32c408636c61696d2d2d35"
+        "c410636c61696d2d2d34636c61696d2d2d33b1323032362d31312d32345430333a30305aa138c305cd05dc099194a26e3301"
+        "080029",
+    ),
     (m.AskEnd(ID, "n2", "backup"), "95040bc408617474656d707431a26e32a66261636b7570"),
     (
         m.Renew(ID, POLITY, 7, "backup", "n2", 5, 60),
@@ -436,6 +444,10 @@ MESSAGES = [
         "9b0428c408617474656d707431c408766f7465722d2d31c408706f6c6974792d3107a26e32053c5a29",
     ),
 ]
+
+
+def test_a_place_in_the_queue_has_its_former_name():
+    assert Place("n3", 1, 8, 0).name("backup") == "\x0154d00d867758cef88721d664ef60096a 1 0"
 
 
 def test_there_is_an_example_of_every_message():

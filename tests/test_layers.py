@@ -35,6 +35,7 @@ PURE = {
     "math",
     "statistics",
     "typing",
+    "hashlib",
     "unicodedata",
 }
 

@@ -1,11 +1,24 @@
 """`polity run ROLE -- CMD...`."""
 
+import signal
 from collections.abc import Iterable
+from math import inf
 
 import click
+from click.core import ParameterSource
 
 from polity_cli.cli import run_command, run_report, terminal
-from polity_cli.cli.options import Command, Options, from_home, reason_option, seconds_option, with_options
+from polity_cli.cli.options import (
+    Command,
+    Options,
+    Seconds,
+    SecondsRange,
+    above_zero,
+    from_home,
+    reason_option,
+    seconds_option,
+    with_options,
+)
 from polity_cli.consensus.slot import NO_SLOT, check_slot
 from polity_cli.errors import BadInput
 from polity_cli.run.cron import slot_of
@@ -36,6 +49,24 @@ def _with_dashes(words: list[str], params: Iterable[click.Parameter]) -> list[st
                 return [*words[:place], "--", *words[place:]]
         place += 2 if words[place] in with_value else 1
     return words
+
+
+def _whole_seconds(_: click.Context, __: click.Parameter, value: float | None) -> int | None:
+    if value is not None and value % 1:
+        raise click.BadParameter("voters count a lease in whole seconds: give 2 or 3, not 2.5")
+    return None if value is None else int(value)
+
+
+def _signal(_: click.Context, __: click.Parameter, name: str) -> int:
+    """The number of a signal that is given as INT, SIGINT or 2."""
+    try:
+        word = name.upper().removeprefix("SIG")
+        number = signal.Signals(int(word)) if word.isdecimal() else signal.Signals[f"SIG{word}"]
+    except (KeyError, ValueError):
+        raise click.BadParameter(f"{name!r} is no signal: give a name such as TERM, INT or QUIT") from None
+    if number in (signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU, signal.SIGCONT):
+        raise click.BadParameter(f"{number.name} ends no command: give a name such as TERM, INT or QUIT")
+    return number
 
 
 @click.command(
@@ -69,9 +100,37 @@ def _with_dashes(words: list[str], params: Iterable[click.Parameter]) -> list[st
     metavar="ID",
     help="Like --slot, with an ID of your own. Each ID must come after the last, like dates: 2026-11-24.",
 )
+@click.option(
+    "--wait-for",
+    type=Seconds(),
+    metavar="DURATION",
+    callback=lambda ctx, param, value: None if value is None else above_zero(ctx, param, value),
+    help="Like --wait, but give up after this time, such as 90 or 10m.",
+)
+@click.option(
+    "--lease",
+    type=SecondsRange(1, 86_400),
+    metavar="SECONDS",
+    callback=_whole_seconds,
+    help="For services: the time after which another run takes ROLE over if this node dies. Sets --check, "
+    "--grace and --kill-grace. Below 10 seconds, it needs agents.",
+)
+@click.option(
+    "--take-over/--no-take-over",
+    default=None,
+    help="Take ROLE from a run whose lease is over. The default with --lease or a slot.",
+)
+@click.option(
+    "--stop-signal",
+    metavar="SIGNAL",
+    default="TERM",
+    show_default=True,
+    callback=_signal,
+    help="The signal that asks CMD to stop.",
+)
 @seconds_option("--check", 5.0, "How often to ask a quorum whether this node still holds ROLE.")
 @seconds_option("--grace", 30.0, "How long CMD may keep running without a confirmation from a quorum.")
-@seconds_option("--kill-grace", 10.0, "The time between TERM and KILL when CMD is stopped.")
+@seconds_option("--kill-grace", 10.0, "The time between the stop signal and KILL.")
 @click.option(
     "--no-new-privileges",
     is_flag=True,
@@ -81,7 +140,7 @@ def _with_dashes(words: list[str], params: Iterable[click.Parameter]) -> list[st
 @click.option("--new-privileges", is_flag=True, hidden=True, expose_value=False)
 @reason_option
 @with_options(
-    wait="Stand by until this node wins ROLE. --timeout then limits only each election.",
+    wait="Stand by until this node wins ROLE; waiters are served in order. --timeout then limits only each election.",
     has_json=False,
 )
 def run(
@@ -92,6 +151,10 @@ def run(
     report: str | None,
     line: str | None,
     slot_id: str | None,
+    wait_for: float | None,
+    lease: int | None,
+    take_over: bool | None,
+    stop_signal: int,
     check: float,
     grace: float,
     kill_grace: float,
@@ -102,14 +165,18 @@ def run(
     """Run CMD while this node holds ROLE: win ROLE, run CMD, and give ROLE back when CMD has ended.
 
     The exit code is that of CMD: 128 + N if signal N ended it, and 126 or 127 if it cannot be started. If
-    ROLE is lost, polity stops CMD and all processes that CMD has started, with TERM and after --kill-grace
-    with KILL, and exits with 122. Signals are passed on to CMD. Its environment has POLITY_ROLE, POLITY_TERM
-    and POLITY_NODE; the term is a fencing token, see `polity guard`.
+    ROLE is lost, polity stops CMD and all processes that CMD has started, with --stop-signal and after
+    --kill-grace with KILL, and exits with 122. Signals are passed on to CMD. Its environment has POLITY_ROLE,
+    POLITY_TERM and POLITY_NODE; the term is a fencing token, see `polity guard`.
 
     CMD runs no longer than --grace and --kill-grace together after a quorum last confirmed that this node
     holds ROLE, even if polity itself is killed or stopped. If another node has just lost ROLE, CMD starts
     only after the command there must have ended. Processes of other users, such as those that CMD starts by
     sudo, may run longer: polity is not allowed to kill them, and names them on stderr.
+
+    If the node of a run dies, another run takes ROLE over when the lease is over: see --take-over. So `polity
+    run web --wait --lease 3 -- CMD` on each node keeps a service available. A role of `polity elect` or
+    --keep is never taken. A run obeys only_if and priority of this node's table [roles.ROLE].
 
     With --slot or --slot-id, CMD runs at most once for each slot in the whole cluster, even if it is very
     short or clocks differ. If the slot was used already, polity exits with 3, as it does if another node
@@ -117,7 +184,7 @@ def run(
     """
     with run_report.of_failure(report, role):
         terminal.log_to_terminal()
-        bounds = Bounds(check, grace, kill_grace)
+        bounds = Bounds(check, grace, kill_grace) if lease is None else _bounds_of(lease)
         slot = _slot(line, slot_id, keep)
         job = Job(
             role,
@@ -128,14 +195,29 @@ def run(
             reason=reason,
             connection_options=options.location.words(),
             timeout_s=options.timeout,
-            wait=options.wait,
+            wait=options.wait or wait_for is not None,
             keep=keep,
+            wait_for_s=wait_for or inf,
+            takes_over=bool(slot or lease) if take_over is None else take_over,
+            stop_signal=stop_signal,
         )
         run_command.check(job, options)
         if no_new_privileges:
             renounce(argv[0])
     terminal.never_wait_for_stderr()
     return run_command.execute(job, options, conflict_exit_code=conflict_exit_code, report=report)
+
+
+def _bounds_of(lease_s: int) -> Bounds:
+    """The bounds for --lease. Raises BadInput if the user has set one of them too."""
+    source_of = click.get_current_context().get_parameter_source
+    for name in ("check", "grace", "kill_grace"):
+        if source_of(name) is not ParameterSource.DEFAULT:
+            raise BadInput(
+                f"--lease and --{name.replace('_', '-')} exclude each other",
+                hint="give --lease alone, or --take-over with --check, --grace and --kill-grace",
+            )
+    return Bounds.of_lease(lease_s)
 
 
 def _slot(line: str | None, slot_id: str | None, keep: bool) -> str:

@@ -21,7 +21,7 @@ def check(job: Job, options: Options) -> None:
     """Raise the PolityError of a run that cannot succeed, before it wins a role and uses up a slot."""
     check_role(job.role)
     settings = options.location.settings()
-    job.bounds.check(settings.failover_of(job.role))
+    job.bounds.check()
     table = settings.misspelt_table(job.role)
     if table is not None:
         why = "it has an invisible character" if invisible_in(job.role) else "case matters in names"

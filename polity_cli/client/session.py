@@ -22,14 +22,17 @@ from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import NO_POLITY, Lease, Register
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict
+from polity_cli.consensus.places import Place
 from polity_cli.consensus.rollback import NO_CHECK, Source
 from polity_cli.consensus.slot import NO_SLOT, check_slot
 from polity_cli.consensus.tenure import (
+    LEASED,
     MAX_NODE_BYTES,
     Tenure,
     check_name,
     check_visible,
     forgetting_claim,
+    leased_claim,
     usable_reason,
 )
 from polity_cli.errors import BadInput, LedgerError
@@ -156,6 +159,7 @@ class Session:
         quorum_func: Callable[[int], int] | None = None,
         slot: str = NO_SLOT,
         spares_slot: bool = False,
+        leased: bool = False,
         reason: str = "",
     ) -> Outcome:
         """Stand for `role` with this node as the candidate.
@@ -165,7 +169,7 @@ class Session:
 
         With a `slot`, the role is won only if that slot is later than every slot used so far. HELD says
         nothing about the slot. Winning marks the slot as used; with `spares_slot`, the slot stays free until
-        the caller calls `use_slot`.
+        the caller calls `use_slot`. A run may take a `leased` tenure over once its lease is over.
         """
         if slot != NO_SLOT:
             check_slot(slot)
@@ -173,7 +177,7 @@ class Session:
             Purpose.ELECT,
             role,
             self.node,
-            self.voters.rng.id(),
+            self._claim(leased),
             retry=retry,
             slot=slot,
             spares_slot=spares_slot,
@@ -234,13 +238,16 @@ class Session:
         deadline: Deadline | None = None,
         retry: bool = False,
         anew: bool = False,
+        if_slot: str | None = None,
+        leased: bool = False,
         reason: str = "",
     ) -> Outcome:
         """Transfer `role` to the node `to`. If `holder` or `term` is given, the current tenure must match.
 
         The role is not vacant in between. The verdict is TRANSFERRED, HELD (`to` already holds the role),
         VACANT, GUARD, NO_QUORUM or UNKNOWN. With `anew`, a new term begins even if `to` already holds the
-        role. Raises BadInput if Serf does not show `to` alive, except with `anew`.
+        role. Raises BadInput if Serf does not show `to` alive, except with `anew`. `if_slot` is a further
+        guard: the newest slot that was used. For `leased` see `elect`.
         """
         to = self._node_named(check_name(to, "node name", MAX_NODE_BYTES))
         alive = sorted(node.name for node in self.members() if node.status == "alive")
@@ -253,9 +260,10 @@ class Session:
             Purpose.TRANSFER,
             role,
             self.node,
-            self.voters.rng.id(),
+            self._claim(leased),
             holder=holder,
             term=term,
+            if_slot=if_slot,
             retry=retry,
             to=to,
             anew=anew,
@@ -387,6 +395,13 @@ class Session:
         with self._following(deadline) as electorate:
             queries.renew(self.voters, electorate, role, self.node, term, lasts_s, deadline=deadline)
 
+    def renew_place(self, role: str, place: Place, lasts_s: int, *, deadline: Deadline) -> None:
+        """Have a quorum record a place in the queue for `lasts_s`. With 0 seconds, the waiter leaves."""
+        name = place.name(self.names.name_of(role, deadline=deadline))
+        term = place.ticket if lasts_s else place.ticket + 1
+        with self._following(deadline) as electorate:
+            queries.renew(self.voters, electorate, name, place.node, term, lasts_s, deadline=deadline)
+
     def leases(self, role: str, *, deadline: Deadline) -> list[Lease]:
         """Return the latest lease of `role` that each voter of a quorum knows."""
         role = self.names.name_of(role, deadline=deadline)
@@ -399,6 +414,13 @@ class Session:
         electorate = self.records.require(deadline)
         yield electorate
         self.records.follow(electorate)
+
+    def _claim(self, leased: bool) -> bytes:
+        """A random claim for a tenure with a holder. It has the mark of a run only if `leased`."""
+        claim = self.voters.rng.id()
+        if leased:
+            return leased_claim(claim)
+        return self._claim(False) if claim.startswith(LEASED) else claim
 
     def _node_named(self, name: str) -> str:
         """Return Serf's spelling of a node name, which may have been typed in another form or case."""

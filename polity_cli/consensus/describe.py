@@ -68,6 +68,10 @@ def describe(message: m.Message | m.Reply) -> str:
             return f"ask-end({role}, of {node})"
         case m.Renew(role=role, node=node, term=term, lasts_s=lasts_s):
             return f"renew({role}, {node} in term {term}, for {lasts_s} s)"
+        case m.AskQueue(role=role):
+            return f"ask-queue({role})"
+        case m.Queue(queue=queue):
+            return f"queue({', '.join(place.node for place in queue.places)})"
         case m.AskLease(role=role):
             return f"ask-lease({role})"
         case m.Lease(node=node, term=term, left_s=left_s):

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.history import HistoryEntry
+from polity_cli.consensus.places import RoleQueue
 from polity_cli.consensus.tenure import VACANT, Tenure
 
 NO_POLITY = b""
@@ -194,6 +195,14 @@ class AskLease(NamedTuple):
     attempt: bytes
     polity: bytes
     epoch: int
+    role: str
+
+
+class AskQueue(NamedTuple):
+    """Asks who stands by for the role. Voters of earlier versions do not answer."""
+
+    attempt: bytes
+    polity: bytes
     role: str
 
 
@@ -389,10 +398,33 @@ class Lease(NamedTuple):
     serial: int = 0
 
 
+class Queue(NamedTuple):
+    """The reply to `AskQueue`. If not all places fit, it has the first ones."""
+
+    attempt: bytes
+    voter: bytes
+    polity: bytes
+    epoch: int
+    queue: RoleQueue
+    serial: int = 0
+
+
 RoleQuery = Read | Prepare | Accept | Stand
 ManyQuery = PrepareMany | AcceptMany
 ListQuery = ListRoles | ListRegisters | ListBallots | ListTenures
 LeaseQuery = Renew | AskLease
-Query = RoleQuery | ManyQuery | Offer | Delta | Fetch | ListQuery | AskEnd | LeaseQuery
+Query = RoleQuery | ManyQuery | Offer | Delta | Fetch | ListQuery | AskEnd | LeaseQuery | AskQueue
 Message = Query | Announce
-Reply = State | Refusal | Page | Holding | RoleList | RegisterList | BallotList | TenureList | RunEnd | Lease
+Reply = (
+    State
+    | Refusal
+    | Page
+    | Holding
+    | RoleList
+    | RegisterList
+    | BallotList
+    | TenureList
+    | RunEnd
+    | Lease
+    | Queue
+)

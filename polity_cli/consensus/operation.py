@@ -92,6 +92,7 @@ class Order(NamedTuple):
     - `node` is the candidate, or the requesting node.
     - `claim` identifies the operation in all its attempts.
     - `holder` and `term` guard a recall or a transfer, which happens only if they match the current tenure.
+      `if_slot` does the same for the newest slot that was used.
     - `at_least` demands more votes than the electorate's rule does.
     - With `retry`, the operation keeps trying while Serf shows too few voters alive.
     - `to` is the new holder in a transfer. With `anew`, a new term starts even if `to` already holds the
@@ -120,6 +121,7 @@ class Order(NamedTuple):
     final: bool = False
     reason: str = ""
     spares_slot: bool = False
+    if_slot: str | None = None
 
 
 class Outcome(NamedTuple):

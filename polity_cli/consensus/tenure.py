@@ -26,6 +26,8 @@ ELECTORATE = ""
 
 FORGOTTEN = bytes(4)
 """The prefix of the claim in the vacancy of a forgotten role."""
+LEASED = b"\xa7run"
+"""The prefix of the claim in a tenure that needs its lease, because a run without --keep started it."""
 
 
 class Tenure(NamedTuple):
@@ -56,6 +58,11 @@ class Tenure(NamedTuple):
     def is_forgotten(self) -> bool:
         """True for the vacancy of a role that was forgotten, and that no node has held since."""
         return self.holder is None and self.claim.startswith(FORGOTTEN)
+
+    @property
+    def is_leased(self) -> bool:
+        """True if the holder is a run that other runs may depose once its lease is over."""
+        return self.holder is not None and self.claim.startswith(LEASED)
 
     @property
     def is_unused(self) -> bool:
@@ -105,6 +112,11 @@ VACANT = Tenure(0, None, b"")
 def forgetting_claim(claim: bytes) -> bytes:
     """Turn a random claim into the claim of an operation that forgets a role."""
     return FORGOTTEN + claim[len(FORGOTTEN) :]
+
+
+def leased_claim(claim: bytes) -> bytes:
+    """Turn a random claim into the claim of a tenure that needs its lease."""
+    return LEASED + claim[len(LEASED) :]
 
 
 def check_name(name: str, what: str, max_bytes: int) -> str:

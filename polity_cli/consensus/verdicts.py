@@ -84,7 +84,8 @@ def verdict(op: Proposer, current: Tenure) -> Verdict | None:
     if order.purpose is Purpose.TRANSFER and current.holder == order.to and not order.anew:
         return Verdict.HELD
     is_holder = order.holder is None or composed(order.holder) == composed(current.holder or "")
-    return None if is_holder and order.term in (None, current.term) else Verdict.GUARD
+    is_unchanged = order.term in (None, current.term) and order.if_slot in (None, current.slot)
+    return None if is_holder and is_unchanged else Verdict.GUARD
 
 
 def own_tenure(order: Order, current: Tenure) -> Tenure | None:
@@ -96,7 +97,8 @@ def own_tenure(order: Order, current: Tenure) -> Tenure | None:
     count a past tenure as won, because that term is over.
     """
     if current.claim == order.claim:
-        return current
+        # The claim of a run has only 32 random bits, so a rival could have the same claim.
+        return current if current.holder in (None, order.to or order.node) else None
     if not current.is_vacant and current.claim_before == order.claim:
         return current.vacancy_before()
     if order.purpose is Purpose.TRANSFER and current.after.endswith(order.claim):

@@ -19,6 +19,7 @@ def elect_or_found(
     quorum_func: Callable[[int], int] | None = None,
     slot: str = NO_SLOT,
     spares_slot: bool = False,
+    leased: bool = False,
     reason: str = "",
 ) -> Outcome:
     """Run `Session.elect`. If this founds the polity, `session.founded` is its record afterwards."""
@@ -30,6 +31,7 @@ def elect_or_found(
         quorum_func=quorum_func,
         slot=slot,
         spares_slot=spares_slot,
+        leased=leased,
         reason=reason,
     )
     try:

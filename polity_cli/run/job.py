@@ -1,16 +1,16 @@
 """What a user asks of `polity run`, and the time limits that its command must keep."""
 
-from math import ceil
+import signal
+from math import ceil, inf
 from typing import NamedTuple
 
 from polity_cli.client.session import DEFAULT_TIMEOUT_S
-from polity_cli.config.failover import FailoverPolicy
 from polity_cli.consensus.slot import NO_SLOT
 from polity_cli.errors import BadInput
 
 QUERY_TIMEOUT_S = 5.0
 """The usual time limit of a query that a run sends to the voters."""
-_CLOCKS_DIFFER = 1.1 / 0.9
+CLOCKS_DIFFER = 1.1 / 0.9
 """Linux lets a clock run up to a tenth too fast or too slow while it is corrected (adjtimex(2))."""
 
 
@@ -20,6 +20,13 @@ class Bounds(NamedTuple):
     check_s: float = 5.0
     grace_s: float = 30.0
     kill_grace_s: float = 10.0
+    given_lease_s: int = 0
+    """The lease that the other bounds were derived from; 0 if the lease is derived from them."""
+
+    @staticmethod
+    def of_lease(lease_s: int) -> "Bounds":
+        """The bounds that fit into a lease. On the worst clocks, 0.13 of it is left for the watchdog."""
+        return Bounds(lease_s / 10, 6 * lease_s / 10, lease_s / 10, lease_s)
 
     @property
     def longest_s(self) -> float:
@@ -29,26 +36,14 @@ class Bounds(NamedTuple):
     @property
     def lease_s(self) -> int:
         """How long other nodes wait for the command. Their clocks may run faster than this one."""
-        return ceil(self.longest_s * _CLOCKS_DIFFER) + 2
+        return self.given_lease_s or ceil(self.longest_s * CLOCKS_DIFFER) + 2
 
-    def check(self, policy: FailoverPolicy | None = None) -> None:
-        """Raise BadInput if these bounds would stop a healthy command, or let a command outlive its role.
-
-        `policy` is this node's failover policy for the role.
-        """
+    def check(self) -> None:
+        """Raise BadInput if these bounds would stop a healthy command."""
         if self.grace_s < 2 * self.check_s:
             raise BadInput(
                 f"a grace of {self.grace_s:g} s leaves no room for a confirmation every {self.check_s:g} s",
                 hint="give --grace at least twice --check",
-            )
-        longest_s = self.longest_s
-        if policy is not None and longest_s >= policy.takeover_delay:
-            raise BadInput(
-                f"--grace and --kill-grace are {longest_s:g} s together, and takeover_delay of "
-                f"[roles.{policy.role}] is {policy.takeover_delay:g} s: the command could still run "
-                "when the role is taken over",
-                hint=f"set takeover_delay above {longest_s:g} s on all nodes, or give a shorter --grace or "
-                "--kill-grace",
             )
 
 
@@ -71,6 +66,12 @@ class Job(NamedTuple):
     """Whether to stand by while the role cannot be won."""
     keep: bool = False
     """Whether the node keeps the role after the command has ended."""
+    wait_for_s: float = inf
+    """How long to stand by at most."""
+    takes_over: bool = False
+    """Whether to take the role from a run whose lease is over."""
+    stop_signal: int = signal.SIGTERM
+    """The signal that asks the command to stop."""
 
     @property
     def query_timeout_s(self) -> float:

@@ -17,7 +17,7 @@ import socket
 import ssl
 from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 from typing import Protocol, TypeVar
 
@@ -33,6 +33,7 @@ from polity_cli.transport.directory import ASK_STATUS, ClusterView, Directory
 from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.link import Link
 from polity_cli.transport.listener import ALL_ADDRESSES, listen, listen_locally
+from polity_cli.transport.news import SUBSCRIBE, Subscribers
 from polity_cli.transport.tls import SECRET_BYTES, client_context, server_context
 from polity_cli.wire.codec import is_about_many
 from polity_cli.wire.fields import pack
@@ -86,6 +87,7 @@ class Exchange:
         self._links: dict[str, Link] = {}
         self._unlinked: frozenset[str] = frozenset()
         self._non_voters: frozenset[str] = frozenset()
+        self._subscribers = Subscribers()
         self._poll_now = asyncio.Event()
         self._tasks = asyncio.TaskGroup()
         self._loop = asyncio.new_event_loop()
@@ -95,6 +97,12 @@ class Exchange:
         """Make `run` close all connections and return. May be called from any thread, and does not wait."""
         with suppress(RuntimeError):  # `run` has already returned and closed the loop
             self._loop.call_soon_threadsafe(self._main.cancel)
+
+    def notify(self, key: str) -> None:
+        """Wake the subscribers of the role with this key (`news.py`). May be called from any thread."""
+        if self._subscribers.has_any(key.encode()):
+            with suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self._subscribers.notify, key.encode())
 
     def run(self) -> None:
         """Serve until another thread calls `stop`. After a failure the agent works on with Serf alone."""
@@ -209,12 +217,15 @@ class Exchange:
 
         with contain_errors(*PEER_ERRORS):
             connection = Connection(*await asyncio.open_unix_connection(sock=sock))
-            with closing(connection):
+            with closing(connection), ExitStack() as subscriptions:
                 while True:
                     number, data = await connection.receive()
                     nodes, message = msgpack.unpackb(data)
                     if nodes is None:
                         self._offload(self._directory_thread, partial(self._directory.announce, message))
+                    elif message.startswith(SUBSCRIBE):
+                        reply = partial(forward, number, self._node)
+                        subscriptions.enter_context(self._subscribers.subscribed(message, reply))
                     elif nodes:
                         self._ask_nodes(nodes, message, partial(forward, number))
                     else:

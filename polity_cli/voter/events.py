@@ -3,11 +3,13 @@
 import logging
 from collections.abc import Callable
 
+from polity_cli.consensus import messages as m
+from polity_cli.consensus import places
 from polity_cli.errors import LedgerError, SerfRequestError, SerfTimeout
 from polity_cli.serf.types import Event, QueryEvent, UserEvent
 from polity_cli.system import log
+from polity_cli.voter import handler
 from polity_cli.voter.departures import Departures, query_name
-from polity_cli.voter.handler import answer
 from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import codec
 
@@ -16,7 +18,11 @@ _LATE_REPLY_ERRORS = ("response already sent", "past the deadline", "No pending 
 
 
 class Voter:
-    """Answers events from one ledger, and counts them in `answered`, `garbled` and `failed`."""
+    """Answers events from one ledger, and counts them in `answered`, `garbled` and `failed`.
+
+    `on_change` is called with `places.key_of` a role, after a message that may have changed the role or its
+    queue.
+    """
 
     def __init__(
         self,
@@ -25,7 +31,9 @@ class Voter:
         departures: Departures | None = None,
         *,
         logger: logging.Logger = log.logger,
+        on_change: Callable[[str], None] = lambda key: None,
     ) -> None:
+        self._on_change = on_change
         self._ledger = ledger
         self._namespace = namespace
         self._departures = departures
@@ -60,7 +68,13 @@ class Voter:
     def answer(self, message: bytes, reply_bytes: int = codec.RESPONSE_BYTES) -> bytes | None:
         """Return the answer to a message; None if it needs no answer, is malformed, or the ledger fails."""
         try:
-            return answer(self._ledger, message, reply_bytes)
+            query, serial_entries = codec.decode_with_serials(message, 2 * reply_bytes)
+            reply = handler.respond(self._ledger, query, serial_entries, reply_bytes)
+            if isinstance(query, m.Accept | m.Stand | m.Announce):
+                self._on_change(places.key_of(query.role))
+            elif isinstance(query, m.Renew) and places.is_place(query.role) and not query.lasts_s:
+                self._on_change(query.role[: places.KEY_LENGTH])
+            return reply
         except codec.Garbled as error:
             self.garbled += 1
             self._log_repeated(logging.WARNING, "ignored a malformed message", self.garbled, str(error))

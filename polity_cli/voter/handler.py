@@ -18,6 +18,7 @@ _ROLES_PER_REPLY = 64
 _ROLE_LIST_HEAD_BYTES = 64
 """The size of a role list without the names: three ids, epoch, lease, serial, and msgpack's overhead."""
 _TENURES_PER_REPLY = 32
+_PLACES_PER_REPLY = 256
 _MIN_BYTES_PER_ROLE = {m.ListRegisters: 50, m.ListBallots: 28}
 """The fewest bytes that a role takes in an answer if it ever had a holder. Other roles may take less."""
 _MAX_LISTED_ROLES = 4000
@@ -47,7 +48,7 @@ def respond(
         reply = _list(ledger, message, reply_bytes)
     else:
         reply = handle(ledger, message)
-    if isinstance(reply, m.RegisterList | m.BallotList):
+    if isinstance(reply, m.RegisterList | m.BallotList | m.Queue):
         return _encode_what_fits(reply, reply_bytes)
     return None if reply is None else codec.encode(reply)
 
@@ -68,6 +69,12 @@ def handle(ledger: Ledger, message: m.Message) -> m.Reply | None:
             return m.RunEnd(message.attempt, *me[:3], ledger.last_end(message.role), me.serial)
         case m.Renew() | m.AskLease():
             return _lease(ledger, message)
+        case m.AskQueue():
+            me, queue = ledger.me(), ledger.queue(message.role)
+            queue = queue._replace(places=queue.places[:_PLACES_PER_REPLY])
+            return (
+                m.Queue(message.attempt, *me[:3], queue, me.serial) if me.polity == message.polity else None
+            )
         case m.PrepareMany() | m.AcceptMany():
             return _receive_many(ledger, message)
         case m.Read():
@@ -190,14 +197,17 @@ def _with_horizon(
     return tuple((role, horizon.applied(register, confirmed, accepted)) for role, register in registers)
 
 
-def _encode_what_fits(reply: m.RegisterList | m.BallotList, reply_bytes: int) -> bytes:
-    """Encode a reply with as many of its roles as fit."""
+def _encode_what_fits(reply: m.RegisterList | m.BallotList | m.Queue, reply_bytes: int) -> bytes:
+    """Encode a reply with as many of its roles or places as fit."""
     while True:
         try:
             return codec.encode(reply, most=reply_bytes)
         except codec.TooLong:
             if isinstance(reply, m.BallotList):
                 reply = reply._replace(roles=reply.roles[: len(reply.roles) * 7 // 8], more=True)
+            elif isinstance(reply, m.Queue):
+                places = reply.queue.places
+                reply = reply._replace(queue=reply.queue._replace(places=places[: len(places) * 7 // 8]))
             else:
                 count = len(reply.registers) * 7 // 8
                 reply = reply._replace(registers=reply.registers[:count], more=True)

@@ -23,8 +23,9 @@ from polity_cli.consensus.acceptor import VoterIdentity, on_entering
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import NO_POLITY, Leased, Register, Renew, RoleBallots
+from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.rollback import ROLLED_BACK, serials_for
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import ELECTORATE, Tenure
 from polity_cli.voter import leases
 from polity_cli.voter import pages as page_table
 from polity_cli.voter import registers as register_table
@@ -237,6 +238,19 @@ class Ledger:
     def lease(self, role: str) -> Leased:
         """Return the latest known lease of `role`."""
         return leases.latest(self._db, role)
+
+    def queue(self, role: str) -> RoleQueue:
+        """Return the newest tenure, the lease and the waiters of `role`, as far as this voter knows them."""
+        register = self.register(role)
+        tenure = register.confirmed if register.confirmed_ballot > register.accepted else register.tenure
+        return self._queue(role, tenure)
+
+    def _queue(self, role: str, tenure: Tenure) -> RoleQueue:
+        return leases.queue(self._db, role, tenure)
+
+    def waiters(self) -> dict[str, tuple[Place, ...]]:
+        """Return the waiters of all roles that have any, in serving order, by `places.key_of` the role."""
+        return leases.waiters(self._db)
 
     def leased_s(self) -> int:
         """Return the seconds until all leases have expired, ignoring roles that were released since."""

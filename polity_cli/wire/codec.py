@@ -14,6 +14,7 @@ from collections.abc import Callable, Sequence
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import FAST, ID_BYTES, MAX_ROUND, Ballot
 from polity_cli.consensus.history import MAX_AT, HistoryEntry
+from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.rollback import NO_CHECK, SERIAL_ENTRY_BYTES
 from polity_cli.consensus.slot import MAX_SLOT_BYTES, is_plain
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, MAX_REASON_BYTES, MAX_ROLE_BYTES, MAX_TERM, Tenure
@@ -188,6 +189,17 @@ def _pack_ballots(entry: m.RoleBallots) -> tuple[object, ...]:
     return role, accepted, None if promised == accepted else promised, forgotten
 
 
+def _place(value: object) -> Place:
+    node, priority, ticket, number = array(value, 4)
+    return Place(_node(node), _seconds(priority), _term(ticket), _seconds(number))
+
+
+def _queue(value: object) -> RoleQueue:
+    tenure, lease_term, lease_ms, last_ticket, places = array(value, 5)
+    numbers = _term(lease_term), _term(lease_ms), _term(last_ticket)
+    return RoleQueue(_tenure(tenure), *numbers, tuple(map(_place, array(places))))
+
+
 _ROLE_HEAD = (_id, _id_or_none, _epoch, _role)
 _REPLY_HEAD = (_id, _id, _id_or_none, _epoch)
 
@@ -210,6 +222,7 @@ _SHAPES: dict[int, tuple[type, tuple[Callable[[object], object], ...]]] = {
     15: (m.PrepareMany, (_id, _id_or_none, _epoch, _ballot, _nonempty_roles)),
     16: (m.AcceptMany, (_id, _id_or_none, _epoch, _ballot, _tenure_of_each)),
     17: (m.ListBallots, _ROLE_HEAD),
+    18: (m.AskQueue, (_id, _id_or_none, _role)),
     33: (m.State, (*_REPLY_HEAD, _ballot, _ballot, _tenure, _ballot, _tenure, _serial)),
     34: (m.Refusal, (*_REPLY_HEAD, _digest, _small, _serial)),
     35: (m.Page, (*_REPLY_HEAD, _digest, _small, _small, _page, _serial)),
@@ -220,6 +233,7 @@ _SHAPES: dict[int, tuple[type, tuple[Callable[[object], object], ...]]] = {
     40: (m.Lease, (*_REPLY_HEAD, _holder, _term, _seconds, _seconds, _serial)),
     41: (m.RegisterList, (*_REPLY_HEAD, each(_register), _flag, _serial)),
     42: (m.BallotList, (*_REPLY_HEAD, each(_role_ballots), _flag, _ballot, _seconds, _serial)),
+    43: (m.Queue, (*_REPLY_HEAD, _queue, _serial)),
 }
 _KINDS = {shape: kind for kind, (shape, _) in _SHAPES.items()}
 _FIRST_REPLY = 33

@@ -53,17 +53,6 @@ def test_nothing_starts_if_the_agent_hangs(tmp_path: Path) -> None:
     assert f"the Serf agent at {address} did not answer within 5 s" in done.stderr
 
 
-def test_a_run_must_end_before_its_role_is_taken_over(tmp_path: Path) -> None:
-    config = tmp_path / "polity.toml"
-    config.write_text("[roles.primary]\ntakeover_delay = 20\n")
-    refused = polity("run", "primary", "--config", str(config), "--", "true")
-    assert refused.returncode == 2
-    assert "takeover_delay of [roles.primary] is 20 s" in refused.stderr
-    fits = ("--grace", "12", "--kill-grace", "7")
-    assert polity("run", "primary", *fits, "--config", str(config), "--", "true").returncode == 7
-    assert polity("run", "other", "--config", str(config), "--", "true").returncode == 7
-
-
 def test_a_table_for_the_same_name_in_another_case_is_told(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

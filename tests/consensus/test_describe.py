@@ -7,6 +7,7 @@ import pytest
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.describe import describe
+from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.tenure import ELECTORATE, VACANT, Tenure
 from tests.simulator.electorates import voter_id
 
@@ -56,6 +57,8 @@ LINES: list[tuple[m.Message | m.Reply, str]] = [
     (m.BallotList(A, V, P, 1, (m.RoleBallots("a", BALLOT, ZERO),), False), "shows the ballots of 1 roles"),
     (m.ListTenures(A, P, 1, "backup", 7), "list-tenures(backup, before term 7)"),
     (m.TenureList(A, V, P, 1, (), False), "has seen 0 tenures"),
+    (m.AskQueue(A, A, "backup"), "ask-queue(backup)"),
+    (m.Queue(A, A, A, 1, RoleQueue(places=(Place("n2", 0, 2, 0),))), "queue(n2)"),
     (m.AskEnd(A, "n3", "backup"), "ask-end(backup, of n3)"),
     (m.RunEnd(A, V, P, 1, 7), "its last run ended in term 7"),
     (m.RunEnd(A, V, P, 1, 0), "knows of no run that ended"),

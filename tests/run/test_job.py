@@ -4,23 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from polity_cli.config.failover import FailoverPolicy
 from polity_cli.errors import BadInput
-from polity_cli.run.job import Bounds
+from polity_cli.run.job import CLOCKS_DIFFER, Bounds
 
 
-def test_limits_that_let_the_command_outlive_the_role_are_refused() -> None:
-    bounds = Bounds(5.0, 30.0, 10.0)
-    for delay_s in (0.0, 39.9, 40.0):
-        with pytest.raises(BadInput) as caught:
-            bounds.check(FailoverPolicy("job", takeover_delay=delay_s))
-        said = (
-            f"--grace and --kill-grace are 40 s together, and takeover_delay of [roles.job] is {delay_s:g} s"
-        )
-        assert str(caught.value).startswith(said)
-        assert "set takeover_delay above 40 s on all nodes" in caught.value.hint
-    bounds.check(FailoverPolicy("job", takeover_delay=40.1))
-    bounds.check(FailoverPolicy("job"))  # the defaults fit together
+@pytest.mark.parametrize("lease_s", [1, 2, 3, 10, 86_400])
+def test_a_command_ends_within_its_lease_on_the_worst_clocks(lease_s):
+    bounds = Bounds.of_lease(lease_s)
+    bounds.check()
+    assert bounds.longest_s * CLOCKS_DIFFER < bounds.lease_s == lease_s
 
 
 def test_a_grace_too_short_for_two_confirmations_is_refused() -> None:

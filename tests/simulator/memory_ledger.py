@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import ceil
 
-from polity_cli.consensus import horizon
+from polity_cli.consensus import horizon, places
 from polity_cli.consensus.acceptor import VoterIdentity, on_entering
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.messages import NO_POLITY, Leased, Register, RoleBallots
@@ -99,8 +99,23 @@ class MemoryLedger(Ledger):
         term, _, node = self._leases[role]
         return Leased(node, term, self._left_s(role), older_s)
 
+    def _queue(self, role, tenure):
+        key = places.key_of(role)
+        term, until_s, _ = self._leases.get(role, (0, 0.0, ""))
+        tickets = [ticket for name, (ticket, _, _) in self._leases.items() if name.startswith(key)]
+        left_ms = max(0, ceil(1000 * (until_s - self._clock())))
+        return places.RoleQueue(tenure, term, left_ms, max(tickets, default=0), self.waiters().get(key, ()))
+
+    def waiters(self):
+        by_key = {}
+        for name, (term, _, node) in self._leases.items():
+            if places.is_place(name) and self._left_s(name):
+                by_key.setdefault(name[: places.KEY_LENGTH], []).append((name, node, term))
+        return {key: places.in_serving_order(found) for key, found in by_key.items()}
+
     def leased_s(self):
-        return max((self._left_s(role) for role in self._leases if not self._is_released(role)), default=0)
+        roles = [role for role in self._leases if not places.is_place(role)]
+        return max((self._left_s(role) for role in roles if not self._is_released(role)), default=0)
 
     def _is_released(self, role):
         confirmed = self.register(role).confirmed

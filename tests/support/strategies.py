@@ -17,6 +17,7 @@ from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import CLASSIC, FAST, ID_BYTES, MAX_ROUND, ZERO, Ballot
 from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
 from polity_cli.consensus.history import HistoryEntry
+from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.slot import MAX_SLOT_BYTES
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, MAX_REASON_BYTES, MAX_ROLE_BYTES, MAX_TERM, Tenure
@@ -143,6 +144,7 @@ QUERIES: dict[type, SearchStrategy[m.Query]] = {
     m.ListRegisters: builds(m.ListRegisters, ids, ids_or_none, epochs, roles_or_none),
     m.ListBallots: builds(m.ListBallots, ids, ids_or_none, epochs, roles_or_none),
     m.ListTenures: builds(m.ListTenures, ids, ids_or_none, epochs, roles, numbers(MAX_TERM)),
+    m.AskQueue: builds(m.AskQueue, ids, ids, roles),
     m.AskEnd: builds(m.AskEnd, ids, nodes, roles),
     m.Renew: builds(m.Renew, ids, ids_or_none, epochs, roles, nodes, numbers(MAX_TERM), seconds),
     m.AskLease: builds(m.AskLease, ids, ids_or_none, epochs, roles),
@@ -180,6 +182,19 @@ REPLIES: dict[type, SearchStrategy[m.Reply]] = {
     ),
     m.TenureList: builds(
         m.TenureList, ids, ids, ids_or_none, epochs, st.lists(seen, max_size=1).map(tuple), st.booleans()
+    ),
+    m.Queue: builds(
+        m.Queue,
+        ids,
+        ids,
+        ids_or_none,
+        epochs,
+        builds(
+            RoleQueue,
+            tenures,
+            *[numbers(MAX_TERM)] * 3,
+            st.lists(builds(Place, nodes, small, numbers(MAX_TERM), small), max_size=1).map(tuple),
+        ),
     ),
     m.RunEnd: builds(m.RunEnd, ids, ids, ids_or_none, epochs, numbers(MAX_TERM)),
     m.Lease: builds(

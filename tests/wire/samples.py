@@ -11,6 +11,7 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import FAST, MAX_ROUND, Ballot
 from polity_cli.consensus.electorate import Enrolled, Roll
 from polity_cli.consensus.history import MAX_AT, HistoryEntry
+from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.slot import MAX_SLOT_BYTES
 from polity_cli.consensus.tenure import MAX_REASON_BYTES, MAX_TERM, Tenure
@@ -48,6 +49,7 @@ LARGEST: dict[type, m.Message | m.Reply] = {
     m.ListTenures: m.ListTenures(ID, ID, EPOCH, ROLE, MAX_TERM),
     m.AskEnd: m.AskEnd(ID, NODE, ROLE),
     m.Renew: m.Renew(ID, ID, EPOCH, ROLE, NODE, MAX_TERM, 2**32 - 1),
+    m.AskQueue: m.AskQueue(ID, ID, ROLE),
     m.AskLease: m.AskLease(ID, ID, EPOCH, ROLE),
     m.State: m.State(ID, ID, ID, EPOCH, BALLOT, BALLOT, FILLED, BALLOT, FILLED, m.MAX_SERIAL),
     m.Refusal: m.Refusal(ID, ID, ID, EPOCH, DIGEST, 255, m.MAX_SERIAL),
@@ -69,6 +71,14 @@ LARGEST: dict[type, m.Message | m.Reply] = {
         m.MAX_SERIAL,
     ),
     m.TenureList: m.TenureList(ID, ID, ID, EPOCH, (SEEN,), True, m.MAX_SERIAL),
+    m.Queue: m.Queue(
+        ID,
+        ID,
+        ID,
+        EPOCH,
+        RoleQueue(FILLED, MAX_TERM, MAX_TERM, MAX_TERM, (Place(NODE, 100, MAX_TERM, 10**6),)),
+        m.MAX_SERIAL,
+    ),
     m.RunEnd: m.RunEnd(ID, ID, ID, EPOCH, MAX_TERM, m.MAX_SERIAL),
     m.Lease: m.Lease(ID, ID, ID, EPOCH, NODE, MAX_TERM, 2**32 - 1, 2**32 - 1, m.MAX_SERIAL),
 }

@@ -1,0 +1,80 @@
+"""Places in the queue of runs that stand by for a role.
+
+A place is a lease (`Renew`) on a name that no role can have, because it starts with a control character. So
+voters of earlier versions store places too. The term of the lease is the place's ticket. Tickets are even,
+and a waiter leaves with the next odd term and no time.
+
+The queue only decides when a run stands for its role. A wrong queue costs time or order, never safety.
+"""
+
+import hashlib
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from polity_cli.consensus.tenure import VACANT, Tenure
+
+PREFIX = "\x01"
+AFTER_ALL = "\x02"
+"""Sorts after the names of all places, and before the names of all roles."""
+_HASH_LENGTH = 16
+KEY_LENGTH = len(PREFIX) + _HASH_LENGTH
+
+
+class Place(NamedTuple):
+    """A waiting run. `number` tells the waiters of one node apart."""
+
+    node: str
+    priority: int
+    ticket: int
+    number: int
+
+    @property
+    def rank(self) -> tuple[int, int, str, int]:
+        """The place with the lowest rank is served first."""
+        return self.priority, self.ticket, self.node, self.number
+
+    def name(self, role: str) -> str:
+        """The name under which voters store the lease of this place."""
+        return f"{key_of(role)}{_hash(self.node)} {self.priority} {self.number}"
+
+
+class RoleQueue(NamedTuple):
+    """What one voter knows of a role and its waiters. It is a hint, which no quorum has confirmed.
+
+    `tenure` is the newest tenure, decided or only proposed. The latest lease has `lease_term`, and is over in
+    `lease_ms`. `places` are in serving order. `last_ticket` is at least the ticket of each place that was
+    left.
+    """
+
+    tenure: Tenure = VACANT
+    lease_term: int = 0
+    lease_ms: int = 0
+    last_ticket: int = 0
+    places: tuple[Place, ...] = ()
+
+    def next_ticket(self, now_s: float) -> int:
+        """A ticket behind all known ones. The time of day orders waiters that do not know of each other."""
+        return 2 * max(self.last_ticket // 2 + 1, int(now_s * 1000))
+
+
+def key_of(role: str) -> str:
+    """The start of the names of all places for a role."""
+    return PREFIX + _hash(role)
+
+
+def is_place(name: str) -> bool:
+    return name.startswith(PREFIX)
+
+
+def in_serving_order(leases: Iterable[tuple[str, str, int]]) -> tuple[Place, ...]:
+    """The places that these running leases stand for. A lease is given by its name, node and term."""
+    places = []
+    for name, node, term in leases:
+        _, *numbers = name.split(" ")
+        if len(numbers) == 2 and all(it.isascii() and it.isdecimal() and len(it) < 9 for it in numbers):
+            places.append(Place(node, int(numbers[0]), term, int(numbers[1])))
+    return tuple(sorted(places, key=lambda place: place.rank))
+
+
+def _hash(name: str) -> str:
+    return hashlib.sha256(name.encode()).hexdigest()[:_HASH_LENGTH]

@@ -1,0 +1,86 @@
+"""Decides when a run takes its role from another run whose lease is over.
+
+Commands stay apart whatever this module concludes: a take-over is a transfer, after which the new holder
+waits like any other (`handover.py`). These rules only keep a run from disturbing a role that is in use.
+
+By the leases that a quorum knows, the first line that fits applies:
+
+    a voter shows more of the holder's lease than can be left of what it showed before   STAYS
+    a lease still runs, or belongs to a later term                                       UNKNOWN
+    the holder's lease is over                                                           LAPSED for a run
+    the holder has no lease yet                        UNKNOWN for some seconds, then LAPSED for a run
+
+A single answer never shows that a holder lives, because a voter restarts its leases after a reboot.
+"""
+
+from collections.abc import Collection
+from enum import Enum
+
+from polity_cli.client.session import Session
+from polity_cli.consensus.messages import Lease
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.run.job import CLOCKS_DIFFER
+from polity_cli.system.clock import Deadline, boottime_s
+
+FIRST_LEASE_S = 15.0
+"""How long a run may take for its first lease, after all earlier leases are over."""
+_UNMARKED_FIRST_LEASE_S = 5.0
+"""The same for a holder without the mark. It is never deposed, but may be a run of an earlier version."""
+
+
+class Holder(Enum):
+    UNKNOWN = "ask again later"
+    STAYS = "it renews its lease, or needs none"
+    LAPSED = "it is a run, and its lease is over"
+
+
+def lease_is_over(tenure: Tenure, leases: Collection[Lease]) -> bool:
+    """Whether a run held the role in this tenure, and its lease is over by these answers of a quorum.
+
+    Runs of earlier versions do not mark their tenure. But a holder that had a lease and has used a slot is a
+    run, and cannot have --keep.
+    """
+    is_run = tenure.is_leased or tenure.slot != tenure.after_slot
+    had_lease = any((lease.node, lease.term) == (tenure.holder, tenure.term) for lease in leases)
+    return is_run and had_lease and not _may_run(tenure, leases)
+
+
+def _may_run(tenure: Tenure, leases: Collection[Lease]) -> bool:
+    return any(lease.left_s or lease.older_s or lease.term > tenure.term for lease in leases)
+
+
+class HolderWatch:
+    """What a run has seen of the leases in one tenure of its role.
+
+    `left_s` is the longest lease of the last answers, in whole seconds.
+    """
+
+    def __init__(self, tenure: Tenure) -> None:
+        self.tenure = tenure
+        self.left_s = 0
+        self._first: dict[bytes, tuple[int, float]] = {}
+        """For each voter: the seconds that it first showed of the holder's lease, and when that arrived."""
+        self._idle_since_s: float | None = None
+
+    def judge(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> Holder:
+        """Ask a quorum for the leases. A quorum must just have named `tenure`. Raises NoQuorum, SerfError."""
+        asked_s = boottime_s()
+        leases = session.leases(role, deadline=deadline)
+        self.left_s = max(max(lease.left_s, lease.older_s) for lease in leases)
+        own = [lease for lease in leases if lease.term == tenure.term]
+        if _may_run(tenure, leases):
+            self._idle_since_s = None
+            renewed = [lease for lease in own if self._is_renewed(lease, asked_s)]
+            return Holder.STAYS if renewed else Holder.UNKNOWN
+        if own:
+            return Holder.LAPSED if lease_is_over(tenure, leases) else Holder.STAYS
+        if self._idle_since_s is None:
+            self._idle_since_s = boottime_s()
+        if asked_s - self._idle_since_s < (FIRST_LEASE_S if tenure.is_leased else _UNMARKED_FIRST_LEASE_S):
+            return Holder.UNKNOWN
+        return Holder.LAPSED if tenure.is_leased else Holder.STAYS
+
+    def _is_renewed(self, lease: Lease, asked_s: float) -> bool:
+        first_s, at_s = self._first.setdefault(lease.voter, (lease.left_s, boottime_s()))
+        passed_s = int(max(0.0, asked_s - at_s) / CLOCKS_DIFFER)  # by the voter's clock, at least
+        return lease.left_s > max(0, first_s - passed_s)
