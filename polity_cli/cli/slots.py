@@ -11,10 +11,7 @@ from polity_cli.cli.results import local_time
 from polity_cli.cli.terminal import printable
 from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import RoleUnfilled, SlotFailed
-from polity_cli.run.slots import SlotRun, due_slots, slot_runs, with_missed
-
-_TENURES_PER_SLOT = 4
-"""Tenures to read for each slot: a slot adds two to the log, and other changes of holder add more."""
+from polity_cli.run.slots import SlotRun, due_slots, read_runs, with_missed
 
 
 @click.command(
@@ -52,10 +49,8 @@ def slots(role: str, count: int, line: str | None, options: Options) -> int:
     due = [] if line is None else due_slots(line, count)
     with open_invocation("slots", options) as invocation:
         session = invocation.connect()
-        entries = invocation.with_retries(
-            lambda: session.tenures(role, limit=_TENURES_PER_SLOT * count, deadline=invocation.deadline)
-        )
-        runs = with_missed(slot_runs(entries), due)[:count]
+        runs = invocation.with_retries(lambda: read_runs(session, role, count, deadline=invocation.deadline))
+        runs = with_missed(runs, due)[:count]
         return invocation.report(_answer(role, runs, invocation.seconds()))
 
 

@@ -6,6 +6,7 @@ tenure. Each update asks about a few roles, and leaves the rest to later updates
 """
 
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from heapq import nlargest
 from itertools import islice
 from time import time
@@ -15,7 +16,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.history import HistoryEntry, merged
 from polity_cli.consensus.tenure import MAX_TERM, Tenure
 from polity_cli.errors import NoQuorum
-from polity_cli.run.slots import SlotRun, slot_runs
+from polity_cli.run.slots import Fate, SlotRun, judged_by_lease, read_log, slot_runs
 from polity_cli.system.clock import Deadline, utc
 
 MAX_CHANGES = 20
@@ -27,6 +28,8 @@ _TENURES = 2 * SLOTS_OF_ROLE + 2
 """Each slot takes two entries of the log: a tenure, and the vacancy after it."""
 _ROWS = 2 * _TENURES
 """A ledger also has rows for tenures that were accepted but never chosen."""
+_ALL_ROWS = 2_000
+"""More than a ledger keeps of a role."""
 _ASK_FOR_S = 0.02
 _ASK_ONCE_FOR_S = 10.0
 _ANSWER_S = 2.0
@@ -92,6 +95,7 @@ class Changes:
                 self._read_ledger(session, role, tenure)
         if may_ask:
             self._ask_voters(session)
+            self._check_leases(session)
         self._changes = {(change.role, change.term): change for change in self.newest()}
 
     def _read_ledger(self, session: Session, role: str, tenure: Tenure) -> None:
@@ -99,11 +103,13 @@ class Changes:
         self._tenures[role] = tenure
         for outdated in (self._latest, self._to_ask, self._unexplained):
             outdated.pop(role, None)
-        rows = [] if session.ledger is None else session.ledger.history(role, MAX_TERM, _ROWS)
-        known = merged([rows], tenure)
+        known = _own_log(session, role, tenure)
+        had_slot = any(run.slot == tenure.slot for run in self._slots.get(role, ()))
         if not self._store(role, tenure, known):
             if tenure.slot or not self._is_once:
                 self._to_ask[role] = tenure
+        elif tenure.slot and not had_slot and _is_in_doubt(self._slots[role][0]):
+            self._to_ask[role] = tenure
         elif _lacks_reason(known[0]):
             if tenure.is_vacant and tenure.slot:  # this reason records how the command exited
                 self._to_ask[role] = tenure
@@ -125,25 +131,61 @@ class Changes:
             except NoQuorum:
                 return  # the next update asks again
             del self._to_ask[role]
-            self._store(role, tenure, log)
+            if not self._store(role, tenure, log):
+                self._store_slots(role, slot_runs([], tenure))  # the voters were enrolled after this tenure
+            elif len(log) == _TENURES and tenure.slot and self._slots[role][0].fate is Fate.UNKNOWN:
+                with suppress(NoQuorum):  # a long log may take hooks too long, now as in the next update
+                    self._store(role, tenure, read_log(session, role, tenure, 1, deadline=self._answer_by()))
+
+    def _check_leases(self, session: Session) -> None:
+        """Find the commands whose nodes have died, which changes no tenure."""
+        deadline = self._answer_by()
+        with suppress(NoQuorum):  # the next update asks again
+            for role, runs in self._slots.items():
+                self._slots[role] = judged_by_lease(
+                    session, role, self._tenures[role], runs, deadline=deadline
+                )
+
+    def _answer_by(self) -> Deadline:
+        return Deadline(_ASK_ONCE_FOR_S if self._is_once else _ANSWER_S)
 
     def _store(self, role: str, tenure: Tenure, log: Sequence[HistoryEntry]) -> bool:
         """Store the changes and slots of a log, newest first. Return False if the log lacks `tenure`."""
         if not log or (log[0].term, log[0].claim) != (tenure.term, tenure.claim):
             return False
+        self._store_slots(role, slot_runs(log, tenure))
         log = log[:_TENURES]
         self._latest[role] = _change(role, log, 0)
         found = islice(_changes(role, log), CHANGES_OF_ROLE)
         self._changes |= {(role, change.term): change for change in found}
-        self._slots.pop(role, None)
-        if runs := slot_runs(log)[:SLOTS_OF_ROLE]:
-            self._slots[role] = runs
         return True
+
+    def _store_slots(self, role: str, runs: Sequence[SlotRun]) -> None:
+        """Store the latest runs of a role. An earlier log may have known better how a command ended."""
+        earlier = {run.slot: run for run in self._slots.pop(role, ()) if run.ended_at is not None}
+        if runs:
+            latest = runs[:SLOTS_OF_ROLE]
+            self._slots[role] = [earlier.get(run.slot, run) if _is_in_doubt(run) else run for run in latest]
 
     def _forget(self, role: str) -> None:
         for known in (self._tenures, self._to_ask, self._unexplained, self._latest, self._slots):
             known.pop(role, None)
         self._changes = {key: change for key, change in self._changes.items() if key[0] != role}
+
+
+def _own_log(session: Session, role: str, tenure: Tenure) -> list[HistoryEntry]:
+    """Return the log of a role from this node's ledger, back to the latest slots if the role has any."""
+    if session.ledger is None:
+        return []
+    rows = session.ledger.history(role, MAX_TERM, _ROWS)
+    if tenure.slot and len(rows) == _ROWS and sum(bool(row.slot) for row in rows) < SLOTS_OF_ROLE:
+        rows = session.ledger.history(role, MAX_TERM, _ALL_ROWS)
+    return merged([rows], tenure)
+
+
+def _is_in_doubt(run: SlotRun) -> bool:
+    """Return whether other voters may know more about how the command ended."""
+    return run.fate is Fate.UNKNOWN or (run.fate is Fate.CUT_OFF and not run.reason)
 
 
 def _start_time(role_and_run: tuple[str, SlotRun]) -> int:

@@ -161,7 +161,7 @@ def _slots(slots: list[dict[str, Any]]) -> Metric:
     """Return the gauge of each role's latest slot. `slots` is ordered newest first."""
     gauge = _gauge(
         "slot_begun_timestamp_seconds",
-        "When the command of a role's latest slot started, by its outcome: done, failed, cut_off or running.",
+        "When a role's latest slot started, by its outcome: done, failed, cut_off, running, unknown.",
         labels=("role", "outcome"),
     )
     seen = set()

@@ -53,6 +53,13 @@ _INSERT = f"INSERT OR REPLACE INTO register VALUES ({', '.join('?' * len(_TYPES)
 
 _KEPT_TERMS = 400
 """The history of a role reaches back this many terms. About half of them are vacancies."""
+_KEPT_SLOTS = 14
+"""The tenures of this many slots stay however old they are, each with the next tenure: its end."""
+_TRIM_HISTORY = "DELETE FROM seen WHERE role = ? AND term < ?"
+_TRIM_ALL_BUT_SLOTS = f"""
+WITH slots AS (SELECT term FROM seen WHERE role = ? AND slot != '' ORDER BY term DESC LIMIT {_KEPT_SLOTS})
+{_TRIM_HISTORY} AND term NOT IN (SELECT term + column1 FROM slots, (VALUES (0), (1), (2)))
+"""
 _SAVE_HISTORY = """
 INSERT INTO seen VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)
 ON CONFLICT (role, term, claim) DO UPDATE SET
@@ -146,8 +153,12 @@ def save(
         for entry in new_entries(before.get(role, Register()), register, now, reason)
     ]
     db.execute_many(_SAVE_HISTORY, entries)
-    old = [(role, term - _KEPT_TERMS) for role, term, *_ in entries if term > _KEPT_TERMS]
-    db.execute_many("DELETE FROM seen WHERE role = ? AND term < ?", old)
+    for role, term in {role: term for role, term, *_ in entries if term > _KEPT_TERMS}.items():
+        oldest = term - _KEPT_TERMS
+        if changed[role].tenure.slot:
+            db.execute(_TRIM_ALL_BUT_SLOTS, (role, role, oldest))
+        else:
+            db.execute(_TRIM_HISTORY, (role, oldest))
 
 
 def history(db: LedgerDb, role: str, before: int, limit: int) -> list[HistoryEntry]:

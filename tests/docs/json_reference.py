@@ -65,11 +65,16 @@ _ROLE = (
 
 _SLOT = (
     Key("slot", "text", "the time or ID"),
-    Key("fate", "running|ended|cut_off|missed", "`cut_off`: the role was lost, or polity was killed"),
+    Key(
+        "fate",
+        "running|ended|cut_off|missed|unknown",
+        "`cut_off`: the role was lost, polity was killed, or the lease is over; `unknown`: the slot "
+        "was used, and the voters no longer know how the command ended",
+    ),
     Key("node", "text?", "where the command started; null for a missed slot, like the following keys"),
     Key("term", "count?", _TERM),
     Key("begun", "text?", "when the command started, by the voters' clocks: `2026-01-31T12:00:00Z`"),
-    Key("ended", "text?", "when the command ended; null while it runs"),
+    Key("ended", "text?", "when the command ended, or a run took the role over; null until then"),
     Key("exit_code", "count?", "the command's exit code; null unless `fate` is `ended`"),
     Key("reason", "text", "why the command was cut off; otherwise empty"),
 )

@@ -6,6 +6,7 @@ import pytest
 
 from polity_cli.http import changes
 from polity_cli.http.changes import Changes
+from polity_cli.system.clock import Deadline
 from tests.http.histories import History
 from tests.simulator.cluster import ROUND_TRIP_S
 from tests.simulator.faults import Cut, Only, Slow, Way
@@ -135,3 +136,31 @@ def test_a_new_holder_does_not_get_the_date_and_reason_of_the_old_one(cluster):
     cluster.kill("n2", "n3")
     update(cluster, found)
     assert found.latest("db") is None
+
+
+def fates(found):
+    return [(run.slot, run.how_it_ended) for _, run in found.slots()]
+
+
+def test_a_command_whose_lease_is_over_is_cut_off_although_no_tenure_has_changed(cluster):
+    History(cluster, "job").fill("n2", -90, slot="1")
+    cluster.session("n2").renew("job", 1, 5, deadline=Deadline(5))
+    update(cluster, found := Changes())
+    assert (update(cluster, found), fates(found)) == ([], [("1", "is running")])
+    cluster.sleep(6)
+    update(cluster, found)
+    assert (update(cluster, found), fates(found)) == ([], [("1", "was cut off: the lease of n2 is over")])
+
+
+@pytest.mark.parametrize("away", [(), ("n1",)], ids=["in the ledger", "from the voters"])
+def test_a_slot_stays_known_behind_many_tenures_without_a_slot(cluster, away):
+    job = History(cluster, "job")
+    with cluster.without(*away):
+        job.fill("n2", -900, slot="1").empty(-895, "the command ended with 0")
+    found = Changes()
+    for _ in range(2):
+        for _ in range(20):
+            job.fill("n2", -800).empty(-800, "the command ended with 1")
+        asked = update(cluster, found)
+        assert fates(found) == [("1", "ended with 0 after 5 s")]
+    assert asked == []

@@ -138,6 +138,20 @@ def test_the_history_of_a_role_has_four_hundred_terms(tmp_path):
     ledger.close()
 
 
+def test_the_latest_slots_outlast_the_four_hundred_terms_and_so_do_their_ends(tmp_path):
+    ledger = open_ledger(tmp_path / "x.ledger")
+    found(ledger)
+    for number in range(1, 17):  # every ten terms a slot, its end, and a tenure without a slot
+        slot, before, term = str(number), str(number - 1), 10 * number
+        accept(ledger, term, Tenure(term, "n1", b"%08d" % term, slot=slot, after_slot=before))
+        accept(ledger, term + 1, Tenure(term + 1, None, b"its end!", slot=slot))
+        accept(ledger, term + 4, Tenure(term + 4, "n1", b"by hand!", slot=slot, after_slot=slot))
+    accept(ledger, 1000, Tenure(1000, "n1", b"by hand!", slot="16", after_slot="16"))
+    kept = [seen.term for seen in ledger.history("leader", 2000, 100)]
+    assert kept == [1000, *(term + step for term in range(160, 20, -10) for step in (1, 0))]
+    ledger.close()
+
+
 @pytest.mark.parametrize("says_s", [-62_135_596_800.0, 1e18])
 def test_an_absurd_wall_clock_does_not_prevent_history(tmp_path, monkeypatch, says_s):
     monkeypatch.setattr("polity_cli.voter.registers.time", lambda: says_s)

@@ -153,27 +153,28 @@ function changeItem(change) {
 
 function slotText(run) {
   if (run.fate === "running") return "is running";
-  const after = run.begun && run.ended ? ` after ${duration(run.begun, run.ended)}` : "";
+  if (run.fate === "unknown") return "was used; its end is no longer known";
+  const atMost = run.reason.startsWith("the lease of ") ? "at most " : "";
+  const after = run.begun && run.ended ? ` after ${atMost}${duration(run.begun, run.ended)}` : "";
   if (run.fate === "ended") return run.exit_code ? `exited with ${run.exit_code}${after}` : `done${after}`;
   return `was cut off${after}${run.reason && `: ${run.reason}`}`;
 }
 
 function slotItem([role, runs]) {
   const latest = runs[0];
-  const isBad = (run) => run.fate !== "running" && run.exit_code !== 0;
+  const isBad = (run) => run.fate === "cut_off" || Boolean(run.exit_code);
   const marks = [...runs].reverse().map((run) => {
     const mark = make("span", `mark ${run.fate}${isBad(run) ? " accent" : ""}`);
-    mark.title = `${when(new Date(run.begun))} on ${run.node}: ${slotText(run)}`;
+    const start = run.begun && run.node ? `${when(new Date(run.begun))} on ${run.node}` : run.slot;
+    mark.title = `${start}: ${slotText(run)}`;
     return mark;
   });
   const row = make("span", "marks", ...marks);
   row.setAttribute("role", "img");
   row.setAttribute("aria-label", `the latest ${runs.length}: ${runs.filter(isBad).length} failed`);
   const text = make("span", isBad(latest) ? "accent" : "", slotText(latest));
-  return make(
-    "li", "", make("span", "line", named(role), row),
-    make("span", "soft", time(latest.begun), " on ", named(latest.node), ", ", text),
-  );
+  const start = latest.begun && latest.node ? [time(latest.begun), " on ", named(latest.node)] : [latest.slot];
+  return make("li", "", make("span", "line", named(role), row), make("span", "soft", ...start, ", ", text));
 }
 
 // Replaces a part of the page only if it has changed, which preserves the selection and the focus.
