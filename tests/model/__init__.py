@@ -3,9 +3,10 @@ each.
 
     operations/       operations in one electorate
     reconfiguration/  operations while the electorate changes
-    search            breadth-first search, for both
+    takeover/         a timed model of the take-over by lease, which `scripts/prove` runs
+    search            breadth-first search, for all three
     ids               ids of operations, and the orders in which ballots can be
-    ways              Serf queries and direct connections, for both
+    ways              Serf queries and direct connections
     interning         numbers in place of large values
     parallel          several cases at once
 

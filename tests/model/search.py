@@ -1,4 +1,4 @@
-"""Breadth-first search through all states of a case; both model checkers use it.
+"""Breadth-first search through all states of a case; all model checkers use it.
 
 The first violation that it finds has the fewest steps. A search that need not tell the way to a violation
 keeps of each state only a few bytes: all of it, not a hash, so that no state is mistaken for another.
@@ -10,7 +10,7 @@ import gc
 import resource
 import time
 from array import array
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, NamedTuple, Protocol
 
@@ -60,10 +60,21 @@ class Result(NamedTuple):
     trace: tuple[str, ...] = ()
 
 
-def explore(space: StateSpace, *, traced: bool = False, limit: int | None = None) -> Result:
-    """Reach every state, or `limit` of them, or a violation."""
+def _pack(state: State) -> bytes:
+    bits = state[0]
+    return array("I", state[1:]).tobytes() + bits.to_bytes((bits.bit_length() + 7) // 8, "little")
+
+
+def explore(
+    space: StateSpace,
+    *,
+    traced: bool = False,
+    limit: int | None = None,
+    pack: Callable[[Any], Hashable] = _pack,
+) -> Result:
+    """Reach every state, or `limit` of them, or a violation. `pack` gives what is kept of a state."""
     began = time.process_time()
-    search = Search(space, traced=traced)
+    search = Search(space, traced=traced, pack=pack)
     violation, trace = "", tuple[str, ...]()
     with _without_garbage_collection():
         try:
@@ -87,10 +98,11 @@ def explore(space: StateSpace, *, traced: bool = False, limit: int | None = None
 class Search:
     """One exploration; `seen` are the states reached, packed."""
 
-    def __init__(self, space: StateSpace, *, traced: bool) -> None:
+    def __init__(self, space: StateSpace, *, traced: bool, pack: Callable[[Any], Hashable] = _pack) -> None:
+        self._pack = pack
         self.space = space
         self.transitions = self.lone_runs = self.reads = 0
-        self.seen: set[bytes] = set()
+        self.seen: set[Any] = set()
         self._before: dict[State, tuple[State, Any] | None] | None = {} if traced else None
         self._at: State = ()
         self._step: Any = None
@@ -98,7 +110,8 @@ class Search:
     def run(self, limit: int | None = None) -> None:
         start = self.space.start()
         seen, before, steps, check = self.seen, self._before, self.space.steps, self.space.check
-        seen.add(_pack(start))
+        pack = self._pack
+        seen.add(pack(start))
         if before is not None:
             before[start] = None
         self._at = start
@@ -112,7 +125,7 @@ class Search:
                 self._at, self._step = state, None
                 for step, after in steps(state):
                     self.transitions += 1
-                    key = _pack(after)
+                    key = pack(after)
                     if key not in seen:
                         seen.add(key)
                         ahead.append(after)
@@ -144,11 +157,6 @@ class Search:
         while (before := self._before[back[-1][0]]) is not None:
             back.append(before)
         return back[::-1]
-
-
-def _pack(state: State) -> bytes:
-    bits = state[0]
-    return array("I", state[1:]).tobytes() + bits.to_bytes((bits.bit_length() + 7) // 8, "little")
 
 
 @contextmanager

@@ -18,6 +18,8 @@ from typing import NamedTuple
 import pytest
 
 from tests.model.parallel import CI, FLOORS, FULL, explore_all
+from tests.model.takeover.cases import BUGS, LARGE, SMALL
+from tests.model.takeover.space import check
 from tests.planted_bugs.checks import Finding, RandomScripts
 from tests.planted_bugs.registry import all_bugs
 from tests.simulation.campaign import CHANGES, campaign, explain
@@ -52,6 +54,7 @@ def main() -> int:
     rows: list[Row] = []
     for part in (
         explorations(full=args.full, jobs=args.jobs),
+        take_overs(with_bugs=not args.without_bugs, jobs=args.jobs, brief=args.brief),
         iter(()) if args.without_bugs else bugs(jobs=args.jobs, brief=args.brief),
         schedules("S1-S3, L1: random schedules", args.schedules, jobs=args.jobs),
         schedules("S1-S3, S5, L1: random reconfigurations", args.changes, jobs=args.jobs, shape=CHANGES),
@@ -84,6 +87,26 @@ def explorations(*, full: bool, jobs: int) -> Iterator[Row]:
     few = [case.name for case in cases if states[case.name] < FLOORS[case.name]]
     if few:
         yield Row(f"explored: {', '.join(few)}", "fewer states than there are", "INCOMPLETE", False)
+
+
+def take_overs(*, with_bugs: bool, jobs: int, brief: bool) -> Iterator[Row]:
+    """Every state of the take-over's model, and the bugs that are planted in that model."""
+    states = LARGE | SMALL
+    cases = [*states, *(BUGS if with_bugs else ())]
+    with multiprocessing.get_context("fork").Pool(jobs, maxtasksperchild=1) as pool:
+        for case, found in zip(cases, pool.imap(check, cases, chunksize=1), strict=True):
+            if found.violation and not (case.bug and brief):
+                print(f"\n{case.name}: {found.violation}", *(f"    {line}" for line in found.trace), sep="\n")
+            extent = f"{found.states:,} states"
+            if case.bug:
+                is_found = found.violation.startswith(BUGS[case])
+                result = "found by the take-over's model" if is_found else "NOT FOUND"
+                yield Row(f"bug: {case.name}", extent, result, is_found)
+            else:
+                result = (
+                    "BROKEN" if found.violation else "INCOMPLETE" if found.states < states[case] else "kept"
+                )
+                yield Row(f"T1-T4, take-over: {case.name}", extent, result, result == "kept")
 
 
 def schedules(what: str, count: int, *, jobs: int, shape: str | None = None) -> Iterator[Row]:

@@ -1,0 +1,31 @@
+"""The take-over keeps its promises in every state of the small cases, and each planted bug breaks one."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.model.takeover.cases import BUGS, SMALL
+from tests.model.takeover.rules import Bug, Case
+from tests.model.takeover.space import check
+
+
+@pytest.mark.parametrize("case", SMALL, ids=lambda case: case.name)
+def test_every_state_keeps_the_promises(case: Case) -> None:
+    result = check(case)
+    assert not result.violation, "\n".join(result.trace)
+    assert result.states == SMALL[case]
+    assert result.lone_runs, "no survivor was checked"
+
+
+@pytest.mark.parametrize(
+    "case",
+    [pytest.param(case, id=case.name, marks=[pytest.mark.slow] * (len(case.leases) > 2)) for case in BUGS],
+)
+def test_a_planted_bug_is_found(case: Case) -> None:
+    result = check(case)
+    assert result.violation.startswith(f"{BUGS[case]}: ")
+    assert result.trace[0] == "run 0 wins the vacant role"
+
+
+def test_every_bug_has_a_case() -> None:
+    assert [case.bug for case in BUGS] == list(Bug)
