@@ -1,4 +1,4 @@
-# Alerts on polity for Prometheus. What to change: the last one, for a job of yours that runs in slots.
+# Alerts on polity for Prometheus. What to change: the names of roles, in the last three alerts.
 # prometheus.yml needs this to read the metrics of the agents:
 #
 #   scrape_configs:
@@ -8,6 +8,17 @@
 groups:
   - name: polity
     rules:
+      - alert: PolityAgentDown
+        expr: up{job="polity"} == 0
+        for: 5m
+        annotations:
+          summary: "The agent at {{ $labels.instance }} does not answer; see `systemctl status polity` there"
+      - alert: PolityNoMetrics
+        # Without metrics, the alerts below cannot fire.
+        expr: absent(polity_has_quorum)
+        for: 2m
+        annotations:
+          summary: "No node reports polity's metrics: all agents are down, or Prometheus does not scrape them"
       - alert: PolityNoQuorum
         expr: polity_has_quorum == 0
         for: 1m
@@ -29,6 +40,11 @@ groups:
         for: 2m
         annotations:
           summary: "{{ $labels.holder }} holds {{ $labels.role }}, and is gone"
+      - alert: PolityRoleIdle
+        expr: max by (role, holder) (polity_role_idle) == 1
+        for: 1m
+        annotations:
+          summary: "{{ $labels.holder }} holds {{ $labels.role }}, but no run works there; see `polity doctor`"
       - alert: PolitySlotFailed
         expr: max by (role, outcome) (polity_slot_begun_timestamp_seconds{outcome=~"failed|cut_off"}) > 0
         annotations:
@@ -42,7 +58,22 @@ groups:
         expr: polity_ledger_healthy == 0
         annotations:
           summary: "The ledger of {{ $labels.instance }} is damaged; run `polity doctor` there"
+      - alert: PolityRoleVacant
+        # A role with slots is vacant between its runs. After role!~, name your other roles that may be vacant:
+        # locks, and jobs without slots. `polity forget` removes a role that is no longer used.
+        expr: >-
+          max by (role) (polity_role_term{holder="", role!~"backup|deploy"})
+          unless on (role) polity_slot_begun_timestamp_seconds
+        for: 5m
+        annotations:
+          summary: "No node holds {{ $labels.role }}; see `polity log`"
       - alert: BackupIsLate
         expr: time() - max(polity_slot_begun_timestamp_seconds{role="backup"}) > 25 * 3600
         annotations:
           summary: "No backup has begun for 25 hours"
+      - alert: BackupNeverBegan
+        # A job has no metric before its first slot. A restart of Prometheus may start the 25 hours again.
+        expr: absent(polity_slot_begun_timestamp_seconds{role="backup"})
+        for: 25h
+        annotations:
+          summary: "No backup is known to have begun; check its cron line, and see `polity slots backup`"

@@ -1,5 +1,6 @@
 """`polity transfer ROLE --to NODE`."""
 
+from contextlib import suppress
 from functools import partial
 
 import click
@@ -8,8 +9,14 @@ from polity_cli.cli.decision import decide
 from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, holder_option, reason_option, term_option, with_options
 from polity_cli.cli.results import holder_and_term
+from polity_cli.client.explain import shell_word
+from polity_cli.client.session import Session
+from polity_cli.consensus.names import known_as
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name, check_role
+from polity_cli.errors import BadInput, NoQuorum
+from polity_cli.run.transfer_target import Standby, standby_on
+from polity_cli.system.clock import Deadline
 
 
 @click.command(
@@ -20,11 +27,14 @@ from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name, check_role
 )
 @click.argument("role")
 @click.option("--to", required=True, metavar="NODE", help="The new holder; Serf must show it alive.")
+@click.option("--force", is_flag=True, help="Take ROLE from a run even if no run stands by on NODE.")
 @holder_option
 @term_option
 @reason_option
 @with_options
-def transfer(role: str, to: str, holder: str | None, term: int | None, reason: str, options: Options) -> int:
+def transfer(
+    role: str, to: str, force: bool, holder: str | None, term: int | None, reason: str, options: Options
+) -> int:
     """Move ROLE from its holder to another node, in one step.
 
     ROLE is never vacant in between, so no other node can win it. Exits with 0 if NODE holds ROLE now, with 4
@@ -32,7 +42,8 @@ def transfer(role: str, to: str, holder: str | None, term: int | None, reason: s
     and --term are ignored.
 
     If the old holder is running a command under `polity run`, that command is stopped first. Only then does a
-    waiting `polity run` on NODE start its command.
+    waiting `polity run` on NODE start its command. If no run stands by on NODE, the transfer is refused with
+    exit code 2. If that cannot be known, as beside earlier versions of polity, it happens with a warning.
     """
     check_role(role)
     check_name(to, "node name", MAX_NODE_BYTES)
@@ -40,6 +51,11 @@ def transfer(role: str, to: str, holder: str | None, term: int | None, reason: s
         check_name(holder, "holder's name", MAX_NODE_BYTES)
     with open_invocation("transfer", options) as invocation:
         session = invocation.connect()
+        warning = ""
+        if not force:
+            with suppress(NoQuorum):  # the transfer retries, or reports that
+                deadline = Deadline(invocation.deadline.left_s() / 2)
+                warning = _check_target(session, role, to, holder, term, deadline)
         operation = partial(session.transfer, to=to, holder=holder, term=term, reason=reason)
         decision = decide(invocation, Purpose.TRANSFER, role, operation)
         tenure, previous = decision.outcome.tenure, decision.outcome.previous_holder
@@ -50,5 +66,33 @@ def transfer(role: str, to: str, holder: str | None, term: int | None, reason: s
                 text = (
                     f"{tenure.holder} holds {role} (term {tenure.term}); {previous or 'another node'} held it"
                 )
-        data = {**holder_and_term(tenure), "previous_holder": previous}
-        return invocation.report(decision.answer(data, text))
+        if decision.outcome.verdict is not Verdict.TRANSFERRED:
+            warning = ""
+        data = {**holder_and_term(tenure), "previous_holder": previous, "warning": warning}
+        return invocation.report(decision.answer(data, text, warning and f"polity: {warning}"))
+
+
+def _check_target(
+    session: Session, role: str, to: str, holder: str | None, term: int | None, deadline: Deadline
+) -> str:
+    """Raise BadInput if the transfer would stop a run's work for good. Return a warning if it might."""
+    name = session.names.name_of(role, deadline=deadline)
+    tenure = session.tenure_of(name, deadline=deadline)
+    nodes = {node.name: node.status for node in session.members()}
+    to = known_as(to, list(nodes))
+    is_expected = term in (None, tenure.term) and (
+        not holder or known_as(holder, list(nodes)) == tenure.holder
+    )
+    if not tenure.is_leased or not is_expected or to == tenure.holder or nodes.get(to) != "alive":
+        return ""  # the transfer has its own answer
+    standby = standby_on(session, name, tenure, to, deadline)
+    start = f"start `polity run {shell_word(role)} --wait` on {to}"
+    if standby is Standby.ABSENT:
+        raise BadInput(
+            f"no run stands by for {role} on {to}, so a transfer would stop the command on {tenure.holder} "
+            "and start none",
+            hint=f"{start} first, or transfer the role anyway with --force",
+        )
+    if standby is Standby.UNKNOWN:
+        return f"no run is known to stand by for {role} on {to}; if the command does not start, {start}"
+    return ""

@@ -1,6 +1,8 @@
 """`polity who ROLE`."""
 
+import sys
 from collections.abc import Sequence
+from contextlib import suppress
 
 import click
 
@@ -9,12 +11,19 @@ from polity_cli.cli.decision import decide
 from polity_cli.cli.invocation import Invocation, open_invocation
 from polity_cli.cli.options import Command, Options, cached_option, with_options
 from polity_cli.cli.results import FROM_LEDGER, holder_and_term, holder_status, sentence
+from polity_cli.cli.terminal import printable
 from polity_cli.client.explain import never_held, shell_word
-from polity_cli.client.local import known_tenure
+from polity_cli.client.local import known_tenure, stored_name
+from polity_cli.client.session import Session
+from polity_cli.client.waiters import queue_of, waiting_nodes
 from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.tenure import Tenure, check_role
-from polity_cli.errors import RoleUnfilled
+from polity_cli.errors import PolityError, RoleUnfilled
+from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
+
+_MIN_QUEUE_S = 0.05
+_MAX_QUEUE_S = 1.0
 
 
 @click.command(
@@ -27,9 +36,10 @@ from polity_cli.transport.port import Node
 @click.option("-q", "--quiet", is_flag=True, help="Print only the holder's name.")
 @with_options
 def who(role: str, cached: bool, quiet: bool, options: Options) -> int:
-    """Show the holder of ROLE, as decided by a quorum.
+    """Show the holder of ROLE, as decided by a quorum, and the nodes that stand by.
 
     Exits with 0 if a node holds ROLE. Exits with 4 if ROLE is vacant, and then prints nothing to stdout.
+    Unless stdout is a terminal, the nodes that stand by go to stderr; scripts find them in --json.
     """
     check_role(role)
     with open_invocation("who", options) as invocation:
@@ -41,7 +51,10 @@ def _read_ledger(invocation: Invocation, role: str, quiet: bool) -> Answer:
     node, ledger = invocation.open_ledger()
     answer = _describe(role, known_tenure(ledger, role), (), quiet=quiet, cached=True)
     note = f"from the ledger of {node}, which may be out of date" if quiet and answer.text else ""
-    return answer._replace(data={"role": role, **answer.data, "seconds": invocation.seconds()}, note=note)
+    waiting = list(dict.fromkeys(place.node for place in ledger.queue(stored_name(ledger, role)).places))
+    data = {"role": role, **answer.data, "waiting": waiting, "seconds": invocation.seconds()}
+    answer = answer._replace(data=data, note=note)
+    return answer if quiet else _with_waiters(answer, waiting)
 
 
 def _ask_quorum(invocation: Invocation, role: str, quiet: bool) -> Answer:
@@ -50,10 +63,35 @@ def _ask_quorum(invocation: Invocation, role: str, quiet: bool) -> Answer:
     tenure = decision.outcome.tenure
     if decision.error is not None or tenure is None:
         return decision.answer(
-            {**holder_and_term(None), "source": "quorum", "slot": None, "holder_status": None}
+            {**holder_and_term(None), "source": "quorum", "slot": None, "holder_status": None, "waiting": None}
         )
     answer = _describe(role, tenure, session.last_members, quiet=quiet, cached=False)
-    return decision._replace(error=answer.error).answer(answer.data, answer.text)
+    waiting = None
+    if invocation.options.as_json or not (quiet or tenure.is_unused):
+        # Voters of earlier versions never answer, so wait only as long as the quorum has just taken.
+        timeout_s = min(max(decision.seconds, _MIN_QUEUE_S), _MAX_QUEUE_S, invocation.deadline.left_s())
+        waiting = _waiting(session, role, Deadline(timeout_s))
+    answer = decision._replace(error=answer.error).answer({**answer.data, "waiting": waiting}, answer.text)
+    return _with_waiters(answer, waiting)
+
+
+def _waiting(session: Session, role: str, deadline: Deadline) -> list[str] | None:
+    """Return the nodes that stand by, or None if that is unknown."""
+    members = session.last_members
+    with suppress(PolityError):  # the holder is known, and that is the answer
+        if queue := queue_of(session, session.names.name_of(role, deadline=deadline), deadline=deadline):
+            return waiting_nodes(queue.places, members or session.members())
+    return None
+
+
+def _with_waiters(answer: Answer, waiting: Sequence[str] | None) -> Answer:
+    """Add the nodes that stand by. A script may search stdout for a node's name, so a pipe gets none."""
+    if not waiting:
+        return answer
+    text = f"waiting: {printable(', '.join(waiting))}"
+    if answer.text and sys.stdout is not None and sys.stdout.isatty():
+        return answer._replace(text=f"{answer.text}; {text}")
+    return answer._replace(note=text)
 
 
 def _describe(role: str, tenure: Tenure, members: Sequence[Node], *, quiet: bool, cached: bool) -> Answer:

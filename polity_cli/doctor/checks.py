@@ -1,4 +1,4 @@
-"""Runs the checks of `polity doctor` in order: configuration, Serf agent, this node's voter, electorate.
+"""Runs the checks of `polity doctor` in order: configuration, Serf agent, this node's voter, electorate, roles.
 
 A check is skipped if it needs something that an earlier check found missing.
 """
@@ -9,11 +9,13 @@ from contextlib import closing, suppress
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.connect import connect_to_agent
 from polity_cli.client.local import known_roles, node_name, tenure_in
+from polity_cli.client.session import Session
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings, namespace_words
 from polity_cli.doctor.direct import check_direct
-from polity_cli.doctor.electorate import check_electorate, check_holders
+from polity_cli.doctor.electorate import check_electorate
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
+from polity_cli.doctor.holders import check_holders
 from polity_cli.doctor.keys import check_keys
 from polity_cli.doctor.node import (
     check_hook,
@@ -27,7 +29,6 @@ from polity_cli.doctor.tables import check_roles, check_tables, check_voters_tab
 from polity_cli.errors import BadConfiguration, BadInput, LedgerError, SerfError
 from polity_cli.serf.client import SerfClient
 from polity_cli.transport.direct import connect
-from polity_cli.transport.port import Node
 from polity_cli.transport.serf_queries import VOTER_TAG
 
 
@@ -84,13 +85,19 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
         socket = file_of(settings.state_dir, settings.namespace, node, "socket")
         with closing(connect(serf, settings.namespace, socket)) as network:
             voters = Broadcaster(network, remembered=serials)
-            yield from check_electorate(voters, node, votes, other_voters(settings, node))
+            findings = list(check_electorate(voters, node, votes, other_voters(settings, node)))
+        yield from findings
         if ledger is not None:
             with suppress(LedgerError):
                 ledger.remember(voters.rollbacks.new_serials())
                 used = [role for role in known_roles(ledger) if not tenure_in(ledger, role).is_unused]
                 yield from check_roles(settings, used)
-                yield from check_holders(ledger, [Node(m.name, m.status, False) for m in members])
     finally:
         if ledger is not None:
             ledger.close()
+    has_quorum = any(finding.check == "quorum" and finding.level != FAIL for finding in findings)
+    with (
+        suppress(LedgerError),
+        Session(serf, namespace=settings.namespace, state_dir=settings.state_dir) as session,
+    ):
+        yield from check_holders(session, has_quorum=has_quorum)

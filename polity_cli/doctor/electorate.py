@@ -1,11 +1,9 @@
-"""Checks of the electorate: quorum, enrolment, copied and rolled back ledgers, and holders that are gone."""
+"""Checks of the electorate: quorum, enrolment, and copied and rolled back ledgers."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
 from polity_cli.client import queries
 from polity_cli.client.broadcast import Broadcaster, two_polities
-from polity_cli.client.explain import gone_word, recall_words
-from polity_cli.client.local import known_roles
 from polity_cli.client.queries import NOBODY_ANSWERED
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY, Page
@@ -13,8 +11,6 @@ from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
 from polity_cli.errors import PolityError
 from polity_cli.membership.fault_tolerance import way_to_spare
 from polity_cli.system.clock import Deadline
-from polity_cli.transport.port import Node
-from polity_cli.voter.ledger import Ledger
 
 # The answer of each node's voter, by the node's name.
 Present = dict[str, Page]
@@ -88,16 +84,6 @@ def check_electorate(
     if silent:
         text = f"{', '.join(silent)}: the node has the voters' tag, but no voter answers"
         yield Finding("silent voters", WARN, text, "run `polity doctor` there")
-
-
-def check_holders(ledger: Ledger, members: Sequence[Node]) -> Iterator[Finding]:
-    """Warn of roles whose holders are gone, by this node's ledger. No other node can win such a role."""
-    for role in known_roles(ledger):
-        tenure = ledger.register(role).confirmed
-        gone = gone_word(tenure, members)
-        if gone:
-            advice = f"if it is gone for good, `{recall_words(role, tenure)}` makes the role vacant"
-            yield Finding("roles", WARN, f"{tenure.holder} holds {role} (term {tenure.term}){gone}", advice)
 
 
 def _answering(electorate: Electorate, present: Present) -> int:

@@ -152,6 +152,19 @@ def _roles(roles: list[dict[str, Any]]) -> Iterator[Metric]:
         gone.add_metric([row["role"], row["holder"]], 1)
     yield gone
 
+    idle = _gauge("role_idle", "Held roles of `polity run` where no run works.", labels=("role", "holder"))
+    for row in [row for row in roles if row["idle"]][:_MAX_ROLES]:
+        idle.add_metric([row["role"], row["holder"]], 1)
+    yield idle
+
+    waiters = _gauge(
+        "role_waiter_position", "The position of a node that stands by, from 1.", labels=("role", "waiter")
+    )
+    places = [(row["role"], *place) for row in roles for place in enumerate(row["waiting"] or (), start=1)]
+    for role, position, node in places[:_MAX_ROLES]:
+        waiters.add_metric([role, node], position)
+    yield waiters
+
 
 def _is_gone(row: dict[str, Any]) -> bool:
     return row["holder"] is not None and row["holder_status"] not in ("alive", "leaving")

@@ -13,12 +13,15 @@ from typing import NamedTuple
 from polity_cli.client.connect import open_session
 from polity_cli.client.local import known_roles, tenure_in
 from polity_cli.client.session import Session
+from polity_cli.client.waiters import queue_of, voting_ledger, waiting_nodes
 from polity_cli.config.settings import Settings
+from polity_cli.consensus.places import key_of
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, PolityError, TwoPolities
 from polity_cli.http.changes import Changes
 from polity_cli.membership.advice import summary
 from polity_cli.membership.voters import voter_list
+from polity_cli.run.idle import IdleRoles
 from polity_cli.system.clock import Deadline, utc
 
 _MIN_CACHE_S = 2.0
@@ -35,6 +38,9 @@ _MANY_ROLES_S = 7.0
 10 s."""
 _ONCE_ROLES_S = 30.0
 _VOTERS_S = 2.0
+_QUEUES_S = 1.0
+_IDLE_S = 1.5
+_ONCE_IDLE_S = 10.0
 
 
 class View(NamedTuple):
@@ -56,6 +62,7 @@ class Status:
         self._node: str | None = None
         self._polity: bytes | None = None
         self._changes = Changes()
+        self._idle = IdleRoles()
         self._roles: list[dict[str, object]] = []
         self._confirmed_at: int | None = None
 
@@ -107,7 +114,7 @@ class Status:
         polity = session.electorate(deadline=Deadline(_ROLES_S)).polity
         if polity != self._polity:  # the terms of different polities are unrelated
             self._polity, self._confirmed_at = polity, None
-            self._roles, self._changes = [], Changes(is_once=self._is_once)
+            self._roles, self._changes, self._idle = [], Changes(is_once=self._is_once), IdleRoles()
         long_timeout_s = _ONCE_ROLES_S if self._is_once else _MANY_ROLES_S
         try:
             tenures = session.holders(deadline=Deadline(long_timeout_s if has_quorum else _ROLES_S))
@@ -123,6 +130,11 @@ class Status:
         tenures = {role: tenure for role, tenure in tenures.items() if not tenure.is_unused}
         self._changes.update(session, tenures, may_ask=self._confirmed_at is not None)
         status = {node.name: node.status for node in session.last_members}
+        idle: Mapping[str, str] = {}
+        waiting: Mapping[str, list[str]] = {}
+        if self._confirmed_at is not None:
+            waiting = _waiting(session, tenures)
+            idle = self._idle.find(session, tenures, _ONCE_IDLE_S if self._is_once else _IDLE_S)
         self._roles = []
         for role, tenure in tenures.items():
             change = self._changes.latest(role)
@@ -134,5 +146,28 @@ class Status:
                     "holder_status": status.get(tenure.holder or ""),
                     "since": None if change is None else utc(change.at),
                     "reason": "" if change is None else change.reason,
+                    "waiting": waiting.get(role),
+                    "idle": idle.get(role),
                 }
             )
+
+
+def _waiting(session: Session, tenures: Mapping[str, Tenure]) -> dict[str, list[str]]:
+    """Return the nodes that stand by for each role, as far as that is known.
+
+    Without a ledger each role costs a query, so the voters are asked only about the roles that runs hold.
+    """
+    deadline, members = Deadline(_QUEUES_S), session.last_members
+    if ledger := voting_ledger(session, deadline):
+        places = ledger.waiters()
+        return {
+            role: waiting_nodes(places[key], members) if (key := key_of(role)) in places else []
+            for role in tenures
+        }
+    waiting = {}
+    for role in (role for role, tenure in tenures.items() if tenure.is_leased):
+        queue = queue_of(session, role, deadline=deadline)
+        if queue is None:
+            break
+        waiting[role] = waiting_nodes(queue.places, members)
+    return waiting

@@ -11,8 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from polity_cli.client.session import Session
+from polity_cli.consensus.places import Place
 from polity_cli.devcluster import wait_for
 from polity_cli.devcluster.children import Children
+from polity_cli.system.clock import Deadline
 from tests.cluster.commands import OK
 from tests.netns.namespace import ENV
 from tests.support.http_nodes import AGENT_WITH_HTTP, PORT, host_of
@@ -29,6 +32,8 @@ def test_each_panel_of_the_dashboard_has_data(cluster, tmp_path):
     assert n1.polity("found", "--expect", "3", "--wait").returncode == OK
     assert n1.polity("elect", "web").returncode == OK
     assert n1.polity("run", "backup", "--slot-id", "7", "--", "true").returncode == OK
+    with n1.serf() as serf, Session(serf, namespace="polity", state_dir=str(n1.state_dir)) as session:
+        session.renew_place("web", Place("n3", 0, 2, 0), 600, deadline=Deadline(10))
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = "{}:{}".format(*free.getsockname())
     jobs = [{"job_name": "polity", "static_configs": [{"targets": [f"{host_of(n)}:{PORT}" for n in nodes]}]}]

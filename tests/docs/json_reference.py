@@ -40,6 +40,8 @@ OPERATION = (
 _SECONDS = _more("seconds", "number", "from start to answer")
 _HINT = _more("hint", "text", "what to improve, and how; empty if there is nothing")
 
+_WAITING = _more("waiting", "[text]?", "the nodes that stand by, the next one first; null if unknown")
+
 _ROLE_NAME = Key("role", "text", "the role's name")
 _HOLDER = Key(
     "holder",
@@ -120,6 +122,8 @@ PARTS: dict[str, tuple[Key, ...]] = {
         _HOLDER_STATUS,
         _SINCE,
         Key("reason", "text", "why the holder changed; may be empty"),
+        _WAITING,
+        _more("idle", "lease_over|no_run?", "why [no run works](http.md#idle-roles) on the holder; else null"),
     ),
     "change": (
         *_ROLE[:3],
@@ -226,6 +230,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         _HOLDER,
         Key("previous_holder", "text?", "the node that lost the role; null if none did"),
         Key("term", "count?", _TERM),
+        _more("warning", "text", "why the work of a run may not go on; otherwise empty"),
         *OPERATION,
     ),
     "run": (
@@ -247,6 +252,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         _SOURCE,
         _more("slot", "text?", "the role's newest slot; null if there is none or it is unknown"),
         _HOLDER_STATUS,
+        _WAITING,
         _SECONDS,
     ),
     "forget": (

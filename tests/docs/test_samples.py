@@ -19,13 +19,11 @@ from polity_cli.config.failover import FailoverPolicy
 from polity_cli.config.settings import ReconcileSettings, load
 from polity_cli.config.watch import WatchSettings
 from polity_cli.run.cron import slot_of
-from polity_cli.run.job import Bounds
 from tests.docs.command_lines import ROOT, parse
 
 SAMPLES = ROOT / "docs" / "samples"
 _FILES = sorted(str(path.relative_to(SAMPLES)) for path in SAMPLES.rglob("*") if path.is_file())
 PAGE = ROOT / "docs" / "samples.md"
-_BOUNDS = ("grace", "kill-grace")
 
 
 def test_the_page_links_each_sample_and_installs_what_exists() -> None:
@@ -74,10 +72,8 @@ def test_the_commented_configuration_is_valid_and_fits_the_service(tmp_path: Pat
     service = configparser.ConfigParser(interpolation=None, strict=False)
     service.read_string((SAMPLES / "role.conf").read_text().replace("ExecStart=\n", ""))
     words = shlex.split(service["Service"]["ExecStart"])
-    role, grace_s, kill_grace_s = words[2], *(float(words[words.index(f"--{name}") + 1]) for name in _BOUNDS)
-    Bounds(check_s=5.0, grace_s=grace_s, kill_grace_s=kill_grace_s).check(every.failover_of(role))
-    assert every.failover_of(role) is not None
-    assert int(service["Service"]["TimeoutStopSec"]) >= kill_grace_s + 15
+    assert every.failover_of(words[2]) is None, "the lease is all that the service needs"
+    assert int(service["Service"]["TimeoutStopSec"]) >= int(words[words.index("--lease") + 1]) + 15
 
 
 def test_cron_and_timer_start_at_the_times_that_polity_is_told() -> None:

@@ -33,6 +33,8 @@ STATUS = {
             "holder_status": {1: None, 499: "failed"}.get(n, "alive"),
             "since": AT,
             "reason": "",
+            "waiting": [],
+            "idle": None,
         }
         for n in range(500)
     ],

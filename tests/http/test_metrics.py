@@ -115,6 +115,19 @@ def test_samples_follow_the_roles(metrics):
     assert terms(c) == [("n\n1", "c", 1)]
 
 
+def test_idle_roles_and_waiters_have_samples(metrics):
+    roles = [
+        ROLES[0] | {"role": "web", "idle": "no_run", "waiting": ["n3", "n1"]},
+        ROLES[1] | {"waiting": None},
+    ]
+    found = samples(metrics.text(STATUS | {"roles": roles}))
+    assert {key: value for key, value in found.items() if "idle" in key[0] or "waiter" in key[0]} == {
+        ("polity_role_idle", "n2", "web"): 1,
+        ("polity_role_waiter_position", "web", "n3"): 1,
+        ("polity_role_waiter_position", "web", "n1"): 2,
+    }
+
+
 def test_a_node_has_one_sample_while_its_ledger_is_replaced(metrics):
     new, *others = STATUS["electorate"]["voters"]
     electorate = STATUS["electorate"] | {"voters": [new, new | {"answers": False}, *others]}
@@ -129,7 +142,8 @@ def expressions():
 
 
 def test_samples_ask_for_metrics_that_exist(metrics):
-    text = metrics.text(STATUS | {"roles": ROLES, "slots": SLOTS})
+    roles = [*ROLES, ROLES[0] | {"role": "web", "idle": "no_run", "waiting": ["n3"]}]
+    text = metrics.text(STATUS | {"roles": roles, "slots": SLOTS})
     known = {key[0] for key in samples(text)}
     rules = (SAMPLES / "prometheus-rules.yml").read_text()
     asked = set(re.findall(r"\bpolity_\w+", "\n".join([rules, *expressions()])))
@@ -187,3 +201,51 @@ def test_a_node_that_is_cut_off_raises_the_right_alarms(tmp_path):
     rules = [str(SAMPLES / "prometheus-rules.yml")]
     (tmp_path / "test.yml").write_text(json.dumps({"rule_files": rules, "tests": [test]}))
     subprocess.run(["promtool", "test", "rules", tmp_path / "test.yml"], check=True)
+
+
+def promtool_expects(folder, series, query, at, expected):
+    """Check the result of a query, a dict from labels to value, on series that have a value each minute."""
+    demand(None if shutil.which("promtool") else "promtool is missing")
+    results = [{"labels": labels, "value": value} for labels, value in expected.items()]
+    test = {
+        "interval": "1m",
+        "input_series": [{"series": name, "values": values} for name, values in series.items()],
+        "promql_expr_test": [{"expr": query, "eval_time": at, "exp_samples": results}],
+    }
+    rules = [str(SAMPLES / "prometheus-rules.yml")]
+    (folder / "test.yml").write_text(json.dumps({"rule_files": rules, "tests": [test]}))
+    subprocess.run(["promtool", "test", "rules", folder / "test.yml"], check=True)
+
+
+UP = {'up{job="polity"}': "1x1600", "polity_has_quorum": "1x1600"}
+BACKUP = {'polity_slot_begun_timestamp_seconds{role="backup", outcome="done"}': "0+60x1600"}
+REPORT = {'polity_slot_begun_timestamp_seconds{role="report", outcome="done"}': "0x1600"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("series", "at", "alerts"),
+    [
+        (UP | BACKUP, "26h", []),
+        ({'up{job="polity"}': "0x10"}, "10m", ["PolityAgentDown", "PolityNoMetrics"]),
+        (UP | {'polity_role_term{role="backup"}': "2x1600"}, "24h", []),
+        (UP | {'polity_role_term{role="backup"}': "2x1600"}, "26h", ["BackupNeverBegan"]),
+        (UP | {'polity_role_term{role="web"}': "2x10"}, "10m", ["PolityRoleVacant"]),
+        (UP | {'polity_role_term{role="web", holder="n1"}': "1x10"}, "10m", []),
+        (UP | REPORT | {'polity_role_term{role="report"}': "2x10"}, "10m", []),
+        (UP | {'polity_role_idle{role="web", holder="n1"}': "1x10"}, "2m", ["PolityRoleIdle"]),
+    ],
+)
+def test_an_alert_fires_whenever_the_work_is_not_done(tmp_path, series, at, alerts):
+    query = 'count by (alertname) (ALERTS{alertstate="firing"})'
+    promtool_expects(tmp_path, series, query, at, {f'{{alertname="{name}"}}': 1 for name in alerts})
+
+
+@pytest.mark.slow
+def test_the_dashboard_shows_one_holder_while_agents_differ(tmp_path):
+    series = {
+        'polity_role_term{instance="n1", role="web", holder="n1"}': "1",
+        'polity_role_term{instance="n2", role="web", holder="n2"}': "3",
+    }
+    (query,) = (query for query in expressions() if "polity_role_term" in query)
+    promtool_expects(tmp_path, series, query, "0m", {'{role="web", holder="n2"}': 3})

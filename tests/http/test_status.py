@@ -5,14 +5,17 @@ from itertools import count
 
 import pytest
 
+from polity_cli.consensus.places import Place
 from polity_cli.http import status
+from polity_cli.run import idle
+from polity_cli.system.clock import Deadline
 from tests.http.histories import History
 
 
 @pytest.fixture
 def cluster(simulated):
     made = simulated(3, 4)
-    made.keep_time_of(status)
+    made.keep_time_of(status, idle)
     return made
 
 
@@ -32,6 +35,22 @@ def test_rows_follow_tenures_and_serf(cluster):
     assert first_row() == [3, "again", "alive"]
     cluster.kill("n1")
     assert first_row() == [3, "again", "failed"]
+
+
+@pytest.mark.parametrize("node", ["n2", "n4"], ids=["a voter", "no voter"])
+def test_a_row_names_the_living_waiters_and_a_lease_that_is_over(cluster, node):
+    session = cluster.session("n1")
+    session.elect("web", leased=True)
+    session.renew("web", 1, 20, deadline=Deadline(5))
+    for ticket, waiter in enumerate(("n4", "n3", "n2"), start=1):
+        session.renew_place("web", Place(waiter, 0, 2 * ticket, 0), 600, deadline=Deadline(5))
+    reader = status.Status(cluster.settings(node))
+    (row,) = reader.read().data["roles"]
+    assert (row["waiting"], row["idle"]) == (["n4", "n3", "n2"], None)
+    cluster.kill("n3")
+    cluster.sleep(100)
+    (row,) = reader.read().data["roles"]
+    assert (row["waiting"], row["idle"]) == (["n4", "n2"], "lease_over")
 
 
 def test_two_polities_are_named_also_without_a_quorum(cluster):

@@ -69,3 +69,33 @@ def test_of_many_roles_the_page_shows_some_and_finds_the_others(url, tmp_path):
         assert browser.run(rows) == 500
         assert browser.run("document.documentElement.scrollWidth") <= 390
         assert browser.errors == []
+
+
+@pytest.mark.slow
+def test_the_page_shows_idle_roles_and_waiters(tmp_path):
+    row = STATUS["roles"][0]
+    roles = [
+        row | {"role": "deploy", "waiting": ["<b>n3</b>", *(f"n{number}" for number in range(4, 10))]},
+        row | {"role": "web", "idle": "no_run", "waiting": ["n1"], "reason": "kernel upgrade"},
+    ]
+    voters = STATUS["electorate"]["voters"][:2]
+    body = json.dumps(STATUS | {"roles": roles, "electorate": STATUS["electorate"] | {"voters": voters}})
+    routes = file_routes() | {
+        "/status": BlockingRoute(lambda: Response(200, "application/json", body.encode()))
+    }
+    with serving(routes) as address, Browser(tmp_path / "profile") as browser:
+        browser.open("http://{}:{}/".format(*address))
+        browser.wait_for("document.querySelector('#state').className == 'trouble'")
+        assert browser.run("document.title") == "web is held by a node where no run works · polity"
+        assert browser.run(
+            "[...document.querySelectorAll('#roles .note')].map((note) => note.innerText)"
+        ) == [
+            "no run works",
+            "waiting: n1",
+            "waiting: <b>n3</b>, n4, n5, n6, n7 and 2 more",
+        ]
+        for width in (1400, 390):
+            browser.emulate(width=width)
+            browser.screenshot(tmp_path / f"idle-{width}.png")
+            assert browser.run("document.documentElement.scrollWidth") <= width
+        assert browser.errors == []

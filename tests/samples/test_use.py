@@ -217,8 +217,7 @@ def test_a_unit_tied_to_a_role_runs_on_one_node_and_moves_when_stopped(agents: S
     count = len(terms())
     third.do("systemctl kill --signal=KILL --kill-who=main web")
     wait_for(lambda: not third.runs("web.service", "sleep 4242"), 5, "the command to be killed")
-    # If another node wins the role, it has to wait, because no node reports the end of the killed command.
-    wait_for(lambda: len(terms()) > count, 70, "the command to run again", seen=seen)
+    wait_for(lambda: len(terms()) > count, 20, "the command to run again", seen=seen)
     wait_for(lambda: third.property("web", "NRestarts") == "1", 20, "polity to be started again")
     on_all(agents, "systemctl disable --now web")
     assert len(terms()) == 4

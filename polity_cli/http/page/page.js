@@ -4,6 +4,7 @@
 const EVERY_MS = 3000;
 const TIMEOUT_MS = 20000;
 const FIRST_ROLES = 24; // how many roles are listed before "Show all" is clicked
+const FIRST_WAITERS = 5;
 
 const $ = (id) => document.getElementById(id);
 let state = null; // the latest response
@@ -63,6 +64,8 @@ function duration(start, end) {
 const byName = new Intl.Collator("en", { numeric: true }).compare;
 
 const isGone = (row) => row.holder !== null && !["alive", "leaving"].includes(row.holder_status);
+const isIdle = (row) => Boolean(row.idle);
+const needsHelp = (row) => isGone(row) || isIdle(row);
 
 // Returns the summary at the top of the page: a headline, a detail, and advice.
 function verdict() {
@@ -86,13 +89,16 @@ function verdict() {
   const spare = electorate.may_fail;
   const may = spare ? `${spare}${silent.length ? " more" : ""} may fail` : "None of the others may fail";
   const rest = spare ? `${may}, and roles can still change hands.` : `${may}: without a quorum, no role changes hands.`;
-  const left = state.roles.filter(isGone).map((row) => row.role);
-  const held = left.length ? `${listed(left)} ${left.length === 1 ? "is" : "are"} held by a node that is gone.` : "";
+  const heldBy = (rows, holder) =>
+    rows.length ? `${listed(rows.map((row) => row.role))} ${rows.length === 1 ? "is" : "are"} held by ${holder}.` : "";
+  const idle = state.roles.filter((row) => isIdle(row) && !isGone(row));
+  const held = `${heldBy(state.roles.filter(isGone), "a node that is gone")} ${heldBy(idle, "a node where no run works")}`.trim();
+  const advice = idle.length ? "Start `polity run` on the holder, or free the role with `polity recall`." : electorate.hint;
   if (silent.length) {
     const headline = `${listed(silent)} ${silent.length === 1 ? "does" : "do"} not answer.`;
     return [headline, `${rest} ${held}`, electorate.hint];
   }
-  if (held) return [held, rest.replace("None of the others", "No voter"), electorate.hint];
+  if (held) return [held, rest.replace("None of the others", "No voter"), advice];
   return [
     enrolled.length === 1 ? "The only voter answers." : `All ${enrolled.length} voters answer.`,
     rest.replace("None of the others", "None"),
@@ -121,6 +127,11 @@ function voterItem(voter) {
   return item;
 }
 
+function queue(nodes) {
+  const first = nodes.slice(0, FIRST_WAITERS).flatMap((node) => [", ", named(node)]).slice(1);
+  return nodes.length > FIRST_WAITERS ? [...first, ` and ${nodes.length - FIRST_WAITERS} more`] : first;
+}
+
 function roleRow(row) {
   const cell = (tag, role, className, ...children) => {
     const element = make(tag, className, ...children);
@@ -132,9 +143,11 @@ function roleRow(row) {
   head.title = `term ${row.term}`;
   const holder = row.holder === null ? make("span", "soft", "vacant") : named(row.holder);
   const gone = isGone(row) ? make("span", "accent", ` ${row.holder_status ?? "no member"}`) : "";
+  const idle = isIdle(row) ? make("span", "accent note", row.idle === "lease_over" ? "lease is over" : "no run works") : "";
+  const waiting = row.waiting?.length ? make("span", "soft note", "waiting: ", ...queue(row.waiting)) : "";
   const tr = make(
     "tr", "", head,
-    cell("td", "cell", "", holder, gone),
+    cell("td", "cell", "", holder, gone, idle, waiting),
     cell("td", "cell", "", time(row.since)),
     cell("td", "cell", "why", unbroken(row.reason)),
   );
@@ -187,8 +200,8 @@ function show(id, data, makeItem) {
 
 function showRoles() {
   const wanted = $("filter").value.trim().toLowerCase();
-  const matches = (row) => `${row.role}\n${row.holder ?? "vacant"}`.toLowerCase().includes(wanted);
-  const rows = state.roles.filter(matches).sort((a, b) => isGone(b) - isGone(a) || byName(a.role, b.role));
+  const matches = (row) => [row.role, row.holder ?? "vacant", ...(row.waiting ?? [])].join("\n").toLowerCase().includes(wanted);
+  const rows = state.roles.filter(matches).sort((a, b) => needsHelp(b) - needsHelp(a) || byName(a.role, b.role));
   const total = state.roles.length;
   const isLong = rows.length > FIRST_ROLES && !showsAll;
   show("roles", isLong ? rows.slice(0, FIRST_ROLES) : rows, roleRow);
@@ -210,7 +223,7 @@ function render() {
   if (!state) return;
   const isOld = isUnreachable || state.outcome !== "told";
   const voters = state.electorate?.voters ?? [];
-  $("state").classList.toggle("trouble", isOld || voters.some((v) => !v.answers) || state.roles.some(isGone));
+  $("state").classList.toggle("trouble", isOld || voters.some((v) => !v.answers) || state.roles.some(needsHelp));
   $("electorate").classList.toggle("old", isUnreachable);
   $("columns").classList.toggle("old", isOld);
   $("seen").textContent = `${state.node ? `seen by ${state.node} at ` : ""}${answeredAt.toLocaleTimeString("en-GB")}`;

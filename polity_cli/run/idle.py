@@ -1,0 +1,147 @@
+"""Finds idle roles: a node holds the role of `polity run`, but no run works there.
+
+A role that `polity elect` or `--keep` has filled needs no run, so it is never idle. Neither is a role whose
+new holder still waits for the earlier command.
+"""
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from itertools import zip_longest
+from time import sleep, time
+from typing import NamedTuple
+
+from polity_cli.client.session import TENURES, Session
+from polity_cli.consensus.ballot import ID_BYTES
+from polity_cli.consensus.history import HistoryEntry, entry_of, merged
+from polity_cli.consensus.tenure import LEASED, MAX_TERM, Tenure
+from polity_cli.errors import NoQuorum
+from polity_cli.run.handover import wait_for_runs
+from polity_cli.run.takeover import lease_is_over
+from polity_cli.system.clock import Deadline
+
+LEASE_OVER = "lease_over"
+"""The holder's run has stopped renewing its lease."""
+NO_RUN = "no_run"
+"""No run has taken a lease since the node got the role."""
+
+_START_S = 10.0
+"""How long a new holder's run may take to record a lease. Earlier versions ask for the role every 5 s."""
+_SETTLE_S = 2.0
+"""How long a role must stay idle, so that a take-over or hand-over that is just happening does not count."""
+
+
+class _Origin(NamedTuple):
+    """When a tenure started, as a Unix time, and whether transfers alone lead to it from a run's tenure."""
+
+    at: int
+    is_from_run: bool
+
+
+class IdleRoles:
+    """Keeps track of the idle roles. A role whose lease runs in this node's ledger costs no query."""
+
+    def __init__(self) -> None:
+        self._idle: dict[tuple[str, Tenure], str] = {}
+        self._origins: dict[tuple[str, Tenure], _Origin] = {}
+        self._turns: dict[tuple[str, Tenure], None] = {}
+        """The tenures to check, the one that has waited longest first."""
+
+    def find(self, session: Session, tenures: Mapping[str, Tenure], timeout_s: float) -> dict[str, str]:
+        """Return the idle roles, each with LEASE_OVER or NO_RUN.
+
+        A role that seems newly idle is checked twice, with a pause. Each pass may take `timeout_s`. The roles
+        that a pass does not reach keep their state, and come first in the next call.
+        """
+        current = dict.fromkeys(item for item in tenures.items() if _may_be_idle(item[1]))
+        self._turns = {key: None for key in self._turns if key in current} | current
+        self._origins = {key: origin for key, origin in self._origins.items() if key in current}
+        self._idle = {key: why for key, why in self._idle.items() if key in current}
+        if suspects := self._first_pass(session, Deadline(timeout_s)):
+            sleep(_SETTLE_S)
+            self._second_pass(session, suspects, Deadline(timeout_s))
+        return {role: why for (role, _), why in self._idle.items()}
+
+    def _first_pass(self, session: Session, deadline: Deadline) -> list[tuple[str, Tenure]]:
+        """Drop the roles that work again, and return the roles that seem newly idle."""
+        suspects = []
+        with suppress(NoQuorum):
+            for key in list(self._turns):
+                if not deadline.left_s():
+                    break
+                self._turns[key] = self._turns.pop(key)
+                if self._why_idle(session, *key, deadline) is None:
+                    self._idle.pop(key, None)
+                elif key not in self._idle:
+                    suspects.append(key)
+        return suspects
+
+    def _second_pass(
+        self, session: Session, suspects: Sequence[tuple[str, Tenure]], deadline: Deadline
+    ) -> None:
+        with suppress(NoQuorum):
+            for role, tenure in suspects:
+                why = self._why_idle(session, role, tenure, deadline)
+                if why and session.tenure_of(role, deadline=deadline).term == tenure.term:
+                    self._idle[role, tenure] = why
+
+    def _why_idle(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> str | None:
+        own = None if session.ledger is None else session.ledger.lease(role)
+        if own and own.term == tenure.term and own.left_s:
+            return None
+        if not _is_of_run(tenure) and not self._origin(session, role, tenure, deadline).is_from_run:
+            return None
+        leases = session.leases(role, deadline=deadline)
+        if any(lease.term >= tenure.term for lease in leases):
+            return LEASE_OVER if lease_is_over(tenure, leases) else None
+        origin = self._origin(session, role, tenure, deadline)
+        if time() < origin.at + _START_S:
+            return None
+        if tenure.is_leased:
+            return None if any(lease.left_s or lease.older_s for lease in leases) else NO_RUN
+        if not origin.is_from_run:  # the library's `elect(slot=)` takes no lease
+            return None
+        return (
+            None if wait_for_runs(session, role, tenure, ended_up_to=0, deadline=deadline).left_s else NO_RUN
+        )
+
+    def _origin(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> _Origin:
+        if (role, tenure) not in self._origins:
+            rows = [] if session.ledger is None else session.ledger.history(role, MAX_TERM, TENURES)
+            log = merged([rows], tenure)
+            if not log or log[0].term != tenure.term or _leads_to_run(log) is None:
+                log = session.tenures(role, current=tenure, deadline=deadline)
+            # New voters have no log of the tenures that were decided before they were enrolled.
+            log = [entry for entry in log if entry.term <= tenure.term] or [_entry(tenure)]
+            self._origins[role, tenure] = _Origin(log[0].at, bool(_leads_to_run(log)))
+        return self._origins[role, tenure]
+
+
+def _entry(tenure: Tenure) -> HistoryEntry:
+    return entry_of(tenure, 0, is_chosen=True)
+
+
+def _is_of_run(tenure: Tenure) -> bool:
+    """Whether the tenure is useless once its lease is over. Runs of earlier versions show only by a slot."""
+    return tenure.is_leased or tenure.slot != tenure.after_slot
+
+
+def _may_be_idle(tenure: Tenure) -> bool:
+    return not tenure.is_vacant and (_is_of_run(tenure) or _entry(tenure).is_transfer)
+
+
+def _leads_to_run(log: Sequence[HistoryEntry]) -> bool | None:
+    """Whether the newest tenures of this log are transfers to other nodes, the first of them from a run.
+
+    Returns None if the log has a gap before that is clear.
+    """
+    for entry, earlier in zip_longest(log, log[1:]):
+        assert entry is not None
+        before = earlier if earlier and earlier.term == entry.term - 2 else None
+        # A node transfers a role to itself when a run starts there, here one with --keep.
+        if not entry.is_transfer or (before and before.holder == entry.holder):
+            return False
+        if entry.after[ID_BYTES:].startswith(LEASED):
+            return True
+        if before is None:
+            break
+    return None

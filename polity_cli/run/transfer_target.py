@@ -1,0 +1,90 @@
+"""Finds out before a transfer whether a run on the new holder will carry the work on.
+
+Runs of earlier versions stand by without a place in the queue. So a missing place proves nothing unless the
+node's voter and the role's latest runs are of this version.
+"""
+
+from collections.abc import Sequence
+from enum import Enum
+from itertools import zip_longest
+from time import sleep
+
+from polity_cli.client.session import Session
+from polity_cli.client.waiters import queue_of
+from polity_cli.consensus import messages as m
+from polity_cli.consensus.history import HistoryEntry
+from polity_cli.consensus.places import RoleQueue
+from polity_cli.consensus.tenure import LEASED, Tenure
+from polity_cli.errors import NoQuorum
+from polity_cli.system.clock import Deadline
+
+_ARRIVAL_S = 3.0
+"""How long a run that was started just before the transfer may take to enter the queue."""
+_POLL_S = 0.25
+_ANSWER_S = 2.0
+
+
+class Standby(Enum):
+    PRESENT = "a run stands by on the node"
+    ABSENT = "no run stands by there"
+    UNKNOWN = "no run of this version is known to stand by there"
+
+
+def standby_on(session: Session, role: str, tenure: Tenure, node: str, deadline: Deadline) -> Standby:
+    """Return whether a run on `node` waits for the role, which a run holds in `tenure`. Raises SerfError."""
+    arrival = Deadline(min(_ARRIVAL_S, deadline.left_s() / 2))
+    try:
+        while queue := queue_of(session, role, deadline=_soon(deadline)):
+            if _has_place(queue, node):
+                return Standby.PRESENT
+            if not arrival.left_s():
+                break
+            sleep(min(_POLL_S, arrival.left_s()))
+        # Other voters may have missed the place, for example while they restarted.
+        queue = _queue_on(session, role, node, _soon(deadline))
+        if queue is None:
+            return Standby.UNKNOWN
+        if _has_place(queue, node):
+            return Standby.PRESENT
+        # A change of the electorate drops all places, until the waiters renew them.
+        if any(lease.older_s for lease in session.leases(role, deadline=deadline)):
+            return Standby.UNKNOWN
+        log = session.tenures(role, current=tenure, deadline=deadline)
+    except NoQuorum:
+        return Standby.UNKNOWN
+    return Standby.UNKNOWN if _may_have_earlier_run(log, node) else Standby.ABSENT
+
+
+def _soon(deadline: Deadline) -> Deadline:
+    return Deadline(min(_ANSWER_S, deadline.left_s()))
+
+
+def _has_place(queue: RoleQueue, node: str) -> bool:
+    return any(place.node == node for place in queue.places)
+
+
+def _queue_on(session: Session, role: str, node: str, deadline: Deadline) -> RoleQueue | None:
+    """Return the queue as the voter on `node` knows it. Voters of earlier versions do not answer."""
+    electorate = session.electorate(deadline=deadline)
+    if all(voter.node != node for voter in electorate.voters):
+        return None
+    session.voters.start()
+    query = m.AskQueue(session.voters.rng.id(), electorate.polity, role)
+    for sender, reply in session.voters.answers(query, deadline, lambda asks: asks >= 1):
+        if sender == node and isinstance(reply, m.Queue):
+            return reply.queue
+    return None
+
+
+def _may_have_earlier_run(log: Sequence[HistoryEntry], node: str) -> bool:
+    """Whether a run of an earlier version may have held the role, and no run on `node` has held it since."""
+    for entry, before in zip_longest(log, log[1:]):
+        assert entry is not None
+        if entry.claim.startswith(LEASED):
+            if entry.holder == node:
+                return False
+        elif entry.holder is not None:
+            is_moved = entry.is_transfer and (before is None or before.holder != entry.holder)
+            if not is_moved:
+                return True
+    return False

@@ -1,0 +1,66 @@
+"""Runs that stand by, in `polity who` and `polity transfer`."""
+
+import os
+import subprocess
+import sys
+from contextlib import contextmanager
+
+from polity_cli.client.session import Session
+from polity_cli.consensus.places import Place
+from polity_cli.system.clock import Deadline
+from tests.cli.on_nodes import ask, run
+from tests.support.terminals import read_to_end
+
+
+@contextmanager
+def session_on(node):
+    with node.serf() as serf, Session(serf, namespace="polity", state_dir=str(node.state_dir)) as session:
+        yield session
+
+
+def hold(nodes, role, *waiters):
+    """A run on n1 holds the role, and runs on these nodes stand by."""
+    with session_on(nodes["n1"]) as session:
+        session.elect(role, leased=True)
+        for number, node in enumerate(waiters, start=1):
+            session.renew_place(role, Place(node, 0, 2 * number, 0), 600, deadline=Deadline(15))
+
+
+def test_who_names_the_waiters_but_not_in_a_pipe(nodes):
+    hold(nodes, "queued", "n3", "n2")
+    n1 = nodes["n1"]
+    for flags in ((), ("--cached",)):
+        assert ask(n1, "who", "queued", *flags, code=0)["waiting"] == ["n3", "n2"]
+    assert run(n1, "who", "queued", code=0) == ("n1 holds queued (term 1)\n", "waiting: n3, n2\n")
+    assert run(n1, "who", "-q", "queued", code=0) == ("n1\n", "")
+    ours, theirs = os.openpty()
+    subprocess.run(
+        [sys.executable, "-m", "polity_cli", "who", "queued"], env=n1.env, stdout=theirs, check=True
+    )
+    os.close(theirs)
+    assert read_to_end(ours) == b"n1 holds queued (term 1); waiting: n3, n2\r\n"
+    os.close(ours)
+
+
+def test_a_role_is_taken_from_a_run_only_for_a_waiter_or_by_force(nodes):
+    hold(nodes, "served", "n2")
+    n1 = nodes["n1"]
+    refused = ask(n1, "transfer", "served", "--to", "n3", code=2)
+    assert refused["error"].startswith("no run stands by for served on n3")
+    assert "--force" in refused["hint"]
+    assert ask(n1, "transfer", "served", "--to", "n3", "--term", "9", code=3)["outcome"] == "guard"
+    assert run(n1, "transfer", "served", "--to", "n2", code=0) == (
+        "n2 holds served (term 3); n1 held it\n",
+        "",
+    )
+    hold(nodes, "forced")
+    assert ask(n1, "transfer", "forced", "--to", "n3", "--force", code=0)["outcome"] == "transferred"
+
+
+def test_a_transfer_only_warns_if_a_run_of_an_earlier_version_may_stand_by(nodes):
+    with session_on(nodes["n1"]) as session:
+        session.elect("upgraded")
+        session.recall("upgraded")
+    hold(nodes, "upgraded")
+    _, err = run(nodes["n1"], "transfer", "upgraded", "--to", "n3", code=0)
+    assert err.startswith("polity: no run is known to stand by for upgraded on n3")

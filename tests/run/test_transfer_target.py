@@ -1,0 +1,54 @@
+"""What can be known before a transfer about runs on the new holder."""
+
+import pytest
+
+from polity_cli.consensus.places import Place
+from polity_cli.run import transfer_target
+from polity_cli.run.transfer_target import Standby, standby_on
+from polity_cli.system.clock import Deadline
+
+
+@pytest.fixture
+def cluster(simulated):
+    made = simulated(3, 4)
+    made.keep_time_of(transfer_target)
+    return made
+
+
+def standby(cluster, node):
+    session = cluster.session("n1")
+    tenure = session.elect("web", leased=True).tenure
+    return standby_on(session, "web", tenure, node, Deadline(7))
+
+
+def enter(cluster, node):
+    cluster.session(node).renew_place("web", Place(node, 0, 2, 0), 30, deadline=Deadline(5))
+
+
+def test_only_a_place_of_the_node_itself_counts(cluster):
+    enter(cluster, "n2")
+    assert [standby(cluster, node) for node in ("n2", "n3")] == [Standby.PRESENT, Standby.ABSENT]
+
+
+def test_a_run_that_is_just_starting_is_awaited(cluster, monkeypatch):
+    monkeypatch.setattr(transfer_target, "sleep", lambda _: enter(cluster, "n2"))
+    assert standby(cluster, "n2") is Standby.PRESENT
+
+
+def test_a_place_counts_although_this_voter_has_missed_it(cluster):
+    with cluster.without("n1"):
+        enter(cluster, "n2")
+    assert standby(cluster, "n2") is Standby.PRESENT
+
+
+def test_a_node_whose_voter_does_not_tell_may_have_an_earlier_version(cluster):
+    assert standby(cluster, "n4") is Standby.UNKNOWN
+    with cluster.without("n3"):
+        assert standby(cluster, "n3") is Standby.UNKNOWN
+
+
+def test_after_a_run_of_an_earlier_version_only_a_node_with_a_newer_run_is_known(cluster):
+    for node, leased in (("n1", False), ("n2", True)):
+        cluster.session(node).elect("web", leased=leased)
+        cluster.session(node).recall("web")
+    assert [standby(cluster, node) for node in ("n2", "n3")] == [Standby.ABSENT, Standby.UNKNOWN]
