@@ -5,6 +5,8 @@ import subprocess
 import sys
 from contextlib import contextmanager
 
+import pytest
+
 from polity_cli.client.session import Session
 from polity_cli.consensus.places import Place
 from polity_cli.system.clock import Deadline
@@ -42,6 +44,7 @@ def test_who_names_the_waiters_but_not_in_a_pipe(nodes):
     os.close(ours)
 
 
+@pytest.mark.slow
 def test_a_role_is_taken_from_a_run_only_for_a_waiter_or_by_force(nodes):
     hold(nodes, "served", "n2")
     n1 = nodes["n1"]
@@ -57,6 +60,7 @@ def test_a_role_is_taken_from_a_run_only_for_a_waiter_or_by_force(nodes):
     assert ask(n1, "transfer", "forced", "--to", "n3", "--force", code=0)["outcome"] == "transferred"
 
 
+@pytest.mark.slow
 def test_a_transfer_only_warns_if_a_run_of_an_earlier_version_may_stand_by(nodes):
     with session_on(nodes["n1"]) as session:
         session.elect("upgraded")

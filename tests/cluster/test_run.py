@@ -408,7 +408,7 @@ def test_a_run_interrupted_before_its_start_gives_the_role_back(nodes: DevCluste
     before, started = tmp_path / "before", tmp_path / "started"
     with running(n1, "job", "--check", "0.5", "--kill-grace", "8", "--", *clock(before)):
         pid_in(before)
-        assert ask(n2, "transfer", "job", "--to", "n2").code == OK
+        assert ask(n2, "transfer", "job", "--to", "n2", "--force").code == OK
         with running(n2, "job", "--", *starts(started)) as run:
             assert run.stderr is not None
             assert "n2 holds job (term 5); the command starts once" in run.stderr.readline()

@@ -130,7 +130,7 @@ class FaultInjector:
         """Recalls the role or transfers it to a waiting node. It may fail."""
         up = [node for node in self._runs.cluster.nodes if node.serf_pid is not None]
         to = self._rng.choice(POSTS[role])
-        words = self._rng.choice((["recall", role], ["transfer", role, "--to", to]))
+        words = self._rng.choice((["recall", role], ["transfer", role, "--to", to, "--force"]))
         if up:
             by = self._rng.choice(up)
             done = by.polity(*words, "--timeout", "2")
