@@ -15,7 +15,7 @@ from polity_cli.cli.terminal import printable
 from polity_cli.client.explain import never_held, shell_word
 from polity_cli.client.local import known_tenure, stored_name
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import queue_of, waiting_nodes
+from polity_cli.client.waiters import queue_of, voting_ledger, waiting_nodes
 from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.tenure import Tenure, check_role
 from polity_cli.errors import PolityError, RoleUnfilled
@@ -63,22 +63,33 @@ def _ask_quorum(invocation: Invocation, role: str, quiet: bool) -> Answer:
     tenure = decision.outcome.tenure
     if decision.error is not None or tenure is None:
         return decision.answer(
-            {**holder_and_term(None), "source": "quorum", "slot": None, "holder_status": None, "waiting": None}
+            {
+                **holder_and_term(None),
+                "source": "quorum",
+                "slot": None,
+                "holder_status": None,
+                "waiting": None,
+            }
         )
     answer = _describe(role, tenure, session.last_members, quiet=quiet, cached=False)
     waiting = None
     if invocation.options.as_json or not (quiet or tenure.is_unused):
-        # Voters of earlier versions never answer, so wait only as long as the quorum has just taken.
+        # Voters may be of an earlier version than the holder's run, so wait only as long as the quorum took.
         timeout_s = min(max(decision.seconds, _MIN_QUEUE_S), _MAX_QUEUE_S, invocation.deadline.left_s())
-        waiting = _waiting(session, role, Deadline(timeout_s))
+        waiting = _waiting(session, role, tenure, Deadline(timeout_s))
     answer = decision._replace(error=answer.error).answer({**answer.data, "waiting": waiting}, answer.text)
     return _with_waiters(answer, waiting)
 
 
-def _waiting(session: Session, role: str, deadline: Deadline) -> list[str] | None:
-    """Return the nodes that stand by, or None if that is unknown."""
+def _waiting(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> list[str] | None:
+    """Return the nodes that stand by, or None if that is unknown.
+
+    Voters of earlier versions never answer, so voters are asked only if a run of this version holds the role.
+    """
     members = session.last_members
     with suppress(PolityError):  # the holder is known, and that is the answer
+        if not tenure.is_leased and voting_ledger(session, deadline) is None:
+            return None
         if queue := queue_of(session, session.names.name_of(role, deadline=deadline), deadline=deadline):
             return waiting_nodes(queue.places, members or session.members())
     return None

@@ -44,6 +44,12 @@ def test_who_names_the_waiters_but_not_in_a_pipe(nodes):
     os.close(ours)
 
 
+def test_without_a_ledger_who_asks_for_waiters_only_beside_a_run_of_this_version(nodes, tmp_path):
+    ask(nodes["n1"], "elect", "no run", code=0)
+    answer = ask(nodes["n1"], "who", "no run", "--state-dir", str(tmp_path), code=0)
+    assert (answer["holder"], answer["waiting"]) == ("n1", None)
+
+
 @pytest.mark.slow
 def test_a_role_is_taken_from_a_run_only_for_a_waiter_or_by_force(nodes):
     hold(nodes, "served", "n2")

@@ -2,6 +2,8 @@
 
 import pytest
 
+from polity_cli.client.session import Session
+from polity_cli.consensus.messages import Lease
 from polity_cli.consensus.places import Place
 from polity_cli.run import transfer_target
 from polity_cli.run.transfer_target import Standby, standby_on
@@ -45,6 +47,11 @@ def test_a_node_whose_voter_does_not_tell_may_have_an_earlier_version(cluster):
     assert standby(cluster, "n4") is Standby.UNKNOWN
     with cluster.without("n3"):
         assert standby(cluster, "n3") is Standby.UNKNOWN
+
+
+def test_places_may_be_missing_just_after_a_change_of_the_electorate(cluster, monkeypatch):
+    monkeypatch.setattr(Session, "leases", lambda *_, **__: [Lease(b"", b"", b"", 3, None, 0, 0, older_s=9)])
+    assert standby(cluster, "n2") is Standby.UNKNOWN
 
 
 def test_after_a_run_of_an_earlier_version_only_a_node_with_a_newer_run_is_known(cluster):
