@@ -8,6 +8,7 @@
     ├── SlotFailed                 3  decided: the latest slot has no command that succeeded
     ├── TermRefused                3  decided: `polity guard` has seen a higher term
     ├── Busy                       3  another process on this node is already doing the same thing
+    ├── NotFit                     3  `only_if` of the role's table has failed on this node
     ├── RoleUnfilled               4  decided: the role is vacant
     ├── NoQuorum                   5  too few voters answered, and nothing can take effect later
     ├── GuardBusy                  5  another command still runs under `polity guard`
@@ -95,6 +96,12 @@ class TermRefused(PolityError):
 
 
 class Busy(PolityError):
+    exit_code = 3
+
+
+class NotFit(PolityError):
+    """The command `only_if` of the role's table has failed on this node."""
+
     exit_code = 3
 
 

@@ -140,7 +140,7 @@ def _signal(_: click.Context, __: click.Parameter, name: str) -> int:
 @click.option("--new-privileges", is_flag=True, hidden=True, expose_value=False)
 @reason_option
 @with_options(
-    wait="Stand by until this node wins ROLE; waiters are served in order. --timeout then limits only each election.",
+    wait="Stand by in a queue until this node wins ROLE. --timeout then limits only each election.",
     has_json=False,
 )
 def run(

@@ -65,6 +65,14 @@ class Tenure(NamedTuple):
         return self.holder is not None and self.claim.startswith(LEASED)
 
     @property
+    def is_of_a_run(self) -> bool:
+        """Like `is_leased`, but also for a run of an earlier version, provided that the holder had a lease.
+
+        Those runs do not mark their tenure. But a run that has used a slot cannot have --keep.
+        """
+        return self.is_leased or (self.holder is not None and self.slot != self.after_slot)
+
+    @property
     def is_unused(self) -> bool:
         """True if no node has held the role since it was forgotten, or ever."""
         return self.is_forgotten or not self.term

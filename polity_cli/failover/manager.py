@@ -17,6 +17,7 @@ from polity_cli.client.explain import error_of
 from polity_cli.client.local import stored_name
 from polity_cli.client.session import Session
 from polity_cli.config.failover import FailoverPolicy
+from polity_cli.config.fitness import FitnessCheck
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY
@@ -24,7 +25,6 @@ from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, SerfError
 from polity_cli.failover import policy as rules
-from polity_cli.failover.fitness import FitnessCheck
 from polity_cli.failover.policy import Action, Observation, RoleView, State
 from polity_cli.failover.schedule import QuerySchedule
 from polity_cli.serf.client import SerfClient

@@ -12,27 +12,29 @@ from polity_cli.errors import Busy, FoundingRefused, LostElection, NoQuorum, Slo
 from polity_cli.membership import founding  # noqa: F401
 from polity_cli.membership.first_election import elect_or_found
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.handover import is_run_here, lease_left_s
+from polity_cli.run.handover import is_run_here
 from polity_cli.run.job import Job
 from polity_cli.run.slots import not_run
+from polity_cli.run.takeover import Holder, HolderWatch
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.run_locks import RunLock
 
 _FOUNDING_RETRY_S = 0.4
-_HOLDER_POLL_S = 1.0
-_POLLS_BEFORE_LEASE = 5
-"""How many times to wait for the holder to use its slot, before its lease is read."""
 _NEW_TERM = "polity run begins a term of its own"
 """The reason in the role's log when a node transfers the role to itself, unless the user gives a reason."""
 
 
+class HolderInDoubt(LostElection):
+    """The holder may be dead, or may leave this job's slot free. Even a job that does not wait retries."""
+
+
 class Candidacy:
-    """The elections of one run."""
+    """The elections of one run. `lost_in` is the tenure of the holder if the last election was lost."""
 
     def __init__(self, frontend: Frontend) -> None:
         self._frontend = frontend
-        self._polls_left = _POLLS_BEFORE_LEASE
-        self._lease_left_s = float("inf")
+        self._watch = HolderWatch(0)
+        self.lost_in: Tenure | None = None
 
     def win(self, session: Session, job: Job, lock: RunLock) -> Tenure | None:
         """Win the role. Returns None if the caller should try again at once. Raises PolityError."""
@@ -49,9 +51,8 @@ class Candidacy:
             error = slot_taken(job.role, tenure)
         if isinstance(error, LostElection | NoQuorum | SlotTaken):
             lock.clear()  # this election won nothing, and cannot win later
-        if isinstance(error, LostElection) and self._holder_may_spare_slot(session, job, tenure):
-            sleep(_HOLDER_POLL_S)
-            return None
+        if isinstance(error, LostElection):
+            return self._contest(session, job, lock, outcome)
         if isinstance(error, SlotTaken):
             error = not_run(session, job.role, job.slot) or error
         if error is not None:
@@ -67,7 +68,13 @@ class Candidacy:
             try:
                 # The slot is spared here, and used just before the command starts.
                 return elect_or_found(
-                    session, job.role, deadline=deadline, slot=job.slot, spares_slot=True, reason=job.reason
+                    session,
+                    job.role,
+                    deadline=deadline,
+                    slot=job.slot,
+                    spares_slot=True,
+                    leased=not job.keep,
+                    reason=job.reason,
                 )
             except (NoQuorum, FoundingRefused) as error:
                 if not job.wait or deadline.left_s() <= _FOUNDING_RETRY_S or self._frontend.should_stop():
@@ -93,6 +100,7 @@ class Candidacy:
             term=held.term,
             deadline=deadline,
             anew=True,
+            leased=not job.keep,
             reason=job.reason or _NEW_TERM,
         )
         if outcome.verdict in (Verdict.GUARD, Verdict.VACANT):
@@ -102,21 +110,73 @@ class Candidacy:
             raise error
         return outcome.tenure
 
-    def _holder_may_spare_slot(self, session: Session, job: Job, held: Tenure | None) -> bool:
-        """Whether the holder might still give up without using this job's slot.
+    def _contest(self, session: Session, job: Job, lock: RunLock, lost: Outcome) -> Tenure | None:
+        """Take the role if the holder's lease is over and the job allows it. Otherwise raise LostElection."""
+        held = lost.tenure
+        assert held is not None
+        may_take = job.takes_over and held.is_of_a_run
+        may_spare_slot = bool(job.slot) and held.slot == held.after_slot
+        is_new = held.term != self._watch.term
+        if is_new:
+            self._watch = HolderWatch(held.term)
+        if may_spare_slot and is_new:
+            holder = Holder.UNKNOWN  # most holders use their slot in a moment, so a question would be wasted
+        elif may_take or (may_spare_slot and not job.wait):
+            holder = self._watch.judge(session, job.role, held, Deadline(job.query_timeout_s))
+        else:
+            holder = Holder.STAYS
+        if holder is Holder.LAPSED and may_take:
+            return self._take_over(session, job, lock, held)
+        self.lost_in = held
+        raise lost_to(session, job, lost, HolderInDoubt if holder is Holder.UNKNOWN else LostElection)
 
-        The first few polls assume so. After that the holder's lease decides: a run that stalled before its
-        command has a lease and does not renew it, a command without a slot renews its lease, and a node that
-        was elected by hand has no lease.
-        """
-        if not job.slot or held is None or held.slot != held.after_slot:
-            return False
-        self._polls_left -= 1
-        if self._polls_left >= 0:
-            return True
-        before_s = self._lease_left_s
-        self._lease_left_s = lease_left_s(session, job.role, held, Deadline(job.query_timeout_s))
-        return 0 < self._lease_left_s <= before_s
+    def _take_over(self, session: Session, job: Job, lock: RunLock, held: Tenure) -> Tenure | None:
+        """Transfer the role to this node. Returns None if its term or its slot has changed meanwhile."""
+        lock.write(job.role, 0)
+        outcome = session.transfer(
+            job.role,
+            session.node,
+            holder=held.holder,
+            term=held.term,
+            if_slot=held.slot,
+            deadline=Deadline(job.timeout_s),
+            anew=True,
+            leased=not job.keep,
+            reason=f"the lease of {held.holder} was over",
+        )
+        if outcome.verdict in (Verdict.GUARD, Verdict.VACANT):
+            lock.clear()
+            return None
+        if error := error_of((Purpose.TRANSFER, job.role), outcome, session.electorate()):
+            raise error
+        cut_off = (
+            f"; its command for the slot {held.slot} was cut off" if held.slot != held.after_slot else ""
+        )
+        self._frontend.report(
+            f"{session.node} takes {job.role} over from {held.holder}, whose lease is over{cut_off}",
+            is_urgent=True,
+        )
+        return outcome.tenure
+
+
+def lost_to(
+    session: Session, job: Job, outcome: Outcome, kind: type[LostElection] = LostElection
+) -> LostElection:
+    """The error of a job whose role another node holds in the tenure of `outcome`."""
+    lost = outcome._replace(verdict=Verdict.LOST)
+    error = error_of((Purpose.ELECT, job.role), lost, session.electorate(), session.last_members)
+    assert isinstance(error, LostElection)
+    assert outcome.tenure is not None
+    # A dead holder calls for a person, unless the job will take the role over by itself.
+    needs_help = error.is_gone and not (job.takes_over and outcome.tenure.is_leased)
+    return kind(str(error), holder=error.holder, term=error.term, is_gone=needs_help, hint=error.hint)
+
+
+def run_under_way(role: str, node: str) -> Busy:
+    return Busy(
+        f"another `polity run` of {role} is under way on {node}",
+        hint="only one can run at a time; with --wait, this one waits for its turn",
+    )
 
 
 def leave_term(lock: RunLock, role: str, node: str, current: Tenure | None) -> None:

@@ -79,15 +79,6 @@ def wait_for_runs(
     return Wait(older_s if latest.term < tenure.term - 2 else 0)
 
 
-def lease_left_s(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> int:
-    """How long a command may still run in this tenure if its run does not renew the lease.
-
-    Raises NoQuorum, SerfError.
-    """
-    latest = _latest(session.leases(role, deadline=deadline))
-    return latest.left_s if (latest.node, latest.term) == (tenure.holder, tenure.term) else 0
-
-
 def is_run_here(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
     """Whether another run on this node may have a command in this tenure, which the node holds already.
 

@@ -1,14 +1,14 @@
 """The steps of a run, in the order that keeps two commands of a role apart.
 
 1. Lock the role on this node, so that the node runs one command per role at a time.
-2. Win the role in a new term, which belongs to this run alone (`candidacy.py`).
+2. Win the role in a new term, which belongs to this run alone, or take it over (`candidacy.py`).
 3. Wait until the earlier command, on this or another node, has ended (`handover.py`).
 4. Record a lease, and have a quorum confirm the role (`held_role.py`).
 5. Start the work, and stop it if a quorum no longer confirms the role (`runner.py`).
 6. Give the role back.
 
-A run that loses the role before step 5 starts over at step 2. A job that may wait also retries after a lost
-election or a missing quorum (`standby.py`).
+A run that loses the role before step 5 starts over. A job that may wait also retries after a lost election or
+a missing quorum, when its turn in the role's queue has come (`standby.py`).
 
 Whenever this process may hold the role, the run file (`voter/run_locks.py`) names the role. So an agent or
 the next run can give the role back if this process is killed.
@@ -18,6 +18,7 @@ This module knows neither terminal nor signals: those belong to the `Frontend` a
 
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from math import ceil
 from time import sleep
 from typing import NamedTuple, Protocol
@@ -25,13 +26,15 @@ from typing import NamedTuple, Protocol
 from polity_cli.client.explain import shell_word
 from polity_cli.client.session import DEFAULT_TIMEOUT_S, Session
 from polity_cli.config.settings import Settings
-from polity_cli.errors import BadInput, Busy, FoundingRefused, PolityError, SlotTaken, Unfit
+from polity_cli.errors import BadInput, FoundingRefused, NotFit, PolityError, SlotTaken, Unfit
 from polity_cli.run import left_over
-from polity_cli.run.candidacy import Candidacy, leave_term
+from polity_cli.run.candidacy import Candidacy, HolderInDoubt, leave_term, run_under_way
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import wait_for_runs
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
+from polity_cli.run.only_if import check_fit
+from polity_cli.run.queue import own_address
 from polity_cli.run.slots import NOT_STARTED, ended_with
 from polity_cli.run.standby import StandBy
 from polity_cli.system.clock import Deadline, boottime_s
@@ -39,7 +42,7 @@ from polity_cli.system.log import logger
 from polity_cli.voter.run_locks import RunLock, has_runner, lock_run
 
 _HANDOVER_POLL_S = 1.0
-_LOCK_POLL_S = 0.2
+_LOCK_POLL_S = 0.02
 _SHORTAGES = (OSError, MemoryError)
 """Raised when open files or memory run out. Such an error must not hide the command's exit code."""
 
@@ -131,14 +134,16 @@ class Run:
                 try:
                     if held := self._attempt():
                         return held
+                    self._unlock()
                 except PolityError as error:
                     if not self._may_retry(error):
                         raise
-                    self._work.dismiss()  # it would take memory for as long as this run stands by
-                    self._standby.wait(error, may_give_way=self.held is None)
+                    self._stand_back(error)
             raise not_started()
-        except BaseException:
+        except BaseException as error:
             self._work.dismiss()
+            if isinstance(error, PolityError):
+                self._standby.give_up()
             raise
         finally:
             self._standby.close()
@@ -160,12 +165,37 @@ class Run:
         settings = self._load_settings()
         with self._frontend.session(settings, self.job.timeout_s) as session:
             self.node, self._last_session = session.node, session
-            lock = self.lock or self._lock(session, settings)
-            held = self.held or self._win(session, settings, lock)
-            if held is None:
+            if self.held is None and self._await_turn(session, settings):
+                self._win(session, settings, self._lock(session, settings))
+            if (held := self.held) is None:
                 return None
             self._wait_for_earlier_commands(session, held)
             return self._confirm(session, held)
+
+    def _await_turn(self, session: Session, settings: Settings) -> bool:
+        """Wait until this run may stand for the role. Returns False if the session is too old by then."""
+        policy = settings.failover_of(self._resolve_name(session))
+        is_fit = partial(check_fit, policy, session.node, self._frontend.should_stop)
+        try:
+            if not self._standby.has_place:
+                is_fit()
+            return self._standby.await_turn(session, self.job, policy.priority if policy else 0, is_fit)
+        except NotFit:
+            self._standby.leave_queue(session)
+            raise
+
+    def _stand_back(self, error: PolityError) -> None:
+        """Prepare for the next attempt after this error."""
+        self._unlock()
+        tenure, self._candidacy.lost_in = self._candidacy.lost_in, None
+        self._standby.after_failure(error, tenure, has_role=self.held is not None)
+
+    def _unlock(self) -> None:
+        """Leave the lock to other runs on this node, unless this run has the role."""
+        self._work.dismiss()  # it shares the lock, and would take memory for as long as this run stands by
+        if self.held is None and self.lock is not None:
+            self.lock.close()
+            self.lock = None
 
     def _may_retry(self, error: PolityError) -> bool:
         # A refused founding is worth a retry, because the missing voters may still come.
@@ -173,35 +203,35 @@ class Run:
         # While an earlier command is awaited, even a job that does not wait retries. Otherwise one error
         # would cost the role and its slot.
         is_handing_over = self.held is not None and boottime_s() < self._earlier_until_s
-        return (self.job.wait or is_handing_over) and not is_final and not self._frontend.should_stop()
+        if self.job.wait:
+            may_wait = self._standby.has_time or self.held is not None
+        else:
+            may_wait = is_handing_over or isinstance(error, HolderInDoubt)
+        return may_wait and not is_final and not self._frontend.should_stop()
 
     def _lock(self, session: Session, settings: Settings) -> RunLock:
         """Lock the role on this node. Raises Busy if another run has the lock."""
-        role = self._resolve_name(session)
+        role, address = self.job.role, own_address(session)
         place = settings.namespace, session.node, role
-        address = next((node.address for node in session.members() if node.name == session.node), "")
         # An agent also holds the lock while it gives back the role of a killed run, for this long at most.
         deadline = Deadline(QUERY_TIMEOUT_S)
         while (lock := lock_run(settings.state_dir, *place, agent=address)) is None:
             if self._frontend.should_stop():
                 raise not_started()
-            if not deadline.left_s() or (not self.job.wait and has_runner(*place, agent=address)):
-                raise Busy(
-                    f"another `polity run` of {role} is under way on {session.node}",
-                    hint="only one can run at a time; with --wait, this one waits for its turn",
-                )
+            if not deadline.left_s() or has_runner(*place, agent=address):
+                raise run_under_way(role, session.node)
             self._frontend.show_progress(f"another `polity run` of {role} on {session.node}")
             sleep(_LOCK_POLL_S)
         self.lock = lock
         self._work.prepare(self.job, session.node, lock)
         return lock
 
-    def _win(self, session: Session, settings: Settings, lock: RunLock) -> HeldRole | None:
+    def _win(self, session: Session, settings: Settings, lock: RunLock) -> None:
         ended_up_to = left_over.clear(session, lock, Deadline(self.job.timeout_s))
         self._ended_up_to = max(self._ended_up_to, ended_up_to)
         tenure = self._candidacy.win(session, self.job, lock)
         if tenure is None:
-            return None
+            return
         self._resolve_name(session, holder=session.node)  # of two stored forms, the election chooses one
         self.held = HeldRole(self.job, settings, session.node, tenure, session.electorate(), lock)
         self._earlier_until_s = 0.0
@@ -209,7 +239,7 @@ class Run:
         lock.write(self.job.role, tenure.term)
         if note := session.names.note_on_case(self.job.role, tenure):
             logger.warning("%s", note)
-        return self.held
+        self._standby.leave_queue(session)
 
     def _resolve_name(self, session: Session, holder: str | None = None) -> str:
         """Continue with the name under which the voters know the role, and return that name."""

@@ -1,17 +1,52 @@
-"""How a run waits between two attempts to acquire its role."""
+"""When a run that could not get its role stands for it again.
+
+A waiter has a place in the role's queue, and follows the role by hints (`hints.py`). The role is *open* if it
+is vacant, if it was given to this node, or if this run would take it over and the holder's lease seems over.
+With k waiters ahead, a waiter stands once the role has been open for k turns. So the first waiter stands at
+once, and a dead waiter costs one turn. Nobody is handed the role, so a wrong queue cannot give it to two.
+"""
 
 import random
 from collections.abc import Callable
-from time import sleep
+from contextlib import suppress
+from math import inf
+from time import monotonic, sleep
 
+from polity_cli.client.connect import open_session
+from polity_cli.client.role_names import answered
+from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
-from polity_cli.errors import LostElection, PolityError, SlotTaken
+from polity_cli.consensus.places import Place, RoleQueue
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.errors import (
+    Busy,
+    LostElection,
+    NoQuorum,
+    NotFit,
+    NotFounded,
+    OutcomeUnknown,
+    PolityError,
+    SlotTaken,
+)
+from polity_cli.run.candidacy import HolderInDoubt, lost_to, run_under_way
 from polity_cli.run.frontend import Frontend
+from polity_cli.run.hints import Hints
 from polity_cli.run.job import Job
+from polity_cli.run.queue import OwnPlace, own_address
 from polity_cli.run.turn import Turn, turn_of
 from polity_cli.system.clock import Deadline
+from polity_cli.voter.run_locks import has_runner
 
-_POLL_S = 1.0
+_STOP_CHECK_S = 0.25
+_ASK_QUORUM_S = 5.0
+"""How often the first waiter asks a quorum although it has hints, in case its voter has missed a change."""
+_FIRST_RETRY_S = 0.05
+_DOUBT_S = 1.0
+_LONGEST_PAUSE_S = 60.0
+_AGENTS_PAUSE_S = 15.0
+"""Unanswered questions do not pile up at agents as they do at hooks."""
+_SESSION_S = 60.0
+"""After this time a waiter reads its settings again and opens a new session."""
 
 
 class StandBy:
@@ -21,29 +56,110 @@ class StandBy:
         self._job = job
         self._load_settings = load_settings
         self._frontend = frontend
+        self._limit_s = monotonic() + job.wait_for_s
         self._turn: Turn | None = None
         self._last_topic: object = None
+        self._why: PolityError | None = None
+        """Why this run does not have the role; None before its first attempt."""
+        self._hints: Hints | None = None
+        self._own: OwnPlace | None = None
+        self._failures = 0
+        """How often in a row no quorum has answered."""
+        self._backs_off = False
+        self._tenure: Tenure | None = None
+        """The role's tenure by the latest news, from a hint or from a quorum."""
+        self._hinted: Tenure | None = None
+        self._lost_in: Tenure | None = None
+        self._tenure_since_s = 0.0
+        self._open_since_s = inf
+        self._asked_s = -inf
+        self._not_before_s = 0.0
+        self._alive: frozenset[str] = frozenset()
+        self._alive_at_s = -inf
 
-    def wait(self, why: PolityError, *, may_give_way: bool) -> None:
-        """Sleep until the next attempt. `why` is the error of the last attempt.
+    @property
+    def has_place(self) -> bool:
+        return self._own is not None
 
-        Raises SlotTaken if this run `may_give_way` and another run waits for a later time of the cron line.
+    @property
+    def has_time(self) -> bool:
+        """False once the job has waited as long as it may."""
+        return monotonic() < self._limit_s
+
+    def after_failure(
+        self, why: PolityError, tenure: Tenure | None = None, *, has_role: bool = False
+    ) -> None:
+        """Report the error of an attempt, in which a quorum may have named a `tenure`, and plan the next one.
+
+        Raises SlotTaken if another run waits for a later time of the cron line.
         """
-        is_gone = isinstance(why, LostElection) and why.is_gone
-        self.report_once(
-            f"standing by for {self._job.role}: {why}", topic=str(why), hint=why.hint if is_gone else ""
-        )
-        # The random factor keeps runs that were started together from asking together.
-        deadline = Deadline(self._job.bounds.check_s * random.uniform(0.5, 1.0))
-        while deadline.left_s() and not self._frontend.should_stop():
-            if self._job.is_cron_slot and may_give_way:
-                self._give_way(why)
-            sleep(min(deadline.left_s(), _POLL_S))
+        self._why = why
+        if self._job.wait or not isinstance(why, HolderInDoubt):
+            self._report(why)
+        self._lost_in = tenure
+        if tenure is not None:
+            self._note(tenure)
+        is_refusal = isinstance(why, LostElection | Busy)
+        if has_role or not (is_refusal or (self._hints and isinstance(why, NoQuorum | OutcomeUnknown))):
+            self._pause(may_give_way=not has_role)
+        elif is_refusal:
+            self._failures, self._asked_s = 0, monotonic()
+            # Doubles while the role seems open. Other voters end a lease a moment later than this node's.
+            open_s = monotonic() - self._open_since_s
+            most_s = min(max(_DOUBT_S, self._job.bounds.check_s), _ASK_QUORUM_S)
+            self._not_before_s = monotonic() + min(max(_FIRST_RETRY_S, open_s), most_s)
+        else:
+            self._failures += 1
+            self._backs_off = True
+
+    def await_turn(self, session: Session, job: Job, priority: int, check_fit: Callable[[], None]) -> bool:
+        """Wait until this run should stand for the role. Returns False if it needs a new session first.
+
+        `check_fit` raises NotFit if this node may not take the role. Raises PolityError, also when the job
+        has waited as long as it may.
+        """
+        self._job = job
+        if not job.wait and self._why is None:
+            return True
+        if self._hints is None or self._hints.role != job.role:
+            self.leave_queue(session)
+            self._hints = Hints(self._load_settings(), session.node, job.role)
+        hints = self._hints
+        if self._backs_off:
+            self._back_off(session, hints)
+        try:
+            self._read_hints(session, hints)
+        except (NotFounded, NoQuorum):
+            self.leave_queue(session)
+            return True  # the election founds the polity, or reports what is missing
+        if not job.wait:
+            self._await_change(session, hints)
+            return True
+        if self._why is None and not priority and self._is_unopposed(session, hints.queue):
+            return True
+        return self._wait_in_queue(session, hints, priority, check_fit)
+
+    def leave_queue(self, session: Session) -> None:
+        """Give up this run's place, because the run has won the role or may not take it."""
+        if self._own is not None:
+            self._own.leave(session)
+            self._own.close()
+        if self._hints is not None:
+            self._hints.close()
+        self._own = self._hints = None
+
+    def give_up(self) -> None:
+        """Give up this run's place at the end of the run, so that no other waiter loses a turn."""
+        if self._own is not None and not self._failures:
+            with suppress(PolityError), open_session(self._load_settings(), _DOUBT_S) as session:
+                session.names.remember_name(self._job.role, self._job.role)
+                self.leave_queue(session)
 
     def close(self) -> None:
-        """Let another run for the cron line wait on this node."""
-        if self._turn is not None:
-            self._turn.close()
+        for part in (self._turn, self._own, self._hints):
+            if part is not None:
+                part.close()
+        self._turn = self._own = self._hints = None
 
     def report_once(self, text: str, *, topic: object, hint: str = "") -> None:
         """Report a message, unless the last message had the same topic. A hint makes the message urgent."""
@@ -51,9 +167,156 @@ class StandBy:
             self._frontend.report(text, hint=hint, is_urgent=bool(hint))
         self._last_topic = topic
 
-    def _give_way(self, why: PolityError) -> None:
-        """Raise SlotTaken if another run waits in place of this run."""
+    def _is_unopposed(self, session: Session, queue: RoleQueue | None) -> bool:
+        """Whether a run that has just arrived can stand without taking a place."""
+        if queue is None:
+            return True
+        others = self._living(session, list(queue.places))
+        return queue.tenure.has_had(self._job.slot) or (queue.tenure.is_vacant and not others)
+
+    def _wait_in_queue(
+        self, session: Session, hints: Hints, priority: int, check_fit: Callable[[], None]
+    ) -> bool:
+        if self._own is None:
+            self._own = OwnPlace(session, self._job.role, priority, hints.queue or RoleQueue())
+            self._own.renew(session, len(hints.queue.places) if hints.queue else 0)
+            hints.follow_as(self._own.place)
+            if priority:  # nodes with a better priority may be starting at this moment too
+                hints.update(session)
+                self._not_before_s = monotonic() + hints.turn_s
+        ahead: list[Place] = []
+        jitter = random.uniform(0.5, 1.0)  # keeps runs that were started together from asking together
+        until_s = monotonic() + _SESSION_S
+        while not self._frontend.should_stop() and monotonic() < until_s:
+            self._read_hints(session, hints, len(ahead))
+            queue = hints.queue
+            ahead = self._living(session, self._own.ahead_in(queue)) if queue else []
+            due_s = self._due_s(session, hints, ahead, jitter)
+            if monotonic() >= due_s:
+                check_fit()
+                return True
+            every_s = max(self._job.bounds.check_s, _ASK_QUORUM_S) * (1 + len(ahead))
+            if not self.has_time or monotonic() >= self._asked_s + jitter * min(every_s, _LONGEST_PAUSE_S):
+                self._ask_quorum(session)
+                self._check_limit()
+            elif self._own.is_due:
+                check_fit()
+                self._own.renew(session, len(queue.places) if queue else 0)
+            else:
+                self._sleep(hints, due_s, len(ahead))
+        return False
+
+    def _due_s(self, session: Session, hints: Hints, ahead: list[Place], jitter: float) -> float:
+        """When this waiter should stand, if nothing changes."""
+        job, tenure, now_s = self._job, self._tenure, monotonic()
+        if hints.queue is None or tenure is None:
+            return max(self._asked_s + jitter * job.bounds.check_s, self._not_before_s)
+        if tenure.has_had(job.slot):
+            return self._not_before_s  # the attempt reports that the slot is used
+        is_open = tenure.is_vacant
+        if tenure.holder == session.node:
+            ahead = [place for place in ahead if place.node == session.node]
+            is_open = not has_runner(session.namespace, session.node, job.role, agent=own_address(session))
+        elif job.takes_over and tenure.is_of_a_run:
+            is_starting = hints.queue.lease_term < tenure.term and now_s < self._tenure_since_s + hints.turn_s
+            is_open = not hints.queue.lease_ms and not is_starting
+        self._open_since_s = min(self._open_since_s, now_s) if is_open else inf
+        return max(self._open_since_s + len(ahead) * hints.turn_s, self._not_before_s)
+
+    def _await_change(self, session: Session, hints: Hints) -> None:
+        """Wait until another question may show whether the holder lives, for a run that does not queue."""
+        tenure, started_s, lease_until_s = self._lost_in, monotonic(), hints.lease_until_s
+        until_s = min(max(started_s + _DOUBT_S, lease_until_s), started_s + _ASK_QUORUM_S)
+        while monotonic() < until_s and self._tenure == tenure and not self._frontend.should_stop():
+            self._sleep(hints, until_s)
+            self._read_hints(session, hints)
+            if hints.lease_until_s > lease_until_s + _DOUBT_S:  # the lease was renewed
+                until_s = min(until_s, started_s + _DOUBT_S)
+
+    def _back_off(self, session: Session, hints: Hints) -> None:
+        """Sleep twice as long after each failure, but stop if a node comes back in Serf."""
+        self._backs_off = False
+        bounds = self._job.bounds
+        most_s = min(max(_ASK_QUORUM_S, bounds.lease_s), _AGENTS_PAUSE_S)
+        pause_s = bounds.check_s * 2 ** min(self._failures - 1, 16)
+        started_s, jitter, alive = monotonic(), random.uniform(0.5, 1.0), self._alive_nodes(session)
+        while not self._frontend.should_stop() and self._alive_nodes(session) <= alive:
+            alive = self._alive
+            until_s = started_s + jitter * min(pause_s, most_s if hints.has_agent else _LONGEST_PAUSE_S)
+            if monotonic() >= until_s:
+                return
+            self._check_limit()
+            self._give_way()
+            hints.idle(min(until_s - monotonic(), _STOP_CHECK_S))
+
+    def _pause(self, *, may_give_way: bool) -> None:
+        """Sleep for about `check_s`, without a session."""
+        pause_s = max(self._job.bounds.check_s, _DOUBT_S if isinstance(self._why, NotFit) else 0)
+        until_s = monotonic() + pause_s * random.uniform(0.5, 1.0)
+        if may_give_way:
+            until_s = min(until_s, self._limit_s)
+        while (left_s := until_s - monotonic()) > 0 and not self._frontend.should_stop():
+            if may_give_way:
+                self._give_way()
+            sleep(min(left_s, _STOP_CHECK_S))
+
+    def _sleep(self, hints: Hints, until_s: float, ahead: int = 0) -> None:
+        self._give_way()
+        hints.sleep(min(min(until_s, self._limit_s) - monotonic(), _STOP_CHECK_S), ahead=ahead)
+
+    def _read_hints(self, session: Session, hints: Hints, ahead: int = 0) -> None:
+        hints.update(session, ahead=ahead)
+        if hints.queue is not None and hints.queue.tenure != self._hinted:
+            self._hinted = hints.queue.tenure
+            if self._tenure is None or self._hinted.term >= self._tenure.term:
+                self._note(self._hinted)
+
+    def _ask_quorum(self, session: Session) -> None:
+        """Find out and report why this run still waits. Raises NoQuorum, SerfError."""
+        role = self._job.role
+        outcome = session.who(role, deadline=Deadline(self._job.query_timeout_s))
+        tenure = answered(role, outcome, session.electorate())
+        self._asked_s, self._failures = monotonic(), 0
+        self._note(tenure)
+        if tenure.holder is None:
+            self._why = Busy(f"other runs wait for {role}, and come first", hint="see `polity who`")
+            return
+        if tenure.holder == session.node:
+            self._why = run_under_way(role, session.node)
+        else:
+            self._why = lost_to(session, self._job, outcome)
+        self._report(self._why)
+
+    def _note(self, tenure: Tenure) -> None:
+        if tenure != self._tenure:
+            if self._tenure is not None:
+                self._not_before_s = 0.0
+            self._tenure, self._tenure_since_s, self._open_since_s = tenure, monotonic(), inf
+
+    def _living(self, session: Session, places: list[Place]) -> list[Place]:
+        return [place for place in places if place.node in self._alive_nodes(session)]
+
+    def _alive_nodes(self, session: Session) -> frozenset[str]:
+        if monotonic() >= self._alive_at_s + _DOUBT_S:
+            self._alive = frozenset(node.name for node in session.members() if node.status == "alive")
+            self._alive_at_s = monotonic()
+        return self._alive
+
+    def _check_limit(self) -> None:
+        if not self.has_time and self._why is not None:
+            raise self._why
+
+    def _report(self, why: PolityError) -> None:
+        is_gone = isinstance(why, LostElection) and why.is_gone
+        self.report_once(
+            f"standing by for {self._job.role}: {why}", topic=str(why), hint=why.hint if is_gone else ""
+        )
+
+    def _give_way(self) -> None:
+        """Raise SlotTaken if another run waits for the cron line in place of this run."""
         role, slot = self._job.role, self._job.slot
+        if not self._job.is_cron_slot or not self._job.wait:
+            return
         try:
             if self._turn is None:
                 self._turn = turn_of(self._load_settings(), role, slot)
@@ -64,7 +327,7 @@ class StandBy:
             raise SlotTaken(f"another `polity run` of {role} waits on this node for {slot} already")
         if other:
             raise SlotTaken(
-                f"nothing was started for the slot {slot} of {role}: {why}",
+                f"nothing was started for the slot {slot} of {role}: {self._why}",
                 is_news=True,
                 hint=f"a run for {other} waits on this node now",
             )

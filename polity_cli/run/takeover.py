@@ -35,14 +35,9 @@ class Holder(Enum):
 
 
 def lease_is_over(tenure: Tenure, leases: Collection[Lease]) -> bool:
-    """Whether a run held the role in this tenure, and its lease is over by these answers of a quorum.
-
-    Runs of earlier versions do not mark their tenure. But a holder that had a lease and has used a slot is a
-    run, and cannot have --keep.
-    """
-    is_run = tenure.is_leased or tenure.slot != tenure.after_slot
+    """Whether a run held the role in this tenure, and its lease is over by these answers of a quorum."""
     had_lease = any((lease.node, lease.term) == (tenure.holder, tenure.term) for lease in leases)
-    return is_run and had_lease and not _may_run(tenure, leases)
+    return tenure.is_of_a_run and had_lease and not _may_run(tenure, leases)
 
 
 def _may_run(tenure: Tenure, leases: Collection[Lease]) -> bool:
@@ -50,14 +45,10 @@ def _may_run(tenure: Tenure, leases: Collection[Lease]) -> bool:
 
 
 class HolderWatch:
-    """What a run has seen of the leases in one tenure of its role.
+    """What a run has seen of the leases in one tenure of its role."""
 
-    `left_s` is the longest lease of the last answers, in whole seconds.
-    """
-
-    def __init__(self, tenure: Tenure) -> None:
-        self.tenure = tenure
-        self.left_s = 0
+    def __init__(self, term: int) -> None:
+        self.term = term
         self._first: dict[bytes, tuple[int, float]] = {}
         """For each voter: the seconds that it first showed of the holder's lease, and when that arrived."""
         self._idle_since_s: float | None = None
@@ -66,7 +57,6 @@ class HolderWatch:
         """Ask a quorum for the leases. A quorum must just have named `tenure`. Raises NoQuorum, SerfError."""
         asked_s = boottime_s()
         leases = session.leases(role, deadline=deadline)
-        self.left_s = max(max(lease.left_s, lease.older_s) for lease in leases)
         own = [lease for lease in leases if lease.term == tenure.term]
         if _may_run(tenure, leases):
             self._idle_since_s = None

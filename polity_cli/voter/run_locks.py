@@ -13,6 +13,7 @@ import os
 import socket
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import count
 from time import time
 
 from polity_cli.config.paths import file_of
@@ -101,6 +102,18 @@ def lock_run(state_dir: str, namespace: str, node: str, role: str, *, agent: str
             lock.close()
             return None
     return lock
+
+
+def lock_number(namespace: str, node: str, role: str, *, agent: str) -> tuple[int, int | None]:
+    """Return the lowest number that no other waiter for the role has on this node, and its socket.
+
+    Voters store a place for each number, so the numbers must stay few.
+    """
+    for number in count():
+        with suppress(BlockingIOError):
+            fd = _bind(f"{_node_socket(namespace, node, role, agent)} waiter {number}")
+            break
+    return (os.getpid() if fd is None else number), fd
 
 
 def file_of_role(state_dir: str, namespace: str, node: str, role: str, kind: str) -> str:

@@ -9,11 +9,12 @@ import pytest
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.operation import Purpose
 from polity_cli.errors import Busy, LostElection, NoQuorum, OutcomeUnknown, SerfUnreachable, TwoPolities
-from polity_cli.run import candidacy, lifecycle, standby
+from polity_cli.run import candidacy, hints, lifecycle, queue, standby, takeover
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.system.clock import Deadline
+from polity_cli.transport import news
 from polity_cli.voter.run_locks import lock_run
 from tests.simulator.faults import Slow
 
@@ -23,7 +24,7 @@ JOB = Job("job", ("true",), Bounds(check_s=1.0, grace_s=4.0, kill_grace_s=1.0))
 @pytest.fixture
 def cluster(simulated, monkeypatch):
     made = simulated(3, 4)
-    made.keep_time_of(candidacy, lifecycle, standby)
+    made.keep_time_of(candidacy, hints, lifecycle, news, queue, standby, takeover)
     monkeypatch.setattr(standby, "random", Random(1))
     return made
 
@@ -172,8 +173,7 @@ def test_what_an_earlier_run_has_left_is_given_back_first(cluster):
     assert (first.order.purpose, first.order.term, first.timeout_s) == (Purpose.RECALL, 1, 15.0)
 
 
-@pytest.mark.parametrize("when", ["while it sleeps", "as it stands"])
-def test_a_run_that_stood_by_holds_the_form_of_the_name_that_it_has_won(cluster, when):
+def test_a_run_that_stood_by_holds_the_form_of_the_name_that_it_has_won(cluster):
     """Earlier versions stored both forms. Confirming the other form would stop a healthy command."""
     composed, decomposed = "caf\u00e9", "cafe\u0301"
     n2 = cluster.session("n2")
@@ -181,9 +181,6 @@ def test_a_run_that_stood_by_holds_the_form_of_the_name_that_it_has_won(cluster,
         n2.names.remember_name(name, name)
         n2.elect(name)
     n2.recall(composed, released=True)
-    if when == "as it stands":
-        cluster.before("elect", n2.recall, decomposed, released=True)
-    else:
-        cluster.at(0.7, n2.recall, decomposed, released=True)
+    cluster.at(0.7, n2.recall, decomposed, released=True)
     held = acquire(cluster, job=JOB._replace(role=composed, wait=True)).held
     assert held.is_held_in(n2.tenure_of(held.job.role))

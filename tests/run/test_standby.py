@@ -23,7 +23,7 @@ def test_it_says_each_reason_once_and_for_a_slot_only_what_calls_for_a_person(ca
     for is_gone in (False, False, True, True):
         text = "n2 holds job (term 3)" + ", and is failed in Serf" * is_gone
         why = LostElection(text, holder="n2", term=3, is_gone=is_gone, hint="recall it")
-        waiting.wait(why, may_give_way=True)
+        waiting.after_failure(why)
     assert capfd.readouterr().err.splitlines() == said
 
 
@@ -31,13 +31,17 @@ def test_runs_for_a_cron_line_do_not_pile_up_while_the_agent_is_down(tmp_path):
     settings = SETTINGS._replace(state_dir=str(tmp_path))
     why = SerfUnreachable("no Serf agent answers")
     first, last = (
-        StandBy(Job("job", ("true",), Bounds(0.1), slot, is_cron_slot=True), lambda: settings, Frontend())
+        StandBy(
+            Job("job", ("true",), Bounds(0.1), slot, is_cron_slot=True, wait=True),
+            lambda: settings,
+            Frontend(),
+        )
         for slot in ("2026-12-21T03:00Z", "2026-12-21T04:00Z")
     )
     for waiting in (first, last):
-        waiting.wait(why, may_give_way=True)
-    first.wait(why, may_give_way=False)  # it has won its role meanwhile
+        waiting.after_failure(why)
+    first.after_failure(why, has_role=True)  # it has won its role meanwhile
     with pytest.raises(SlotTaken, match="for the slot 2026-12-21T03:00Z of job: no Serf agent") as caught:
-        first.wait(why, may_give_way=True)
+        first.after_failure(why)
     assert caught.value.hint == "a run for 2026-12-21T04:00Z waits on this node now"
-    last.wait(why, may_give_way=True)
+    last.after_failure(why)

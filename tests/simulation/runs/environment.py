@@ -20,10 +20,11 @@ from polity_cli.client.session import Session
 from polity_cli.config.environment import DEFAULT_NAMESPACE
 from polity_cli.errors import SerfUnreachable
 from polity_cli.failover import manager, schedule, service
-from polity_cli.run import candidacy, confirmer, lifecycle, runner, slots, standby
+from polity_cli.run import candidacy, confirmer, hints, lifecycle, queue, runner, slots, standby, takeover
 from polity_cli.serf.client import SerfClient
 from polity_cli.system import clock, locks
 from polity_cli.system.log import logger
+from polity_cli.transport import news
 from polity_cli.transport.port import Node
 from polity_cli.voter import handler, run_locks
 from polity_cli.voter.ledger import Ledger
@@ -44,7 +45,22 @@ if TYPE_CHECKING:
     from tests.simulator.faults import Parcel
 
 _PORT = 7373
-_MODULES = (clock, service, invocation, runner, confirmer, locks, candidacy, lifecycle, standby, manager)
+_MODULES = (
+    clock,
+    service,
+    invocation,
+    runner,
+    confirmer,
+    locks,
+    candidacy,
+    lifecycle,
+    standby,
+    manager,
+    hints,
+    news,
+    queue,
+    takeover,
+)
 """The modules that read clocks or sleep."""
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from polity_cli.config.failover import FailoverPolicy
+from polity_cli.config.fitness import FitnessCheck
 from polity_cli.devcluster import wait_for
-from polity_cli.failover.fitness import FitnessCheck
 
 
 def check(*argv: str, timeout_s: float = 20.0) -> FitnessCheck:

@@ -1,0 +1,32 @@
+"""Has a run obey `only_if` of its role's table."""
+
+import signal
+from collections.abc import Callable
+from contextlib import ExitStack
+from threading import current_thread, main_thread
+from time import sleep
+
+from polity_cli.config.failover import FailoverPolicy
+from polity_cli.config.fitness import FitnessCheck
+from polity_cli.errors import NotFit
+
+_POLL_S = 0.005
+
+
+def check_fit(policy: FailoverPolicy | None, node: str, should_stop: Callable[[], bool]) -> None:
+    """Run the table's `only_if`, if there is one. Raises NotFit unless the command succeeds."""
+    if policy is None or not policy.only_if:
+        return
+    with ExitStack() as undo:
+        # If SIGCHLD is ignored, the exit code is lost and `subprocess` reports success.
+        if signal.getsignal(signal.SIGCHLD) is signal.SIG_IGN and current_thread() is main_thread():
+            undo.callback(signal.signal, signal.SIGCHLD, signal.signal(signal.SIGCHLD, signal.SIG_DFL))
+        check = FitnessCheck(policy, node)
+        undo.callback(check.kill)
+        while (why := check.poll()) is None and not should_stop():
+            sleep(_POLL_S)
+    if why != "":
+        raise NotFit(
+            f"{node} is not fit for {policy.role}: {why or 'interrupted'}",
+            hint=f"see only_if in the table [roles.{policy.role}] of this node's configuration",
+        )

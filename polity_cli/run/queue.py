@@ -1,0 +1,58 @@
+"""A waiting run's place in the queue of its role (`consensus/places.py`)."""
+
+import os
+from contextlib import suppress
+from time import monotonic, time
+
+from polity_cli.client.session import Session
+from polity_cli.consensus.places import Place, RoleQueue
+from polity_cli.errors import PolityError
+from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.system.clock import Deadline
+from polity_cli.voter.run_locks import lock_number
+
+_PLACE_S = 30
+"""How long a place lasts without a renewal. In a longer queue it lasts a second for each waiter, which limits
+the voters to three renewals a second."""
+_LEAVE_TIMEOUT_S = 2.0
+
+
+class OwnPlace:
+    """A place behind all waiters in `queue`. The voters learn of it at the first `renew`."""
+
+    def __init__(self, session: Session, role: str, priority: int, queue: RoleQueue) -> None:
+        number, self._socket = lock_number(session.namespace, session.node, role, agent=own_address(session))
+        self.place = Place(session.node, priority, queue.next_ticket(time()), number)
+        self._role = role
+        self._renew_at_s = 0.0
+
+    @property
+    def is_due(self) -> bool:
+        return monotonic() >= self._renew_at_s
+
+    def renew(self, session: Session, waiters: int) -> None:
+        """Raises NoQuorum, SerfError. A place that has lapsed comes back with its ticket."""
+        lasts_s = max(_PLACE_S, waiters)
+        session.renew_place(self._role, self.place, lasts_s, deadline=Deadline(QUERY_TIMEOUT_S))
+        self._renew_at_s = monotonic() + lasts_s / 3
+
+    def ahead_in(self, queue: RoleQueue) -> list[Place]:
+        """The places before this one, except a place that an earlier waiter has left under the same name."""
+        own = self.place
+        return [it for it in queue.places if it.rank < own.rank and it._replace(ticket=own.ticket) != own]
+
+    def leave(self, session: Session) -> None:
+        """Tell the voters. If that fails, the place lapses."""
+        with suppress(PolityError):
+            session.renew_place(self._role, self.place, 0, deadline=Deadline(_LEAVE_TIMEOUT_S))
+
+    def close(self) -> None:
+        """Free the place's number for the next waiter on this node."""
+        if self._socket is not None:
+            os.close(self._socket)
+            self._socket = None
+
+
+def own_address(session: Session) -> str:
+    """This node's address in Serf, which tells nodes of the same name on one machine apart."""
+    return next((node.address for node in session.members() if node.name == session.node), "")
