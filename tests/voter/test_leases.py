@@ -8,6 +8,7 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.consensus.places import Place, key_of
 from polity_cli.consensus.tenure import ELECTORATE, VACANT
 from polity_cli.system import clock
 from polity_cli.voter import handler, leases
@@ -150,3 +151,32 @@ def test_leases_work_without_the_boot_id(tmp_path, monkeypatch):
     ask(ledger, renew("n1", 3, 41))
     assert ledger.lease("job").left_s == 41
     ledger.close()
+
+
+def take(ledger, place, lasts_s=30):
+    term = place.ticket if lasts_s else place.ticket + 1
+    ask(ledger, m.Renew(ATTEMPT, POLITY, 1, place.name("job"), place.node, term, lasts_s))
+
+
+def test_places_are_served_by_priority_and_ticket_until_they_are_left_or_lapse(ledger, uptime):
+    found(ledger)
+    late, early, modest = Place("n1", 0, 8, 0), Place("n2", 0, 6, 0), Place("n1", 1, 2, 1)
+    for place in (late, early, modest):
+        take(ledger, place, 10 if place is modest else 30)
+    assert ask(ledger, m.AskQueue(ATTEMPT, POLITY, "job")).queue.places == (early, late, modest)
+    assert (ledger.queue("other").places, list(ledger.waiters())) == ((), [key_of("job")])
+    assert ledger.leased_s() == 0, "a change of the electorate need not wait for places"
+    take(ledger, late, 0)
+    take(ledger, late)  # a late copy
+    uptime[0] += 11
+    assert ledger.queue("job").places == (early,)
+    assert ledger.queue("job").next_ticket(0) == 10
+
+
+def test_a_long_queue_is_cut_to_what_serf_carries(ledger):
+    found(ledger)
+    for number in range(40):
+        take(ledger, Place("n" * 50, 0, 2 * number + 2, number))
+    reply = codec.decode_reply(handler.answer(ledger, codec.encode(m.AskQueue(ATTEMPT, POLITY, "job"))))
+    assert [place.number for place in reply.queue.places][:3] == [0, 1, 2]
+    assert len(reply.queue.places) < 40

@@ -1,0 +1,60 @@
+"""What the options of `polity run` make of a job."""
+
+import signal
+from math import inf
+
+import click
+import pytest
+
+from polity_cli.cli import run_command, terminal
+from polity_cli.cli.run import run
+from polity_cli.errors import BadInput
+
+
+@pytest.fixture
+def job_of(monkeypatch):
+    monkeypatch.setattr(run_command, "execute", lambda job, *_, **__: job)
+    monkeypatch.setattr(terminal, "never_wait_for_stderr", lambda: None)
+    monkeypatch.setattr(terminal, "log_to_terminal", lambda: None)
+    return lambda words: run.main(["job", *words.split(), "--", "true"], standalone_mode=False)
+
+
+@pytest.mark.parametrize(
+    ("words", "takes_over"),
+    [
+        ("--wait", False),
+        ("--take-over", True),
+        ("--lease 3", True),
+        ("--slot-id 7", True),
+        ("--slot-id 7 --no-take-over", False),
+    ],
+)
+def test_take_over_is_the_default_with_a_lease_or_a_slot(job_of, words, takes_over):
+    assert job_of(words).takes_over is takes_over
+
+
+def test_limits_and_signals_are_read_as_people_write_them(job_of):
+    job = job_of("--lease 1m --wait-for 10m --stop-signal sigint")
+    assert (job.bounds, job.wait, job.wait_for_s, job.stop_signal) == (
+        (6, 36, 6, 60),
+        True,
+        600,
+        signal.SIGINT,
+    )
+    assert (job_of("--wait").wait_for_s, job_of("--stop-signal 3").stop_signal) == (inf, signal.SIGQUIT)
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        ("--lease 2.5", "whole seconds"),
+        ("--lease 0", "not in the range"),
+        ("--lease 3 --grace 30", "--lease and --grace exclude each other"),
+        ("--wait-for 0", "above 0"),
+        ("--stop-signal HALT", "is no signal"),
+        ("--stop-signal STOP", "ends no command"),
+    ],
+)
+def test_bad_values_are_refused(job_of, words, message):
+    with pytest.raises((click.BadParameter, BadInput), match=message):
+        job_of(words)

@@ -1,0 +1,244 @@
+"""When a run on n1 takes its role from n2, and how it waits in the queue."""
+
+from contextlib import closing
+from random import Random
+from unittest.mock import Mock
+
+import pytest
+
+from polity_cli.config.failover import FailoverPolicy
+from polity_cli.consensus import messages as m
+from polity_cli.consensus.operation import Purpose
+from polity_cli.consensus.places import Place
+from polity_cli.errors import Busy, LostElection, NoQuorum, NotFit, SlotTaken
+from polity_cli.run import candidacy, hints, lifecycle, queue, standby, takeover
+from polity_cli.run.frontend import Frontend
+from polity_cli.run.job import Bounds, Job
+from polity_cli.run.lifecycle import Run
+from polity_cli.system.clock import Deadline
+from polity_cli.transport import news
+
+SERVICE = Job("job", ("true",), Bounds.of_lease(2), wait=True, wait_for_s=100, takes_over=True)
+NIGHTLY = Job("job", ("true",), slot="8", takes_over=True)
+WAITER = Job("job", ("true",), wait=True, wait_for_s=100)
+
+
+@pytest.fixture
+def cluster(simulated, monkeypatch):
+    made = simulated(3, 4)
+    made.keep_time_of(candidacy, hints, lifecycle, news, queue, standby, takeover)
+    monkeypatch.setattr(standby, "random", Random(1))
+    monkeypatch.setattr(queue, "time", made.clock)
+    return made
+
+
+def acquire(cluster, job, node="n1", **table):
+    settings = cluster.settings(node)
+    if table:
+        settings = settings._replace(roles=(FailoverPolicy("job", **table),))
+    run = Run(job, Mock(), lambda: settings, Frontend())
+    try:
+        return run.acquire()
+    finally:
+        if run.lock is not None:
+            run.lock.close()
+
+
+def n2_holds(cluster, *, leased=True, slot="", lease_s=0, renews_until_s=0):
+    n2 = cluster.session("n2")
+    tenure = n2.elect("job", leased=leased).tenure
+    if lease_s:
+        n2.renew("job", 1, lease_s, deadline=Deadline(5))
+    if slot:
+        n2.use_slot("job", tenure, slot)
+    for at_s in range(1, renews_until_s + 1):
+        cluster.at(at_s, lambda: n2.renew("job", 1, lease_s, deadline=Deadline(5)))
+    return n2
+
+
+def take_place(cluster, node, *, priority=0, ticket=2, lasts_s=300):
+    place = Place(node, priority, ticket, 0)
+    cluster.session(node).renew_place("job", place, lasts_s, deadline=Deadline(5))
+    return place
+
+
+def waiting(cluster):
+    return [place.node for place in cluster.ledger("n3").queue("job").places]
+
+
+def elections(cluster):
+    return [done for done in cluster.done if done.order.purpose is Purpose.ELECT and done.order.node == "n1"]
+
+
+def test_a_service_is_taken_over_as_soon_as_its_lease_is_over(cluster):
+    n2_holds(cluster, lease_s=2, renews_until_s=20)
+    held = acquire(cluster, SERVICE)
+    assert 22.0 < held.confirmed_s < 22.4
+    assert (held.tenure.term, held.tenure.is_leased) == (3, True)
+    assert cluster.done[-2].order.reason == "the lease of n2 was over"
+    assert len(elections(cluster)) <= 2
+    assert waiting(cluster) == []
+
+
+@pytest.mark.parametrize(
+    ("holder", "job"),
+    [
+        pytest.param({"leased": False}, SERVICE, id="elected"),
+        pytest.param({"leased": False, "lease_s": 2}, SERVICE, id="kept"),
+        pytest.param({"leased": False, "lease_s": 2}, NIGHTLY, id="kept, and a slot is due"),
+        pytest.param({"leased": False, "slot": "7"}, NIGHTLY, id="elected for a slot by the library"),
+        pytest.param({"lease_s": 2}, WAITER, id="no take-over was asked for"),
+        pytest.param({"lease_s": 2, "slot": "7"}, NIGHTLY._replace(takes_over=False), id="--no-take-over"),
+    ],
+)
+def test_a_role_is_left_alone(cluster, holder, job):
+    n2_holds(cluster, **holder)
+    with pytest.raises(LostElection, match="n2 holds job"):
+        acquire(cluster, job)
+    assert cluster.ledger("n3").register("job").tenure.term == 1
+
+
+@pytest.mark.parametrize("leased", [True, False], ids=["this version", "an earlier version"])
+def test_the_next_slot_runs_after_a_node_died_in_the_last_one(cluster, leased):
+    n2_holds(cluster, leased=leased, slot="7", lease_s=9)
+    held = acquire(cluster, NIGHTLY)
+    assert (held.tenure.slot, 9.0 < held.confirmed_s < 10.5) == ("8", True)
+
+
+def test_a_run_for_a_slot_gives_up_once_it_sees_a_renewal(cluster):
+    n2_holds(cluster, slot="7", lease_s=51, renews_until_s=30)
+    with pytest.raises(LostElection):
+        acquire(cluster, NIGHTLY)
+    assert cluster.now_s < 6.5
+
+
+def test_a_holder_without_a_lease_gets_time_for_its_first(cluster):
+    n2_holds(cluster)
+    assert 15.0 < acquire(cluster, NIGHTLY).confirmed_s < 18.5
+
+
+def test_a_holder_that_uses_its_slot_at_the_last_moment_keeps_the_role(cluster):
+    n2 = n2_holds(cluster)
+    cluster.before("transfer", n2.use_slot, "job", n2.who("job").tenure, "8")
+    with pytest.raises(SlotTaken):
+        acquire(cluster, NIGHTLY)
+    assert n2.who("job").tenure.holder == "n2"
+
+
+def test_a_renewal_that_races_with_the_take_over_is_waited_for(cluster):
+    n2 = n2_holds(cluster, lease_s=2)
+    cluster.before("transfer", lambda: n2.renew("job", 1, 9, deadline=Deadline(5)))
+    assert acquire(cluster, SERVICE).confirmed_s > 11.0
+
+
+def test_a_kept_role_has_no_mark(cluster):
+    assert not acquire(cluster, WAITER._replace(keep=True)).tenure.is_leased
+
+
+@pytest.mark.parametrize("node", ["n1", "n4"], ids=["a voter", "no voter"])
+def test_the_first_waiter_stands_when_the_role_is_given_back(cluster, node):
+    n2 = n2_holds(cluster)
+    seen = []
+    cluster.at(70.0, lambda: seen.extend(waiting(cluster)))
+    cluster.at(71.0, n2.recall, "job", released=True)
+    assert 71.0 < acquire(cluster, WAITER, node).confirmed_s < (71.3 if node == "n1" else 74.0)
+    assert (seen, waiting(cluster)) == ([node], [])
+
+
+def test_a_newcomer_gives_each_waiter_before_it_a_turn(cluster):
+    take_place(cluster, "n2")
+    take_place(cluster, "n3")
+    assert acquire(cluster, WAITER).confirmed_s >= 2.0
+    assert len(elections(cluster)) == 1
+
+
+def test_a_waiter_moves_up_when_the_one_before_it_leaves(cluster):
+    place = take_place(cluster, "n2")
+    cluster.at(0.2, lambda: cluster.session("n2").renew_place("job", place, 0, deadline=Deadline(5)))
+    assert acquire(cluster, WAITER).confirmed_s < 0.95
+
+
+def test_a_run_that_does_not_wait_ignores_the_queue(cluster):
+    take_place(cluster, "n2")
+    assert acquire(cluster, WAITER._replace(wait=False)).confirmed_s < 0.3
+
+
+def test_a_lower_priority_goes_first_however_late_it_came(cluster):
+    n2_holds(cluster)
+    take_place(cluster, "n3", priority=1)
+    cluster.at(3.0, take_place, cluster, "n2", ticket=10**9)
+    seen = []
+    cluster.at(4.0, lambda: seen.extend(waiting(cluster)))
+    with pytest.raises(LostElection):
+        acquire(cluster, WAITER._replace(wait_for_s=5), priority=2)
+    assert seen == ["n2", "n3", "n1"]
+
+
+def test_the_wait_has_its_limit_and_the_place_is_left(cluster):
+    n2_holds(cluster)
+    with pytest.raises(LostElection):
+        acquire(cluster, WAITER._replace(wait_for_s=7))
+    assert (7.0 <= cluster.now_s < 7.3, waiting(cluster)) == (True, [])
+
+
+def test_a_limit_that_ends_behind_other_waiters_says_so(cluster):
+    take_place(cluster, "n2")
+    with pytest.raises(Busy, match="other runs wait for job"):
+        acquire(cluster, WAITER._replace(wait_for_s=0.5))
+
+
+def test_waiters_back_off_without_a_quorum(cluster):
+    n2_holds(cluster)
+    attempts = {}
+    cluster.at(2.0, cluster.down.update, {"n2", "n3"})
+    cluster.on_ask = lambda message: attempts.setdefault(message.attempt, cluster.now_s)
+    with pytest.raises(NoQuorum):
+        acquire(cluster, WAITER._replace(wait_for_s=600))
+    assert len([at_s for at_s in attempts.values() if 200 < at_s < 500]) <= 10
+
+
+def test_a_waiter_whose_voter_missed_the_recall_learns_of_it_from_a_quorum(cluster, monkeypatch):
+    n2 = n2_holds(cluster)
+    ledger = cluster.ledger("n1")
+    stale = ledger.queue("job")
+    monkeypatch.setattr(ledger, "queue", lambda role: stale)
+    cluster.at(7.0, n2.recall, "job", released=True)
+    assert acquire(cluster, WAITER).confirmed_s < 12.3
+
+
+def test_an_idle_waiter_asks_little(cluster):
+    n2_holds(cluster)
+    asked = []
+    cluster.on_ask = lambda message: asked.append(type(message))
+    with pytest.raises(LostElection):
+        acquire(cluster, SERVICE._replace(takes_over=False))
+    assert set(asked) == {m.Read, m.Renew}
+    assert len(asked) < 55, "a question every 2.5 s at most, and a renewal every 10 s"
+
+
+def test_a_node_that_is_not_fit_neither_runs_nor_queues(cluster, tmp_path):
+    table = {"only_if": ("test", "-e", str(tmp_path / "fit"))}
+    with pytest.raises(NotFit, match="n1 is not fit for job: only_if ended with 1"):
+        acquire(cluster, NIGHTLY, **table)
+    cluster.at(12.0, (tmp_path / "fit").touch)
+    assert 12.0 < acquire(cluster, WAITER, **table).confirmed_s < 17.5
+
+
+def test_a_waiter_that_is_no_longer_fit_leaves_the_queue(cluster, tmp_path):
+    (tmp_path / "fit").touch()
+    n2 = n2_holds(cluster)
+    seen = []
+    cluster.at(1.0, (tmp_path / "fit").unlink)
+    cluster.at(2.0, n2.recall, "job", released=True)
+    cluster.at(3.0, lambda: seen.append(waiting(cluster)))
+    with pytest.raises(NotFit):
+        acquire(cluster, WAITER._replace(wait_for_s=9), only_if=("test", "-e", str(tmp_path / "fit")))
+    assert (seen, elections(cluster)) == ([[]], [])
+
+
+def test_waiters_of_one_node_have_places_of_their_own(cluster):
+    n1, empty = cluster.session("n1"), cluster.ledger("n1").queue("job")
+    with closing(queue.OwnPlace(n1, "job", 0, empty)), closing(queue.OwnPlace(n1, "job", 0, empty)) as second:
+        assert second.place.number == 1
+    with closing(queue.OwnPlace(n1, "job", 0, empty)) as third:
+        assert third.place.number == 0
