@@ -88,7 +88,7 @@ class IdleRoles:
         own = None if session.ledger is None else session.ledger.lease(role)
         if own and own.term == tenure.term and own.left_s:
             return None
-        if not _is_of_run(tenure) and not self._origin(session, role, tenure, deadline).is_from_run:
+        if not tenure.is_of_a_run and not self._origin(session, role, tenure, deadline).is_from_run:
             return None
         leases = session.leases(role, deadline=deadline)
         if any(lease.term >= tenure.term for lease in leases):
@@ -120,13 +120,8 @@ def _entry(tenure: Tenure) -> HistoryEntry:
     return entry_of(tenure, 0, is_chosen=True)
 
 
-def _is_of_run(tenure: Tenure) -> bool:
-    """Whether the tenure is useless once its lease is over. Runs of earlier versions show only by a slot."""
-    return tenure.is_leased or tenure.slot != tenure.after_slot
-
-
 def _may_be_idle(tenure: Tenure) -> bool:
-    return not tenure.is_vacant and (_is_of_run(tenure) or _entry(tenure).is_transfer)
+    return not tenure.is_vacant and (tenure.is_of_a_run or _entry(tenure).is_transfer)
 
 
 def _leads_to_run(log: Sequence[HistoryEntry]) -> bool | None:

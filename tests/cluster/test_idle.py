@@ -1,0 +1,34 @@
+"""The checks beside real runs: who stands by, and a transfer to a node without a run."""
+
+import pytest
+
+from polity_cli.devcluster import wait_for
+from tests.cluster.commands import OK, ask, founded
+from tests.cluster.runs import pid_in, running
+
+
+@pytest.mark.slow
+def test_a_transfer_to_a_node_without_a_run_is_refused_and_shows_if_forced(cluster, tmp_path):
+    n1, n2, n3 = founded(cluster(3, voters="agent")).nodes
+    line = ("web", "--wait", "--lease", "5", "--", "sh", "-c")
+
+    def warnings():
+        return [found["text"] for found in ask(n3, "doctor").data["findings"] if found["check"] == "roles"]
+
+    with running(n1, *line, f"echo $$ >{tmp_path}/n1; exec sleep 100"):
+        pid_in(tmp_path / "n1")
+        with running(n2, *line, f"echo $$ >{tmp_path}/n2; exec sleep 100"):
+            assert ask(n1, "transfer", "web", "--to", "n3").code == 2
+            wait_for(lambda: ask(n3, "who", "web").data["waiting"] == ["n2"], 20, "n2 to stand by")
+            no_ledger = ("--state-dir", str(tmp_path))
+            wait_for(
+                lambda: ask(n3, "who", "web", *no_ledger).data["waiting"] == ["n2"], 20, "a voter's queue"
+            )
+            assert warnings() == []
+            assert ask(n1, "transfer", "web", "--to", "n3", "--force").code == OK
+            found = wait_for(warnings, 30, "doctor to warn")
+            assert found == ["n3 holds web (term 3), but no command runs: no run has started there"]
+            assert 'polity_role_idle{holder="n3",role="web"} 1.0' in n1.polity("metrics").stdout
+            assert ask(n1, "transfer", "web", "--to", "n2").code == OK
+            assert warnings() == []
+            pid_in(tmp_path / "n2")
