@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 import sys
 
+from tests.judges.operation import Violation
 from tests.simulation.runs.schedule import simulate, simulate_many
 from tests.simulation.runs.week import simulate_week
 
@@ -31,7 +32,7 @@ def main() -> int:
             print(*simulate(args.seed).environment.lines, sep="\n")
         else:
             print(simulate_many(range(args.first_seed, args.first_seed + args.random)))
-    except Exception as error:  # noqa: BLE001 - every error is printed
+    except Violation as error:
         print(*getattr(error, "__notes__", []), f"{type(error).__name__}: {error}", sep="\n")
         return 1
     return 0

@@ -19,7 +19,6 @@ from polity_cli.run.lifecycle import Run
 from polity_cli.run.runner import Runner
 from polity_cli.voter import leases
 from tests.simulation.runs.plan import LONG_BOUNDS, Incident, Kind, RunPlan, Schedule
-from tests.simulator.memory_ledger import MemoryLedger
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -58,7 +57,7 @@ def a_new_holder_does_not_wait(patch: Patch) -> None:
 
 @bug
 def new_voters_do_not_learn_of_leases(patch: Patch) -> None:
-    patch.setattr(MemoryLedger, "leased_s", lambda _: 0)
+    patch.setattr(leases, "longest_s", lambda _: 0)
 
 
 @bug
@@ -109,10 +108,9 @@ def a_new_term_does_not_wait_for_the_term_before(patch: Patch) -> None:
     shipped = Run._win
 
     def win(self, *arguments):
-        held = shipped(self, *arguments)
-        if held is not None:
-            self._ended_up_to = held.tenure.term - 2  # a transfer skips a term
-        return held
+        shipped(self, *arguments)
+        if self.held is not None:
+            self._ended_up_to = self.held.tenure.term - 2  # a transfer skips a term
 
     patch.setattr(Run, "_win", win)
 
@@ -170,7 +168,7 @@ SEEDS = 400
 """The number of schedules to try: several times as many as the slowest bug takes."""
 
 
-def _plan(*of: RunPlan | Incident, shape: str = "3") -> Schedule:
+def plan_of(*of: RunPlan | Incident, shape: str = "3") -> Schedule:
     runs = tuple(each for each in of if isinstance(each, RunPlan))
     return Schedule(
         0, shape, runs, tuple(each for each in of if isinstance(each, Incident)), ends_vacant=True
@@ -181,7 +179,7 @@ _OUSTED = (RunPlan(1.0, "n0", seconds=30.0, obeys_s=9.0), Incident(5.0, "n1", Ki
 """The command on n0 runs on for a while after the role was recalled."""
 
 DIRECTED = {
-    "a_role_that_an_earlier_run_left_held_is_forgotten": _plan(
+    "a_role_that_an_earlier_run_left_held_is_forgotten": plan_of(
         # Only n2 accepts the first election. The second run on n0 reaches nobody, and then a run on n2
         # starts.
         Incident(0.5, "n0", Kind.REACH_FEW, ("n2",)),
@@ -192,15 +190,17 @@ DIRECTED = {
         Incident(30.0, "n0", Kind.PART, ("n1",)),
         RunPlan(31.0, "n2"),
     ),
-    "a_final_recall_is_an_ordinary_one": _plan(
-        # Only n2 accepts this election.
+    "a_final_recall_is_an_ordinary_one": plan_of(
+        # Only n2 accepts this election, and its own run would complete that later.
         Incident(0.5, "n0", Kind.REACH_FEW, ("n2",)),
         RunPlan(1.0, "n0"),
         Incident(10.0, "n0", Kind.CLEAR),
         Incident(11.0, "n0", Kind.GIVE_BACK),
+        Incident(13.0, "n0", Kind.PART, ("n1",)),
+        RunPlan(14.0, "n2"),
     ),
-    "a_new_holder_does_not_wait": _plan(*_OUSTED, RunPlan(6.0, "n1")),
-    "new_voters_do_not_learn_of_leases": _plan(
+    "a_new_holder_does_not_wait": plan_of(*_OUSTED, RunPlan(6.0, "n1")),
+    "new_voters_do_not_learn_of_leases": plan_of(
         # The later voters n3 and n4 are down when the command starts. After that its node is cut off.
         Incident(1.0, "n1", Kind.REPLACE, ("n0", "n1", "n2")),
         Incident(3.5, "n3", Kind.CRASH),
@@ -214,54 +214,54 @@ DIRECTED = {
         Incident(12.0, "n3", Kind.RECALL),
         shape="5",
     ),
-    "voters_learn_of_no_lease": _plan(
+    "voters_learn_of_no_lease": plan_of(
         # Serf wrongly shows the holder as failed. Its limits are longer than those of the next run.
         RunPlan(1.0, "n0", seconds=60.0, obeys_s=9.0, bounds=LONG_BOUNDS),
         Incident(4.0, "n0", Kind.REPORT_FAILED),
         RunPlan(5.0, "n1", wait=True, seconds=5.0),
         Incident(20.0, "n1", Kind.CUT_OFF_HOLDER),
     ),
-    "a_lease_does_not_replace_an_older_one_of_its_term": _plan(
+    "a_lease_does_not_replace_an_older_one_of_its_term": plan_of(
         # The holder is cut off when its first lease is over, and renewed many times.
         RunPlan(1.0, "n0", seconds=60.0, obeys_s=9.0),
         Incident(20.0, "n1", Kind.CUT_OFF_HOLDER),
         RunPlan(21.0, "n1"),
     ),
-    "a_command_goes_on_in_a_later_term_of_its_node": _plan(
+    "a_command_goes_on_in_a_later_term_of_its_node": plan_of(
         # Between two questions of the first run, its node loses the role and gets it again.
         RunPlan(1.0, "n0", seconds=60.0, in_container=True),
         Incident(5.5, "n1", Kind.RECALL),
         Incident(5.8, "n0", Kind.ELECT),
         RunPlan(8.0, "n0", seconds=9.0, in_container=True),
     ),
-    "the_end_is_noted_before_the_command_has_ended": _plan(
+    "the_end_is_noted_before_the_command_has_ended": plan_of(
         *_OUSTED,
         Incident(5.5, "n0", Kind.CLEAR),
         RunPlan(5.6, "n1"),
     ),
-    "an_unused_role_is_given_back_as_released": _plan(
+    "an_unused_role_is_given_back_as_released": plan_of(
         *_OUSTED, RunPlan(6.0, "n1", patience_s=2.0), RunPlan(9.0, "n2")
     ),
-    "a_role_that_was_taken_over_gets_no_new_term": _plan(
+    "a_role_that_was_taken_over_gets_no_new_term": plan_of(
         # Two containers run the same command after their node was elected by hand.
         Incident(1.0, "n0", Kind.ELECT),
         RunPlan(3.0, "n0", seconds=9.0, in_container=True),
         RunPlan(3.0, "n0", seconds=9.0, in_container=True),
     ),
-    "a_new_term_does_not_wait_for_the_term_before": _plan(
+    "a_new_term_does_not_wait_for_the_term_before": plan_of(
         # The second run finds the role held, and takes it over when the first command has just started.
         Incident(0.5, "n0", Kind.LOSE),
         RunPlan(1.0, "n0", seconds=15.0, obeys_s=9.0, in_container=True),
         RunPlan(1.305, "n0", seconds=9.0, in_container=True),
         Incident(3.0, "n0", Kind.CLEAR),
     ),
-    "voters_do_not_learn_of_the_slot": _plan(
+    "voters_do_not_learn_of_the_slot": plan_of(
         RunPlan(1.0, "n0", slot="monday"), RunPlan(5.0, "n1", slot="monday")
     ),
-    "a_slot_is_freed_although_its_command_began": _plan(
+    "a_slot_is_freed_although_its_command_began": plan_of(
         RunPlan(1.0, "n0", slot="monday"), RunPlan(5.0, "n1", slot="monday")
     ),
-    "a_command_begins_although_it_is_unknown_whether_its_slot_is_used": _plan(
+    "a_command_begins_although_it_is_unknown_whether_its_slot_is_used": plan_of(
         # Only n2 accepts that the slot is used, and is cut off later.
         RunPlan(1.0, "n0", slot="monday"),
         Incident(1.1, "n0", Kind.REACH_FEW, ("n2",)),
@@ -270,7 +270,7 @@ DIRECTED = {
         Incident(20.5, "n1", Kind.RECALL),
         RunPlan(22.0, "n1", slot="monday"),
     ),
-    "an_election_in_doubt_is_forgotten": _plan(
+    "an_election_in_doubt_is_forgotten": plan_of(
         # Only n2 accepts the election of n0, and its own run completes that later.
         Incident(0.5, "n0", Kind.REACH_FEW, ("n2",)),
         RunPlan(1.0, "n0"),
@@ -282,10 +282,10 @@ DIRECTED = {
 
 UNUSED_SLOTS = (
     # The first winner is interrupted while it waits for the command on n0.
-    _plan(*_OUSTED, RunPlan(6.0, "n1", slot="monday", patience_s=2.0), RunPlan(20.0, "n2", slot="monday")),
+    plan_of(*_OUSTED, RunPlan(6.0, "n1", slot="monday", patience_s=2.0), RunPlan(20.0, "n2", slot="monday")),
     DIRECTED["a_command_begins_although_it_is_unknown_whether_its_slot_is_used"],
     # The first winner gives up in doubt. Only its agent can give the role back, while another run waits.
-    _plan(
+    plan_of(
         RunPlan(1.0, "n0", slot="monday"),
         Incident(1.1, "n0", Kind.REACH_FEW, ("n2",)),
         RunPlan(1.3, "n1", slot="monday"),

@@ -13,12 +13,13 @@ from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Run
 from tests.judges.runs import Event
 from tests.simulation.runs.command import FakeRunner, FakeWatchdog
-from tests.simulation.runs.process import Process
+from tests.simulation.runs.process import Process, current
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from polity_cli.run.held_role import HeldRole
+    from polity_cli.system.clock import Deadline
     from tests.simulation.runs.environment import Environment
     from tests.simulation.runs.plan import RunPlan
 
@@ -54,6 +55,8 @@ class Call:
         )
         job = Job(plan.role, (name,), plan.bounds, plan.slot, connection_options=options.location.words())
         job = job._replace(timeout_s=plan.timeout_s, wait=plan.wait, keep=plan.keep)
+        job = job._replace(takes_over=plan.takes_over, wait_for_s=plan.wait_for_s)
+        self._stalls = list(plan.stalls)
         self._run = None
         self._signal = 0
 
@@ -89,6 +92,19 @@ class Call:
         if self.watchdog is not None:
             self.watchdog.obey("signal")
 
+    def stall(self, method: str, deadline: Deadline | None, *, is_after: bool) -> None:
+        """Sleep if the plan has a stall here. The time limit of the step does not count that time."""
+        for stall in self._stalls:
+            is_here = (stall.method, stall.is_after) == (method, is_after)
+            if is_here and stall.from_s <= self._environment.net.now_s:
+                self._stalls.remove(stall)
+                where = "after" if is_after else "before"
+                self._environment.tell(self.name, f"stalls for {stall.seconds:g} s {where} `{method}`")
+                if deadline is not None:
+                    deadline.at_s += stall.seconds
+                current().sleep(stall.seconds)
+                return
+
     def lose_patience(self) -> None:
         if self.watchdog is None and not self.is_over:
             self._environment.tell(self.name, "took too long to start its command, and is stopped")
@@ -101,6 +117,11 @@ class Call:
             self.runner.confirmer.kill()
         if self.watchdog is not None:
             self.watchdog.obey("orphan")
+
+    def kill_with_watchdog(self) -> None:
+        if self.watchdog is not None:
+            self.watchdog.kill()
+        self.kill()
 
     def _make_watchdog(self, held: HeldRole) -> FakeWatchdog:
         return FakeWatchdog(self._environment, held, self.plan, partial(self._record, held), self._check_end)

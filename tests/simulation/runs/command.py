@@ -40,6 +40,7 @@ class FakeWatchdog:
     ) -> None:
         self._net = environment.net
         self._held = held
+        self._rate = environment.machines.rate(plan.node)
         self._plan = plan
         self._record = record
         self._deadline_s = 0.0
@@ -47,11 +48,13 @@ class FakeWatchdog:
         self._orders: set[str] = set()
         self.is_running = False
         self.events: list[str] = []
-        self.process = Process(environment.net, f"watchdog of {current().name}", "", self._serve, when_over)
+        self.process = Process(
+            environment.net, f"watchdog of {current().name}", "", self._serve, when_over, plan.node
+        )
 
     def obey(self, order: str, until_s: str = "") -> None:
         if order == "until":
-            self._deadline_s = float(until_s)
+            self._deadline_s = float(until_s) / self._rate
         self._orders.add(order)
         self.process.wake()
 
@@ -82,7 +85,9 @@ class FakeWatchdog:
         if self._net.now_s < ends_s:
             if not is_asked:
                 self._report("stopping")
-            killed_s = min(self._net.now_s, self._deadline_s) + self._held.job.bounds.kill_grace_s
+            killed_s = (
+                min(self._net.now_s, self._deadline_s) + self._held.job.bounds.kill_grace_s / self._rate
+            )
             ends_s = min(killed_s, self._net.now_s + self._plan.obeys_s, ends_s)
             self._await(set(), lambda: ends_s)
         self._end()
@@ -125,15 +130,16 @@ class FakeLink:
 class _Stop(threading.Event):
     """Replaces the event on which the confirmer waits, and also wakes the runner if there are answers."""
 
-    def __init__(self, confirmer: Confirmer, runner: Process) -> None:
+    def __init__(self, confirmer: Confirmer, runner: Process, sleep: Callable[[float], None]) -> None:
         super().__init__()
+        self._sleep = sleep
         self._confirmer = confirmer
         self._runner = runner
 
     def wait(self, timeout: float | None = None) -> bool:
         if self._confirmer.answers:
             self._runner.wake()
-        current().sleep(timeout or 0.0)
+        self._sleep(timeout or 0.0)
         return self.is_set()
 
 
@@ -165,7 +171,7 @@ class FakeRunner(Runner):
         self._link.order("go")
         self._pid = 1
         confirmer = self._confirmer
-        confirmer._stopped = _Stop(confirmer, current())
+        confirmer._stopped = _Stop(confirmer, current(), self._environment.machines.sleep)
         self.confirmer = Process(
             self._environment.net, f"confirmer of {current().name}", self._node, confirmer.run
         )

@@ -1,8 +1,7 @@
 """Simulates the surroundings of `polity run`: clock, random numbers, Serf agents, ledgers and stderr.
 
 All other code is the shipped code, even the lock and the file of each run, which are in a real folder. The
-agent of a node has the address NODE:7373. Its ledger is an empty file that stands for the ledger in memory of
-the node's voter.
+agent of a node has the address NODE:7373. Its clock and its ledger are in `machines.py`.
 """
 
 from __future__ import annotations
@@ -10,33 +9,34 @@ from __future__ import annotations
 import logging
 import os
 import re
+import sys
+import time
+from itertools import product
 from typing import TYPE_CHECKING
 
-from polity_cli.cli import invocation, terminal
+from polity_cli.cli import terminal
 from polity_cli.cli.interruption import Interruption
 from polity_cli.client import session as session_module
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.session import Session
 from polity_cli.config.environment import DEFAULT_NAMESPACE
 from polity_cli.errors import SerfUnreachable
-from polity_cli.failover import manager, schedule, service
-from polity_cli.run import candidacy, confirmer, hints, lifecycle, queue, runner, slots, standby, takeover
+from polity_cli.failover import schedule
+from polity_cli.run import queue, runner, slots, standby
 from polity_cli.serf.client import SerfClient
-from polity_cli.system import clock, locks
+from polity_cli.system import clock
 from polity_cli.system.log import logger
-from polity_cli.transport import news
 from polity_cli.transport.port import Node
-from polity_cli.voter import handler, run_locks
+from polity_cli.voter import registers, run_locks
 from polity_cli.voter.ledger import Ledger
 from polity_cli.voter.schema import ledger_path
 from tests.simulation.runs.command import FakeLink
+from tests.simulation.runs.machines import Machines, NodeLedger
 from tests.simulation.runs.process import Process, current
 from tests.simulator.electorates import enter, founding_record, voter_id
-from tests.simulator.memory_ledger import MemoryLedger
 from tests.simulator.network import DETECTION_S, Seeded, SimNet, SimPort
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
     from typing import Any, Self
 
     import pytest
@@ -45,23 +45,14 @@ if TYPE_CHECKING:
     from tests.simulator.faults import Parcel
 
 _PORT = 7373
-_MODULES = (
-    clock,
-    service,
-    invocation,
-    runner,
-    confirmer,
-    locks,
-    candidacy,
-    lifecycle,
-    standby,
-    manager,
-    hints,
-    news,
-    queue,
-    takeover,
-)
-"""The modules that read clocks or sleep."""
+_REAL = {
+    "monotonic": time.monotonic,
+    "boottime_s": clock.boottime_s,
+    "boot_id": clock.boot_id,
+    "sleep": time.sleep,
+}
+_SIMULATED = ("cli", "client", "failover", "run", "system", "transport", "voter")
+"""The packages whose modules read the simulated clocks."""
 
 
 class Environment:
@@ -69,7 +60,8 @@ class Environment:
     incidents."""
 
     def __init__(self, voters: Voters, seed: int, folder: str) -> None:
-        self.net = SimNet(handler.answer, seed=seed)
+        self.machines = Machines(lambda: self.net.now_s)
+        self.net = SimNet(self.machines.answer, seed=seed)
         self.folder = folder
         self.nodes = tuple(f"n{i}" for i in voters.numbers)
         self.lines: list[str] = []
@@ -83,25 +75,33 @@ class Environment:
         self._cut_since: dict[frozenset[str], float] = {}
         self.reported_failed: set[str] = set()
         """Serf shows these nodes as failed on all other nodes, although they reach them."""
-        self._ledgers: dict[str, _Ledger] = {}
+        self._ledgers: dict[str, NodeLedger] = {}
         self._containers: dict[str, str] = {}
         for i, node in enumerate(self.nodes):
             path = ledger_path(folder, DEFAULT_NAMESPACE, node)
-            ledger = self._ledgers[path] = _Ledger(voter_id(i), path, self.net.clock)
+            ledger = self._ledgers[path] = NodeLedger.create(path, node, voter_id(i))
             enter(ledger, founding_record(voters))
-            with open(path, "x"):
-                self.net.add(node, ledger)
+            self.net.add(node, ledger)
+
+    def close(self) -> None:
+        for ledger in self._ledgers.values():
+            ledger.shut_down()
 
     def set_up(self, patch: pytest.MonkeyPatch) -> None:
         """Patch the shipped code to use the simulation."""
-        clocks = {"monotonic": self.net.clock, "boottime_s": self.net.clock, "time": self.net.clock}
-        for module in _MODULES:
-            for name, played in {
-                **clocks,
-                "sleep": lambda seconds: current().sleep(seconds),
-            }.items():
-                if callable(getattr(module, name, None)):
-                    patch.setattr(module, name, played)
+        machines = self.machines
+        # Only leases are measured by the wrong clock of a node. Time limits of queries keep the true time.
+        played = {
+            "monotonic": self.net.clock,
+            "boottime_s": machines.boottime_s,
+            "boot_id": machines.boot_id,
+            "sleep": machines.sleep,
+        }
+        prefixes = tuple(f"polity_cli.{package}." for package in _SIMULATED)
+        modules = [module for name, module in list(sys.modules.items()) if name.startswith(prefixes)]
+        for module, (name, real) in product(modules, _REAL.items()):
+            if vars(module).get(name) is real:
+                patch.setattr(module, name, played[name])
         patch.setattr(schedule, "_jitter", lambda: self.net.chance.uniform(0.5, 1.5))
         patch.setattr(standby, "random", self.net.chance)
         # The names of these sockets are shared by the whole machine, which may run several simulations at
@@ -120,7 +120,8 @@ class Environment:
         patch.setattr(SerfClient, "connect", lambda addr, **_: _Agent(self, addr.partition(":")[0]))
         patch.setattr(Interruption, "listen", lambda *_, **__: current().check_alive())
         patch.setattr(Interruption, "defer_signals", lambda self: None)
-        patch.setattr(slots, "time", lambda: self.time_of_day(current().node))
+        for module in (slots, queue, registers):
+            patch.setattr(module, "time", lambda: self.time_of_day(machines.here()))
         patch.setattr(terminal, "never_wait_for_stderr", lambda: None)  # that would be for the whole process
         patch.setattr(terminal, "say", self.say)
         patch.setattr(logger, "handlers", [_Log(self)])
@@ -165,6 +166,11 @@ class Environment:
         pairs = {frozenset((a, b)) for a in self.nodes for b in self.nodes if of[a] != of[b]}
         self._cut_since = {pair: self._cut_since.get(pair, self.net.now_s) for pair in pairs}
 
+    def unlink(self, node: str, others: tuple[str, ...]) -> None:
+        """Cut the links from a node to these others, in addition to the present cuts."""
+        for other in others:
+            self._cut_since.setdefault(frozenset((node, other)), self.net.now_s)
+
     def is_cut(self, one: str, other: str) -> bool:
         return frozenset((one, other)) in self._cut_since
 
@@ -192,14 +198,6 @@ class _Log(logging.Handler):
 
     def emit(self, record):
         self._environment.say(f"polity: {record.getMessage()}")
-
-
-class _Ledger(MemoryLedger):
-    """The ledger of a voter, which other programs on its node open too."""
-
-    def __init__(self, voter: bytes, path: str, clock: Callable[[], float]) -> None:
-        super().__init__(voter, clock)
-        self.path = path
 
 
 class _Agent:

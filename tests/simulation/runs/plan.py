@@ -23,6 +23,18 @@ DISTURBED_S = 2.0
 BOUNDS = Bounds(check_s=2.0, grace_s=8.0, kill_grace_s=4.0)
 """Shorter than the defaults, so that more happens in each schedule."""
 LONG_BOUNDS = Bounds(check_s=4.0, grace_s=16.0, kill_grace_s=6.0)
+SHORT_LEASES = (2, 3, 10)
+STALLED = ("renew", "who", "use_slot", "leases", "transfer")
+"""The methods of `Session` between which the races of a take-over lie."""
+
+
+class Stall(NamedTuple):
+    """A run stands still before its first call of a method after `from_s`, or after that call."""
+
+    method: str
+    seconds: float
+    from_s: float = 0.0
+    is_after: bool = False
 
 
 class RunPlan(NamedTuple):
@@ -35,7 +47,7 @@ class RunPlan(NamedTuple):
     and just after the end of the command. Then the nodes of `isolated_after` are cut off in turn.
 
     If `in_container`, the run has a container of its own: it ignores the locks of other runs, and finds no
-    ledger.
+    ledger. If it `is_old`, it behaves like a run of 290e780: it marks no tenure, and knows of no queue.
     """
 
     at_s: float
@@ -56,6 +68,10 @@ class RunPlan(NamedTuple):
     in_container: bool = False
     role: str = ROLE
     conflict_exit_code: int = 3
+    takes_over: bool = False
+    wait_for_s: float = inf
+    is_old: bool = False
+    stalls: tuple[Stall, ...] = ()
 
 
 class Kind(Enum):
@@ -63,6 +79,7 @@ class Kind(Enum):
 
     CLEAR = "the network is whole"
     PART = "the network is cut; to: one side"
+    UNLINK = "it is cut off from some nodes only; to: these"
     SCATTER = "nobody reaches anybody"
     REACH_FEW = "accepts reach only some nodes; to: these"
     LOSE = "a third of everything is lost"
@@ -71,17 +88,19 @@ class Kind(Enum):
     KILL_WATCHDOG = "its watchdog is killed"
     KILL_BOTH = "its polity run and its watchdog are killed"
     CRASH = "its machine goes down"
+    CRASH_HOLDER = "the machine on which a command runs goes down"
     RESTART = "its machine comes up"
     PAUSE = "its agent and polity run are paused"
     RESUME = "its agent and polity run continue"
     REPORT_FAILED = "Serf shows it as failed, although it reaches all others"
     CUT_OFF_HOLDER = "the holder is cut off, and a user recalls the role"
+    ISOLATE_HOLDER = "the holder is cut off"
     GIVE_BACK = "its agent gives back roles of killed runs"
     REPLACE = "a user replaces all voters; to: the new ones"
     RECALL = "a user recalls the role"
     TRANSFER = "a user transfers the role; to: a node"
     ELECT = "a user elects it by hand"
-    TEND = "its agent gives back and recalls the roles of killed runs"
+    TEND = "its agent looks for roles of killed runs"
     SLOW = "the handlers of some nodes are slow; to: these"
     STEP = "its clock is set; to: the minutes by which it is fast"
     UPGRADE = "its agent is replaced by a newer one"
@@ -99,6 +118,8 @@ class Schedule(NamedTuple):
     end.
 
     `policy` is the failover policy of all agents, if any. Messages travel directly too if `has_direct_way`.
+    `rates` has the speeds of the first nodes' clocks, and `old_voters` the nodes with voters of 290e780. If
+    `has_survivor`, all runs but one die at the end, with the holder's node.
     """
 
     seed: int
@@ -108,6 +129,9 @@ class Schedule(NamedTuple):
     ends_vacant: bool
     policy: FailoverPolicy | None = None
     has_direct_way: bool = False
+    rates: tuple[float, ...] = ()
+    old_voters: tuple[str, ...] = ()
+    has_survivor: bool = False
 
 
 _NETWORK = (Kind.CLEAR,) * 4 + (Kind.PART,) * 6 + (Kind.SCATTER, Kind.SCATTER, Kind.REACH_FEW, Kind.LOSE)
@@ -119,11 +143,63 @@ _PROCESSES = (
     Kind.KILL_BOTH,
     Kind.KILL_BOTH,
 )
+_RECALLS = (Kind.RECALL, Kind.CUT_OFF_HOLDER, Kind.GIVE_BACK)
 _BY_HAND = (Kind.TRANSFER, Kind.TRANSFER, Kind.ELECT)
 
 
 def draw(seed: int) -> Schedule:
+    """In a third of the schedules no run takes over, because that would hide a role that is left held."""
     rng = Random(seed)
+    schedule = _draw_without_takeover(seed, rng)
+    nodes = tuple(f"n{i}" for i in range(int(schedule.shape)))
+    old_share = rng.choice((0.0, 0.0, 0.4))
+    runs = [plan._replace(is_old=rng.random() < old_share) for plan in schedule.runs]
+    incidents = list(schedule.incidents)
+    if takes_over := seed % 3 != 0:
+        runs = [_with_takeover(rng, plan) for plan in runs]
+        for _ in range(rng.randrange(3)):
+            one, other = rng.sample(nodes, 2)
+            incidents.append(Incident(SPAN_S * rng.random(), one, Kind.UNLINK, (other,)))
+        for _ in range(rng.randrange(1, 5)):
+            at_s = SPAN_S * rng.random()
+            incidents += [
+                Incident(at_s, "all", Kind.ISOLATE_HOLDER),
+                Incident(at_s + 15.0, "all", Kind.CLEAR),
+            ]
+        if rng.random() < 0.7:  # users and agents would seldom leave a role to a taker
+            incidents = [it for it in incidents if it.kind not in _RECALLS]
+            schedule = schedule._replace(policy=None)
+    return schedule._replace(
+        runs=tuple(runs),
+        incidents=tuple(sorted(incidents, key=lambda incident: incident.at_s)),
+        rates=tuple(rng.choice((0.9, 1.0, 1.1)) for _ in nodes),
+        old_voters=tuple(node for node in nodes if rng.random() < old_share),
+        has_survivor=takes_over,
+    )
+
+
+def _with_takeover(rng: Random, plan: RunPlan) -> RunPlan:
+    stalls = tuple(
+        Stall(
+            rng.choice(STALLED),
+            rng.choice((0.5, 2.0, 5.0, 18.0)),
+            SPAN_S * rng.random() ** 3,
+            rng.random() < 0.5,
+        )
+        for _ in range(rng.choice((0, 0, 1, 3)))
+    )
+    if plan.is_old:
+        return plan._replace(stalls=stalls)
+    return plan._replace(
+        stalls=stalls,
+        seconds=rng.choice((plan.seconds, 15.0)),
+        takes_over=rng.random() < 0.85,
+        bounds=Bounds.of_lease(rng.choice(SHORT_LEASES)) if rng.random() < 0.7 else plan.bounds,
+        wait_for_s=rng.choice((inf, inf, inf, 10.0)) if plan.wait else inf,
+    )
+
+
+def _draw_without_takeover(seed: int, rng: Random) -> Schedule:
     shape = "5" if seed % 4 == 3 else "3"
     nodes = tuple(f"n{i}" for i in range(int(shape)))
     runners = nodes[: rng.choice((2, 2, 3))]

@@ -21,7 +21,8 @@ class Gone(BaseException):
 
 
 class Process(threading.Thread):
-    """Starts `work` now. If `node` is paused, so is the process."""
+    """Starts `work` now. If `node` is paused, so is the process. It reads the clock of `home`, if that is
+    another node."""
 
     def __init__(
         self,
@@ -30,9 +31,11 @@ class Process(threading.Thread):
         node: str,
         work: Callable[[], object],
         when_over: Callable[[], object] = lambda: None,
+        home: str = "",
     ) -> None:
         super().__init__(name=name, daemon=True)
         self.node = node
+        self.home = home or node
         self.is_over = False
         self._net = net
         self._work = work

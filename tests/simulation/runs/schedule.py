@@ -1,20 +1,24 @@
-"""Simulates a schedule of runs and checks two promises of `docs/running.md`.
+"""Simulates a schedule of runs and checks the promises of `docs/running.md`.
 
 - Safety: no two commands of a role run at once, and no slot is run twice (`tests/judges/runs.py`).
 - Liveness: a role without a run becomes free. At the end all faults are over, all runs have ended, and the
   agents have given back what was left. Then the next run must get the role. This is checked only for
   schedules in which nobody gives the role to a node by hand.
+- Take-over: it leaves alone what it should (`takeovers.py`), and a lone survivor gets the role in time (T4).
 """
 
 from __future__ import annotations
 
 import os
+from functools import partial
+from math import inf
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
 
 from polity_cli.cli import run_command
+from polity_cli.client.session import Session
 from polity_cli.config.settings import load
 from polity_cli.consensus import messages as m
 from polity_cli.errors import PolityError
@@ -22,14 +26,17 @@ from polity_cli.failover.service import FailoverService
 from polity_cli.membership import voters
 from polity_cli.run import runner
 from polity_cli.run.left_over import give_back
+from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
 from tests.judges.operation import Violation
 from tests.judges.runs import Event, judge_runs
 from tests.simulation.runs.call import Call
 from tests.simulation.runs.environment import Environment
-from tests.simulation.runs.plan import DISTURBED_S, SPAN_S, Incident, Kind, RunPlan, Schedule, draw
+from tests.simulation.runs.old_runs import play_old_runs
+from tests.simulation.runs.plan import DISTURBED_S, SPAN_S, STALLED, Incident, Kind, RunPlan, Schedule, draw
 from tests.simulation.runs.process import Process, current
+from tests.simulation.runs.takeovers import TakeoverJudge
 from tests.simulator.electorates import FIXED, ROLE
 from tests.simulator.faults import Drop, Only, Parcel, Way
 
@@ -37,13 +44,16 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from random import Random
 
-    from polity_cli.client.session import Session
     from tests.simulator.faults import Fault
 
 IN_MEMORY = "/dev/shm"
 _CHANGE_S = 8.0
 _CALM_S = 60.0
 """A run needs less than this to end, or to wait for the end of an earlier command."""
+_BACK_OFF_S = 60.0
+"""The longest pause of a waiter that has found no quorum."""
+_PLACE_S = 30.0
+"""How long the place of a dead waiter may stay in the queue."""
 
 
 class Simulation:
@@ -55,8 +65,14 @@ class Simulation:
         self.environment = Environment(FIXED[schedule.shape], schedule.seed, folder)
         self.events: list[Event] = []
         self.calls: list[Call] = []
+        self._by_name: dict[str, Call] = {}
         self._helpers: list[Process] = []
         self._is_calm = False
+        self.takeovers = 0
+        self._judge_of_takeovers = TakeoverJudge(self.environment.net.clock, self._plan_of)
+        self.environment.machines.rates.update(zip(self.environment.nodes, schedule.rates, strict=False))
+        for node in schedule.old_voters:
+            self.environment.net.ledger(node).is_old = True
 
     def run(self) -> None:
         """Raises Violation."""
@@ -65,6 +81,10 @@ class Simulation:
             self.environment.set_up(patch)
             patch.setattr(run_command, "Run", lambda *args: self._call_named(current().name).make_run(*args))
             patch.setattr(runner, "Runner", lambda *args: self._call_named(current().name).make_runner(*args))
+            self._judge_of_takeovers.set_up(patch)
+            for method in STALLED:
+                patch.setattr(Session, method, self._with_stalls(method))
+            play_old_runs(patch, lambda: (plan := self._plan_of(current().name)) is not None and plan.is_old)
             self._set_faults()
             for node in self.environment.nodes:
                 if self.schedule.has_direct_way:
@@ -79,6 +99,22 @@ class Simulation:
                 self._finish()
             finally:
                 self._kill_all()
+                self.environment.close()
+
+    def _with_stalls(self, method: str) -> Callable[..., object]:
+        shipped = getattr(Session, method)
+
+        def stalling(*arguments, **options):
+            call = self._call_of(current().name.removeprefix("confirmer of "))
+            if call is None:
+                return shipped(*arguments, **options)
+            stall = partial(call.stall, method, options.get("deadline"))
+            stall(is_after=False)
+            result = shipped(*arguments, **options)
+            stall(is_after=True)
+            return result
+
+        return stalling
 
     def _note(self, event: Event) -> None:
         self.events.append(event)
@@ -106,7 +142,14 @@ class Simulation:
             self.environment.net.call_at(at_s, self._call, plan._replace(repeats=plan.repeats - 1))
 
     def _call_named(self, name: str) -> Call:
-        return next(call for call in self.calls if call.name == name)
+        return self._by_name[name]
+
+    def _call_of(self, program: str) -> Call | None:
+        return self._by_name.get(program)
+
+    def _plan_of(self, program: str) -> RunPlan | None:
+        call = self._call_of(program)
+        return None if call is None else call.plan
 
     def _call(self, plan: RunPlan) -> None:
         if self.environment.net.is_up(plan.node) and not self._is_calm:
@@ -118,10 +161,15 @@ class Simulation:
 
     def _add(self, plan: RunPlan, name: str) -> Call:
         self.calls.append(Call(self.environment, plan, name, self._note, self._on_end))
+        self._by_name[name] = self.calls[-1]
         return self.calls[-1]
 
     def _on(self, node: str) -> list[Call]:
         return [call for call in self.calls if call.plan.node == node and not call.is_over]
+
+    def _holders(self) -> list[str]:
+        """The nodes on which a command runs."""
+        return [call.plan.node for call in self.calls if call.watchdog and call.watchdog.is_running]
 
     def _set_faults(self, *faults: Fault) -> None:
         """Set the faults of the network, in addition to the cuts between nodes."""
@@ -148,6 +196,8 @@ class Simulation:
                 self._set_faults()
             case Kind.PART:
                 environment.part([set(incident.to)])
+            case Kind.UNLINK:
+                environment.unlink(node, incident.to)
             case Kind.SCATTER:
                 environment.part([{each} for each in environment.nodes])
             case Kind.REACH_FEW:
@@ -160,35 +210,37 @@ class Simulation:
             case Kind.KILL_RUNNER:
                 for call in calls:
                     call.kill()
-            case Kind.KILL_WATCHDOG | Kind.KILL_BOTH:
+            case Kind.KILL_WATCHDOG:
                 for call in calls:
                     if call.watchdog is not None:
                         call.watchdog.kill()
-                    if incident.kind is Kind.KILL_BOTH:
-                        call.kill()
+            case Kind.KILL_BOTH:
+                for call in calls:
+                    call.kill_with_watchdog()
             case Kind.CRASH if net.is_up(node):
                 net.crash(node)
                 for call in calls:
-                    if call.watchdog is not None:
-                        call.watchdog.kill()
-                    call.kill()
+                    call.kill_with_watchdog()
                 for helper in self._helpers:
                     if helper.node == node:
                         helper.kill()
+            case Kind.CRASH_HOLDER:
+                for holder in self._holders():
+                    self._apply_incident(Incident(0.0, holder, Kind.CRASH))
             case Kind.RESTART if not net.is_up(node):
+                environment.machines.boots[node] += 1
                 net.restart(node)
                 self._start_agent(node)
             case Kind.PAUSE:
                 net.pause(node)
             case Kind.RESUME:
                 net.resume(node)
-            case Kind.CUT_OFF_HOLDER:
-                holders = [
-                    call.plan.node for call in self.calls if call.watchdog and call.watchdog.is_running
-                ]
+            case Kind.CUT_OFF_HOLDER | Kind.ISOLATE_HOLDER:
+                holders = self._holders()
                 if holders and holders[0] != node:
                     environment.part([{holders[0]}])
-                    self._ask(node, lambda session: session.recall(ROLE))
+                    if incident.kind is Kind.CUT_OFF_HOLDER:
+                        self._ask(node, lambda session: session.recall(ROLE))
             case Kind.REPLACE:
                 self._ask(node, lambda session: _replace_voters(session, incident.to))
             case Kind.GIVE_BACK:
@@ -241,10 +293,14 @@ class Simulation:
         self._apply_incident(Incident(0.0, "all", Kind.CLEAR))
         for node in nodes:
             net.resume(node)
+        is_stalled = self.schedule.has_survivor and not self._survivor_starts()
+        for node in nodes:
             self._apply_incident(Incident(0.0, node, Kind.RESTART))
             self._apply_incident(Incident(0.0, node, Kind.STOP))
         net.run(net.now_s + _CALM_S)
-        judge_runs(self.events)
+        self._judge_events()
+        if is_stalled:
+            raise Violation("T4: the holder is dead, but the survivor does not start in time")
         if stuck := [call.name for call in self.calls if not call.is_over]:
             raise Violation(f"L: these runs do not end: {', '.join(stuck)}")
         for node in nodes:
@@ -259,6 +315,37 @@ class Simulation:
             if all(event.run != "the last run" for event in self.events):
                 raise Violation("L: the role is still held, but nothing runs for it")
 
+    def _judge_events(self) -> None:
+        judge_runs(self.events)
+        self.takeovers = self._judge_of_takeovers.judge(self.events)
+
+    def _survivor_starts(self) -> bool:
+        """Take the holder's node down, and kill all runs but one. False if that run fails to get the role.
+
+        The survivor is a run that has waited through the faults, if there is one.
+        """
+        net, judge = self.environment.net, self._judge_of_takeovers
+        dead = judge.newest(ROLE).holder
+        others = [node for node in self.environment.nodes if node != dead]
+        for node in others:
+            self._apply_incident(Incident(0.0, node, Kind.RESTART))
+        if dead is not None:
+            self._apply_incident(Incident(0.0, dead, Kind.CRASH))
+        survivor = next((call for call in self.calls if _stands_by(call)), None)
+        for call in self.calls:
+            if call is not survivor:
+                call.kill_with_watchdog()
+        # A reboot starts a lease again, and so may a change of the electorate that is under way.
+        lease_s = max(_PLACE_S, *(plan.bounds.lease_s for plan in self.schedule.runs))
+        limit_s = (2 * lease_s + FIRST_LEASE_S) / 0.9
+        if survivor is None:
+            survivor = self._add(RunPlan(0.0, others[0], wait=True, takes_over=True), "the survivor")
+        else:
+            limit_s += _BACK_OFF_S + sum(stall.seconds for stall in survivor.plan.stalls)
+        self.environment.tell(survivor.name, "is the only run now")
+        net.run(net.now_s + limit_s, done=lambda: survivor.runner is not None)
+        return survivor.runner is not None or judge.may_stay_held(ROLE)
+
     def _kill_all(self) -> None:
         self._is_calm = True
         for helper in self._helpers:
@@ -267,6 +354,13 @@ class Simulation:
             if call.watchdog is not None:
                 call.watchdog.process.kill()
             call.kill()
+
+
+def _stands_by(call: Call) -> bool:
+    """Whether a run waits for the role without any limit, and would take it over."""
+    plan = call.plan
+    is_patient = plan.wait and not plan.slot and plan.patience_s == plan.wait_for_s == inf
+    return is_patient and plan.takes_over and call.runner is None and not call.is_over
 
 
 def _replace_voters(session: Session, by: tuple[str, ...]) -> None:
@@ -294,10 +388,10 @@ def simulate(seed: int, schedule: Schedule | None = None) -> Simulation:
         simulation = Simulation(schedule or draw(seed), folder)
         try:
             simulation.run()
-        except Violation as violation:
-            violation.add_note("\n".join(simulation.environment.lines))
+        except Exception as error:
+            error.add_note("\n".join(simulation.environment.lines))
             if schedule is None:
-                violation.add_note(f"replay: python -m tests.simulation.runs {seed}")
+                error.add_note(f"replay: python -m tests.simulation.runs {seed}")
             raise
     return simulation
 
@@ -306,22 +400,24 @@ class Totals(NamedTuple):
     schedules: int
     commands: int
     handovers: int
+    failovers: int
     takeovers: int
 
     def __str__(self) -> str:
         return (
             f"{self.schedules} schedules, {self.commands} commands, {self.handovers} handed over, "
-            f"{self.takeovers} roles taken over"
+            f"{self.failovers} failovers by agents, {self.takeovers} take-overs by lease"
         )
 
 
 def simulate_many(seeds: range) -> Totals:
     """Simulate the schedules of these seeds. Raises Violation at the first that fails."""
-    commands = handovers = takeovers = 0
+    commands = handovers = failovers = takeovers = 0
     for seed in seeds:
         simulation = simulate(seed)
         verdict = judge_runs(simulation.events)
         commands += verdict.runs
         handovers += verdict.handovers
-        takeovers += sum("which is gone" in line for line in simulation.environment.lines)
-    return Totals(len(seeds), commands, handovers, takeovers)
+        takeovers += simulation.takeovers
+        failovers += sum("which is gone" in line for line in simulation.environment.lines)
+    return Totals(len(seeds), commands, handovers, failovers, takeovers)

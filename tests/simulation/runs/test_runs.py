@@ -36,7 +36,8 @@ def test_no_two_commands_run_at_once_and_no_slot_is_run_twice(
         "the schedules must have enough commands to prove something"
     )
     assert totals.handovers >= totals.schedules / 2
-    assert totals.takeovers >= totals.schedules / 25
+    assert totals.failovers >= totals.schedules / 25
+    assert totals.takeovers >= totals.schedules / 5
 
 
 @pytest.mark.slow

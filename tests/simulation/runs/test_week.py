@@ -11,7 +11,7 @@ from polity_cli.run.held_role import HeldRole
 from tests.judges.operation import Violation
 from tests.simulation.runs import week
 from tests.simulation.runs.plan import Incident, Kind
-from tests.simulation.runs.week import simulate_week
+from tests.simulation.runs.week import HOUR_S, Report, simulate_week
 
 HOURS = 15
 """With the night in which summer time ends."""
@@ -49,6 +49,16 @@ OUTAGE = (Incident(7_000.0, "n0", Kind.SCATTER), Incident(9_000.0, "n0", Kind.CL
 
 def test_a_slot_without_a_quorum_is_told() -> None:
     assert simulate_week(0, 4, OUTAGE).report.missed == 1
+
+
+@pytest.mark.parametrize("is_back", [False, True], ids=["the node stays dead", "the node is back"])
+@pytest.mark.parametrize("has_agents", [False, True], ids=["hooks", "agents"])
+def test_a_job_runs_the_night_after_its_node_died(has_agents: bool, is_back: bool) -> None:
+    """The first night's job runs from 12.5 hours after the start, for 20 minutes."""
+    troubles = [Incident(12.6 * HOUR_S, "all", Kind.CRASH_HOLDER)]
+    troubles += [Incident(20 * HOUR_S, f"n{i}", Kind.RESTART) for i in range(5) if is_back]
+    simulation = simulate_week(0, 38, troubles, jobs=("nightly",), has_agents=has_agents, is_tended=False)
+    assert simulation.report == Report(slots=2, unfinished=1, missed=0)
 
 
 @pytest.mark.parametrize(

@@ -23,13 +23,13 @@ from polity_cli.run.cron import slot_of, time_of
 from polity_cli.run.job import Bounds
 from polity_cli.run.slots import slot_runs, with_missed
 from tests.judges.operation import Violation
-from tests.judges.runs import judge_runs, spans
+from tests.judges.runs import spans
 from tests.simulation.runs.plan import Incident, Kind, RunPlan, Schedule
 from tests.simulation.runs.schedule import IN_MEMORY, Simulation
 from tests.simulator.faults import Way, later
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Sequence
 
     from polity_cli.client.session import Session
     from polity_cli.run.slots import SlotRun
@@ -42,7 +42,7 @@ START = datetime(2026, 10, 24, 12, tzinfo=UTC)
 LINES = {"hourly": "0 * * * *", "nightly": "30 2 * * *"}
 BOUNDS = Bounds(check_s=30.0, grace_s=60.0, kill_grace_s=10.0)
 TENDED_S = (20.0, 150.0)
-"""The agents look after the roles so long after each fault."""
+"""The agents give back the roles of killed runs so long after each fault. No agent recalls a role."""
 CALM_S = (5 * MINUTE_S, MINUTE_S)
 """So long before and after a question there must be no fault for W1."""
 RETRY_S = 5 * MINUTE_S
@@ -73,15 +73,27 @@ class Report(NamedTuple):
 
 
 class Week(Simulation):
-    """Simulates so many hours, with random troubles unless some are given."""
+    """Simulates so many hours, with random troubles unless some are given.
+
+    Unless it `is_tended`, nobody gives back the role of a killed run.
+    """
 
     def __init__(
-        self, seed: int, folder: str, hours: int, troubles: Sequence[Incident] | None = None
+        self,
+        seed: int,
+        folder: str,
+        hours: int,
+        troubles: Sequence[Incident] | None = None,
+        *,
+        jobs: Collection[str] = tuple(LINES),
+        has_agents: bool = False,
+        is_tended: bool = True,
     ) -> None:
-        super().__init__(Schedule(seed, "5", (), (), ends_vacant=False), folder)
+        super().__init__(Schedule(seed, "5", (), (), ends_vacant=False, has_direct_way=has_agents), folder)
+        self._is_tended = is_tended
         self.span_s = hours * HOUR_S
         self.report = Report(0, 0, 0)
-        self._due = due_slots(hours)
+        self._due = {job: slots for job, slots in due_slots(hours).items() if job in jobs}
         self._due_at = {
             job: [time_of(slot).timestamp() for slot in slots] for job, slots in self._due.items()
         }
@@ -137,7 +149,7 @@ class Week(Simulation):
         match incident.kind:
             case Kind.TEND:
                 if net.is_up(node):
-                    self._ask(node, self._tend)
+                    self._ask(node, self._give_back)
                 return
             case Kind.SLOW:
                 self._slow = incident.to
@@ -154,18 +166,9 @@ class Week(Simulation):
                 self._paused.discard(node)
         super()._apply_incident(incident)
         self._faults_s.append(now_s)
-        for after_s in TENDED_S:
+        for after_s in TENDED_S if self._is_tended else ():
             for number, each in enumerate(self.environment.nodes):
                 self._plan_incident(Incident(now_s + after_s + number, each, Kind.TEND))
-
-    def _tend(self, session: Session) -> None:
-        """What an agent does about roles of killed runs and of nodes that are gone."""
-        self._give_back(session)
-        status = {node.name: node.status for node in session.members()}
-        for role in LINES:
-            tenure = session.who(role).tenure
-            if tenure is not None and tenure.holder and status[tenure.holder] != "alive":
-                session.recall(role, holder=tenure.holder, term=tenure.term, reason="the holder was gone")
 
     # Cron and the timer.
 
@@ -186,7 +189,16 @@ class Week(Simulation):
         slot = slot_of(LINES[job], now)
         seconds = self._rng.choice((0.1, 20.0, 100.0)) if job == "hourly" else 20 * MINUTE_S
         plan = RunPlan(
-            0.0, node, seconds, 1.0, 10.0, slot=slot, bounds=BOUNDS, role=job, conflict_exit_code=0
+            0.0,
+            node,
+            seconds,
+            1.0,
+            10.0,
+            slot=slot,
+            bounds=BOUNDS,
+            role=job,
+            conflict_exit_code=0,
+            takes_over=True,
         )
         self._call(plan)
         self._asked[self.calls[-1].name] = self.environment.net.now_s, self._reaches_quorum(node)
@@ -217,7 +229,7 @@ class Week(Simulation):
                 self._apply_incident(Incident(0.0, node, kind))
         net.run(net.now_s + HOUR_S / 2)
         self._is_calm = True
-        judge_runs(self.events)
+        self._judge_events()
         told: dict[str, list[SlotRun]] = {}
 
         def ask(session: Session) -> None:
@@ -259,10 +271,12 @@ class Week(Simulation):
         )
 
 
-def simulate_week(seed: int, hours: int = 168, troubles: Sequence[Incident] | None = None) -> Week:
+def simulate_week(
+    seed: int, hours: int = 168, troubles: Sequence[Incident] | None = None, **options: object
+) -> Week:
     """Simulate the week of this seed, or its first hours. Raises Violation with the whole log."""
     with TemporaryDirectory(dir=IN_MEMORY if os.path.isdir(IN_MEMORY) else None) as folder:
-        week = Week(seed, folder, hours, troubles)
+        week = Week(seed, folder, hours, troubles, **options)
         try:
             week.run()
         except Violation as violation:

@@ -1,0 +1,85 @@
+"""The clocks and the ledgers of the simulated nodes.
+
+The ledgers are the shipped ones, in SQLite files, so that leases and reboots are the shipped code too.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import threading
+from collections import Counter
+from contextlib import closing
+from typing import TYPE_CHECKING
+
+from polity_cli.consensus import messages as m
+from polity_cli.voter import handler, leases
+from polity_cli.voter.ledger import Ledger
+from polity_cli.wire import codec
+from tests.simulation.runs.process import Process, current
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+_LEAST_SLEEP_S = 1e-6
+"""A shorter sleep could be lost in rounding, and a loop that waits for a deadline would then never end."""
+
+
+class NodeLedger(Ledger):
+    """The ledger of a voter, which all programs on its node share. `is_old` is for a voter of 290e780."""
+
+    node = ""
+    is_old = False
+
+    @classmethod
+    def create(cls, path: str, node: str, voter: bytes) -> NodeLedger:
+        Ledger.open(path, node).close()
+        with closing(sqlite3.connect(path)) as db, db:
+            db.execute("UPDATE self SET voter = ?", (voter,))
+        ledger = cls.open_existing(path, node, one_thread=False)
+        ledger.node = node
+        return ledger
+
+    def close(self) -> None:
+        """The voter still needs the ledger; see `shut_down`."""
+
+    def shut_down(self) -> None:
+        super().close()
+
+    def leased_s(self) -> int:
+        """An old voter takes the places of waiters for leases of commands."""
+        found = leases._load(self._db, "1").values() if self.is_old else ()
+        return max([super().leased_s(), *(leases._seconds(left_ms) for _, _, left_ms in found)])
+
+
+class Machines:
+    """`rates` has the speed of each clock that is wrong. `boots` counts the reboots of each node."""
+
+    def __init__(self, true_clock: Callable[[], float]) -> None:
+        self.rates: dict[str, float] = {}
+        self.boots: Counter[str] = Counter()
+        self._true_clock = true_clock
+        self._answering = ""
+
+    def here(self) -> str:
+        """The node whose program or voter runs now."""
+        thread = threading.current_thread()
+        return thread.home if isinstance(thread, Process) else self._answering
+
+    def rate(self, node: str) -> float:
+        return self.rates.get(node, 1.0)
+
+    def boottime_s(self) -> float:
+        return self._true_clock() * self.rate(self.here())
+
+    def boot_id(self) -> str:
+        return f"boot {self.boots[self.here()]}"
+
+    def sleep(self, seconds: float) -> None:
+        current().sleep(max(_LEAST_SLEEP_S, seconds / self.rate(self.here())))
+
+    def answer(self, ledger: NodeLedger, data: bytes, *reply_bytes: int) -> bytes | None:
+        """Let the shipped voter answer, by the clock of its node."""
+        self._answering = ledger.node
+        if ledger.is_old and isinstance(codec.decode_message(data), m.AskQueue):
+            return None
+        return handler.answer(ledger, data, *reply_bytes)

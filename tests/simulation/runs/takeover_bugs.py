@@ -1,0 +1,269 @@
+"""The bugs of the take-over's model (`tests/model/takeover/`), planted in the shipped code.
+
+Each has a schedule with little more than it takes to catch it. The shipped code passes all of these.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING, NamedTuple
+
+from polity_cli.client.session import Session
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.run import lifecycle, runner, takeover
+from polity_cli.run.candidacy import Candidacy
+from polity_cli.run.handover import Wait
+from polity_cli.run.held_role import HeldRole
+from polity_cli.run.job import Bounds
+from polity_cli.voter import leases
+from tests.model.takeover.rules import Bug
+from tests.simulation.runs.bugs import DIRECTED, plan_of
+from tests.simulation.runs.plan import LONG_BOUNDS, Incident, Kind, RunPlan, Schedule, Stall
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    import pytest
+
+    Patch = pytest.MonkeyPatch
+
+
+class Planted(NamedTuple):
+    plant: Callable[[Patch], None]
+    promise: str
+    schedule: Schedule
+
+
+PLANTED: dict[Bug, Planted] = {}
+
+
+def _breaks(bug: Bug, promise: str, schedule: Schedule) -> Callable[[Callable[[Patch], None]], None]:
+    return lambda plant: PLANTED.update({bug: Planted(plant, promise, schedule)})
+
+
+def service(at_s: float, node: str, lease_s: int = 10, **rest: object) -> RunPlan:
+    """`polity run --wait --lease N`, with a command that ignores TERM."""
+    plan = RunPlan(at_s, node, 60.0, 60.0, wait=True, takes_over=True, bounds=Bounds.of_lease(lease_s))
+    return plan._replace(**rest)
+
+
+def _late_holder(slot: str = "") -> Schedule:
+    """The holder's first lease comes after the taker has given up on it, and before the transfer."""
+    return plan_of(
+        RunPlan(1.0, "n0", 60.0, 60.0, slot=slot, bounds=Bounds(), stalls=(Stall("renew", 25.0),)),
+        service(2.0, "n1", slot=slot, stalls=(Stall("transfer", 12.0),)),
+    )
+
+
+def _without_guards(patch: Patch, *guards: str) -> None:
+    shipped = Session.transfer
+
+    def transfer(self: Session, *arguments, **options):
+        if options.get("if_slot") is not None:
+            options |= dict.fromkeys(guards)
+        return shipped(self, *arguments, **options)
+
+    patch.setattr(Session, "transfer", transfer)
+
+
+class _Misled(NamedTuple):
+    """A session whose answers about leases are changed."""
+
+    session: Session
+    change: Callable[[list], list]
+
+    def leases(self, *arguments, **options):
+        return self.change(self.session.leases(*arguments, **options))
+
+    def __getattr__(self, name: str):
+        return getattr(self.session, name)
+
+
+def _mislead_taker(patch: Patch, change: Callable[[list], list]) -> None:
+    shipped = takeover.HolderWatch.judge
+    patch.setattr(
+        takeover.HolderWatch,
+        "judge",
+        lambda self, session, *rest: shipped(self, _Misled(session, change), *rest),
+    )
+
+
+def _without_older(found: list) -> list:
+    return [lease._replace(older_s=0) for lease in found]
+
+
+@_breaks(
+    Bug.SHORT_LEASE,
+    "R2",
+    plan_of(service(1.0, "n0"), service(2.0, "n1"), Incident(5.0, "n0", Kind.PART, ("n0",)))._replace(
+        rates=(0.9, 1.1, 1.1)
+    ),
+)
+def _(patch: Patch) -> None:
+    patch.setattr(Bounds, "lease_s", property(lambda self: round(self.longest_s)))
+
+
+@_breaks(Bug.STALE_LEASES, "R2", _late_holder())
+def _(patch: Patch) -> None:
+    take_over, wait_for_runs, taken = Candidacy._take_over, lifecycle.wait_for_runs, []
+
+    def take(*arguments):
+        taken.append(take_over(*arguments))
+        return taken[-1]
+
+    def wait(session, role, tenure, **options):
+        return Wait() if tenure in taken else wait_for_runs(session, role, tenure, **options)
+
+    patch.setattr(Candidacy, "_take_over", take)
+    patch.setattr(lifecycle, "wait_for_runs", wait)
+
+
+@_breaks(
+    Bug.NO_TERM_GUARD,
+    "T2",
+    plan_of(
+        service(1.0, "n0", 2),
+        service(2.0, "n1", 2, stalls=(Stall("transfer", 10.0),)),
+        Incident(5.0, "n0", Kind.CRASH),
+        Incident(12.0, "n2", Kind.TRANSFER, ("n2",)),
+    )._replace(ends_vacant=False),
+)
+def _(patch: Patch) -> None:
+    _without_guards(patch, "holder", "term")
+
+
+@_breaks(Bug.NO_SLOT_GUARD, "T3", _late_holder("monday"))
+def _(patch: Patch) -> None:
+    _without_guards(patch, "if_slot")
+
+
+@_breaks(
+    Bug.EARLY_RENEWAL,
+    "R2",
+    plan_of(
+        # The short lease of n1 would hide the long lease of n0 from n2.
+        RunPlan(1.0, "n0", 60.0, 60.0, bounds=Bounds()),
+        Incident(5.0, "n1", Kind.CUT_OFF_HOLDER),
+        service(6.0, "n1", 2),
+        Incident(8.5, "n1", Kind.KILL_BOTH),
+        service(9.0, "n2", 2),
+    ),
+)
+def _(patch: Patch) -> None:
+    shipped = lifecycle.Run._wait_for_earlier_commands
+    wait_for_runs, waiting = lifecycle.wait_for_runs, {}
+
+    def remember(self, session: Session, held: HeldRole) -> None:
+        waiting[held.tenure] = held
+        shipped(self, session, held)
+
+    def wait(session: Session, role: str, tenure: Tenure, **options) -> Wait:
+        found = wait_for_runs(session, role, tenure, **options)
+        waiting[tenure].confirm(session, options["deadline"])
+        return found
+
+    patch.setattr(lifecycle.Run, "_wait_for_earlier_commands", remember)
+    patch.setattr(lifecycle, "wait_for_runs", wait)
+
+
+@_breaks(
+    Bug.REBOOT_FORGETS,
+    "R2",
+    plan_of(
+        RunPlan(1.0, "n0", 60.0, 60.0, bounds=LONG_BOUNDS),
+        Incident(5.0, "n0", Kind.PART, ("n0",)),
+        *(Incident(6.0, node, kind) for node in ("n1", "n2") for kind in (Kind.CRASH, Kind.RESTART)),
+        service(7.0, "n1"),
+    ),
+)
+def _(patch: Patch) -> None:
+    patch.setattr(leases, "_RESTART", leases._RESTART.replace("SET ", "SET lasts_s = 0, "))
+
+
+@_breaks(
+    Bug.POLL_IGNORES_OLDER,
+    "T3",
+    plan_of(
+        # As the command's node is cut off, no voter of the last electorate ever sees its lease.
+        *DIRECTED["new_voters_do_not_learn_of_leases"].incidents[:-1],
+        RunPlan(4.5, "n0", 60.0, 60.0, slot="monday", bounds=Bounds()),
+        RunPlan(11.0, "n3", slot="tuesday", takes_over=True),
+        shape="5",
+    ),
+)
+def _(patch: Patch) -> None:
+    _mislead_taker(patch, _without_older)
+
+
+@_breaks(Bug.HANDOVER_IGNORES_OLDER, "R2", DIRECTED["new_voters_do_not_learn_of_leases"])
+def _(patch: Patch) -> None:
+    shipped = lifecycle.wait_for_runs
+    patch.setattr(
+        lifecycle,
+        "wait_for_runs",
+        lambda session, *rest, **options: shipped(_Misled(session, _without_older), *rest, **options),
+    )
+
+
+@_breaks(
+    Bug.NO_MARK, "T2", plan_of(RunPlan(1.0, "n0", keep=True), service(3.0, "n1"))._replace(ends_vacant=False)
+)
+def _(patch: Patch) -> None:
+    patch.setattr(Tenure, "is_of_a_run", property(lambda self: self.holder is not None))
+
+
+@_breaks(
+    Bug.NEEDS_A_LEASE,
+    "T4",
+    plan_of(RunPlan(1.0, "n0", stalls=(Stall("renew", 5.0),)), Incident(3.0, "n0", Kind.CRASH))._replace(
+        has_survivor=True
+    ),
+)
+def _(patch: Patch) -> None:
+    patch.setattr(takeover, "FIRST_LEASE_S", inf)
+
+
+@_breaks(
+    Bug.ONE_VOTER,
+    "T3",
+    plan_of(
+        # The voter on n1 misses the renewals.
+        service(1.0, "n0", slot="monday"),
+        Incident(3.0, "n0", Kind.UNLINK, ("n1",)),
+        RunPlan(20.0, "n1", slot="tuesday", takes_over=True),
+    ),
+)
+def _(patch: Patch) -> None:
+    _mislead_taker(patch, lambda found: [min(found, key=lambda lease: lease.left_s)])
+
+
+@_breaks(
+    Bug.CONFIRMS_FIRST,
+    "R2",
+    plan_of(
+        RunPlan(1.0, "n0", 60.0, 60.0, bounds=Bounds(), stalls=(Stall("renew", 27.0),)), service(2.0, "n1")
+    ),
+)
+def _(patch: Patch) -> None:
+    shipped = HeldRole.confirm
+
+    def confirm(self: HeldRole, session: Session, deadline) -> Tenure:
+        before = session.who(self.job.role, deadline=deadline).tenure
+        after = shipped(self, session, deadline)
+        return before or after
+
+    patch.setattr(HeldRole, "confirm", confirm)
+
+
+@_breaks(
+    Bug.DEADLINE_FROM_ANSWER,
+    "R2",
+    plan_of(
+        service(1.0, "n0", stalls=(Stall("who", 4.5, 5.0, is_after=True),)),
+        service(2.0, "n1"),
+        Incident(7.0, "n0", Kind.PART, ("n0",)),
+    ),
+)
+def _(patch: Patch) -> None:
+    shipped = runner.Runner._apply
+    patch.setattr(runner.Runner, "_apply", lambda self, _, answer: shipped(self, runner.boottime_s(), answer))

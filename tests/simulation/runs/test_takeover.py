@@ -1,0 +1,81 @@
+"""Take-over and queue in written schedules, with the shipped code. `test_runs.py` has random ones."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+import pytest
+
+from polity_cli.run.job import Bounds
+from tests.judges.operation import Violation
+from tests.judges.runs import Span, spans
+from tests.model.takeover.rules import Bug
+from tests.simulation.runs.bugs import plan_of
+from tests.simulation.runs.plan import Incident, Kind, RunPlan, Schedule
+from tests.simulation.runs.schedule import simulate
+from tests.simulation.runs.takeover_bugs import PLANTED, service
+
+NODES = ("n0", "n1", "n2")
+
+
+def commands(schedule: Schedule) -> list[Span]:
+    return [span for span in spans(simulate(0, schedule).events) if span.run != "the last run"]
+
+
+@pytest.mark.parametrize("bug", Bug, ids=lambda bug: bug.value)
+def test_a_bug_of_the_model_is_found_in_the_shipped_code(bug: Bug, monkeypatch: pytest.MonkeyPatch) -> None:
+    plant, promise, schedule = PLANTED[bug]
+    simulate(0, schedule)
+    plant(monkeypatch)
+    with pytest.raises(Violation, match=f"^{promise}: "):
+        simulate(0, schedule)
+
+
+@pytest.mark.parametrize("old_voters", [(), NODES], ids=["new voters", "old voters"])
+@pytest.mark.parametrize("fault", [Kind.CRASH, Kind.PART], ids=["power cut", "partition"])
+def test_a_service_is_back_half_a_second_after_its_lease(fault: Kind, old_voters: tuple[str, ...]) -> None:
+    runs = (service(1.0 + i, node, 2, seconds=10.0) for i, node in enumerate(NODES))
+    schedule = plan_of(*runs, Incident(8.0, "n0", fault, ("n0",)))
+    second = commands(schedule._replace(has_direct_way=True, old_voters=old_voters))[1]
+    assert second.node == "n1"
+    assert second.began < 8.0 + 2.5
+
+
+def test_waiters_are_served_in_the_order_of_their_arrival() -> None:
+    nodes = ("n0", "n2", "n1", "n2", "n0", "n1")
+    ran = commands(plan_of(*(RunPlan(1.0 + i / 2, node, 4.0, wait=True) for i, node in enumerate(nodes))))
+    assert [span.run for span in ran] == [f"run {i} on {node}" for i, node in enumerate(nodes, 1)]
+    assert max(after.began - before.ended for before, after in pairwise(ran)) < 1.0
+
+
+def test_after_all_voters_have_rebooted_a_slot_is_late_by_one_lease() -> None:
+    ran = commands(
+        plan_of(
+            RunPlan(1.0, "n0", 60.0, slot="monday"),
+            *(Incident(3.0, node, Kind.CRASH) for node in NODES),
+            *(Incident(40.0, node, Kind.RESTART) for node in NODES[1:]),
+            RunPlan(50.0, "n1", slot="tuesday", takes_over=True),
+        )
+    )
+    assert 17.0 <= ran[1].began - 50.0 < 19.0
+
+
+@pytest.mark.parametrize(("slot", "takeovers"), [("monday", 1), ("", 0)])
+def test_an_old_run_is_deposed_only_if_it_has_used_a_slot(slot: str, takeovers: int) -> None:
+    schedule = plan_of(
+        RunPlan(1.0, "n0", 60.0, slot=slot, is_old=True), Incident(3.0, "n0", Kind.CRASH), service(4.0, "n1")
+    )
+    assert simulate(0, schedule).takeovers == takeovers
+
+
+def test_a_short_lease_outlasts_changes_of_the_electorate() -> None:
+    schedule = plan_of(
+        service(1.0, "n0", 2, seconds=20.0),
+        RunPlan(2.0, "n3", wait=True, takes_over=True, bounds=Bounds.of_lease(2)),
+        Incident(5.0, "n1", Kind.REPLACE, NODES),
+        Incident(12.0, "n1", Kind.REPLACE, ("n2", "n3", "n4")),
+        shape="5",
+    )
+    first, second = commands(schedule._replace(has_direct_way=True))
+    assert first.ended - first.began == pytest.approx(20.0)
+    assert second.began - first.ended < 1.0
