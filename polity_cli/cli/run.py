@@ -191,7 +191,7 @@ def run(
             argv,
             bounds,
             slot,
-            is_cron_slot=line is not None,
+            line=line or "",
             reason=reason,
             connection_options=options.location.words(),
             timeout_s=options.timeout,

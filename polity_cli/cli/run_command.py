@@ -11,6 +11,7 @@ from polity_cli.client.explain import shell_word
 from polity_cli.consensus.names import invisible_in
 from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import BadConfiguration, LostElection, OutcomeUnknown, PolityError, SlotTaken
+from polity_cli.run.cron import warnings_about
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Run, not_started
 from polity_cli.run.runner import ROLE_LOST, SupervisedCommand
@@ -26,6 +27,8 @@ def check(job: Job, options: Options) -> None:
     if table is not None:
         why = "it has an invisible character" if invisible_in(job.role) else "case matters in names"
         terminal.say(f"polity: the table [roles.{table}] does not apply to {shell_word(job.role)}: {why}")
+    for warning in warnings_about(job.line) if job.line else ():
+        terminal.say(f"polity: {warning}")
     if not processes.can_be_found():
         raise BadConfiguration(
             "/proc does not show here which processes a command starts, so polity could not end all of them",

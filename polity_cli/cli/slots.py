@@ -8,10 +8,11 @@ from polity_cli.cli.answer import Answer
 from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, with_options
 from polity_cli.cli.results import local_time
-from polity_cli.cli.terminal import printable
+from polity_cli.cli.terminal import printable, say
 from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import RoleUnfilled, SlotFailed
-from polity_cli.run.slots import SlotRun, due_slots, read_runs, with_missed
+from polity_cli.run.cron import warnings_about
+from polity_cli.run.slots import SHARED_ROLE_HINT, Fate, SlotRun, due_slots, read_runs, with_missed
 
 
 @click.command(
@@ -35,7 +36,7 @@ from polity_cli.run.slots import SlotRun, due_slots, read_runs, with_missed
     "--slot",
     "line",
     metavar="'CRON LINE'",
-    help="Also list the times of this cron line at which no command started.",
+    help="List only this cron line's slots, and also those in which its command did not start.",
 )
 @with_options
 def slots(role: str, count: int, line: str | None, options: Options) -> int:
@@ -43,14 +44,22 @@ def slots(role: str, count: int, line: str | None, options: Options) -> int:
 
     The list comes from a quorum of the voters, so this works on any node. With --slot it also shows the
     scheduled times that were missed; a time counts as missed after five minutes. For monitoring, the exit
-    code is 0 if the command of the latest slot is still running or exited with 0.
+    code is 0 if the command of the latest slot exited with 0, or is running and its lease is not over.
     """
     check_role(role)
     due = [] if line is None else due_slots(line, count)
+    for warning in [] if line is None else warnings_about(line):
+        say(f"polity: {warning}")
+
+    def is_listed(run: SlotRun) -> bool:
+        return line is None or run.slot in due or not run.is_of_another(line)
+
     with open_invocation("slots", options) as invocation:
         session = invocation.connect()
-        runs = invocation.with_retries(lambda: read_runs(session, role, count, deadline=invocation.deadline))
-        runs = with_missed(runs, due)[:count]
+        runs = invocation.with_retries(
+            lambda: read_runs(session, role, count, deadline=invocation.deadline, counts=is_listed)
+        )
+        runs = with_missed(runs, due, line)[:count]
         return invocation.report(_answer(role, runs, invocation.seconds()))
 
 
@@ -67,7 +76,8 @@ def _answer(role: str, runs: Sequence[SlotRun], seconds: float) -> Answer:
         return Answer(data, error=RoleUnfilled(f"no command has begun for a slot of {role}", hint=hint))
     error = None
     if not runs[0].is_good:
-        error = SlotFailed(f"the slot {runs[0].slot} of {role} {runs[0].how_it_ended}")
+        hint = SHARED_ROLE_HINT if runs[0].fate is Fate.MISSED and runs[0].reason else ""
+        error = SlotFailed(f"the slot {runs[0].slot} of {role} {runs[0].how_it_ended}", hint=hint)
     return Answer(data, "\n".join(_lines(runs)), error)
 
 

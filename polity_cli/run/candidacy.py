@@ -14,6 +14,7 @@ from polity_cli.membership.first_election import elect_or_found
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import is_run_here
 from polity_cli.run.job import Job
+from polity_cli.run.slot_user import noted
 from polity_cli.run.slots import not_run
 from polity_cli.run.takeover import Holder, HolderWatch
 from polity_cli.system.clock import Deadline
@@ -54,7 +55,7 @@ class Candidacy:
         if isinstance(error, LostElection):
             return self._contest(session, job, lock, outcome)
         if isinstance(error, SlotTaken):
-            error = not_run(session, job.role, job.slot) or error
+            error = not_run(session, job) or error
         if error is not None:
             raise error
         assert tenure is not None
@@ -74,7 +75,7 @@ class Candidacy:
                     slot=job.slot,
                     spares_slot=True,
                     leased=not job.keep,
-                    reason=job.reason,
+                    reason=noted(job, job.reason),
                 )
             except (NoQuorum, FoundingRefused) as error:
                 if not job.wait or deadline.left_s() <= _FOUNDING_RETRY_S or self._frontend.should_stop():
@@ -101,7 +102,7 @@ class Candidacy:
             deadline=deadline,
             anew=True,
             leased=not job.keep,
-            reason=job.reason or _NEW_TERM,
+            reason=noted(job, job.reason or _NEW_TERM),
         )
         if outcome.verdict in (Verdict.GUARD, Verdict.VACANT):
             leave_term(lock, job.role, session.node, outcome.tenure)
@@ -142,7 +143,7 @@ class Candidacy:
             deadline=Deadline(job.timeout_s),
             anew=True,
             leased=not job.keep,
-            reason=f"the lease of {held.holder} was over",
+            reason=noted(job, f"the lease of {held.holder} was over"),
         )
         if outcome.verdict in (Verdict.GUARD, Verdict.VACANT):
             lock.clear()

@@ -27,6 +27,9 @@ _NICKNAMES = {
 _UNTIL_SUNDAY = re.compile(r"\b([1-6]|mon|tue|wed|thu|fri|sat)-(?:0|sun)\b", re.IGNORECASE)
 _MINUTE = timedelta(minutes=1)
 _ZONE_FILE = "/etc/localtime"
+_CRONIE = "/usr/sbin/crond"
+"""Debian's daemon is /usr/sbin/cron."""
+_JUST_NOW = timedelta(minutes=5)
 _SLOT = "%Y-%m-%dT%H:%MZ"
 _HINT = "copy the five fields from the crontab and quote them: --slot '0 3 * * *'; or use --slot @daily"
 
@@ -49,7 +52,7 @@ def slot_of(line: str, now: datetime | None = None) -> str:
     try:
         found = [next(CronSim(schedule, start.astimezone(now.tzinfo), reverse=True)) for start in {end, last}]
     except (CronSimError, StopIteration):  # each field is valid by itself
-        raise BadInput(f"the cron line {line!r} never runs", hint="see crontab(5)") from None
+        raise _never_runs(line) from None
     return max(utc for time in found if (utc := time.astimezone(UTC)) < end).strftime(_SLOT)
 
 
@@ -60,6 +63,40 @@ def latest_slots(line: str, count: int) -> list[str]:
         before = time_of(slots[-1]) - _MINUTE
         slots.append(slot_of(line, before.astimezone(cron_zone())))
     return slots
+
+
+def times_of(line: str) -> str:
+    """The times of `line` as a text that does not depend on how the line spells them. Raises BadInput."""
+    try:
+        parsed = CronSim(_schedule_of(line), datetime.now(UTC))
+    except CronSimError:
+        raise _never_runs(line) from None
+    weekdays = {0 if day == 7 else day for day in parsed.weekdays}
+    fields = parsed.minutes, parsed.hours, parsed.days, parsed.months, weekdays
+    return repr(([sorted(map(str, field)) for field in fields], parsed.day_and))
+
+
+def warnings_about(line: str, now: datetime | None = None) -> list[str]:
+    """Where Debian's cron fires at other times than those of `line`, which must be valid."""
+    found = []
+    days = line.split()[-1]
+    if _UNTIL_SUNDAY.search(days) and not os.path.exists(_CRONIE):
+        fixed = _UNTIL_SUNDAY.sub(r"\1-7", days)
+        found.append(
+            f"Debian's cron never fires on the days of a range that ends in Sunday: write {fixed} for {days}"
+        )
+    # Cronie and systemd's timers do fire in other zones. So warn only if this start fits the system's zone
+    # alone.
+    now = now or datetime.now(UTC)
+    if os.environ.get("CRON_TZ"):
+        by_system = time_of(slot_of(line, now.astimezone(_system_zone())))
+        if now - by_system < _JUST_NOW and by_system > time_of(slot_of(line, now.astimezone(cron_zone()))):
+            found.append(
+                f"'{line}' is due now in the system's time zone, but not in CRON_TZ={os.environ['CRON_TZ']}, "
+                "which sets the slots. Debian's cron ignores CRON_TZ: remove it, and write the times in the "
+                "system's zone"
+            )
+    return found
 
 
 def time_of(slot: str) -> datetime:
@@ -88,6 +125,10 @@ def cron_zone() -> tzinfo:
                 f"the time zone CRON_TZ={name} is not known on this node",
                 hint="use a name from /usr/share/zoneinfo, such as Europe/Berlin, or unset CRON_TZ",
             ) from None
+    return _system_zone()
+
+
+def _system_zone() -> tzinfo:
     try:
         return _zone_in(_ZONE_FILE)
     except (OSError, ValueError):
@@ -119,6 +160,10 @@ def _schedule_of(line: str) -> str:
                 hint=_field_hint(field),
             ) from None
     return " ".join(fields)
+
+
+def _never_runs(line: str) -> BadInput:
+    return BadInput(f"the cron line {line!r} never runs", hint="see crontab(5)")
 
 
 def _field_hint(field: str) -> str:

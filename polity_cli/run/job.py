@@ -54,8 +54,8 @@ class Job(NamedTuple):
     argv: tuple[str, ...]
     bounds: Bounds = Bounds()
     slot: str = NO_SLOT
-    is_cron_slot: bool = False
-    """Whether the slot is a time of a cron line."""
+    line: str = ""
+    """The cron line of which the slot is a time, if any."""
     reason: str = ""
     """The reason that the log of the role shows."""
     connection_options: tuple[str, ...] = ()
@@ -72,6 +72,10 @@ class Job(NamedTuple):
     """Whether to take the role from a run whose lease is over."""
     stop_signal: int = signal.SIGTERM
     """The signal that asks the command to stop."""
+
+    @property
+    def is_cron_slot(self) -> bool:
+        return bool(self.line)
 
     @property
     def query_timeout_s(self) -> float:

@@ -35,7 +35,7 @@ from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.only_if import check_fit
 from polity_cli.run.queue import own_address
-from polity_cli.run.slots import NOT_STARTED, ended_with
+from polity_cli.run.slots import NOT_STARTED, ended_with, not_run
 from polity_cli.run.standby import StandBy
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
@@ -218,7 +218,10 @@ class Run:
         while (lock := lock_run(settings.state_dir, *place, agent=address)) is None:
             if self._frontend.should_stop():
                 raise not_started()
-            if not deadline.left_s() or has_runner(*place, agent=address):
+            # The other run may be another job that is about to use this job's slot, which must be reported.
+            if not deadline.left_s() or (not self.job.slot and has_runner(*place, agent=address)):
+                if self.job.slot and (error := not_run(session, self.job)):
+                    raise error
                 raise run_under_way(role, session.node)
             self._frontend.show_progress(f"another `polity run` of {role} on {session.node}")
             sleep(_LOCK_POLL_S)

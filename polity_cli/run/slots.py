@@ -4,7 +4,7 @@ The reason with which a role is given back says how the command has ended. A nod
 back, so the lease says whether the command of the current tenure can still run.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from enum import Enum
 from time import time
@@ -15,19 +15,24 @@ from polity_cli.client.role_names import answered
 from polity_cli.client.session import Session
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.slot import NO_SLOT, is_after, order_of
-from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.tenure import MAX_TERM, Tenure
 from polity_cli.errors import NoQuorum, SerfError, SlotTaken
 from polity_cli.run.cron import latest_slots, time_of
-from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.job import QUERY_TIMEOUT_S, Job
+from polity_cli.run.slot_user import SlotUser, split_note, user_of
 from polity_cli.run.takeover import lease_is_over
 from polity_cli.system.clock import Deadline, utc
 
 NOT_STARTED = "nothing was started"
 KILLED = "polity run was killed"
+SHARED_ROLE_HINT = (
+    "a role runs one command for each slot: give this job a role of its own, or a later minute and --wait"
+)
 _ENDED_WITH = "the command ended with "
 _LEASE_OF = "the lease of "
 _TENURES_PER_SLOT = 4
 """Tenures to read at first for each slot: a slot adds two to the log, and other holders add more."""
+_SHORT_LOG = 64
 _LONG_H = 2
 _MAY_TAKE_S = 300
 """How late a command may start: the election takes time, and an earlier command may still run."""
@@ -60,7 +65,8 @@ class SlotRun(NamedTuple):
     ended_at: int | None = None
     exit_code: int | None = None
     reason: str = ""
-    """Why the command was cut off."""
+    """Why the command was cut off, or the slot was missed."""
+    user: SlotUser | None = None
 
     @property
     def how_it_ended(self) -> str:
@@ -79,11 +85,15 @@ class SlotRun(NamedTuple):
                 return f"was cut off{took}{self.reason and f': {self.reason}'}"
             case Fate.UNKNOWN:
                 return "was used; the voters no longer know how it ended"
-        return "was missed"
+        return f"was missed{self.reason and f': {self.reason}'}"
 
     @property
     def is_good(self) -> bool:
         return self.fate in (Fate.RUNNING, Fate.UNKNOWN) or self.exit_code == 0
+
+    def is_of_another(self, line: str) -> bool:
+        """Whether the slot is known to have been used for a cron line with other times."""
+        return self.user is not None and bool(self.user.line) and not self.user.has_times_of(line)
 
     def data(self) -> dict[str, object]:
         """For JSON."""
@@ -99,29 +109,43 @@ class SlotRun(NamedTuple):
         }
 
 
-def read_runs(session: Session, role: str, count: int, *, deadline: Deadline) -> list[SlotRun]:
-    """Ask a quorum what became of the slots of a role: the latest `count` or more, newest first.
+def read_runs(
+    session: Session,
+    role: str,
+    count: int,
+    *,
+    deadline: Deadline,
+    counts: Callable[[SlotRun], bool] = lambda run: True,
+) -> list[SlotRun]:
+    """Ask a quorum what became of the slots of a role, newest first. Raises the errors of a query.
 
-    Raises the errors of a query.
+    The list reaches back to the latest `count` runs for which `counts` is true, if the voters know so many.
     """
     name, outcome = session.who_is_meant(role, deadline=deadline)
     current = answered(name, outcome, session.electorate())
     if current.slot == NO_SLOT:
         return []
-    runs = slot_runs(read_log(session, name, current, count, deadline=deadline), current)
+    runs = slot_runs(read_log(session, name, current, count, deadline=deadline, counts=counts), current)
     return judged_by_lease(session, name, current, runs, deadline=deadline)
 
 
 def read_log(
-    session: Session, role: str, current: Tenure, count: int, *, deadline: Deadline
+    session: Session,
+    role: str,
+    current: Tenure,
+    count: int,
+    *,
+    deadline: Deadline,
+    counts: Callable[[SlotRun], bool] = lambda run: True,
 ) -> list[HistoryEntry]:
     """The log from `current` back to the latest `count` slots, however many other tenures lie between."""
     limit = _TENURES_PER_SLOT * count
     while True:
         log = session.tenures(role, current=current, limit=limit, deadline=deadline)
-        if len(log) < limit or len(slot_runs(log)) >= count:
+        if len(log) < limit or sum(map(counts, slot_runs(log))) >= count:
             return log
-        limit *= 8
+        # Each read starts over, so one long read is quicker than several.
+        limit = 8 * limit if 8 * limit <= _SHORT_LOG else MAX_TERM
 
 
 def judged_by_lease(
@@ -151,7 +175,8 @@ def slot_runs(entries: Sequence[HistoryEntry], current: Tenure | None = None) ->
     for index, entry in enumerate(entries):
         if not entry.slot:
             continue
-        run = SlotRun(entry.slot, Fate.RUNNING, entry.holder, entry.term, entry.at)
+        user = split_note(entry.reason)[1]
+        run = SlotRun(entry.slot, Fate.RUNNING, entry.holder, entry.term, entry.at, user=user)
         if index:
             after = entries[index - 1]
             code = after.reason.removeprefix(_ENDED_WITH)
@@ -162,7 +187,7 @@ def slot_runs(entries: Sequence[HistoryEntry], current: Tenure | None = None) ->
             elif code != after.reason and code.isdecimal():
                 run = run._replace(fate=Fate.ENDED, exit_code=int(code), ended_at=after.at)
             else:
-                run = run._replace(fate=Fate.CUT_OFF, ended_at=after.at, reason=after.reason)
+                run = run._replace(fate=Fate.CUT_OFF, ended_at=after.at, reason=split_note(after.reason)[0])
         runs.append(run)
     if current is not None and is_after(current.slot, runs[0].slot if runs else NO_SLOT):
         runs.insert(0, _unlogged(current))
@@ -194,16 +219,39 @@ def why_lost(runs: Sequence[SlotRun], slot: str) -> str:
     return f"the command for {later[-1]} began first" if reaches_back and later else ""
 
 
-def not_run(session: Session, role: str, slot: str) -> SlotTaken | None:
-    """The error for a used slot whose command did not run, or may not have; None if it ran in time."""
-    with suppress(NoQuorum, SerfError):
-        if why := why_lost(slot_runs(session.tenures(role, deadline=Deadline(QUERY_TIMEOUT_S))), slot):
-            return SlotTaken(
-                f"the slot {slot} of {role} is lost: {why}",
-                is_news=True,
-                hint=f"to run it all the same: `polity run {shell_word(role)} -- ...`",
-            )
-    if (hours := _hours_since(slot)) >= _LONG_H:
+def not_run(session: Session, job: Job) -> SlotTaken | None:
+    """The error for a used slot in which the job's command did not run, or may not have; otherwise None."""
+    role, slot = job.role, job.slot
+    try:
+        runs = read_runs(
+            session,
+            role,
+            1,
+            deadline=Deadline(QUERY_TIMEOUT_S),
+            counts=lambda run: not is_after(run.slot, slot),
+        )
+    except (NoQuorum, SerfError):
+        return None
+    if not runs or is_after(slot, runs[0].slot):
+        return None
+    run = next((run for run in runs if run.slot == slot), None)
+    if run is not None and _is_another_job(run, job, session.node):
+        return SlotTaken(
+            f"nothing was started: the slot {slot} of {role} was used on {run.node} for another command"
+            + (f", by {run.user}" if run.user and run.user.line else ""),
+            is_news=True,
+            hint=SHARED_ROLE_HINT,
+        )
+    if why := why_lost(runs, slot):
+        return SlotTaken(
+            f"the slot {slot} of {role} is lost: {why}",
+            is_news=True,
+            hint=f"to run it all the same: `polity run {shell_word(role)} -- ...`",
+        )
+    # A node that starts late on purpose finds that another node has run the command. A node that finds its
+    # own command of hours ago is started at times that --slot does not name.
+    hours = (time() - (_time_s(slot) or time())) / 3600
+    if hours >= _LONG_H and (run is None or run.node == session.node):
         return SlotTaken(
             f"nothing was started for {role}: the latest time of its cron line was {hours:.0f} h ago",
             is_news=True,
@@ -212,11 +260,15 @@ def not_run(session: Session, role: str, slot: str) -> SlotTaken | None:
     return None
 
 
-def _hours_since(slot: str) -> float:
-    """The hours since the time of a cron line; 0 for other slots."""
-    with suppress(ValueError):
-        return (time() - time_of(slot).timestamp()) / 3600
-    return 0.0
+def _is_another_job(run: SlotRun, job: Job, node: str) -> bool:
+    """Whether another job has used the slot.
+
+    The same line may give each node another command, as with `$(hostname)`. So where the times are the same,
+    only the node that ran the command can tell. With the same crontab on all nodes, that node has both lines.
+    """
+    if run.user is None or run.user.command == user_of(job).command:
+        return False
+    return run.node == node or not run.user.has_times_of(job.line)
 
 
 def due_slots(line: str, count: int) -> list[str]:
@@ -227,12 +279,19 @@ def due_slots(line: str, count: int) -> list[str]:
     return [slot for slot in slots if time_of(slot).timestamp() < before_s][:count]
 
 
-def with_missed(runs: Sequence[SlotRun], due: Sequence[str]) -> list[SlotRun]:
+def with_missed(runs: Sequence[SlotRun], due: Sequence[str], line: str | None = None) -> list[SlotRun]:
     """These runs, plus a missed run for each `due` slot that has no run, newest first.
 
-    Slots before the oldest run are left out, because the voters may have forgotten their commands.
+    Slots before the oldest run are left out, because the voters may have forgotten their commands. With
+    the cron `line` of the due slots, so are the runs of other lines, whose success must not hide a failure.
     """
-    known = {run.slot for run in runs}
+    by_slot = {run.slot: run for run in runs}
     oldest = runs[-1].slot if runs else NO_SLOT
-    missed = [SlotRun(slot, Fate.MISSED) for slot in due if slot not in known and is_after(slot, oldest)]
-    return sorted([*runs, *missed], key=lambda run: order_of(run.slot), reverse=True)
+    found = [run for run in runs if line is None or not run.is_of_another(line)]
+    for slot in due:
+        run = by_slot.get(slot)
+        if run is None and is_after(slot, oldest):
+            found.append(SlotRun(slot, Fate.MISSED))
+        elif run is not None and run not in found:
+            found.append(SlotRun(slot, Fate.MISSED, reason=f"{run.user} used the slot"))
+    return sorted(found, key=lambda run: order_of(run.slot), reverse=True)

@@ -33,6 +33,7 @@ from polity_cli.run.frontend import Frontend
 from polity_cli.run.hints import Hints
 from polity_cli.run.job import Job
 from polity_cli.run.queue import OwnPlace, own_address
+from polity_cli.run.slots import SHARED_ROLE_HINT
 from polity_cli.run.turn import Turn, turn_of
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.run_locks import has_runner
@@ -324,7 +325,7 @@ class StandBy:
         except OSError:  # for example a full disk: then several runs may wait
             return
         if other == slot:
-            raise SlotTaken(f"another `polity run` of {role} waits on this node for {slot} already")
+            raise SlotTaken(f"another `polity run` of {role} waits on this node for {slot} already", is_news=True, hint=SHARED_ROLE_HINT)
         if other:
             raise SlotTaken(
                 f"nothing was started for the slot {slot} of {role}: {self._why}",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 
 from polity_cli.devcluster import DevCluster
@@ -25,3 +26,10 @@ def test_the_exit_code_follows_the_latest_slot_which_is_listed_last(nodes: DevCl
 def test_with_a_cron_line_a_job_that_never_ran_has_missed_its_slots(nodes: DevCluster) -> None:
     answer = ask(nodes["n1"], "slots", "never run", "--slot", "0 3 * * *", "-n", "2", code=3)
     assert [row["fate"] for row in answer["slots"]] == ["missed", "missed"]
+
+
+def test_run_and_slots_warn_of_days_on_which_debians_cron_never_fires(nodes: DevCluster) -> None:
+    line = ("weekly", "--slot", "0 0 * * mon-sun")
+    for words in (("run", *line, "--", "true"), ("slots", *line)):
+        said = run(nodes["n1"], *words, code=0)[1]
+        assert said.endswith("write mon-7 for mon-sun\n") != os.path.exists("/usr/sbin/crond")

@@ -1,11 +1,13 @@
 """Cron lines that are the same on all nodes: many jobs at once, and jobs that take too long."""
 
 import os
+import shlex
 import subprocess
 import sys
 import time
 from contextlib import ExitStack
 from datetime import datetime, timedelta
+from pathlib import Path
 
 import pytest
 
@@ -79,3 +81,39 @@ def test_only_the_run_for_the_latest_slot_waits_for_a_busy_role(cluster, tmp_pat
         last = [run.communicate(timeout=60) for *_, run in runs.values()]
         assert first.communicate(timeout=60) == ("", "")
     assert sorted(last) == [("", ""), ("ran\n", "")]
+
+
+@pytest.mark.parametrize("seconds", [0, pytest.param(8, marks=pytest.mark.slow)])
+def test_of_two_lines_with_one_role_and_minute_the_dropped_one_says_so(cluster, seconds):
+    """On one node the second run meets the first run's lock, not its slot."""
+    node = founded(cluster(3, voters="agent")).nodes[0]
+    line = ("repo", *minutes_ago(1), "--conflict-exit-code", "0", "--", "/bin/sh", "-c")
+    with ExitStack() as stack:
+        backup = started(stack, node, *line, f"echo backup; sleep {seconds + 1}")
+        assert backup.stdout.readline() == "backup\n"
+        prune = started(stack, node, *line, "echo prune")
+        output, said = prune.communicate(timeout=60)
+        assert backup.communicate(timeout=60) == ("", "")
+    assert (output, prune.returncode) == ("", OK)
+    assert f"of repo was used on {node.name} for another command" in said
+
+
+def test_the_manuals_two_lines_run_one_after_the_other_without_a_mail(cluster, tmp_path):
+    nodes = founded(cluster(3, voters="agent")).nodes[:2]
+    manual = (Path(__file__).parents[2] / "docs/running.md").read_text().splitlines()
+    lines = [shlex.split(text.partition("polity run")[2]) for text in manual if " run repo " in text]
+    done, busy = tmp_path / "done", tmp_path / "busy"
+    os.mkfifo(busy)
+    runs = []
+    with ExitStack() as stack:
+        for (role, _, _, *options, name), minutes in zip(lines, (6, 1), strict=True):
+            work = f"echo {name} >>{done}; read end <{busy}; echo end >>{done}"
+            words = (role, *minutes_ago(minutes), *options, "/bin/sh", "-c", work)
+            runs.extend(started(stack, node, *words) for node in nodes)
+            wait_for(lambda: done.exists() and runs[0].poll() != runs[1].poll(), 30, "one node to back up")
+        time.sleep(1)
+        busy.write_text("end\n")
+        wait_for(lambda: "prune" in done.read_text(), 30, "the second command")
+        busy.write_text("end\n")
+        assert {(*run.communicate(timeout=60), run.returncode) for run in runs} == {("", "", OK)}
+    assert done.read_text().split() == ["run-backup", "end", "run-prune", "end"]

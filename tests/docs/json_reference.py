@@ -78,7 +78,11 @@ _SLOT = (
     Key("begun", "text?", "when the command started, by the voters' clocks: `2026-01-31T12:00:00Z`"),
     Key("ended", "text?", "when the command ended, or a run took the role over; null until then"),
     Key("exit_code", "count?", "the command's exit code; null unless `fate` is `ended`"),
-    Key("reason", "text", "why the command was cut off; otherwise empty"),
+    Key(
+        "reason",
+        "text",
+        "why the command was cut off, or which other line used a missed slot; otherwise empty",
+    ),
 )
 _ELECTORATE = (
     Key("polity", "text", "the polity's id"),

@@ -11,7 +11,8 @@ import pytest
 
 from polity_cli.consensus.slot import check_slot, is_after
 from polity_cli.errors import BadInput
-from polity_cli.run.cron import cron_zone, slot_of
+from polity_cli.run import cron
+from polity_cli.run.cron import cron_zone, slot_of, warnings_about
 
 BERLIN = ZoneInfo("Europe/Berlin")
 
@@ -141,3 +142,33 @@ def test_the_time_zone_is_that_of_the_machine_or_utc_whatever_tz_a_job_has(
     assert slot_of("0 3 * * *")[-6:] in ("01:00Z", "02:00Z")
     monkeypatch.setattr("polity_cli.run.cron._ZONE_FILE", f"{tmp_path}/none")
     assert cron_zone() is UTC
+
+
+@pytest.mark.parametrize(
+    ("days", "fixed"),
+    [("sat-sun", "sat-7"), ("1,5-0", "1,5-7"), ("6-7", ""), ("sun-tue", ""), ("sat,sun", "")],
+)
+def test_a_range_up_to_sunday_gets_a_warning_unless_cronie_is_here(monkeypatch, tmp_path, days, fixed):
+    monkeypatch.delenv("CRON_TZ", raising=False)
+    monkeypatch.setattr(cron, "_CRONIE", str(cronie := tmp_path / "crond"))
+    advice = [text.rpartition(": ")[2] for text in warnings_about(f"0 3 * * {days}")]
+    assert advice == [f"write {fixed} for {days}"] * bool(fixed)
+    cronie.touch()
+    assert warnings_about(f"0 3 * * {days}") == []
+
+
+@pytest.mark.parametrize(
+    ("line", "now", "warns"),
+    [
+        ("0 3 * * *", "03:00:01", True),
+        ("0 9-17 * * *", "17:02:00", True),
+        ("0 3 * * *", "02:00:01", False),  # cronie
+        ("0 3 * * *", "12:00:00", False),  # by hand
+        ("0 * * * *", "17:00:01", False),
+    ],
+)
+def test_cron_tz_gets_a_warning_if_cron_has_fired_by_the_zone_of_the_system(monkeypatch, line, now, warns):
+    monkeypatch.setenv("CRON_TZ", "Europe/Berlin")
+    monkeypatch.setattr(cron, "_ZONE_FILE", "/nonexistent")  # so UTC
+    found = warnings_about(line, at(f"2026-11-24 {now}"))
+    assert ["Debian's cron ignores CRON_TZ" in text for text in found] == [True] * warns

@@ -32,7 +32,7 @@ def test_runs_for_a_cron_line_do_not_pile_up_while_the_agent_is_down(tmp_path):
     why = SerfUnreachable("no Serf agent answers")
     first, last = (
         StandBy(
-            Job("job", ("true",), Bounds(0.1), slot, is_cron_slot=True, wait=True),
+            Job("job", ("true",), Bounds(0.1), slot, line="0 * * * *", wait=True),
             lambda: settings,
             Frontend(),
         )
@@ -45,3 +45,14 @@ def test_runs_for_a_cron_line_do_not_pile_up_while_the_agent_is_down(tmp_path):
         first.after_failure(why)
     assert caught.value.hint == "a run for 2026-12-21T04:00Z waits on this node now"
     last.after_failure(why)
+
+
+def test_a_second_run_for_the_same_slot_on_one_node_says_that_it_gives_way(tmp_path):
+    """It is another cron line, which would be dropped on every node."""
+    settings = SETTINGS._replace(state_dir=str(tmp_path))
+    job = Job("job", ("true",), Bounds(0.1), "2026-12-21T03:00Z", line="0 * * * *", wait=True)
+    first, second = (StandBy(job, lambda: settings, Frontend()) for _ in range(2))
+    first.after_failure(why := SerfUnreachable("no Serf agent answers"))
+    with pytest.raises(SlotTaken, match="waits on this node") as caught:
+        second.after_failure(why)
+    assert caught.value.is_news
