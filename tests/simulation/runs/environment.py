@@ -11,6 +11,7 @@ import os
 import re
 import sys
 import time
+from functools import partial
 from itertools import product
 from typing import TYPE_CHECKING
 
@@ -22,7 +23,7 @@ from polity_cli.client.session import Session
 from polity_cli.config.environment import DEFAULT_NAMESPACE
 from polity_cli.errors import SerfUnreachable
 from polity_cli.failover import schedule
-from polity_cli.run import queue, runner, slots, standby
+from polity_cli.run import hints, queue, runner, slots, standby
 from polity_cli.serf.client import SerfClient
 from polity_cli.system import clock
 from polity_cli.system.log import logger
@@ -32,6 +33,7 @@ from polity_cli.voter.ledger import Ledger
 from polity_cli.voter.schema import ledger_path
 from tests.simulation.runs.command import FakeLink
 from tests.simulation.runs.machines import Machines, NodeLedger
+from tests.simulation.runs.news import FakeSubscription
 from tests.simulation.runs.process import Process, current
 from tests.simulator.electorates import enter, founding_record, voter_id
 from tests.simulator.network import DETECTION_S, Seeded, SimNet, SimPort
@@ -112,6 +114,7 @@ class Environment:
             "_node_socket",
             lambda namespace, node, role, agent: place(namespace, node, role, f"{self._place()} {agent}"),
         )
+        patch.setattr(hints, "Subscription", partial(FakeSubscription, self))
         patch.setattr(runner, "WatchdogLink", FakeLink)
         patch.setattr(session_module, "Broadcaster", self._operation_runner)
         patch.setattr(session_module, "connect", lambda agent, *_: _Port(self, agent.node).network())
@@ -133,6 +136,9 @@ class Environment:
         """Put the program of this name into a container of its own, and return its state directory."""
         self._containers[program] = os.path.join(self.folder, program)
         return self._containers[program]
+
+    def is_in_container(self) -> bool:
+        return current().name in self._containers
 
     def _place(self) -> str:
         return self._containers.get(current().name, self.folder)

@@ -7,12 +7,15 @@ from __future__ import annotations
 
 import sqlite3
 import threading
-from collections import Counter
+from collections import Counter, defaultdict
 from contextlib import closing
 from typing import TYPE_CHECKING
 
+from polity_cli.config.environment import DEFAULT_NAMESPACE
 from polity_cli.consensus import messages as m
-from polity_cli.voter import handler, leases
+from polity_cli.transport.news import Subscribers
+from polity_cli.voter import leases
+from polity_cli.voter.events import Voter
 from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import codec
 from tests.simulation.runs.process import Process, current
@@ -57,6 +60,7 @@ class Machines:
     def __init__(self, true_clock: Callable[[], float]) -> None:
         self.rates: dict[str, float] = {}
         self.boots: Counter[str] = Counter()
+        self.subscribers: dict[str, Subscribers] = defaultdict(Subscribers)
         self._true_clock = true_clock
         self._answering = ""
 
@@ -82,4 +86,6 @@ class Machines:
         self._answering = ledger.node
         if ledger.is_old and isinstance(codec.decode_message(data), m.AskQueue):
             return None
-        return handler.answer(ledger, data, *reply_bytes)
+        notify = self.subscribers[ledger.node].notify
+        voter = Voter(ledger, DEFAULT_NAMESPACE, on_change=lambda key: notify(key.encode()))
+        return voter.answer(data, *reply_bytes)

@@ -276,7 +276,7 @@ class Simulation:
 
         def wait(seconds: float) -> bool:
             if seconds > 0.0:
-                current().sleep(seconds)
+                self.environment.machines.sleep(seconds)
             return self._is_calm
 
         work = FailoverService(settings, wait=wait).run
@@ -331,6 +331,8 @@ class Simulation:
             self._apply_incident(Incident(0.0, node, Kind.RESTART))
         if dead is not None:
             self._apply_incident(Incident(0.0, dead, Kind.CRASH))
+            if any(incident.kind is Kind.REPLACE for incident in self.schedule.incidents):
+                self._apply_incident(Incident(0.0, dead, Kind.RESTART))  # each quorum may need its voter now
         survivor = next((call for call in self.calls if _stands_by(call)), None)
         for call in self.calls:
             if call is not survivor:

@@ -41,11 +41,13 @@ def test_a_service_is_back_half_a_second_after_its_lease(fault: Kind, old_voters
     assert second.began < 8.0 + 2.5
 
 
-def test_waiters_are_served_in_the_order_of_their_arrival() -> None:
+@pytest.mark.parametrize(("has_agents", "gap_s"), [(False, 0.5), (True, 0.04)], ids=["hooks", "agents"])
+def test_waiters_are_woken_in_the_order_of_their_arrival(has_agents: bool, gap_s: float) -> None:
     nodes = ("n0", "n2", "n1", "n2", "n0", "n1")
-    ran = commands(plan_of(*(RunPlan(1.0 + i / 2, node, 4.0, wait=True) for i, node in enumerate(nodes))))
+    schedule = plan_of(*(RunPlan(1.0 + i / 2, node, 4.0, wait=True) for i, node in enumerate(nodes)))
+    ran = commands(schedule._replace(has_direct_way=has_agents))
     assert [span.run for span in ran] == [f"run {i} on {node}" for i, node in enumerate(nodes, 1)]
-    assert max(after.began - before.ended for before, after in pairwise(ran)) < 1.0
+    assert max(after.began - before.ended for before, after in pairwise(ran)) < gap_s
 
 
 def test_after_all_voters_have_rebooted_a_slot_is_late_by_one_lease() -> None:
