@@ -10,9 +10,11 @@ By the leases that a quorum knows, the first line that fits applies:
     the holder's lease is over                                                           LAPSED for a run
     the holder has no lease yet                        UNKNOWN for some seconds, then LAPSED for a run
 
-A single answer never shows that a holder lives, because a voter restarts its leases after a reboot.
+A single answer never shows that a holder lives, because a voter restarts its leases after a reboot. A reboot
+between two answers even looks like a renewal. So a holder that Serf does not show alive must renew twice.
 """
 
+from collections import Counter
 from collections.abc import Collection
 from enum import Enum
 
@@ -50,7 +52,8 @@ class HolderWatch:
     def __init__(self, term: int) -> None:
         self.term = term
         self._first: dict[bytes, tuple[int, float]] = {}
-        """For each voter: the seconds that it first showed of the holder's lease, and when that arrived."""
+        """For each voter: the seconds that it first showed of the latest renewal, and when that arrived."""
+        self._renewals: Counter[bytes] = Counter()
         self._idle_since_s: float | None = None
 
     def judge(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> Holder:
@@ -60,8 +63,10 @@ class HolderWatch:
         own = [lease for lease in leases if lease.term == tenure.term]
         if _may_run(tenure, leases):
             self._idle_since_s = None
-            renewed = [lease for lease in own if self._is_renewed(lease, asked_s)]
-            return Holder.STAYS if renewed else Holder.UNKNOWN
+            self._renewals.update(lease.voter for lease in own if self._is_renewed(lease, asked_s))
+            is_alive = any((it.name, it.status) == (tenure.holder, "alive") for it in session.last_members)
+            is_renewing = max(self._renewals.values(), default=0) >= (1 if is_alive else 2)
+            return Holder.STAYS if is_renewing else Holder.UNKNOWN
         if own:
             return Holder.LAPSED if lease_is_over(tenure, leases) else Holder.STAYS
         if self._idle_since_s is None:
@@ -73,4 +78,7 @@ class HolderWatch:
     def _is_renewed(self, lease: Lease, asked_s: float) -> bool:
         first_s, at_s = self._first.setdefault(lease.voter, (lease.left_s, boottime_s()))
         passed_s = int(max(0.0, asked_s - at_s) / CLOCKS_DIFFER)  # by the voter's clock, at least
-        return lease.left_s > max(0, first_s - passed_s)
+        if lease.left_s <= max(0, first_s - passed_s):
+            return False
+        self._first[lease.voter] = lease.left_s, boottime_s()
+        return True

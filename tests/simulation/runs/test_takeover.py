@@ -81,3 +81,25 @@ def test_a_short_lease_outlasts_changes_of_the_electorate() -> None:
     first, second = commands(schedule._replace(has_direct_way=True))
     assert first.ended - first.began == pytest.approx(20.0)
     assert second.began - first.ended < 1.0
+
+
+def test_a_voter_that_reboots_does_not_make_a_dead_holder_seem_alive() -> None:
+    ran = commands(
+        plan_of(
+            RunPlan(1.0, "n0", 60.0, slot="monday", bounds=Bounds()),
+            Incident(3.0, "n0", Kind.CRASH),
+            RunPlan(10.0, "n1", slot="tuesday", takes_over=True),
+            Incident(16.0, "n2", Kind.CRASH),
+            Incident(18.0, "n2", Kind.RESTART),
+        )
+    )
+    assert [span.slot for span in ran] == ["monday", "tuesday"]
+
+
+def test_a_slot_gives_way_to_a_holder_that_renews_although_serf_shows_it_failed() -> None:
+    schedule = plan_of(
+        RunPlan(1.0, "n0", 30.0, slot="monday"),
+        Incident(3.0, "n0", Kind.REPORT_FAILED),
+        RunPlan(4.0, "n1", slot="tuesday", takes_over=True),
+    )
+    assert simulate(0, schedule).environment.exit_codes["run 2 on n1"] == 3
