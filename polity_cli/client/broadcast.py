@@ -28,7 +28,6 @@ _STOP_CHECK_S = 0.2
 """How often a wait checks whether the caller wants to stop."""
 _NAMING_S = 0.3
 """How long to collect more answers when another polity has answered, so that the error can name its nodes."""
-_PACE = Pace()
 
 
 class Sent(NamedTuple):
@@ -121,6 +120,8 @@ class Broadcaster:
         self.polities: dict[str, bytes] = {}
         self.electorate: Electorate | None = None
         self.ignores_other_polities = False
+        self.base_pace = Pace()
+        """The delays of an operation while nothing is known about the speed of the voters."""
         self.on_outcome: Callable[[Purpose, Verdict, float], None] | None = None
         """Called after each operation on a role, with its duration in seconds."""
         self._attempts: set[bytes] = set()
@@ -249,7 +250,7 @@ class Broadcaster:
 
     def pace(self) -> Pace:
         """The delays of an operation, given how fast voters answer now."""
-        return _PACE.for_answers_after(self.network.answer_s)
+        return self.base_pace.for_answers_after(self.network.answer_s)
 
     def check_polities(self, mine: bytes, warning: str = "") -> None:
         """Raise TwoPolities if a voter of another polity has answered this operation by now."""

@@ -1,12 +1,16 @@
 """Opens connections to the Serf agent that the settings name, and sessions on them."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from typing import Any
 
 from polity_cli.client.session import Session
+from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.errors import SerfError
 from polity_cli.serf.client import SerfClient
+from polity_cli.transport.direct import is_served
 
 
 def connect_to_agent(settings: Settings, limit_s: float = 10.0) -> SerfClient:
@@ -27,3 +31,41 @@ def open_session(settings: Settings, limit_s: float = 10.0, **options: Any) -> I
         Session(serf, namespace=settings.namespace, state_dir=settings.state_dir, **options) as session,
     ):
         yield session
+
+
+@contextmanager
+def open_holder_session(
+    settings: Settings,
+    node: str,
+    electorate: Electorate,
+    *,
+    limit_s: float,
+    fallback_limit_s: float,
+    should_stop: Callable[[], bool],
+) -> Iterator[Session]:
+    """Like `open_session`, but the session does without Serf for as long as `polity agent` runs on `node`.
+
+    Serf is then only the fallback, and gets `fallback_limit_s` for each call.
+    """
+    has_agent = is_agent_up(settings, node)
+    with ExitStack() as stack:
+        try:
+            serf = stack.enter_context(connect_to_agent(settings, fallback_limit_s if has_agent else limit_s))
+        except SerfError:
+            if not has_agent:
+                raise
+            serf = SerfClient(settings.rpc_addr)  # not connected, so each call fails at once
+        session = Session(
+            serf,
+            namespace=settings.namespace,
+            state_dir=settings.state_dir,
+            node=node,
+            electorate=electorate,
+            should_stop=should_stop,
+        )
+        yield stack.enter_context(session)
+
+
+def is_agent_up(settings: Settings, node: str) -> bool:
+    """Whether `polity agent` listens on this node, and this user may use it."""
+    return is_served(file_of(settings.state_dir, settings.namespace, node, "socket"))

@@ -40,7 +40,7 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.system.clock import Deadline
 from polity_cli.system.threads import start_thread
 from polity_cli.transport import outcomes
-from polity_cli.transport.direct import connect
+from polity_cli.transport.direct import DirectNetwork, connect
 from polity_cli.transport.port import Node
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.schema import DiskFull
@@ -63,7 +63,8 @@ class Session:
 
     `ledger` is None if this node has no ledger that this user can write. If this session founded the polity,
     `founded` is the first record of the electorate. If an `electorate` is given, the session uses only the
-    polity of that electorate.
+    polity of that electorate. If the name of this `node` is given too, the session needs no Serf agent for as
+    long as `polity agent` runs.
     """
 
     def __init__(
@@ -72,16 +73,18 @@ class Session:
         *,
         namespace: str,
         state_dir: str,
+        node: str = "",
         electorate: Electorate | None = None,
         watch: Watch = lambda event: None,
         should_stop: Callable[[], bool] = lambda: False,
     ) -> None:
         self.serf = serf
         self.namespace = namespace
-        self.node = node_name(serf)
+        self.node = node or node_name(serf)
         self.founded: Electorate | None = None
         self.ledger = _open_ledger(ledger_path(state_dir, namespace, self.node), self.node)
-        self._network = connect(serf, namespace, file_of(state_dir, namespace, self.node, "socket"))
+        voters = [voter.node for voter in electorate.voters] if node and electorate else []
+        self._network = connect(serf, namespace, file_of(state_dir, namespace, self.node, "socket"), voters)
         try:
             serials = None if self.ledger is None else self.ledger.known_serials()
             self.voters = Broadcaster(self._network, watch=watch, should_stop=should_stop, remembered=serials)
@@ -104,6 +107,11 @@ class Session:
         self._network.close()
         if self.ledger is not None:
             self.ledger.close()
+
+    @property
+    def has_agent(self) -> bool:
+        """Whether messages go through this node's `polity agent`."""
+        return isinstance(self._network, DirectNetwork) and self._network.has_agent
 
     @property
     def undecodable_answers(self) -> int:

@@ -21,17 +21,20 @@ class Command:
     This process must be a subreaper (`processes.adopt_orphans`). Descendants of the command that lose their
     parent, as daemons do, then become its children, which is how they are found. So this process must start
     no other children.
+
+    The command gets `stop_signal` in place of every TERM.
     """
 
-    def __init__(self, pid: int, parent_death: ParentDeathSignal) -> None:
+    def __init__(self, pid: int, parent_death: ParentDeathSignal, stop_signal: int) -> None:
         self.pid = pid
+        self._stop_signal = stop_signal
         self._parent_death = parent_death  # if it were dropped, the kernel would kill the command
         self.end_fd: int | None = None
         """Becomes readable when the first process has ended. None where a container forbids this."""
         with suppress(OSError, AttributeError):  # some builds of Python, like conda's, lack it
             self.end_fd = os.pidfd_open(pid)
-        self._term_sent_s = -inf
-        """When the group last got a TERM."""
+        self._stop_sent_s = -inf
+        """When the group last got the stop signal."""
         self.was_asked_to_end = False
 
     def has_ended(self) -> bool:
@@ -56,23 +59,25 @@ class Command:
     def signal(self, number: int) -> bool:
         """Send a signal to the process group. False if the whole group runs as other users."""
         if number == signal.SIGTERM:
-            self._term_sent_s = boottime_s()
+            number = self._stop_signal
+        if number == self._stop_signal:
+            self._stop_sent_s = boottime_s()
         is_allowed = processes.signal_group(self.pid, number)
-        if number in STOP_SIGNALS:
+        if number in (*STOP_SIGNALS, self._stop_signal):
             self.was_asked_to_end = True
             processes.signal_group(self.pid, signal.SIGCONT)  # a stopped process would not handle it
         return is_allowed
 
     def ask_to_end(self, grace_s: float) -> None:
-        """Send TERM to all processes, except those that got a TERM within the last `grace_s`.
+        """Send the stop signal to all processes, except those that got it within the last `grace_s`.
 
-        Some programs abort their clean-up at a second TERM.
+        Some programs abort their clean-up at a second signal.
         """
         self.was_asked_to_end = True
         running = self.running()
-        has_term = boottime_s() < self._term_sent_s + grace_s
-        signalled = set(processes.members(self.pid)) if has_term else set()
-        processes.signal_all(set(running) - signalled, signal.SIGTERM)
+        is_recent = boottime_s() < self._stop_sent_s + grace_s
+        signalled = set(processes.members(self.pid)) if is_recent else set()
+        processes.signal_all(set(running) - signalled, self._stop_signal)
         processes.signal_all(running, signal.SIGCONT)
 
     def kill(self, running: Iterable[int]) -> None:

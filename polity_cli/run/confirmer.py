@@ -4,13 +4,18 @@ import os
 import threading
 from contextlib import suppress
 
+from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.errors import PolityError
+from polity_cli.errors import PolityError, SerfError
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline, boottime_s
 
 _READ_LEDGER_S = 0.5
+_SESSION_KEPT_S = 4.0
+"""Opening a session costs more than a renewal. An older session may lack a Serf agent that is back."""
+_SHORTEST_LIMIT_S = 0.8
+"""By Serf, each of a confirmation's two round trips takes a gossip tick, or two if a message is lost."""
 ANSWERED = b"\0"
 """Signal numbers arrive through the same pipe, and no signal has the number 0."""
 
@@ -26,6 +31,12 @@ class Confirmer(threading.Thread):
         super().__init__(name="confirmer", daemon=True)
         self._held = held
         self._check_s = held.job.bounds.check_s
+        grace_s = held.job.bounds.grace_s
+        self._limit_s = min(QUERY_TIMEOUT_S, max(_SHORTEST_LIMIT_S, grace_s / 2))
+        self._retry_s = min(self._check_s, grace_s / 6)
+        self._asked_s = held.confirmed_s
+        # Count from the last query, not from its answer: if that was slow, little of the grace is left.
+        self._next_s = self._asked_s + self._check_s
         self.wake = -1
         self._stopped = threading.Event()
         self._newest_term = held.tenure.term
@@ -35,31 +46,46 @@ class Confirmer(threading.Thread):
         self._stopped.set()
 
     def run(self) -> None:
-        # Count from the last confirmation: if its answer was slow, little of the grace is left.
-        next_s = self._held.confirmed_s + self._check_s
-        while not self._wait_until(next_s):
-            asked_s = boottime_s()
-            self.answers.append((asked_s, self._ask()))
-            with suppress(OSError):
-                os.write(self.wake, ANSWERED)
-            next_s = boottime_s() + self._check_s
+        while not self._wait_until(self._next_s):
+            self._asked_s = boottime_s()
+            try:
+                with self._held.session(self._limit_s) as session:
+                    self._ask_repeatedly(session)
+            except PolityError as error:
+                self._report(error, self._retry_s)
 
-    def _ask(self) -> Tenure | PolityError:
-        limit_s = min(QUERY_TIMEOUT_S, self._held.job.bounds.grace_s / 2)
-        try:
-            with self._held.session(limit_s) as session:
-                return self._held.confirm(session, Deadline(limit_s))
-        except PolityError as error:
-            return error
+    def _ask_repeatedly(self, session: Session) -> None:
+        """Ask now, and whenever it is due, until a new session is needed. Raises PolityError."""
+        close_at_s = boottime_s() + _SESSION_KEPT_S
+        self._ask(session)
+        # Serf may have restarted since the last query, which only a new session can tell.
+        with suppress(SerfError):
+            while self._next_s < close_at_s and not self._wait_until(self._next_s):
+                if not session.has_agent and self._held.is_agent_up():
+                    return
+                self._ask(session)
+
+    def _ask(self, session: Session) -> None:
+        self._asked_s = boottime_s()
+        self._report(self._held.confirm(session, Deadline(self._limit_s)), self._check_s)
+
+    def _report(self, answer: Tenure | PolityError, next_after_s: float) -> None:
+        self.answers.append((self._asked_s, answer))
+        self._next_s = self._asked_s + next_after_s
+        with suppress(OSError):
+            os.write(self.wake, ANSWERED)
 
     def _wait_until(self, next_s: float) -> bool:
         """Sleep until the next query is due. Returns True if `stop` was called."""
         while (left_s := next_s - boottime_s()) > 0:
             if self._stopped.wait(min(_READ_LEDGER_S, left_s)):
                 return True
+            if left_s <= _READ_LEDGER_S:
+                break  # opening the ledger takes two syncs, and the query is due anyway
             with suppress(PolityError):
                 # Each newer term counts once: it may only have been proposed, and stay undecided for ever.
                 if (newest := self._held.newest_term_here()) > self._newest_term:
                     self._newest_term = newest
+                    self._next_s = boottime_s()
                     return False
-        return self._stopped.is_set()
+        return self._stopped.wait(0)

@@ -5,12 +5,12 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from typing import NamedTuple
 
-from polity_cli.client.connect import open_session
+from polity_cli.client.connect import is_agent_up, open_holder_session
 from polity_cli.client.explain import error_of
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.consensus.operation import Outcome, Pace, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import BadConfiguration, NoQuorum, OutcomeUnknown, PolityError
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
@@ -34,15 +34,29 @@ class HeldRole(NamedTuple):
 
     @contextmanager
     def session(self, limit_s: float, should_stop: Callable[[], bool] = lambda: False) -> Iterator[Session]:
-        """Open a new session, because the Serf agent may have restarted since the last one."""
+        """Open a session that needs only one of this node's two agents, Serf's or polity's.
+
+        Neither a Serf agent that hangs nor a lost message may use up much of the grace.
+        """
+        grace_s = self.job.bounds.grace_s
         with (
-            open_session(
-                self.settings, limit_s, electorate=self.electorate, should_stop=should_stop
+            open_holder_session(
+                self.settings,
+                self.node,
+                self.electorate,
+                limit_s=limit_s,
+                fallback_limit_s=min(limit_s, grace_s / 4),
+                should_stop=should_stop,
             ) as session,
             in_one_polity(session),
         ):
             session.names.remember_name(self.job.role, self.job.role)
+            session.voters.base_pace = Pace(ask_again_s=min(Pace().ask_again_s, grace_s / 5))
             yield session
+
+    def is_agent_up(self) -> bool:
+        """Whether a new session would reach this node's `polity agent`."""
+        return is_agent_up(self.settings, self.node)
 
     def confirm(self, session: Session, deadline: Deadline) -> Tenure:
         """Renew the lease of the command, and then ask a quorum who holds the role.

@@ -13,12 +13,15 @@ from polity_cli.system.signals import STOP_SIGNALS
 _PR_SET_PDEATHSIG = 1
 
 
-def launch(argv: Sequence[str], ignored: Collection[int]) -> Command:
+def launch(argv: Sequence[str], ignored: Collection[int], stop_signal: int = signal.SIGTERM) -> Command:
     """Start a command in a process group of its own. It ignores the `ignored` signals.
 
     Raises OSError if it cannot be started. `subprocess` would not do: it neither runs a script without a #!
     line, nor leaves the child unreaped (`Command.has_ended`).
     """
+    if stop_signal != signal.SIGTERM:
+        # A shell starts background jobs with INT and QUIT ignored, and a script cannot trap such a signal.
+        ignored = set(ignored) - {stop_signal}
     words = (ctypes.c_char_p * (len(argv) + 1))(*map(os.fsencode, argv), None)
     parent, parent_death = os.getpid(), ParentDeathSignal()
     failure_r, failure_w = os.pipe()
@@ -32,7 +35,7 @@ def launch(argv: Sequence[str], ignored: Collection[int]) -> Command:
     if failure:
         os.waitpid(pid, 0)
         raise OSError(int(failure), os.strerror(int(failure)))
-    return Command(pid, parent_death)
+    return Command(pid, parent_death, stop_signal)
 
 
 def _exec(

@@ -6,9 +6,9 @@ confirms the role as of the moment of the query. The command is stopped in two c
 - at once, if the role is vacant, held by another node, or held in another term;
 - when no quorum has confirmed the role for `grace_s` seconds, because then this node cannot know.
 
-The command gets TERM first, and KILL `kill_grace_s` seconds later. So none of its processes runs later than
-`grace_s + kill_grace_s` after the last confirmation, and the next holder waits that long (`handover.py`). The
-watchdog enforces the deadline, because the watchdog can outlive this process (`watchdog.py`).
+The command gets its stop signal first, and KILL `kill_grace_s` seconds later. So none of its processes runs
+later than `grace_s + kill_grace_s` after the last confirmation, and the next holder waits that long
+(`handover.py`). The watchdog enforces the deadline, because it can outlive this process (`watchdog.py`).
 """
 
 import errno
@@ -30,18 +30,20 @@ from polity_cli.run.watchdog import cannot_end
 from polity_cli.run.watchdog_link import WatchdogLink
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
-from polity_cli.system.log import logger
+from polity_cli.system.log import logger, occurrence
 from polity_cli.system.signals import STOP_SIGNALS
 from polity_cli.voter.run_locks import RunLock
 
 ROLE_LOST = 122
 """The exit code of a run that has lost its role."""
 _START_FAILURES = {errno.ENOENT: 127, errno.EAGAIN: 125, errno.ENOMEM: 125}
-_IDLE_S = 0.5
-"""After this time without an event, the runner checks the watchdog, and starts the confirmer."""
+_INSPECT_EVERY_S = 0.5
+"""How often the runner checks that the watchdog works and that the confirmer has started."""
 _POLL_S = 0.05
 _WATCHDOG_LATE_S = 0.25
-"""How late the command may end before the runner assumes that the watchdog does not work."""
+"""How late the command may end before the runner kills it in place of the watchdog."""
+_WATCHDOG_LATE_SHARE = 0.05
+"""The same as a share of the lease. The shortest leases have only a tenth to spare if the clocks differ."""
 _WATCHDOG_READS_S = 1.0
 """How long the watchdog may take to read `stop` on a busy machine. The kill grace starts after that."""
 _SIGNALS = (*STOP_SIGNALS, signal.SIGUSR1, signal.SIGUSR2)
@@ -92,6 +94,10 @@ class Runner:
         self._has_survivors = False
         self._is_doubtful = False
         """No quorum answered the last query."""
+        self._doubts = 0
+        """How often the role has become doubtful."""
+        # A short command ends before it needs the confirmer.
+        self._inspect_at_s = min(boottime_s() + _INSPECT_EVERY_S, held.confirmed_s + self._bounds.check_s)
 
     def start(self, cancelled_by: Callable[[], int]) -> None:
         """Start the command. From now on signals are passed on to it.
@@ -132,9 +138,7 @@ class Runner:
         return self._ended
 
     def _wait_for_events(self, ready: select.poll, orphans: Orphans) -> None:
-        left_s = self._latest_end_s() - boottime_s()
-        found = ready.poll(1000 * min(_IDLE_S, max(_POLL_S, left_s)))
-        for fd, _ in found:
+        for fd, _ in ready.poll(1000 * max(0.0, self._inspect_at_s - boottime_s())):
             if fd == self._wake:
                 self._forward_signals()
             elif events := os.read(fd, 4096):
@@ -144,11 +148,13 @@ class Runner:
                 self._end_without_watchdog(orphans)
         while self._confirmer.answers:
             self._apply(*self._confirmer.answers.pop(0))
-        if not found:
+        if self._ended is None and boottime_s() >= self._inspect_at_s:
             self._check_watchdog(orphans)
-            if not self._confirmer.is_alive():  # a short command ends before it needs a confirmation
+            if not self._confirmer.is_alive():
                 with suppress(RuntimeError):  # this user has reached the limit of threads; retry later
                     self._confirmer.start()
+            left_s = self._latest_end_s() - boottime_s()
+            self._inspect_at_s = boottime_s() + (min(_INSPECT_EVERY_S, left_s) if left_s > 0 else _POLL_S)
 
     def _forward_signals(self) -> None:
         with suppress(BlockingIOError):
@@ -208,22 +214,24 @@ class Runner:
         if self._lost or self._ended is not None:
             return  # a late answer does not change that
         if isinstance(answer, PolityError):
-            left_s = self._deadline_s - boottime_s()
+            left_s = max(0.0, self._deadline_s - boottime_s())
             if not self._is_doubtful:
+                self._doubts += 1
                 logger.warning(
                     "no quorum confirms that %s still holds %s: %s. "
-                    "Without a confirmation the command will be stopped in %.0f s",
+                    "Without a confirmation the command will be stopped in %g s",
                     held.node,
                     role,
                     answer,
-                    max(0.0, left_s),
+                    round(left_s, 1 if left_s < 2 else 0),
+                    extra=occurrence(self._doubts),
                 )
             self._is_doubtful = True
         elif held.is_held_in(answer):
             self._deadline_s = asked_s + self._bounds.grace_s
             self._watchdog.order(f"until {self._deadline_s}")
             if self._is_doubtful:
-                logger.info("a quorum confirms again that %s holds %s", held.node, role)
+                logger.info("a quorum confirms again that %s holds %s", held.node, role, extra=occurrence(self._doubts))
             self._is_doubtful = False
         else:
             self._watchdog.order("stop")  # before the message, because writing that may block
@@ -246,20 +254,24 @@ class Runner:
 
     def _latest_end_s(self) -> float:
         """When a working watchdog has killed the command at the latest."""
-        return self._deadline_s + self._bounds.kill_grace_s + _WATCHDOG_LATE_S
+        late_s = min(_WATCHDOG_LATE_S, _WATCHDOG_LATE_SHARE * self._bounds.lease_s)
+        return self._deadline_s + self._bounds.kill_grace_s + late_s
 
     def _check_watchdog(self, orphans: Orphans) -> None:
-        """Kill the watchdog and the command if the watchdog is frozen and has missed the deadline."""
+        """Kill the command if the watchdog has missed the deadline, and the watchdog too if it is frozen."""
         pid = self._watchdog.pid
         state = processes.state_of(pid)
         if state not in ("", "Z"):
             orphans.note_unrelated()
-        # A working watchdog may still wait for killed processes to disappear.
         late_s = boottime_s() - self._latest_end_s()
-        if late_s >= (0 if state == "T" else KILL_TAKES_S):
-            command = list(processes.family(self._pid)) if self._pid else []
-            processes.signal_all([pid, *command], signal.SIGKILL)
-            self._lose(f"no quorum has confirmed it for {self._bounds.grace_s:g} s")
+        if late_s < 0:
+            return
+        # A working watchdog may still wait for killed processes to disappear.
+        is_frozen = state == "T" or late_s >= KILL_TAKES_S
+        command = [member for member in processes.family(pid) if member != pid] if self._pid else []
+        processes.signal_all([pid, *command] if is_frozen else command, signal.SIGKILL)
+        self._lose(f"no quorum has confirmed it for {self._bounds.grace_s:g} s")
+        if is_frozen:
             self._end_without_watchdog(orphans)
 
     def _end_without_watchdog(self, orphans: Orphans) -> None:

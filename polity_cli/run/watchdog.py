@@ -18,6 +18,8 @@
                      ◄────      ended STATUS       all is over; the status is that of waitpid(2)
     done             ────►                         the watchdog may exit
 
+Wherever the command would get TERM, it gets the job's stop signal.
+
 The watchdog enforces the deadline, so the command cannot overrun it even if the runner hangs, is frozen or
 was killed. If the pipe closes without `done`, the runner is dead: the watchdog stops the command at once, and
 then gives the role back, unless some processes could not be killed. If the runner dies before `go`, the
@@ -42,11 +44,14 @@ from polity_cli.system.signals import STOP_SIGNALS
 
 _POLL_S = 0.05
 _CHECK_STOPPED_S = 0.5
-_POLL_KILLED_S = 0.005
+_SHORTEST_POLL_S = 0.005
 _MOST_NAMED = 5
 """How many processes a message names at most."""
 _LINGER_S = 0.3
-"""How long processes that outlive the command, such as a `tee`, may take to end by themselves."""
+"""How long processes that outlive the command, such as a `tee`, may take to end by themselves.
+
+They get half of the kill grace at most, so that the stop signal reaches them before KILL.
+"""
 
 
 class Duty(NamedTuple):
@@ -61,6 +66,7 @@ class Duty(NamedTuple):
     """The descriptors of the run's lock, which the watchdog keeps while it lives."""
     resign: Sequence[str]
     """The first words of the command line of `give_back`."""
+    stop_signal: int = signal.SIGTERM
 
     def give_back(self, term: str) -> list[str]:
         """The program that gives the role back if the runner is dead."""
@@ -149,7 +155,7 @@ class _Watchdog:
 
     def _start(self) -> Command | None:
         try:
-            command = launch(self._duty.argv, self._ignored)
+            command = launch(self._duty.argv, self._ignored, self._duty.stop_signal)
         except OSError as error:
             self._report(f"failed {error.errno}")
             return None
@@ -172,9 +178,10 @@ class _Watchdog:
         """Stop all processes of the command, because the role is given back next, and report its status."""
         # The kill grace starts now, or at the deadline if that has passed. So if the machine was suspended
         # until after the kill grace, the command gets KILL at once, with no TERM or CONT before it.
-        kill_at_s = min(boottime_s(), self._deadline_s) + self._duty.kill_grace_s
+        started_s = boottime_s()
+        kill_at_s = min(started_s, self._deadline_s) + self._duty.kill_grace_s
         ended_by_itself = command.has_ended() and not command.was_asked_to_end
-        linger_until_s = boottime_s() + _LINGER_S if ended_by_itself else 0.0
+        linger_until_s = started_s + min(_LINGER_S, self._duty.kill_grace_s / 2) if ended_by_itself else 0.0
         is_signalled, killed_at_s = False, 0.0
         while not self._is_done:
             search_started_s = boottime_s()
@@ -183,8 +190,10 @@ class _Watchdog:
             now_s = boottime_s()
             if not running:
                 break
+            # Most processes end at once, and the next holder is waiting, so the first pauses are short.
+            pause_s = min(_POLL_S, max(_SHORTEST_POLL_S, now_s - started_s))
             # If the command has thousands of processes, the search for them is slow, so search less often.
-            pause_s = min(max(_POLL_S, 10 * (now_s - search_started_s)), kill_at_s - now_s)
+            pause_s = min(max(pause_s, 10 * (now_s - search_started_s)), kill_at_s - now_s)
             if now_s >= kill_at_s:
                 if killed_at_s and now_s >= killed_at_s + KILL_TAKES_S:
                     self.survivors = running
@@ -192,9 +201,9 @@ class _Watchdog:
                     break
                 command.kill(running)
                 killed_at_s = killed_at_s or now_s
-                pause_s = max(_POLL_KILLED_S, now_s - search_started_s)
+                pause_s = max(_SHORTEST_POLL_S, now_s - search_started_s)
             elif now_s < linger_until_s:
-                pause_s = _POLL_S
+                pause_s = min(pause_s, linger_until_s - now_s)
             elif not is_signalled:
                 if ended_by_itself:
                     self._report(f"left {processes.describe(running[:_MOST_NAMED])}")

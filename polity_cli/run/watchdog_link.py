@@ -97,6 +97,7 @@ def duty_of(job: Job, node: str, lock: RunLock) -> watchdog.Duty:
         kill_grace_s=job.bounds.kill_grace_s,
         locks=lock.fds,
         resign=[*resign, "--released", "--reason", KILLED, "--timeout", "60", "--wait"],
+        stop_signal=job.stop_signal,
     )
 
 

@@ -8,7 +8,7 @@ voters that have yet to answer. A voter may safely handle a message twice, so ei
 
 import select
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import closing, suppress
 from time import monotonic
 
@@ -26,6 +26,7 @@ from polity_cli.consensus.messages import (
 from polity_cli.serf.client import SerfClient
 from polity_cli.transport.endpoint import socket_address
 from polity_cli.transport.port import Node, Received
+from polity_cli.transport.serf_fallback import SerfFallback
 from polity_cli.transport.serf_queries import SerfNetwork
 from polity_cli.wire import codec
 from polity_cli.wire.fields import pack
@@ -40,13 +41,29 @@ _SEND_TIMEOUT_S = 1.0
 _MEMBERS_CACHE_S = 1.0
 
 
-def connect(serf: SerfClient, namespace: str, path: str) -> "DirectNetwork | SerfNetwork":
-    """Return a transport that uses Serf, and also this node's agent if that listens at `path`."""
-    by_serf = SerfNetwork(serf, namespace)
+def connect(
+    serf: SerfClient, namespace: str, path: str, voters: Collection[str] = ()
+) -> "DirectNetwork | SerfNetwork":
+    """Return a transport that uses Serf, and also this node's agent if that listens at `path`.
+
+    If the nodes of the `voters` are given, the agent alone is enough: Serf may fail.
+    """
     try:
-        return DirectNetwork(AgentLink(path), by_serf)
+        link = AgentLink(path)
     except OSError:
-        return by_serf
+        return SerfNetwork(serf, namespace)
+    if voters:
+        return DirectNetwork(link, SerfFallback(serf, namespace, voters, lambda: link.is_open))
+    return DirectNetwork(link, SerfNetwork(serf, namespace))
+
+
+def is_served(path: str) -> bool:
+    """Whether an agent listens at `path`, and this user may use it."""
+    try:
+        AgentLink(path).close()
+    except OSError:
+        return False
+    return True
 
 
 class AgentLink:
@@ -167,6 +184,11 @@ class DirectNetwork:
     def close(self) -> None:
         self._link.close()
         self._by_serf.close()
+
+    @property
+    def has_agent(self) -> bool:
+        """Whether the connection to the agent was open when it was last used."""
+        return self._link.is_open
 
     @property
     def serial_entries(self) -> Callable[[], list[bytes]]:

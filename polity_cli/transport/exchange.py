@@ -19,6 +19,7 @@ from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from functools import partial
+from time import monotonic
 from typing import Protocol, TypeVar
 
 import msgpack
@@ -28,7 +29,7 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.system.log import logger
 from polity_cli.system.shortage import shortage
 from polity_cli.transport.connection import IDLE_S, PEER_ERRORS, Connection, authenticate_peer, contain_errors
-from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.direct import is_served
 from polity_cli.transport.directory import ASK_STATUS, ClusterView, Directory
 from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.link import Link
@@ -45,6 +46,8 @@ _POLL_EVERY_S = 5.0
 _ACCEPT_RETRY_S = 1.0
 _NON_VOTER_IDLE_S = 2.0
 """The idle time-out, instead of IDLE_S, if either end of a link is in `ClusterView.non_voters`."""
+_UNLISTED_KEPT_S = 300.0
+"""How long a link is kept after Serf has stopped listing its agent. Serf may need a minute to rejoin."""
 _MAX_UNAUTHENTICATED = 64
 """How many peers may be in the handshake at a time. A few more can wait in the kernel's backlog."""
 _MAX_QUEUED = 100
@@ -85,6 +88,8 @@ class Exchange:
         self._token = secrets.token_urlsafe(SECRET_BYTES)
         self._client_context = client_context()
         self._links: dict[str, Link] = {}
+        self._unlisted_s: dict[str, float] = {}
+        """For each link whose agent Serf does not list: when a poll first missed the agent."""
         self._unlinked: frozenset[str] = frozenset()
         self._non_voters: frozenset[str] = frozenset()
         self._subscribers = Subscribers()
@@ -127,7 +132,7 @@ class Exchange:
 
     async def _serve(self) -> None:
         context, fingerprint = server_context()
-        while _is_served(self._path):  # by another agent of this node; take over when that agent stops
+        while is_served(self._path):  # by another agent of this node; take over when that agent stops
             await asyncio.sleep(_POLL_EVERY_S)
         try:
             with listen_locally(self._path) as listener:
@@ -169,10 +174,10 @@ class Exchange:
         return listener, Endpoint(port, self._token, fingerprint, "" if is_at_serf_address else host)
 
     def _update_links(self, view: ClusterView) -> None:
+        unlisted = self._links.keys() - view.peers.keys()
+        self._unlisted_s = {node: self._unlisted_s.get(node, monotonic()) for node in unlisted}
         for node, link in list(self._links.items()):
-            # Keep a responsive link whose tag is missing: Serf drops the tag at a restart, and that node's
-            # polity agent soon sets it again.
-            if view.peers.get(node) == link.peer or (node in view.unlinked and link.is_responsive):
+            if view.peers.get(node) == link.peer or (node in unlisted and self._keeps_unlisted(node)):
                 is_temporary = node in view.non_voters or self._node in view.non_voters
                 link.close_if_idle(_NON_VOTER_IDLE_S if is_temporary else IDLE_S)
             else:
@@ -183,6 +188,15 @@ class Exchange:
                 self._links[node] = Link(peer, self._client_context, self._tasks)
         self._unlinked = view.unlinked.difference(self._links)
         self._non_voters = view.non_voters
+
+    def _keeps_unlisted(self, node: str) -> bool:
+        """Whether to keep the link to an agent that Serf no longer lists.
+
+        While Serf restarts, here or on that node, it knows no members, has left the cluster, or lacks the
+        tag. That is when the link is needed most: it alone carries the renewals of a lease.
+        """
+        is_recent = monotonic() < self._unlisted_s[node] + _UNLISTED_KEPT_S
+        return is_recent and node not in self._non_voters and not self._links[node].has_failed
 
     async def _accept_agents(self, listener: socket.socket, context: ssl.SSLContext) -> None:
         permits = asyncio.Semaphore(_MAX_UNAUTHENTICATED)
@@ -344,14 +358,6 @@ class _LazyVoter:
                 self._voter = self._open_voter()
             return self._voter.answer(message, REPLY_BYTES) or b""
         return b""
-
-
-def _is_served(path: str) -> bool:
-    try:
-        AgentLink(path).close()
-    except OSError:
-        return False
-    return True
 
 
 async def _accept(listener: socket.socket) -> socket.socket:

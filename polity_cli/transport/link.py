@@ -53,6 +53,11 @@ class Link:
         """Whether an answer is overdue, as behind a firewall that drops packets. TCP is slower to notice."""
         return monotonic() - self._silent_since_s >= _LOST_AFTER_S
 
+    @property
+    def has_failed(self) -> bool:
+        """Whether an attempt to connect has failed, and the link is backing off."""
+        return monotonic() < self._retry_at_s
+
     def close(self) -> None:
         if self._task is not None:
             self._task.cancel()

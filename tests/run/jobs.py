@@ -27,12 +27,13 @@ def held_role(
     slot: str = "",
     bounds: Bounds = Bounds(),  # noqa: B008
     ago_s: float = 0.0,
+    **job: object,
 ) -> HeldRole:
     """The role `job`, whose term was confirmed `ago_s` seconds ago."""
     lock = run_locks.lock_run(str(folder), "polity", "n1", "job", agent=str(folder))
     assert lock is not None
     return HeldRole(
-        job=Job("job", argv, bounds, slot, connection_options=("--state-dir", str(folder))),
+        job=Job("job", argv, bounds, slot, connection_options=("--state-dir", str(folder)), **job),
         settings=SETTINGS._replace(state_dir=str(folder)),
         node="n1",
         tenure=Tenure(7, "n1", b"claim---", slot="2026-W9"),

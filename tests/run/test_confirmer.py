@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 from contextlib import nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
-from polity_cli.errors import NoQuorum
+from polity_cli.errors import NoQuorum, SerfUnreachable
 from polity_cli.run import confirmer as confirmer_module
 from polity_cli.run.confirmer import ANSWERED, Confirmer
 from polity_cli.run.held_role import HeldRole
@@ -67,3 +68,70 @@ def test_the_next_question_counts_from_the_last(
     monkeypatch.setattr(Confirmer, "_wait_until", lambda _, next_s: until_s.append(next_s) or True)
     Confirmer(held).run()
     assert until_s == [pytest.approx(boottime_s() + waits_s, abs=1.0)]
+
+
+class Played:
+    """Runs a confirmer with a lease of 2 s on a clock of its own. Each query takes `takes_s`."""
+
+    def __init__(self, tmp_path, monkeypatch):
+        self.now_s, self.takes_s, self.errors = 0.0, 0.0, {}
+        self.opened, self.asked, self.ledger_reads = [], [], []
+        self.has_agent = self.is_agent_up = True
+        self._held = held_role(tmp_path, bounds=Bounds.of_lease(2))._replace(confirmed_s=0.0)
+        monkeypatch.setattr(confirmer_module, "boottime_s", lambda: self.now_s)
+        monkeypatch.setattr(HeldRole, "session", lambda *_: self._open())
+        monkeypatch.setattr(HeldRole, "confirm", lambda _, session, deadline: self._confirm(deadline))
+        monkeypatch.setattr(HeldRole, "is_agent_up", lambda _: self.is_agent_up)
+        monkeypatch.setattr(HeldRole, "newest_term_here", lambda _: self.ledger_reads.append(self.now_s) or 0)
+
+    def run(self, for_s):
+        def wait(timeout_s):
+            self.now_s += timeout_s
+            return self.now_s > for_s
+
+        confirmer = Confirmer(self._held)
+        confirmer._stopped = SimpleNamespace(wait=wait)
+        confirmer.run()
+        return [answer for _, answer in confirmer.answers]
+
+    def _open(self):
+        self.opened.append(round(self.now_s, 1))
+        session, self.has_agent = SimpleNamespace(has_agent=self.has_agent), self.is_agent_up
+        return nullcontext(session)
+
+    def _confirm(self, deadline):
+        assert deadline.left_s() > self.takes_s
+        self.asked.append(round(self.now_s, 1))
+        self.now_s += self.takes_s
+        if error := self.errors.get(len(self.asked)):
+            raise error
+        return self._held.tenure
+
+
+@pytest.fixture
+def played(tmp_path, monkeypatch):
+    return Played(tmp_path, monkeypatch)
+
+
+def test_frequent_renewals_share_a_session_and_open_no_ledger(played):
+    assert len(played.run(6.1)) == 30
+    assert (len(played.opened), played.ledger_reads) == (2, [])
+
+
+def test_after_a_slow_answer_the_next_query_follows_at_once(played):
+    played.takes_s = 0.6  # by Serf, with one lost message
+    played.run(1.5)
+    assert played.asked == [0.2, 0.8, 1.4]
+
+
+def test_a_connection_that_broke_since_the_last_query_is_replaced_at_once_and_silently(played):
+    played.errors = {2: SerfUnreachable("closed")}
+    assert not any(isinstance(answer, Exception) for answer in played.run(0.7))
+    assert (played.opened, played.asked) == ([0.2, 0.4], [0.2, 0.4, 0.4, 0.6])
+
+
+@pytest.mark.parametrize(("is_agent_up", "opened"), [(True, [0.2, 0.4]), (False, [0.2])])
+def test_the_renewals_return_to_an_agent_that_is_back(played, is_agent_up, opened):
+    played.has_agent, played.is_agent_up = False, is_agent_up
+    played.run(1.1)
+    assert played.opened == opened

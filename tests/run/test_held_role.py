@@ -10,6 +10,7 @@ import pytest
 from polity_cli.consensus.messages import Accept, Prepare, Read, Renew
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import NoQuorum, OutcomeUnknown
+from polity_cli.run.job import Bounds
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import ledger_path
 from tests.run.jobs import held_role
@@ -91,3 +92,21 @@ def test_a_job_asks_only_its_own_polity(simulated, tmp_path):
     held = held_role(tmp_path)._replace(settings=cluster.settings("n1"), electorate=cluster.record)
     with held.session(1.0) as session:
         assert held.confirm(session, Deadline(1.0)) == VACANT
+
+
+@pytest.mark.parametrize("lost", [Renew, Read])
+def test_a_lost_message_takes_little_of_a_short_grace(simulated, tmp_path, lost):
+    cluster = simulated(3)
+    held = held_role(tmp_path, bounds=Bounds.of_lease(2))
+    held = held._replace(settings=cluster.settings("n1"), electorate=cluster.record)
+    sent_s = []
+
+    def lose_all(message):
+        if isinstance(message, lost):
+            sent_s.append(cluster.now_s)
+            cluster.kill("n1", "n2", "n3")
+
+    cluster.on_ask = lose_all
+    with held.session(1.0) as session, pytest.raises(NoQuorum):
+        held.confirm(session, Deadline(1.0))
+    assert sent_s[1] - sent_s[0] < 0.35

@@ -8,20 +8,24 @@ import signal
 import subprocess
 import sys
 import threading
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.devcluster import wait_for
+from polity_cli.errors import NoQuorum
 from polity_cli.run.confirmer import Confirmer
+from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Bounds
 from polity_cli.run.lifecycle import Ended
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.processes import is_running
 from polity_cli.voter import run_locks
 from tests.run.jobs import make_runner, run
+from tests.run.watchdogs import shell, written
 
 BRIEF = Bounds(check_s=0.2, grace_s=3.0, kill_grace_s=0.5)
 """Limits for commands that soon lose their role. On a busy machine a command takes over a second to start."""
@@ -314,3 +318,48 @@ def test_the_grace_counts_from_the_question(tmp_path: Path, monkeypatch: pytest.
     asked_s = boottime_s() - 4.0
     runner._apply(asked_s, runner._held.tenure)
     assert orders == [f"until {asked_s + Bounds().grace_s}"]
+
+
+def test_the_first_renewal_of_a_short_lease_comes_in_time(tmp_path: Path, monkeypatch) -> None:
+    """The first confirmation may have taken much of the grace."""
+    runner = make_runner(tmp_path, "sleep", "1", bounds=Bounds.of_lease(2), ago_s=0.7)
+    monkeypatch.setattr(HeldRole, "session", lambda *_: nullcontext(SimpleNamespace(has_agent=True)))
+    monkeypatch.setattr(HeldRole, "confirm", lambda held, *_: held.tenure)
+    assert run(runner) == Ended(0)
+
+
+def test_a_watchdog_that_hangs_does_not_let_the_command_outlive_a_short_lease(tmp_path, monkeypatch) -> None:
+    """It is not stopped, but obeys no deadline. Errors keep arriving, so the runner is never idle."""
+    runner = make_runner(tmp_path, "sleep", "5", bounds=Bounds.of_lease(2))
+    order = runner._watchdog.order
+    monkeypatch.setattr(
+        runner._watchdog, "order", lambda line: order("until 1e9" if "until" in line else line)
+    )
+    assert runner._latest_end_s() - runner._held.confirmed_s < 2 * 0.9 / 1.1
+    ended = run(runner)
+    assert ended == Ended(128 + signal.SIGKILL, "no quorum has confirmed it for 1.2 s")
+
+
+def test_a_quorum_that_comes_and_goes_does_not_flood_the_log(caplog, tmp_path: Path, monkeypatch) -> None:
+    runner = make_runner(tmp_path, "true", bounds=Bounds.of_lease(2))
+    monkeypatch.setattr(runner._watchdog, "order", lambda _: None)
+    for _ in range(100):
+        for answer in (NoQuorum("silence"), NoQuorum("silence"), runner._held.tenure):
+            runner._apply(boottime_s(), answer)
+    assert [record.levelname for record in caplog.records] == 7 * ["WARNING", "INFO"]
+
+
+@pytest.mark.parametrize("cause", ["lost role", "TERM"])
+def test_the_stop_signal_replaces_term_even_if_polity_ignores_it(tmp_path: Path, cause: str) -> None:
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # as in a background job of a shell
+    text = f"trap 'exit 42' INT; echo up >{tmp_path}/up; while :; do sleep 0.05; done"
+    runner = make_runner(tmp_path, *shell(text), bounds=BRIEF, stop_signal=signal.SIGINT)
+    runner.start(lambda: 0)
+    written(tmp_path / "up")
+    if cause == "TERM":
+        os.kill(os.getpid(), signal.SIGTERM)
+    else:
+        runner._apply(boottime_s(), Tenure(9, "n2", b"claim---"))
+    ended = runner.wait()
+    runner._watchdog.close()
+    assert (ended.code, bool(ended.lost)) == (42, cause != "TERM")

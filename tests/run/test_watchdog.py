@@ -238,3 +238,10 @@ def test_signals_do_not_end_the_watchdog(start: Start) -> None:
         runner.watchdog.send_signal(number)
     runner.order("stop")
     assert runner.ended() == -signal.SIGTERM, pid
+
+
+def test_a_short_kill_grace_leaves_time_to_ask_processes_that_were_left_behind(start: Start) -> None:
+    runner = start(*shell("sleep 60 &"), kill_grace_s=0.3)
+    runner.go()
+    runner.next("left")
+    assert runner.ended() == 0

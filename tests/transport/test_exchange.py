@@ -12,7 +12,7 @@ import pytest
 from polity_cli.consensus.messages import ListBallots
 from polity_cli.devcluster import wait_for
 from polity_cli.transport.connection import authenticate_peer, preamble
-from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.direct import AgentLink, is_served
 from polity_cli.transport.directory import ASK_STATUS, ClusterView
 from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.exchange import _MAX_QUEUED, _MAX_UNAUTHENTICATED, Exchange
@@ -186,7 +186,7 @@ def test_a_voter_without_direct_connections_is_reported_at_once(fast, tmp_path):
         assert answers(link, 2) == {"n1": b"n1:hello", "hook": None}
 
 
-def test_a_connection_outlives_the_restart_of_the_other_serf_agent(fast, tmp_path):
+def test_a_connection_outlives_the_restart_of_the_other_serf_agent(fast, tmp_path, monkeypatch):
     """Serf forgets where the other agent listens, until that agent sets its tag again."""
     with agents(FakeSerf("n1", "n2"), tmp_path, "n1", "n2") as (first, _):
         wait_for(lambda: first._links, 20, "the first agent to find the other")
@@ -198,11 +198,25 @@ def test_a_connection_outlives_the_restart_of_the_other_serf_agent(fast, tmp_pat
             first._update_links(ClusterView("127.0.0.1", {}, frozenset(unlinked), frozenset()))
             return set(first._links)
 
-        for unlinked in ({"n2"}, set()):  # the second time, n2 has left Serf
-            assert (
-                asyncio.run_coroutine_threadsafe(links_after_poll(unlinked), first._loop).result(5)
-                == unlinked
-            )
+        def poll(*unlinked):
+            return asyncio.run_coroutine_threadsafe(links_after_poll(unlinked), first._loop).result(5)
+
+        assert poll("n2") == {"n2"}
+        assert poll() == {"n2"}, "n2 has left Serf, or the Serf of n1 has not joined yet"
+        monkeypatch.setattr("polity_cli.transport.exchange._UNLISTED_KEPT_S", 0)
+        assert poll() == set()
+
+
+def test_the_link_to_an_agent_that_is_gone_and_unlisted_is_dropped(fast, tmp_path):
+    serf = FakeSerf("n1", "n2")
+    with agents(serf, tmp_path, "n1") as (first,):
+        with agents(serf, tmp_path, "n2"):
+            wait_for(lambda: first._links, 20, "the first agent to find the other")
+        serf.tags_of = {"n1": serf.tags_of["n1"]}
+        link = AgentLink(str(tmp_path / "n1" / "socket"))
+        link.ask(b"hello", ["n2"])
+        assert answers(link, 1) == {"n2": None}
+        wait_for(lambda: not first._links, 20, "the link to be dropped")
 
 
 def test_an_agent_reports_the_status_of_a_node_in_its_serf(fast, tmp_path):
@@ -384,7 +398,7 @@ def test_a_second_agent_of_a_node_takes_over_when_the_first_stops(fast, tmp_path
             first_tag = serf.tags_of["n1"][TAG]
             probes = []
             monkeypatch.setattr(
-                "polity_cli.transport.exchange.AgentLink", lambda path: probes.append(path) or AgentLink(path)
+                "polity_cli.transport.exchange.is_served", lambda path: probes.append(path) or is_served(path)
             )
             second.enter_context(agents(serf, tmp_path, "n1", has_tag=False))
             wait_for(lambda: len(probes) > 1, 20, "the second agent to see the first")

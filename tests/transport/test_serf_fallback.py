@@ -1,0 +1,40 @@
+"""With this node's agent, a Serf agent that fails only loses messages."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from polity_cli.errors import SerfTimeout
+from polity_cli.transport.serf_fallback import SerfFallback
+from tests.transport.serf_agent import Agent
+from tests.transport.test_direct import READ
+
+CALLS = {
+    "members": lambda network: network.members(),
+    "query": lambda network: network.ask(READ, again=False),
+    "wait_any": lambda network: network.listen(0),
+}
+
+
+def failing(call, *, has_agent):
+    serf = Agent("n1")
+    setattr(serf, call, Mock(side_effect=SerfTimeout("it hangs")))
+    return serf, SerfFallback(serf, "polity", ["n1", "n2"], lambda: has_agent)
+
+
+@pytest.mark.parametrize("call", CALLS)
+def test_without_the_agent_a_failure_is_an_error(call):
+    with pytest.raises(SerfTimeout):
+        CALLS[call](failing(call, has_agent=False)[1])
+
+
+@pytest.mark.parametrize("call", CALLS)
+def test_after_a_failure_only_a_repeated_message_tries_serf(call):
+    serf, network = failing(call, has_agent=True)
+    CALLS[call](network)
+    delattr(serf, call)
+    network.ask(READ, again=False)
+    assert ([node.name for node in network.members()], serf.asked) == (["n1", "n2"], [])
+    network.ask(READ, again=True)
+    network.ask(READ, again=False)
+    assert ([node.name for node in network.members()], len(serf.asked)) == (["n1"], 2)
