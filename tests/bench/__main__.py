@@ -36,7 +36,9 @@ from tests.bench.etcd import measure_beside_etcd
 from tests.bench.failover import measure_successions
 from tests.bench.faults import measure_faults
 from tests.bench.http import measure_checks, measure_monitoring
+from tests.bench.queue import measure_queue
 from tests.bench.soak import measure_long_life
+from tests.bench.takeover import measure_busy_machine, measure_take_overs
 from tests.bench.ticks import moments, wait_for_moment
 
 ROLE = "bench"
@@ -47,10 +49,23 @@ def main() -> None:
     parser.add_argument(
         "what",
         nargs="?",
-        choices=("elections", "succession", "changes", "etcd", "faults", "soak", "http"),
+        choices=(
+            "elections",
+            "succession",
+            "changes",
+            "etcd",
+            "faults",
+            "soak",
+            "http",
+            "takeover",
+            "busy",
+            "queue",
+        ),
         default="elections",
         help="elections; how long a role has no living holder (needs root); many roles and voters; "
         "elections beside etcd; under faults (needs root); what checks by HTTP cost an agent; "
+        "how soon a service is back, beside keepalived (needs root); whether a busy machine ends a healthy "
+        "service (needs root); how soon and in which order waiters are served, beside etcd; "
         "or whether 100,000 elections in one process leave memory and open files where they were",
     )
     parser.add_argument("--quick", action="store_true", help="a quarter of the rounds, or a tenth")
@@ -59,6 +74,12 @@ def main() -> None:
     report = Report()
     if options.what == "succession":
         measure_successions(report, 3 if options.quick else 10)
+    elif options.what == "takeover":
+        measure_take_overs(report, 2 if options.quick else 10)
+    elif options.what == "busy":
+        measure_busy_machine(report, 30 if options.quick else 600)
+    elif options.what == "queue":
+        measure_queue(report, 6 if options.quick else 30)
     elif options.what == "changes":
         measure_changes(report, options.quick)
     elif options.what == "etcd":

@@ -34,7 +34,8 @@ class Etcd:
     def __init__(self, folder, ports):
         peers, clients = ports[:3], ports[3:]
         cluster = ",".join(f"e{i}=http://127.0.0.1:{port}" for i, port in enumerate(peers))
-        self.endpoint = f"127.0.0.1:{clients[0]}"
+        self.endpoints = [f"127.0.0.1:{port}" for port in clients]
+        self.endpoint = self.endpoints[0]
         self.servers = [
             subprocess.Popen(
                 [
@@ -96,7 +97,7 @@ def _free_ports(count):
 
 
 @contextmanager
-def _servers():
+def etcd_servers():
     with TemporaryDirectory() as folder:
         etcd = Etcd(folder, _free_ports(6))
         try:
@@ -122,7 +123,7 @@ def _compare(report, what, ours, theirs, rounds, bar):
 
 
 def measure_beside_etcd(report, rounds):
-    with _servers() as etcd, three_voters() as (node, polity):
+    with etcd_servers() as etcd, three_voters() as (node, polity):
         _measure(report, rounds, etcd, node, polity)
         measure_start(report, rounds, node)
         report.at_most("polity agent: resident", resident_mb(node.voter_pid), 40, "MB")

@@ -1,4 +1,4 @@
-"""Processor time of the processes that start often, beside the last release in the same run."""
+"""Processor time of the processes that start often, beside an earlier release in the same run."""
 
 import os
 import resource
@@ -8,9 +8,10 @@ from tempfile import TemporaryDirectory
 
 from polity_cli.consensus.messages import Read
 from polity_cli.wire import codec
-from tests.support.releases import RELEASES, ROOT, export
+from tests.support.releases import ROOT, export
 
-_RELEASE = RELEASES[-1]
+_RELEASE = "290e780"
+"""The budgets are multiples of this release, which avoided the standard library."""
 _COMMAND = "polity_cli.cli.main"
 
 

@@ -91,9 +91,9 @@ def describe(answers: Iterable[Answer]) -> str:
     return "\n" + "\n".join(map(str, answers))
 
 
-def founded(cluster: DevCluster) -> DevCluster:
+def founded(cluster: DevCluster, *options: str) -> DevCluster:
     """Founds the polity with all nodes of the cluster, unless that has happened; returns the cluster."""
-    answer = ask(cluster.running[0], "found", "--expect", str(len(cluster.nodes)))
+    answer = ask(cluster.running[0], "found", "--expect", str(len(cluster.nodes)), *options)
     assert answer.code == OK, answer
     assert answer.data["population"] == len(cluster.nodes), answer
     return cluster
@@ -128,6 +128,18 @@ def dump(node: DevNode) -> dict[str, list[tuple[Any, ...]]]:
 def dump_all(cluster: DevCluster) -> dict[str, dict[str, list[tuple[Any, ...]]]]:
     """Every row of every ledger, by node name."""
     return {node.name: dump(node) for node in cluster.nodes}
+
+
+def age_leases(node: DevNode, seconds: int) -> None:
+    """Makes the leases in a node's ledger older, as if this much time had passed."""
+    with closing(sqlite3.connect(ledger_of(node), timeout=LIMIT_S)) as db, db:
+        db.execute("UPDATE lease SET at_ms = at_ms - ?", (seconds * 1000,))
+
+
+def date_leases_before_boot(node: DevNode) -> None:
+    """Dates the leases in a node's ledger to an earlier boot, as its voter finds them after a reboot."""
+    with closing(sqlite3.connect(ledger_of(node), timeout=LIMIT_S)) as db, db:
+        db.execute("UPDATE lease SET boot = 'an earlier boot'")
 
 
 def wait_until_gossiped(cluster: DevCluster) -> None:

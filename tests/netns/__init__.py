@@ -10,4 +10,5 @@
 | `halting_command` | a command that pauses itself between two messages |
 | `storm` | random commands and random faults |
 | `worker`, `supervised_runs`, `slot_jobs`, `runs_storm` | the same for commands under `polity run` |
+| `outages` | a service with a short lease, whose machine loses power or its network |
 """

@@ -2,7 +2,8 @@
 
 It prints a line for each storm and exits with 0 when the time is up. At the first storm whose answers
 contradict each other, or that does not end, it prints all evidence and exits with 1. `--runs` attacks
-commands under `polity run` and judges what they recorded.
+commands under `polity run` and judges what they recorded; with even seeds the runs take roles over by their
+leases.
 """
 
 from __future__ import annotations
@@ -71,7 +72,11 @@ def runs(minutes: float, seed: int, seconds: float) -> int:
     while time.monotonic() < deadline:
         with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
             try:
-                verdicts.append(runs_storm(Path(folder), seed=seed, seconds=seconds, report=_print))
+                verdicts.append(
+                    runs_storm(
+                        Path(folder), seed=seed, seconds=seconds, take_over=seed % 2 == 0, report=_print
+                    )
+                )
             except (AssertionError, RuntimeError, PolityError, TimeoutError) as error:
                 notes = getattr(error, "__notes__", [])
                 print(f"{type(error).__name__}: {error}", *notes, sep="\n", file=sys.stderr)

@@ -2,6 +2,10 @@
 
 One seed determines the faults, but not their timing (see `storm.py`). The judge of runs checks what the
 commands recorded. After the storm both roles must have a running command, and each slot must have been run.
+
+In one kind of storm the agents recall the roles of failed nodes. In the other nothing is configured, and runs
+with short leases take the roles over. There the electorate changes too, and two nodes have an earlier
+release.
 """
 
 from __future__ import annotations
@@ -16,19 +20,22 @@ from random import Random
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import SerfError
 from polity_cli.system.clock import boottime_s
-from tests.cluster.commands import OK
+from tests.cluster.commands import OK, ask, date_leases_before_boot
 from tests.judges.runs import Verdict
 from tests.netns.cluster import NetCluster
 from tests.netns.slot_jobs import SlotJobs
-from tests.netns.supervised_runs import SupervisedRuns, config
+from tests.netns.supervised_runs import TEND, SupervisedRuns, config
 from tests.support.clocks import HOUR_S, YEAR_S, step, steppable
 from tests.support.disks import fill, make_room, small_disk
+from tests.support.releases import BEFORE_TAKE_OVER, export, install
 
 Attack = Callable[[str], None]
 POSTS = {"job": ("n1", "n2", "n3"), "chore": ("n3", "n4", "n5")}
 PERIODS_S = {"hourly": 20.0, "nightly": 50.0}
 """No fault lasts so long, so each node is up at some time of each slot."""
 BOUNDS = ("--check", "0.5", "--grace", "3", "--kill-grace", "1")
+SHORT_LEASE = ("--lease", "2")
+OLD_NODES = ("n2", "n5")
 TAKEOVER_S = 5.0
 LONG_S = (11.0, 14.0)
 """Faults so long that another node takes the role over and runs the command before this one returns."""
@@ -45,16 +52,20 @@ _PATIENCE_S = 60.0
 class FaultInjector:
     """Causes faults for the nodes that run the commands, and repairs everything after each."""
 
-    def __init__(self, runs: SupervisedRuns, jobs: SlotJobs, rng: Random) -> None:
+    def __init__(self, runs: SupervisedRuns, jobs: SlotJobs, rng: Random, *, changes_voters: bool) -> None:
         self._runs = runs
         self._jobs = jobs
         self._rng = rng
+        self._changes_voters = changes_voters
+        self._powered_off: set[str] = set()
+        self._weakened: set[str] = set()
+        """Nodes whose runs were hit. If runner and watchdog both stand still, nothing ends the command."""
         self._long = self._kinds(
             (self._pause_part, 1),
             (self._hit_node, 1),
             (self._cut, 2),
             (self._fill_disk, 1),
-            (runs.kill_machine, 1),
+            (self._cut_power, 2),
             (runs.pause_machine, 2),
         )
         self._short = self._kinds(
@@ -64,6 +75,7 @@ class FaultInjector:
             (self._cut, 1),
             (self._fill_disk, 1),
             (self._step_clock, 1),
+            (self._cut_power, 1),
             (runs.pause_machine, 1),
         )
 
@@ -78,13 +90,14 @@ class FaultInjector:
         count = 0
         while time.monotonic() < until_s:
             kinds, lasts_s = (self._short, SHORT_S) if count % 3 else (self._long, LONG_S)
-            for role in POSTS:
-                next(kinds)(self._choose_node(role))
-                if self._rng.random() < _ORDERS:
-                    self._give_order(role)
-            self._wait(self._rng.uniform(*lasts_s))
-            self.undo()
-            self._wait(self._rng.uniform(0.5, 2.0))
+            with self._change_of_voters() if self._changes_voters else contextlib.nullcontext():
+                for role in POSTS:
+                    next(kinds)(self._choose_node(role))
+                    if self._rng.random() < _ORDERS:
+                        self._give_order(role)
+                self._wait(self._rng.uniform(*lasts_s))
+                self.undo()
+                self._wait(self._rng.uniform(0.5, 2.0))
             count += 1
         return count
 
@@ -97,8 +110,11 @@ class FaultInjector:
     def undo(self) -> None:
         cluster = self._runs.cluster
         cluster.remove_faults()
+        self._weakened.clear()
         for node in cluster.nodes:
             make_room(node.state_dir)
+        while self._powered_off:
+            date_leases_before_boot(cluster[self._powered_off.pop()])
         for name in self._runs.paused_machines:
             # The command runs for a moment without a watchdog.
             self._runs.resume(name, wake=("command",))
@@ -136,6 +152,23 @@ class FaultInjector:
             done = by.polity(*words, "--timeout", "2")
             self._runs.log(f"{by.name}: polity {' '.join(words)} ended with {done.returncode}")
 
+    @contextlib.contextmanager
+    def _change_of_voters(self) -> Iterator[None]:
+        """Removes a voter, or adds the missing one. The faults of the block may interrupt the change."""
+        nodes = self._runs.cluster.nodes
+        by, other = self._rng.sample(nodes, 2)
+        rows = ask(nodes[0], "voters", "--timeout", "2").data.get("voters", ())
+        missing = [row["node"] for row in rows if not row["enrolled"]]
+        words = ("voters", "add", *missing) if missing else ("voters", "remove", other.name)
+        self._runs.log(f"{by.name}: polity {' '.join(words)}")
+        with by.popen(*words):
+            self._wait(self._rng.uniform(0.2, 1.5))
+            yield
+
+    def _cut_power(self, name: str) -> None:
+        self._runs.kill_machine(name)
+        self._powered_off.add(name)
+
     def _kill_parts(self, name: str) -> None:
         choices = (
             ("runner",),
@@ -144,10 +177,15 @@ class FaultInjector:
             ("runner", "watchdog"),
             ("watchdog", "runner", "command"),
         )
-        self._runs.kill(name, *self._rng.choice(choices))
+        self._hit_runs(self._runs.kill, name, *self._rng.choice(choices))
 
     def _pause_part(self, name: str) -> None:
-        self._runs.pause(name, self._rng.choice(("runner", "watchdog")))
+        self._hit_runs(self._runs.pause, name, self._rng.choice(("runner", "watchdog")))
+
+    def _hit_runs(self, hit: Callable[..., None], name: str, *parts: str) -> None:
+        if name not in self._weakened:
+            self._weakened.add(name)
+            hit(name, *parts)
 
     def _hit_node(self, name: str) -> None:
         verb = self._rng.choice(("kill_serf", "kill_voter", "pause_serf", "pause_voter"))
@@ -176,17 +214,22 @@ class FaultInjector:
                 self._runs.cluster.isolate(name)
 
 
-def runs_storm(folder: Path, *, seed: int, seconds: float, report: Callable[[str], None] = print) -> Verdict:
+def runs_storm(
+    folder: Path, *, seed: int, seconds: float, take_over: bool = False, report: Callable[[str], None] = print
+) -> Verdict:
     """Starts a cluster, causes random faults, heals it, and waits until both commands run.
 
     Raises Violation if a rule was broken, and SerfTimeout if a command does not run at the end.
     """
-    env = {**config(folder, (*POSTS, *PERIODS_S), TAKEOVER_S), **steppable()}
+    env = {**(TEND if take_over else config(folder, (*POSTS, *PERIODS_S), TAKEOVER_S)), **steppable()}
+    bounds = SHORT_LEASE if take_over else BOUNDS
     with (
         NetCluster(5, env=env) as cluster,
         ExitStack() as disks,
-        SupervisedRuns(cluster, folder, POSTS, BOUNDS) as runs,
+        SupervisedRuns(cluster, folder, POSTS, bounds, bounds_on=dict.fromkeys(OLD_NODES, BOUNDS)) as runs,
     ):
+        if take_over:
+            _install_release(cluster, folder / "release")
         for node in cluster.nodes:
             disks.enter_context(small_disk(node))
         try:
@@ -194,7 +237,7 @@ def runs_storm(folder: Path, *, seed: int, seconds: float, report: Callable[[str
             runs.restart()
             _wait_at_work(runs, 0.0)
             jobs = SlotJobs(runs, folder, PERIODS_S, BOUNDS)
-            injector = FaultInjector(runs, jobs, Random(f"{seed} runs"))
+            injector = FaultInjector(runs, jobs, Random(f"{seed} runs"), changes_voters=take_over)
             count = injector.run(seconds)
             injector.undo()
             cluster.heal()
@@ -206,8 +249,16 @@ def runs_storm(folder: Path, *, seed: int, seconds: float, report: Callable[[str
             report(runs.evidence())
             raise
         codes = dict(sorted(runs.codes.items()))
-        report(f"seed {seed}: {count} attacks, {verdict}; {slots}; runs ended with {codes}")
+        epoch = ask(cluster["n1"], "voters").data["epoch"]
+        report(f"seed {seed}: {count} attacks, {verdict}; {slots}; epoch {epoch}; runs ended with {codes}")
         return verdict
+
+
+def _install_release(cluster: NetCluster, folder: Path) -> None:
+    folder.mkdir()
+    assert export(BEFORE_TAKE_OVER, folder), f"this checkout lacks the commit {BEFORE_TAKE_OVER}"
+    for name in OLD_NODES:
+        install(cluster[name], folder)
 
 
 def _wait_at_work(runs: SupervisedRuns, since_s: float) -> None:

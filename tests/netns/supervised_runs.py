@@ -63,7 +63,9 @@ class SupervisedRun:
         if self._process is not None and not alive(self._process):
             self._forget()
         if self._process is None and not self.is_over:
-            self._process = self._stack.enter_context(self.node.popen(*self._words))
+            self._process = self._stack.enter_context(
+                self.node.popen(*self._words, user=self.node.inside(()))
+            )
             for stream in (self._process.stdout, self._process.stderr):
                 assert stream is not None
                 os.set_blocking(stream.fileno(), False)
@@ -98,7 +100,10 @@ class SupervisedRun:
 
 
 class SupervisedRuns:
-    """`nodes_of` names the nodes for each role; `bounds` are options of `polity run`. A context manager."""
+    """`nodes_of` names the nodes for each role; `bounds` are options of `polity run`. A context manager.
+
+    `bounds_on` has other options for some nodes. Unless `guarded`, the commands only record that they run.
+    """
 
     def __init__(
         self,
@@ -106,17 +111,21 @@ class SupervisedRuns:
         folder: Path,
         nodes_of: Mapping[str, Sequence[str]],
         bounds: Sequence[str],
+        *,
+        bounds_on: Mapping[str, Sequence[str]] | None = None,
+        guarded: bool = True,
     ) -> None:
         self.cluster = cluster
         self.history = folder / "history"
         self.pauses: list[Pause] = []
-        self._runs = [
-            SupervisedRun(
-                cluster[name], role, ["run", role, "--wait", *bounds, "--", *self._command(folder, role)]
-            )
-            for role, names in nodes_of.items()
-            for name in names
-        ]
+        self._runs: list[SupervisedRun] = []
+        for role, names in nodes_of.items():
+            command = self._command(str(folder / f"{role}.term") if guarded else "")
+            for name in names:
+                options = (bounds_on or {}).get(name, bounds)
+                self.add(
+                    SupervisedRun(cluster[name], role, ["run", role, "--wait", *options, "--", *command])
+                )
         self._paused: dict[str, float] = {}
         self._log: list[str] = []
 
@@ -218,8 +227,8 @@ class SupervisedRuns:
         said = [f"--- {run.node.name} {run.role}: {dict(run.codes)}\n{run.said}" for run in self._runs]
         return "\n".join([*self._log, *said])
 
-    def _command(self, folder: Path, role: str) -> list[str]:
-        worker = [sys.executable, "-S", str(WORKER), str(self.history), str(folder / f"{role}.term")]
+    def _command(self, state: str) -> list[str]:
+        worker = [sys.executable, "-S", str(WORKER), str(self.history), state]
         return [*BEHIND_A_SHELL, *worker]
 
     def _runs_on(self, name: str) -> Iterator[SupervisedRun]:

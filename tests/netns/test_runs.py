@@ -27,6 +27,16 @@ def test_no_two_commands_run_at_once_during_random_faults(networks: None, tmp_pa
     assert verdict.wrote >= 20, reports
 
 
+@pytest.mark.slow
+def test_no_two_commands_run_at_once_while_runs_take_over_beside_an_earlier_release(
+    networks: None, tmp_path: Path
+) -> None:
+    reports: list[str] = []
+    verdict = runs_storm(tmp_path, seed=2, seconds=SECONDS, take_over=True, report=reports.append)
+    print(*reports)
+    assert verdict.handovers >= 2, reports
+
+
 def test_a_run_in_another_container_of_the_node_is_noticed(networks: None, tmp_path: Path) -> None:
     started, elsewhere = tmp_path / "started", tmp_path / "elsewhere"
     with NetCluster(3) as cluster:

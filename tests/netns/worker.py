@@ -2,7 +2,7 @@
 
 It ignores TERM and appends a line to the shared file HISTORY forty times a second, for SECONDS or for ever.
 Twice a second it writes to the resource that the role protects, under `polity guard` with the state file
-STATE, and records the result. `tests/judges/runs.py` judges the file.
+STATE, unless that is empty, and records the result. `tests/judges/runs.py` judges the file.
 
 It imports only the standard library because it is started often.
 """
@@ -46,7 +46,7 @@ def main(history: str, state: str, lasts_s: str = "inf") -> None:
     note("start")
     until = time.monotonic() + float(lasts_s)
     while writing is not None or time.monotonic() < until:
-        if writing is None and due <= time.monotonic() < until:
+        if state and writing is None and due <= time.monotonic() < until:
             writing = subprocess.Popen(write, stderr=subprocess.DEVNULL)
             due = time.monotonic() + WRITE_EVERY_S
         elif writing is not None and writing.poll() is not None:

@@ -2,10 +2,15 @@
 
 import compileall
 import subprocess
+from dataclasses import replace
 from pathlib import Path
 
+from polity_cli.devcluster import wait_for
+
 ROOT = Path(__file__).parents[2]
-RELEASES = ("691cdb0", "290e780")
+RELEASES = ("691cdb0", "290e780", "8834521")
+BEFORE_TAKE_OVER = "290e780"
+"""A release whose runs neither mark their tenures nor queue."""
 
 
 def export(commit, folder):
@@ -15,3 +20,14 @@ def export(commit, folder):
         return False
     subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
     return compileall.compile_dir(folder, quiet=1)
+
+
+def install(node, source):
+    """Let the node's agent and all its later commands use the package in the folder `source`."""
+    # Without PYTHONSAFEPATH, `python -m` would prefer the package in the current folder.
+    env = {**node.settings.env, "PYTHONPATH": str(source), "PYTHONSAFEPATH": "1"}
+    node.settings = replace(node.settings, env=env)
+    node.kill_voter()
+    node.voter_log.write_text("")
+    node.start_voter()
+    wait_for(lambda: "voting as" in node.voter_log.read_text(), 30, f"{node.name} to vote")

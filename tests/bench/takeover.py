@@ -1,0 +1,74 @@
+"""`scripts/bench takeover` and `busy`: a service with `--lease 2` on three hosts in namespaces. Needs root.
+
+An outage lasts from the fault until the first instruction of the next command, or until another keepalived
+has the address. The two take turns.
+"""
+
+import os
+import shutil
+import subprocess
+import sys
+import time
+from contextlib import closing
+from pathlib import Path
+from statistics import median
+from tempfile import TemporaryDirectory
+
+from polity_cli.devcluster.children import Children
+from polity_cli.system.clock import boottime_s
+from tests.bench.keepalived import keepalived
+from tests.netns.namespace import ENV, obstacle
+from tests.netns.outages import FAULTS, LEASE_S, ROLE, outage_s, service, wait_until_steady
+
+_AIM_S = 2.5
+_SPINNERS_PER_CORE = 4
+_SPIN = "while :; do :; done"
+_WRITE = 'while :; do dd if=/dev/zero of="$0" bs=1M count=32 conv=fsync; done'
+
+
+def measure_take_overs(report, rounds):
+    if reason := obstacle():
+        sys.exit(f"not here: {reason}")
+    if shutil.which("keepalived", path=ENV["PATH"]) is None:
+        sys.exit("not here: there is no `keepalived`; `scripts/setup --bench` installs it")
+    with TemporaryDirectory() as folder, service(Path(folder)) as runs, keepalived() as peer:
+        for fault in FAULTS:
+            ours, theirs, peer.overlaps = [], [], 0
+            for _ in range(rounds):
+                ours.append(outage_s(runs, fault))
+                wait_until_steady(runs)
+                theirs.append(peer.outage_s(fault))
+                print(f"    {fault}: {ours[-1]:.2f} s, keepalived {theirs[-1]:.2f} s", file=sys.stderr)
+            runs.judge(instant_s=0)
+            what = f"{fault}: service is back"
+            report.at_most(f"{what}, longest of {rounds}", max(ours), _AIM_S, "s", "no two ran at once")
+            detail = (
+                f"{median(ours):.2f} s / {median(theirs):.2f} s; keepalived's longest {max(theirs):.2f} s, "
+                f"two masters {peer.overlaps} times"
+            )
+            report.at_most(f"{what}, to keepalived", median(ours) / median(theirs), 1, "x", detail)
+
+
+def measure_busy_machine(report, seconds):
+    """Counts how often a healthy service is ended while other processes take all cores and the disk."""
+    if reason := obstacle():
+        sys.exit(f"not here: {reason}")
+    spinners = _SPINNERS_PER_CORE * len(os.sched_getaffinity(0))
+    with TemporaryDirectory() as folder, service(Path(folder)) as runs:
+        wait_until_steady(runs)
+        began_s = boottime_s()
+        with closing(Children()) as load:
+            for script in (*[_SPIN] * spinners, _WRITE):
+                argv = ["sh", "-c", script, f"{folder}/load"]
+                load.spawn(argv, env=ENV, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+            while boottime_s() < began_s + seconds:
+                runs.restart()
+                time.sleep(1)
+            average = os.getloadavg()[0]
+        wait_until_steady(runs)
+        runs.judge(instant_s=0)
+        restarts = sum(e.kind == "start" and e.role == ROLE and e.at > began_s for e in runs.events())
+        if restarts:
+            print(runs.evidence(), file=sys.stderr)
+    detail = f"{spinners} busy loops and a writer that syncs; load {average:.1f}"
+    report.at_most(f"--lease {LEASE_S}: healthy service ended in {seconds} s", restarts, 0, "", detail)
