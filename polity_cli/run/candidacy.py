@@ -148,6 +148,8 @@ class Candidacy:
         if outcome.verdict in (Verdict.GUARD, Verdict.VACANT):
             lock.clear()
             return None
+        if outcome.verdict is Verdict.UNKNOWN and outcome.tenure is not None:
+            return None  # the role has moved on, so it no longer matters whose transfer took effect
         if error := error_of((Purpose.TRANSFER, job.role), outcome, session.electorate()):
             raise error
         cut_off = (

@@ -6,9 +6,10 @@ from unittest.mock import Mock
 
 import pytest
 
+from polity_cli.client.session import Session
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.operation import Purpose
+from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.places import Place
 from polity_cli.errors import Busy, LostElection, NoQuorum, NotFit, SlotTaken
 from polity_cli.run import candidacy, hints, lifecycle, queue, standby, takeover
@@ -103,6 +104,19 @@ def test_the_next_slot_runs_after_a_node_died_in_the_last_one(cluster, leased):
     n2_holds(cluster, leased=leased, slot="7", lease_s=9)
     held = acquire(cluster, NIGHTLY)
     assert (held.tenure.slot, 9.0 < held.confirmed_s < 10.5) == ("8", True)
+
+
+def test_a_take_over_that_a_quicker_run_has_overtaken_ends_with_the_slot_taken(cluster, monkeypatch):
+    n2_holds(cluster, slot="7", lease_s=2)
+    n3, transfer = cluster.session("n3"), Session.transfer
+
+    def overtaken(*_, **__):
+        n3.use_slot("job", transfer(n3, "job", "n3", anew=True, leased=True).tenure, "8")
+        return n3.recall("job")._replace(verdict=Verdict.UNKNOWN, may_take_effect=True)
+
+    monkeypatch.setattr(Session, "transfer", overtaken)
+    with pytest.raises(SlotTaken):
+        acquire(cluster, NIGHTLY)
 
 
 def test_a_run_for_a_slot_gives_up_once_it_sees_a_renewal(cluster):
