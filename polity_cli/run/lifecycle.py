@@ -169,7 +169,8 @@ class Run:
                 self._win(session, settings, self._lock(session, settings))
             if (held := self.held) is None:
                 return None
-            self._wait_for_earlier_commands(session, held)
+            if self._wait_for_earlier_commands(session, held):
+                self._give_back_if_unfit(settings, held)
             return self._confirm(session, held)
 
     def _await_turn(self, session: Session, settings: Settings) -> bool:
@@ -230,14 +231,15 @@ class Run:
         return lock
 
     def _win(self, session: Session, settings: Settings, lock: RunLock) -> None:
-        ended_up_to = left_over.clear(session, lock, Deadline(self.job.timeout_s))
+        job = self.job._replace(timeout_s=self._standby.limited(self.job.timeout_s))
+        ended_up_to = left_over.clear(session, lock, Deadline(job.timeout_s))
         self._ended_up_to = max(self._ended_up_to, ended_up_to)
-        tenure = self._candidacy.win(session, self.job, lock)
+        tenure = self._candidacy.win(session, job, lock)
         if tenure is None:
             return
         self._resolve_name(session, holder=session.node)  # of two stored forms, the election chooses one
         self.held = HeldRole(self.job, settings, session.node, tenure, session.electorate(), lock)
-        self._earlier_until_s = 0.0
+        self._earlier_until_s, self.given_back = 0.0, False
         # Write after setting `held`: if the disk is full, `execute` then gives the role back.
         lock.write(self.job.role, tenure.term)
         if note := session.names.note_on_case(self.job.role, tenure):
@@ -250,8 +252,18 @@ class Run:
         self.job = self.job._replace(role=role)
         return role
 
-    def _wait_for_earlier_commands(self, session: Session, held: HeldRole) -> None:
-        role, term = self.job.role, held.tenure.term
+    def _give_back_if_unfit(self, settings: Settings, held: HeldRole) -> None:
+        """Run `only_if` once more, because a hand-over may take a minute. Raises NotFit."""
+        try:
+            check_fit(settings.failover_of(self.job.role), self.node, self._frontend.should_stop)
+        except NotFit:
+            self._give_back(held, NOT_STARTED, released=True, spares_slot=True)
+            self.held = None
+            raise
+
+    def _wait_for_earlier_commands(self, session: Session, held: HeldRole) -> bool:
+        """Returns False if there was nothing to wait for."""
+        role, term, has_waited = self.job.role, held.tenure.term, self._earlier_until_s > 0
         while not self._frontend.should_stop():
             deadline = Deadline(self.job.query_timeout_s)
             wait = wait_for_runs(session, role, held.tenure, ended_up_to=self._ended_up_to, deadline=deadline)
@@ -262,7 +274,8 @@ class Run:
             left_s = self._earlier_until_s - boottime_s()
             if left_s <= 0:
                 self._ended_up_to = term  # this term's command has not started yet
-                return
+                return has_waited
+            has_waited = True
             where = f" on {wait.node}" if wait.node else ""
             self._standby.report_once(
                 f"{self.node} holds {role} (term {term}); the command starts once the earlier one{where} has "

@@ -7,7 +7,6 @@ from time import monotonic, time
 from polity_cli.client.session import Session
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.errors import PolityError
-from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.run_locks import lock_number
 
@@ -30,10 +29,10 @@ class OwnPlace:
     def is_due(self) -> bool:
         return monotonic() >= self._renew_at_s
 
-    def renew(self, session: Session, waiters: int) -> None:
+    def renew(self, session: Session, waiters: int, deadline: Deadline) -> None:
         """Raises NoQuorum, SerfError. A place that has lapsed comes back with its ticket."""
         lasts_s = max(_PLACE_S, waiters)
-        session.renew_place(self._role, self.place, lasts_s, deadline=Deadline(QUERY_TIMEOUT_S))
+        session.renew_place(self._role, self.place, lasts_s, deadline=deadline)
         self._renew_at_s = monotonic() + lasts_s / 3
 
     def ahead_in(self, queue: RoleQueue) -> list[Place]:

@@ -31,7 +31,7 @@ from polity_cli.errors import (
 from polity_cli.run.candidacy import HolderInDoubt, lost_to, run_under_way
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.hints import Hints
-from polity_cli.run.job import Job
+from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.queue import OwnPlace, own_address
 from polity_cli.run.slots import SHARED_ROLE_HINT
 from polity_cli.run.turn import Turn, turn_of
@@ -43,6 +43,7 @@ _ASK_QUORUM_S = 5.0
 """How often the first waiter asks a quorum although it has hints, in case its voter has missed a change."""
 _FIRST_RETRY_S = 0.05
 _DOUBT_S = 1.0
+_LAST_TRY_S = 3.0
 _LONGEST_PAUSE_S = 60.0
 _AGENTS_PAUSE_S = 15.0
 """Unanswered questions do not pile up at agents as they do at hooks."""
@@ -87,6 +88,10 @@ class StandBy:
         """False once the job has waited as long as it may."""
         return monotonic() < self._limit_s
 
+    def limited(self, timeout_s: float) -> float:
+        """A time limit that ends soon after the job's wait."""
+        return min(timeout_s, max(self._limit_s - monotonic(), _LAST_TRY_S))
+
     def after_failure(
         self, why: PolityError, tenure: Tenure | None = None, *, has_role: bool = False
     ) -> None:
@@ -130,8 +135,10 @@ class StandBy:
             self._back_off(session, hints)
         try:
             self._read_hints(session, hints)
-        except (NotFounded, NoQuorum):
-            self.leave_queue(session)
+        except (NotFounded, NoQuorum) as error:
+            if isinstance(error, NoQuorum) and self._why is not None:
+                raise
+            check_fit()
             return True  # the election founds the polity, or reports what is missing
         if not job.wait:
             self._await_change(session, hints)
@@ -180,11 +187,11 @@ class StandBy:
     ) -> bool:
         if self._own is None:
             self._own = OwnPlace(session, self._job.role, priority, hints.queue or RoleQueue())
-            self._own.renew(session, len(hints.queue.places) if hints.queue else 0)
+            self._renew(session, self._own, hints.queue)
             hints.follow_as(self._own.place)
             if priority:  # nodes with a better priority may be starting at this moment too
                 hints.update(session)
-                self._not_before_s = monotonic() + hints.turn_s
+                self._not_before_s = min(monotonic() + hints.turn_s, self._limit_s)
         ahead: list[Place] = []
         jitter = random.uniform(0.5, 1.0)  # keeps runs that were started together from asking together
         until_s = monotonic() + _SESSION_S
@@ -197,26 +204,37 @@ class StandBy:
                 check_fit()
                 return True
             every_s = max(self._job.bounds.check_s, _ASK_QUORUM_S) * (1 + len(ahead))
-            if not self.has_time or monotonic() >= self._asked_s + jitter * min(every_s, _LONGEST_PAUSE_S):
+            is_due = monotonic() >= self._asked_s + jitter * min(every_s, _LONGEST_PAUSE_S)
+            if is_due or not self.has_time or (ahead and self._seems_given_here(session)):
                 self._ask_quorum(session)
                 self._check_limit()
             elif self._own.is_due:
                 check_fit()
-                self._own.renew(session, len(queue.places) if queue else 0)
+                self._renew(session, self._own, queue)
             else:
                 self._sleep(hints, due_s, len(ahead))
         return False
+
+    def _seems_given_here(self, session: Session) -> bool:
+        """Whether this node seems to hold the role without a run, and no quorum has confirmed that yet."""
+        is_here = self._tenure is not None and self._tenure.holder == session.node
+        return is_here and self._asked_s <= self._open_since_s < inf
+
+    def _renew(self, session: Session, own: OwnPlace, queue: RoleQueue | None) -> None:
+        own.renew(session, len(queue.places) if queue else 0, Deadline(self.limited(QUERY_TIMEOUT_S)))
 
     def _due_s(self, session: Session, hints: Hints, ahead: list[Place], jitter: float) -> float:
         """When this waiter should stand, if nothing changes."""
         job, tenure, now_s = self._job, self._tenure, monotonic()
         if hints.queue is None or tenure is None:
-            return max(self._asked_s + jitter * job.bounds.check_s, self._not_before_s)
+            return max(self._asked_s + jitter * max(job.bounds.check_s, _DOUBT_S), self._not_before_s)
         if tenure.has_had(job.slot):
+            self._open_since_s = min(self._open_since_s, now_s)
             return self._not_before_s  # the attempt reports that the slot is used
         is_open = tenure.is_vacant
         if tenure.holder == session.node:
-            ahead = [place for place in ahead if place.node == session.node]
+            if self._asked_s > self._open_since_s:  # else the hint may be older than the end of a run here
+                ahead = [place for place in ahead if place.node == session.node]
             is_open = not has_runner(session.namespace, session.node, job.role, agent=own_address(session))
         elif job.takes_over and tenure.is_of_a_run:
             is_starting = hints.queue.lease_term < tenure.term and now_s < self._tenure_since_s + hints.turn_s
@@ -275,7 +293,7 @@ class StandBy:
     def _ask_quorum(self, session: Session) -> None:
         """Find out and report why this run still waits. Raises NoQuorum, SerfError."""
         role = self._job.role
-        outcome = session.who(role, deadline=Deadline(self._job.query_timeout_s))
+        outcome = session.who(role, deadline=Deadline(self.limited(self._job.query_timeout_s)))
         tenure = answered(role, outcome, session.electorate())
         self._asked_s, self._failures = monotonic(), 0
         self._note(tenure)
@@ -325,7 +343,11 @@ class StandBy:
         except OSError:  # for example a full disk: then several runs may wait
             return
         if other == slot:
-            raise SlotTaken(f"another `polity run` of {role} waits on this node for {slot} already", is_news=True, hint=SHARED_ROLE_HINT)
+            raise SlotTaken(
+                f"another `polity run` of {role} waits on this node for {slot} already",
+                is_news=True,
+                hint=SHARED_ROLE_HINT,
+            )
         if other:
             raise SlotTaken(
                 f"nothing was started for the slot {slot} of {role}: {self._why}",

@@ -11,7 +11,7 @@ from polity_cli.config.failover import FailoverPolicy
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.places import Place
-from polity_cli.errors import Busy, LostElection, NoQuorum, NotFit, SlotTaken
+from polity_cli.errors import Busy, LostElection, NoQuorum, NotFit, OutcomeUnknown, SlotTaken
 from polity_cli.run import candidacy, hints, lifecycle, queue, standby, takeover
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
@@ -256,3 +256,52 @@ def test_waiters_of_one_node_have_places_of_their_own(cluster):
         assert second.place.number == 1
     with closing(queue.OwnPlace(n1, "job", 0, empty)) as third:
         assert third.place.number == 0
+
+
+def test_a_node_that_becomes_unfit_during_the_hand_over_gives_the_role_back(cluster, tmp_path):
+    (tmp_path / "fit").touch()
+    n2 = n2_holds(cluster, lease_s=12)
+    n2.recall("job")
+    cluster.at(3.0, (tmp_path / "fit").unlink)
+    with pytest.raises(NotFit):
+        acquire(cluster, NIGHTLY, only_if=("test", "-e", str(tmp_path / "fit")))
+    tenure = n2.who("job").tenure
+    assert (tenure.term, tenure.holder, tenure.slot) == (4, None, "")
+
+
+def test_the_limit_of_the_wait_also_limits_the_election(cluster):
+    cluster.down |= {"n2", "n3"}
+    with pytest.raises((NoQuorum, OutcomeUnknown)):
+        acquire(cluster, WAITER._replace(wait_for_s=4, timeout_s=40))
+    assert cluster.now_s < 7.5
+
+
+def test_a_modest_waiter_takes_a_free_role_at_its_limit(cluster):
+    assert acquire(cluster, WAITER._replace(wait_for_s=0.5), priority=1).confirmed_s < 1.0
+
+
+def test_a_stale_hint_of_a_run_on_this_node_does_not_let_a_waiter_jump_the_queue(cluster, monkeypatch):
+    n1, ledger = cluster.session("n1"), cluster.ledger("n1")
+    n1.elect("job")
+    take_place(cluster, "n2")
+    stale = ledger.queue("job")
+    monkeypatch.setattr(ledger, "queue", lambda role: stale)
+    n1.recall("job", released=True)
+    assert acquire(cluster, WAITER).confirmed_s >= 1.0
+
+
+def test_a_role_that_was_transferred_here_is_taken_at_once_by_the_last_waiter(cluster):
+    n2 = n2_holds(cluster)
+    take_place(cluster, "n3")
+    cluster.at(2.0, n2.transfer, "job", "n1")
+    assert acquire(cluster, WAITER).confirmed_s < 2.9
+
+
+def test_a_waiter_without_a_ledger_backs_off_too(cluster):
+    cluster.add("n4", None)
+    cluster.down |= {"n1", "n2", "n3"}
+    attempts = {}
+    cluster.on_ask = lambda message: attempts.setdefault(message.attempt, cluster.now_s)
+    with pytest.raises(NoQuorum):
+        acquire(cluster, WAITER._replace(wait_for_s=600), "n4")
+    assert len([at_s for at_s in attempts.values() if 200 < at_s < 500]) <= 10
