@@ -50,7 +50,7 @@ _SWITCH_INTERVAL_S = 0.00005
 """While one thread computes (say, carries 10,000 roles over), the others wait this long for the interpreter
 lock after each system call. Python's default of 5 ms is as long as a whole election."""
 _EXCHANGE_BUSY_TIMEOUT_S = 1.0
-"""The exchange waits this long at most for a locked ledger, because it forwards no messages meanwhile."""
+"""The exchange waits this long at most for a locked ledger, because it answers no reads meanwhile."""
 _JOIN_TIMEOUT_S = 1.0
 
 

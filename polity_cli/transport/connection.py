@@ -28,6 +28,7 @@ MAX_UNSENT_BYTES = 4 << 20
 """While more than this waits for a slow reader, further messages are dropped."""
 PEER_ERRORS = (OSError, EOFError, ValueError, TypeError, LookupError)
 """What is raised when a peer disconnects, fails the handshake or sends malformed data."""
+_MESSAGES_PER_TURN = 16
 _UNACKNOWLEDGED_MS = 5000
 """By default TCP takes a quarter of an hour to notice that the other machine is gone."""
 
@@ -38,6 +39,8 @@ class Connection:
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
         self._writer = writer
+        self._unsent = bytearray()
+        self._received = 0
 
     def close(self) -> None:
         """Close at once. An orderly shutdown would wait for a peer that may hang."""
@@ -45,16 +48,27 @@ class Connection:
 
     def send(self, number: int, data: bytes) -> bool:
         """Send a message without waiting. Returns False if it was dropped: the peer is gone or too slow."""
-        if self._writer.is_closing() or self._writer.transport.get_write_buffer_size() > MAX_UNSENT_BYTES:
+        unsent_bytes = len(self._unsent) + self._writer.transport.get_write_buffer_size()
+        if self._writer.is_closing() or unsent_bytes > MAX_UNSENT_BYTES:
             return False
-        self._writer.write(frame(number, data))
+        if not self._unsent:  # all messages of one turn of the event loop share a system call
+            asyncio.get_running_loop().call_soon(self._flush)
+        self._unsent += frame(number, data)
         return True
+
+    def _flush(self) -> None:
+        if not self._writer.is_closing():
+            self._writer.write(bytes(self._unsent))
+        self._unsent.clear()
 
     async def drain(self) -> None:
         await self._writer.drain()
 
     async def receive(self, max_bytes: int = MAX_BYTES) -> tuple[int, bytes]:
         """Return the next message's number and bytes. Raises EOFError, and ValueError if it is too long."""
+        self._received += 1
+        if self._received % _MESSAGES_PER_TURN == 0:
+            await asyncio.sleep(0)  # a sender with many buffered messages must not starve the others
         size, number = HEAD.unpack(await self._reader.readexactly(HEAD.size))
         if size > max_bytes:
             raise ValueError(f"{size} bytes, {max_bytes} at most")

@@ -12,50 +12,42 @@ process that sent a message then sends it by Serf as well (see `direct.py`).
 """
 
 import asyncio
-import secrets
 import socket
-import ssl
 from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 from time import monotonic
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
 import msgpack
 
-from polity_cli.errors import LedgerError, SerfError, Unfit
+from polity_cli.errors import SerfError, Unfit
 from polity_cli.serf.client import SerfClient
 from polity_cli.system.log import logger
 from polity_cli.system.shortage import shortage
-from polity_cli.transport.connection import IDLE_S, PEER_ERRORS, Connection, authenticate_peer, contain_errors
+from polity_cli.transport.answering import Voter, VoterThread
+from polity_cli.transport.connection import IDLE_S, PEER_ERRORS, Connection, contain_errors
 from polity_cli.transport.direct import is_served
 from polity_cli.transport.directory import ASK_STATUS, ClusterView, Directory
-from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.link import Link
-from polity_cli.transport.listener import ALL_ADDRESSES, listen, listen_locally
+from polity_cli.transport.listener import accept, listen_locally
 from polity_cli.transport.news import SUBSCRIBE, Subscribers
-from polity_cli.transport.tls import SECRET_BYTES, client_context, server_context
+from polity_cli.transport.peer_port import PeerPort
+from polity_cli.transport.tls import client_context
 from polity_cli.wire.codec import is_about_many
 from polity_cli.wire.fields import pack
-from polity_cli.wire.frames import REPLY_BYTES
 
 T = TypeVar("T")
 
 _POLL_EVERY_S = 5.0
-_ACCEPT_RETRY_S = 1.0
 _NON_VOTER_IDLE_S = 2.0
 """The idle time-out, instead of IDLE_S, if either end of a link is in `ClusterView.non_voters`."""
 _UNLISTED_KEPT_S = 300.0
 """How long a link is kept after Serf has stopped listing its agent. Serf may need a minute to rejoin."""
-_MAX_UNAUTHENTICATED = 64
-"""How many peers may be in the handshake at a time. A few more can wait in the kernel's backlog."""
 _MAX_QUEUED = 100
 """How many messages may wait for a background thread. More are dropped."""
-
-
-class Voter(Protocol):
-    def answer(self, message: bytes, reply_bytes: int) -> bytes | None: ...
+_PER_COMMIT, _MAX_QUEUED_VOTES = 256, 4096
 
 
 class Exchange:
@@ -80,12 +72,14 @@ class Exchange:
         self._node = node
         self._path = path
         self._listen_on = listen_on
-        self._voter = _LazyVoter(open_voter)
-        self._bulk_voter = _LazyVoter(open_voter)
-        self._bulk_thread = _BackgroundThread("exchange-many-roles")
+        self._voter = VoterThread(
+            "exchange-voter", open_voter, per_commit=_PER_COMMIT, most_queued=_MAX_QUEUED_VOTES
+        )
+        self._bulk_voter = VoterThread(
+            "exchange-many-roles", open_voter, per_commit=1, most_queued=_MAX_QUEUED
+        )
         self._directory = Directory(connect, namespace, node, enrolled)
         self._directory_thread = _BackgroundThread("exchange-directory")
-        self._token = secrets.token_urlsafe(SECRET_BYTES)
         self._client_context = client_context()
         self._links: dict[str, Link] = {}
         self._unlisted_s: dict[str, float] = {}
@@ -127,51 +121,37 @@ class Exchange:
             )
         finally:
             self._loop.close()
-            self._bulk_thread.stop()
+            self._voter.stop()
+            self._bulk_voter.stop()
             self._directory_thread.stop(then=self._directory.close)
 
     async def _serve(self) -> None:
-        context, fingerprint = server_context()
+        port = PeerPort(self._listen_on, self._answer, self._tasks)
         while is_served(self._path):  # by another agent of this node; take over when that agent stops
             await asyncio.sleep(_POLL_EVERY_S)
         try:
             with listen_locally(self._path) as listener:
                 async with self._tasks:
-                    self._tasks.create_task(self._follow_cluster(context, fingerprint))
+                    self._tasks.create_task(self._follow_cluster(port))
                     while True:
-                        self._tasks.create_task(self._serve_process(await _accept(listener)))
+                        self._tasks.create_task(self._serve_process(await accept(listener)))
         except ExceptionGroup as group:
             raise group.exceptions[0] from None
 
     # Other agents
 
-    async def _follow_cluster(self, context: ssl.SSLContext, fingerprint: str) -> None:
+    async def _follow_cluster(self, port: PeerPort) -> None:
         """Poll Serf: keep the links up to date, listen at this node's address, and publish the endpoint."""
-        address = endpoint = accepting = None
         while True:
             self._poll_now.clear()
-            view = await self._directory_thread.run(partial(self._directory.poll, endpoint))
+            view = await self._directory_thread.run(partial(self._directory.poll, port.endpoint))
             if view is not None:
                 self._update_links(view)
-            if view is not None and view.address != address:
-                if accepting is not None:
-                    accepting.cancel()
-                    await asyncio.wait([accepting])  # frees the port
-                address = view.address
-                listener, endpoint = self._listen(address, fingerprint)
-                accepting = self._tasks.create_task(self._accept_agents(listener, context))
-                continue  # the next poll publishes the endpoint
+                if await port.follow(view.address):
+                    continue  # the next poll publishes the endpoint
             with suppress(TimeoutError):
                 async with asyncio.timeout(_POLL_EVERY_S):
                     await self._poll_now.wait()
-
-    def _listen(self, address: str, fingerprint: str) -> tuple[socket.socket, Endpoint]:
-        listener = listen(*self._listen_on, address)
-        host, port = listener.getsockname()[:2]
-        instead = "" if port == self._listen_on[1] else f" instead of {self._listen_on[1]}"
-        logger.info("listening for other agents at %s, TCP port %d%s", host, port, instead)
-        is_at_serf_address = host in (*ALL_ADDRESSES, address)
-        return listener, Endpoint(port, self._token, fingerprint, "" if is_at_serf_address else host)
 
     def _update_links(self, view: ClusterView) -> None:
         unlisted = self._links.keys() - view.peers.keys()
@@ -198,29 +178,6 @@ class Exchange:
         is_recent = monotonic() < self._unlisted_s[node] + _UNLISTED_KEPT_S
         return is_recent and node not in self._non_voters and not self._links[node].has_failed
 
-    async def _accept_agents(self, listener: socket.socket, context: ssl.SSLContext) -> None:
-        permits = asyncio.Semaphore(_MAX_UNAUTHENTICATED)
-        with listener:
-            while True:
-                await permits.acquire()
-                self._tasks.create_task(self._serve_agent(await _accept(listener), context, permits))
-
-    async def _serve_agent(
-        self, sock: socket.socket, context: ssl.SSLContext, permits: asyncio.Semaphore
-    ) -> None:
-        """Authenticate another agent, release the permit for its handshake, and answer its messages."""
-        with contain_errors(*PEER_ERRORS):
-            try:
-                connection = await authenticate_peer(sock, self._token, context)
-            finally:
-                permits.release()
-            with closing(connection):
-                while True:
-                    number, message = await connection.receive()
-                    self._answer(message, partial(connection.send, number))
-                    await connection.drain()
-                    await asyncio.sleep(0)  # a peer with many buffered messages must not starve the others
-
     # Processes of this node
 
     async def _serve_process(self, sock: socket.socket) -> None:
@@ -244,7 +201,6 @@ class Exchange:
                         self._ask_nodes(nodes, message, partial(forward, number))
                     else:
                         self._ask_all(message, partial(forward, number))
-                    await asyncio.sleep(0)  # a process with many buffered messages must not starve the others
 
     def _ask_all(self, message: bytes, forward: Callable[[str, bytes | None], None]) -> None:
         """Send a message to all voters.
@@ -294,17 +250,15 @@ class Exchange:
     def _answer(self, message: bytes, reply: Callable[[bytes], object]) -> None:
         """Call `reply` with this node's answer to a message, or with empty bytes if there is no answer.
 
-        A message about many roles is answered in a background thread. Other messages to the voter are
-        answered on the event loop, because switching threads takes longer than most answers. A slow disk
-        therefore delays all connections, and the senders fall back to Serf.
+        Messages about many roles have a thread of their own, because they take long.
         """
         if message.startswith(ASK_STATUS):
             node = message.removeprefix(ASK_STATUS)
             self._offload(self._directory_thread, partial(self._directory.status_of, node), reply)
         elif is_about_many(message):
-            self._offload(self._bulk_thread, partial(self._bulk_voter.answer, message), reply)
+            self._bulk_voter.ask(message, reply)
         else:
-            reply(self._voter.answer(message))
+            self._voter.ask(message, reply)
 
     def _offload(
         self,
@@ -343,29 +297,3 @@ class _BackgroundThread:
             with suppress(RuntimeError):  # the interpreter is exiting, or cannot start a thread
                 self._executor.submit(then)
         self._executor.shutdown(wait=False)
-
-
-class _LazyVoter:
-    """A voter for a single thread, which opens the ledger when the first message arrives."""
-
-    def __init__(self, open_voter: Callable[[], Voter]) -> None:
-        self._open_voter = open_voter
-        self._voter: Voter | None = None
-
-    def answer(self, message: bytes) -> bytes:
-        with suppress(LedgerError):  # the agent's other voter, which answers Serf's queries, logs the error
-            if self._voter is None:
-                self._voter = self._open_voter()
-            return self._voter.answer(message, REPLY_BYTES) or b""
-        return b""
-
-
-async def _accept(listener: socket.socket) -> socket.socket:
-    listener.setblocking(False)
-    while True:
-        try:
-            sock, _ = await asyncio.get_running_loop().sock_accept(listener)
-        except OSError:  # for example, too many open files
-            await asyncio.sleep(_ACCEPT_RETRY_S)
-        else:
-            return sock

@@ -1,5 +1,6 @@
 """An agent's listening sockets: TCP for other agents, and unix sockets for the processes of its node."""
 
+import asyncio
 import os
 import socket
 from contextlib import suppress
@@ -7,6 +8,7 @@ from contextlib import suppress
 from polity_cli.errors import Unfit
 from polity_cli.transport.endpoint import socket_address
 
+_ACCEPT_RETRY_S = 1.0
 ALL_ADDRESSES = ("::", "0.0.0.0")
 
 
@@ -49,3 +51,14 @@ def listen_locally(path: str, kind: int = socket.SOCK_STREAM) -> socket.socket:
         listener.close()
         raise
     return listener
+
+
+async def accept(listener: socket.socket) -> socket.socket:
+    listener.setblocking(False)
+    while True:
+        try:
+            sock, _ = await asyncio.get_running_loop().sock_accept(listener)
+        except OSError:  # for example, too many open files
+            await asyncio.sleep(_ACCEPT_RETRY_S)
+        else:
+            return sock

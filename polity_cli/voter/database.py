@@ -52,6 +52,7 @@ class LedgerDb:
         self._changes_at_begin = 0
         self._thread_lock = _thread_locks.setdefault(path, threading.Lock())
         self._has_thread_lock = False
+        self._is_in_group = False
 
     def close(self) -> None:
         """Close the connection. Closing the last connection of all processes checkpoints the log."""
@@ -105,9 +106,26 @@ class LedgerDb:
             self.roll_back()
             raise
 
+    @contextmanager
+    def group(self) -> Iterator[None]:
+        """Join all transactions of a `with` block into one. None of them is durable before the block ends.
+
+        If any of them fails, all are rolled back and the block raises.
+        """
+        with self.transaction():
+            changes_at_begin, self._is_in_group = self._changes_at_begin, True
+            try:
+                yield
+            finally:
+                self._changes_at_begin, self._is_in_group = changes_at_begin, False
+
     def begin(self) -> None:
         """Begin a transaction and take the write lock until `commit` or `roll_back`."""
         self._changes_at_begin = self._connection.total_changes
+        if self._is_in_group:
+            if not self._connection.in_transaction:
+                raise LedgerError(f"a transaction on the ledger {self.path} was rolled back")
+            return
         if not self._has_thread_lock:
             self._has_thread_lock = self._thread_lock.acquire(timeout=self._busy_timeout_s)
         try:
@@ -123,7 +141,12 @@ class LedgerDb:
         return self._connection.total_changes != self._changes_at_begin
 
     def commit(self) -> None:
-        """Commit. Everything that the transaction has read or written is durable when this returns."""
+        """Commit. Everything that the transaction has read or written is durable when this returns.
+
+        Within a `group`, that holds only when the group ends.
+        """
+        if self._is_in_group:
+            return
         with as_ledger_error(self.path):
             self._connection.execute("COMMIT")
         if self.has_changed:

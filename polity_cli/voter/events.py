@@ -1,7 +1,8 @@
 """Answers the events that a long-running process receives from the Serf agent over RPC."""
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import places
@@ -70,10 +71,7 @@ class Voter:
         try:
             query, serial_entries = codec.decode_with_serials(message, 2 * reply_bytes)
             reply = handler.respond(self._ledger, query, serial_entries, reply_bytes)
-            if isinstance(query, m.Accept | m.Stand | m.Announce):
-                self._on_change(places.key_of(query.role))
-            elif isinstance(query, m.Renew) and places.is_place(query.role) and not query.lasts_s:
-                self._on_change(query.role[: places.KEY_LENGTH])
+            self._report_change(query)
             return reply
         except codec.Garbled as error:
             self.garbled += 1
@@ -84,6 +82,25 @@ class Voter:
                 logging.ERROR, "did not answer a message", self.failed, f"{error}. {error.hint}"
             )
         return None
+
+    def answer_all(self, messages: Sequence[bytes], reply_bytes: int) -> list[bytes | None]:
+        """Like `answer` for each message, but with one commit for all."""
+        if len(messages) > 1 and not all(map(codec.is_read, messages)):
+            with suppress(
+                codec.Garbled, LedgerError
+            ):  # one bad message must not cost the others their answers
+                queries = [codec.decode_with_serials(message, 2 * reply_bytes) for message in messages]
+                replies = handler.respond_to_all(self._ledger, queries, reply_bytes)
+                for query, _ in queries:
+                    self._report_change(query)
+                return replies
+        return [self.answer(message, reply_bytes) for message in messages]
+
+    def _report_change(self, query: m.Message) -> None:
+        if isinstance(query, m.Accept | m.Stand | m.Announce):
+            self._on_change(places.key_of(query.role))
+        elif isinstance(query, m.Renew) and places.is_place(query.role) and not query.lasts_s:
+            self._on_change(query.role[: places.KEY_LENGTH])
 
     def _log_repeated(self, level: int, what: str, count: int, reason: str) -> None:
         # The library may pass a program's own logger, which lacks the filter that thins out repeats.

@@ -1,9 +1,11 @@
 """The request handler of a voter: applies one message to the ledger, and returns at most one reply.
 
-A voter saves before it replies: `answer` and `respond` return a reply only after the transaction was
-committed. If the commit fails, there is no reply. The hook, the agent, the library and the simulator all call
-these two functions. No other code of a voter both changes the ledger and replies.
+A voter saves before it replies: `answer`, `respond` and `respond_to_all` return a reply only after the
+transaction was committed. If the commit fails, there is no reply. The hook, the agent, the library and the
+simulator all call these functions. No other code of a voter both changes the ledger and replies.
 """
+
+from collections.abc import Sequence
 
 from polity_cli.consensus import acceptor, history, horizon
 from polity_cli.consensus import messages as m
@@ -51,6 +53,18 @@ def respond(
     if isinstance(reply, m.RegisterList | m.BallotList | m.Queue):
         return _encode_what_fits(reply, reply_bytes)
     return None if reply is None else codec.encode(reply)
+
+
+def respond_to_all(
+    ledger: Ledger, queries: Sequence[tuple[m.Message, bytes]], reply_bytes: int
+) -> list[bytes | None]:
+    """Like `respond` for each message and its serial numbers, but with one commit for all.
+
+    If that raises LedgerError, none of the messages may be answered.
+    """
+    with ledger.group():
+        replies = [respond(ledger, *query, reply_bytes) for query in queries]
+    return replies  # noqa: RET504 - only now are the replies durable
 
 
 def handle(ledger: Ledger, message: m.Message) -> m.Reply | None:

@@ -15,6 +15,7 @@ newer schema are refused. Nothing here repairs or replaces a damaged file.
 
 import os
 from collections.abc import Callable, Collection, Mapping
+from contextlib import AbstractContextManager
 from types import TracebackType
 from typing import Self
 
@@ -171,6 +172,10 @@ class Ledger:
         Changes are durable after the block. If the block raises, nothing has changed.
         """
         return Transaction(self._db, role)
+
+    def group(self) -> AbstractContextManager[None]:
+        """Commit all transactions of a `with` block at its end, or none of them."""
+        return self._db.group()
 
     def change_registers(
         self, roles: Collection[str], change: Callable[[register_table.Snapshot], Mapping[str, Register]]

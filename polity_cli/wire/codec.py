@@ -240,6 +240,8 @@ _FIRST_REPLY = 33
 # Version and kind, as the second and third byte of an encoded message.
 _LONG_LIST_KINDS = (bytes([VERSION, 41]), bytes([VERSION, 42]))
 _MANY_ROLE_KINDS = tuple(bytes([VERSION, kind]) for kind in (14, 15, 16, 17))
+_ANNOUNCEMENT_KIND = bytes([VERSION, _KINDS[m.Announce]])
+_READ_KINDS = tuple(bytes([VERSION, _KINDS[kind]]) for kind in (m.Read, m.AskLease, m.AskQueue, m.AskEnd))
 _LIST_AT = 2 + len(_REPLY_HEAD)
 """The index of the list among the fields of a long reply."""
 _ATTEMPT_AT = 5
@@ -294,6 +296,15 @@ def with_attempt(reply: bytes, attempt: bytes) -> bytes:
 def is_about_many(data: bytes) -> bool:
     """Return whether an encoded query is about many roles, and so takes a voter far longer than others."""
     return data[1:3] in _MANY_ROLE_KINDS
+
+
+def is_announcement(data: bytes) -> bool:
+    return data[1:3] == _ANNOUNCEMENT_KIND
+
+
+def is_read(data: bytes) -> bool:
+    """Return whether an encoded query about one role needs no write lock."""
+    return data[1:3] in _READ_KINDS
 
 
 def decode_message(data: bytes) -> m.Message:

@@ -36,6 +36,7 @@ from tests.bench.etcd import measure_beside_etcd
 from tests.bench.failover import measure_successions
 from tests.bench.faults import measure_faults
 from tests.bench.http import measure_checks, measure_monitoring
+from tests.bench.load import measure_load
 from tests.bench.queue import measure_queue
 from tests.bench.soak import measure_long_life
 from tests.bench.takeover import measure_busy_machine, measure_take_overs
@@ -60,12 +61,14 @@ def main() -> None:
             "takeover",
             "busy",
             "queue",
+            "load",
         ),
         default="elections",
         help="elections; how long a role has no living holder (needs root); many roles and voters; "
         "elections beside etcd; under faults (needs root); what checks by HTTP cost an agent; "
         "how soon a service is back, beside keepalived (needs root); whether a busy machine ends a healthy "
         "service (needs root); how soon and in which order waiters are served, beside etcd; "
+        "operations a second with 1 to 64 clients, beside etcd; "
         "or whether 100,000 elections in one process leave memory and open files where they were",
     )
     parser.add_argument("--quick", action="store_true", help="a quarter of the rounds, or a tenth")
@@ -80,6 +83,8 @@ def main() -> None:
         measure_busy_machine(report, 30 if options.quick else 600)
     elif options.what == "queue":
         measure_queue(report, 6 if options.quick else 30)
+    elif options.what == "load":
+        measure_load(report, 3 if options.quick else 12)
     elif options.what == "changes":
         measure_changes(report, options.quick)
     elif options.what == "etcd":

@@ -17,6 +17,7 @@ import sys
 import time
 from base64 import b64encode
 from contextlib import contextmanager
+from copy import copy
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -67,6 +68,12 @@ class Etcd:
         except OSError:
             return False
 
+    def client(self, number):
+        """The same servers with a connection of its own, to one of them in turn."""
+        other = copy(self)
+        other._connection = http.client.HTTPConnection(self.endpoints[number % 3], timeout=10)
+        return other
+
     def call(self, path, request):
         if self._connection.sock is None:
             self._connection.connect()
@@ -77,14 +84,14 @@ class Etcd:
     def elect(self, name):
         lease = self.call("/v3/lease/grant", {"TTL": 600})["ID"]
         value = b64encode(b"n1").decode()
-        won = self.call("/v3/election/campaign", {"name": _text(name), "lease": lease, "value": value})
+        won = self.call("/v3/election/campaign", {"name": as_base64(name), "lease": lease, "value": value})
         assert "leader" in won, won
 
     def leader(self, name):
-        assert "kv" in self.call("/v3/election/leader", {"name": _text(name)})
+        assert "kv" in self.call("/v3/election/leader", {"name": as_base64(name)})
 
 
-def _text(name):
+def as_base64(name):
     return b64encode(name.encode()).decode()
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from math import ceil
 
 from polity_cli.consensus import horizon, places
@@ -127,6 +128,9 @@ class MemoryLedger(Ledger):
 
     def transaction(self, role):
         return MemoryTransaction(self, role)
+
+    def group(self):
+        return nullcontext()
 
     def change_registers(self, roles, change):
         with self.transaction(ELECTORATE) as transaction:

@@ -55,6 +55,9 @@ class Voter:
     def __init__(self, node):
         self.node = node
 
+    def answer_all(self, messages, reply_bytes):
+        return [self.answer(message, reply_bytes) for message in messages]
+
     def answer(self, message, reply_bytes):
         return None if message == b"silence" else self.node.encode() + b":" + message
 

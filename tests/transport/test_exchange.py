@@ -15,7 +15,8 @@ from polity_cli.transport.connection import authenticate_peer, preamble
 from polity_cli.transport.direct import AgentLink, is_served
 from polity_cli.transport.directory import ASK_STATUS, ClusterView
 from polity_cli.transport.endpoint import Endpoint
-from polity_cli.transport.exchange import _MAX_QUEUED, _MAX_UNAUTHENTICATED, Exchange
+from polity_cli.transport.exchange import _MAX_QUEUED, Exchange
+from polity_cli.transport.peer_port import _MAX_UNANSWERED, _MAX_UNAUTHENTICATED
 from polity_cli.transport.tls import client_context
 from polity_cli.wire import codec
 from polity_cli.wire.frames import frame
@@ -174,7 +175,7 @@ def test_a_node_that_sends_many_messages_does_not_delay_the_others(fast, tmp_pat
         other.ask(b"hello", ["n2"])
         resume.set()
         assert answers(other, 1) == {"n2": b"hello"}
-        assert handled.index(b"hello") < 20
+        assert handled.index(b"hello") < 2 * _MAX_UNANSWERED
 
 
 def test_a_voter_without_direct_connections_is_reported_at_once(fast, tmp_path):
@@ -324,7 +325,7 @@ def test_silent_unauthenticated_peers_do_not_keep_agents_out(fast, tmp_path, mon
     monkeypatch.setattr("polity_cli.transport.connection.HANDSHAKE_TIMEOUT_S", 1.0)
     handshakes = []
     monkeypatch.setattr(
-        "polity_cli.transport.exchange.authenticate_peer",
+        "polity_cli.transport.peer_port.authenticate_peer",
         lambda *args: handshakes.append(args) or authenticate_peer(*args),
     )
     serf = FakeSerf("n1", "n2")
