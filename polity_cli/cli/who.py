@@ -27,6 +27,7 @@ _MAX_QUEUE_S = 1.0
 
 
 @click.command(
+    short_help="Show the holder of ROLE, and who stands by.",
     cls=Command,
     exits=(2, 4, 5, 7, 8, 130),
     example='ssh "$(polity who -q primary)" uptime',

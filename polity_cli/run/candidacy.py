@@ -46,6 +46,8 @@ class Candidacy:
         except NoQuorum:
             lock.clear()
             raise
+        if _is_overtaken(outcome):
+            return None
         tenure = outcome.tenure
         error = error_of((Purpose.ELECT, job.role), outcome, session.electorate(), session.last_members)
         if outcome.verdict in (Verdict.LOST, Verdict.HELD) and tenure and tenure.has_had(job.slot):
@@ -107,6 +109,8 @@ class Candidacy:
         if outcome.verdict in (Verdict.GUARD, Verdict.VACANT):
             leave_term(lock, job.role, session.node, outcome.tenure)
             return None
+        if _is_overtaken(outcome):
+            return None
         if error := error_of((Purpose.TRANSFER, job.role), outcome, session.electorate()):
             raise error
         return outcome.tenure
@@ -148,8 +152,8 @@ class Candidacy:
         if outcome.verdict in (Verdict.GUARD, Verdict.VACANT):
             lock.clear()
             return None
-        if outcome.verdict is Verdict.UNKNOWN and outcome.tenure is not None:
-            return None  # the role has moved on, so it no longer matters whose transfer took effect
+        if _is_overtaken(outcome):
+            return None
         if error := error_of((Purpose.TRANSFER, job.role), outcome, session.electorate()):
             raise error
         cut_off = (
@@ -160,6 +164,11 @@ class Candidacy:
             is_urgent=True,
         )
         return outcome.tenure
+
+
+def _is_overtaken(outcome: Outcome) -> bool:
+    """Whether the role has moved on, so that it no longer matters whether the operation took effect."""
+    return outcome.verdict is Verdict.UNKNOWN and outcome.tenure is not None
 
 
 def lost_to(

@@ -137,18 +137,20 @@ class HeldRole(NamedTuple):
         """
         role, timeout_s = self.job.role, self.job.timeout_s
         with self.session(min(timeout_s, QUERY_TIMEOUT_S), should_stop) as session:
-            if released and session.ledger is not None:
-                with suppress(PolityError):
-                    self._save_end(session.ledger)
-            outcome = session.recall(
-                role,
-                holder=self.node,
-                term=self.tenure.term,
-                deadline=Deadline(timeout_s),
-                released=released,
-                spares_slot=spares_slot,
-                reason=reason,
-            )
+            try:
+                outcome = session.recall(
+                    role,
+                    holder=self.node,
+                    term=self.tenure.term,
+                    deadline=Deadline(timeout_s),
+                    released=released,
+                    spares_slot=spares_slot,
+                    reason=reason,
+                )
+            finally:  # afterwards, so that the next holder does not wait for this disk
+                if released and session.ledger is not None:
+                    with suppress(PolityError):
+                        self._save_end(session.ledger)
             check_given_back(session, role, outcome)
             if session.ledger is not None:
                 with suppress(PolityError):  # without the serial numbers, only some rollbacks go undetected
