@@ -3,6 +3,7 @@
 `docs/library.md` describes it. Names such as `run_election` come from the Go package that it replaces.
 """
 
+import select
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
@@ -103,6 +104,7 @@ class Polity:
             lambda: Session(self.serf, namespace=self._namespace, state_dir=self._state_dir)
         )
         self._connect: Callable[[], SerfClient] | None = None  # set if this object owns its client
+        self._reconnecting = threading.Lock()
         self._voter: threading.Thread | None = None
         if events is not None:
             self._start_voting(events)
@@ -129,8 +131,12 @@ class Polity:
         serf = connect_to_agent(given)
         polity = cls(serf, namespace=given.namespace, state_dir=given.state_dir, quorum_func=quorum_func)
         polity._connect = partial(connect_to_agent, given)
-        if vote:
-            polity._start_voting()
+        try:
+            if vote:
+                polity._start_voting()
+        except BaseException:
+            serf.close()
+            raise
         return polity
 
     def __enter__(self) -> "Polity":
@@ -251,9 +257,12 @@ class Polity:
     @contextmanager
     def _session(self, should_stop: Callable[[], bool] = lambda: False) -> Iterator[Session]:
         """Borrow a session for one operation, after reconnecting if the Serf agent has restarted."""
-        if self.serf.closed and self._connect is not None and not self._closed.is_set():
-            self._sessions.clear()
-            self.serf = self._connect()
+        if self._connect is not None and _is_lost(self.serf):
+            with self._reconnecting:
+                if _is_lost(self.serf) and not self._closed.is_set():
+                    lost, self.serf = self.serf, self._connect()
+                    self._sessions.clear()
+                    lost.close()
         with self._sessions.lend(should_stop) as session:
             try:
                 yield session
@@ -349,3 +358,13 @@ class Polity:
     def _log_disconnect(self, change: Change) -> None:
         if change.error is not None:
             self.log.warning("%s", change.error)
+
+
+def _is_lost(serf: SerfClient) -> bool:
+    """Whether the Serf agent has closed the connection. The client itself notices only at its next call."""
+    hang_up = select.poll()
+    try:
+        hang_up.register(serf, select.POLLRDHUP)
+    except (SerfUnreachable, ValueError):  # it has no open socket
+        return True
+    return serf.closed or bool(hang_up.poll(0))

@@ -1,14 +1,17 @@
 """Keeps sessions for the next operations of a process, because opening a session takes as long as a query."""
 
+import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from time import monotonic
 
 from polity_cli.client.session import Session
 
 KEPT_S = 10.0
 """An older session is closed, because what it knows of its node and the electorate may be out of date."""
-_MOST_KEPT = 4
+_KEPT_WHEN_IDLE = 4
+_KEPT_PER_OPERATION = 4
+"""So busy threads share a set of sessions, and the set shrinks again when their work ends."""
 
 
 class SessionPool:
@@ -16,51 +19,64 @@ class SessionPool:
 
     def __init__(self, open_session: Callable[[], Session]) -> None:
         self._open_session = open_session
+        self._lock = threading.Lock()
         self._idle: list[tuple[Session, float]] = []
+        self._operations = 0
+        self._cleared_s = float("-inf")
         self._is_closed = False
 
     @contextmanager
     def lend(self, should_stop: Callable[[], bool]) -> Iterator[Session]:
         """Lend a session for one operation, which ends early if `should_stop`. An exception closes it."""
-        kept = self._take()
-        session, until_s = kept or (self._open_session(), monotonic() + KEPT_S)
-        session.voters.should_stop = should_stop
+        with self._lock:
+            self._operations += 1
+            unwanted = self._pop_old()
+            kept = self._idle.pop() if self._idle else None
+        reusable = None
         try:
+            session, opened_s = kept or self._open()
+            unwanted.append(session)
+            session.voters.should_stop = should_stop
             yield session
-        except BaseException:
-            _retire(session)
-            raise
-        if self._is_closed or len(self._idle) >= _MOST_KEPT:
-            _retire(session)
-            return
-        if kept is None:
-            session.save_serials(in_background=True)
-        self._idle.append((session, until_s))
+            reusable = unwanted.pop(), opened_s
+            if kept is None:
+                session.save_serials(in_background=True)
+        finally:
+            for old in unwanted + self._finish(reusable):
+                old.close()
+                old.save_serials(in_background=True)
 
     def clear(self) -> None:
-        """Close the idle sessions."""
-        with suppress(IndexError):
-            while True:
-                session, _ = self._idle.pop()
-                session.close()
-                session.save_serials()
+        """Close the idle sessions, and those in use when their operation has ended."""
+        with self._lock:
+            idle, self._idle, self._cleared_s = self._idle, [], monotonic()
+        for session, _ in idle:
+            session.close()
+            session.save_serials()
 
     def close(self) -> None:
         """Keep no session from now on."""
         self._is_closed = True
         self.clear()
 
-    def _take(self) -> tuple[Session, float] | None:
-        """Return an idle session that is recent enough, if any. Closes the older sessions on the way."""
-        with suppress(IndexError):  # another thread may take the last session
-            while True:
-                session, until_s = self._idle.pop()
-                if monotonic() < until_s:
-                    return session, until_s
-                _retire(session)
-        return None
+    def _open(self) -> tuple[Session, float]:
+        opened_s = monotonic()
+        return self._open_session(), opened_s
 
+    def _finish(self, reusable: tuple[Session, float] | None) -> list[Session]:
+        """End an operation. Returns the sessions that are no longer needed."""
+        with self._lock:
+            self._operations -= 1
+            if reusable is not None:
+                self._idle.append(reusable)
+            most = 0 if self._is_closed else _KEPT_WHEN_IDLE + _KEPT_PER_OPERATION * self._operations
+            count = max(0, len(self._idle) - most)
+            unwanted, self._idle = self._idle[:count], self._idle[count:]
+        return [session for session, _ in unwanted]
 
-def _retire(session: Session) -> None:
-    session.close()
-    session.save_serials(in_background=True)
+    def _pop_old(self) -> list[Session]:
+        oldest_s = max(monotonic() - KEPT_S, self._cleared_s)
+        old = [session for session, opened_s in self._idle if opened_s <= oldest_s]
+        if old:
+            self._idle = [kept for kept in self._idle if kept[0] not in old]
+        return old

@@ -53,6 +53,8 @@ class LedgerDb:
         self._thread_lock = _thread_locks.setdefault(path, threading.Lock())
         self._has_thread_lock = False
         self._is_in_group = False
+        self.has_group_changed = False
+        """Whether an earlier transaction of the current `group` has written a new serial number."""
 
     def close(self) -> None:
         """Close the connection. Closing the last connection of all processes checkpoints the log."""
@@ -118,6 +120,11 @@ class LedgerDb:
                 yield
             finally:
                 self._changes_at_begin, self._is_in_group = changes_at_begin, False
+                self.has_group_changed = False
+
+    @property
+    def is_in_group(self) -> bool:
+        return self._is_in_group
 
     def begin(self) -> None:
         """Begin a transaction and take the write lock until `commit` or `roll_back`."""

@@ -335,8 +335,10 @@ class Transaction:
             self._db.roll_back()
             return
         try:
-            if self._db.has_changed:
+            # A group reaches the disk as a whole, so one new serial stands for all its changes.
+            if self._db.has_changed and not self._db.has_group_changed:
                 self._increase_serial()
+                self._db.has_group_changed = self._db.is_in_group
             self._db.commit()
         except BaseException:
             self._db.roll_back()

@@ -78,3 +78,19 @@ def test_few_sessions_stay_after_many_operations_at_once(pool):
     for each in lent:
         each.__exit__(None, None, None)
     assert 1 <= sum(session.is_open for session in sessions) <= 4
+
+
+def test_busy_threads_share_their_sessions(pool):
+    lent = [pool.lend(bool) for _ in range(20)]
+    sessions = {each.__enter__() for each in lent}
+    for each in lent[:10]:
+        each.__exit__(None, None, None)
+    again = [pool.lend(bool) for _ in range(10)]
+    assert {each.__enter__() for each in again} <= sessions
+
+
+def test_a_session_that_was_in_use_during_a_reconnection_is_not_lent_again(pool, clock):
+    with pool.lend(bool) as stale:
+        clock[0] += 1
+        pool.clear()
+    assert use(pool) is not stale

@@ -1,12 +1,16 @@
 """The voter of a long-running process: which events it answers, counts and logs."""
 
 import logging
+import sqlite3
+from contextlib import closing
 
 import pytest
 
 from polity_cli.consensus import messages as m
-from polity_cli.errors import SerfRequestError, SerfTimeout, SerfUnreachable
+from polity_cli.consensus.tenure import VACANT
+from polity_cli.errors import LedgerError, SerfRequestError, SerfTimeout, SerfUnreachable
 from polity_cli.serf.types import MemberEvent, QueryEvent, UserEvent
+from polity_cli.voter import handler
 from polity_cli.voter.events import Voter
 from polity_cli.wire import codec
 from tests.support.ledgers import ballot, open_ledger
@@ -76,3 +80,47 @@ def test_a_reply_that_serf_does_not_take_is_logged_unless_it_is_only_late(ledger
         ["serf refused an answer: response exceeds limit", "no answer"],
         0,
     )
+
+
+def prepare(role, number=5):
+    return codec.encode(m.Prepare(ATTEMPT, POLITY, 1, role, ballot(number)))
+
+
+def test_a_group_of_messages_takes_one_commit_and_is_answered_as_one_by_one(ledger, path):
+    statements, changed, before = [], [], ledger.me().serial
+    ledger._db._connection.set_trace_callback(statements.append)
+    voter = Voter(ledger, "polity", on_change=lambda key: changed.append(statements.count("COMMIT")))
+    accept = codec.encode(m.Accept(ATTEMPT, POLITY, 1, "a", ballot(7), VACANT.filled_by("n1", b"claim--1")))
+    answers = voter.answer_all([prepare("a", 7), prepare("a", 6), prepare("b"), accept], 650)
+    states = [codec.decode_reply(answer) for answer in answers]
+    assert [state.promised for state in states] == [ballot(7), ballot(7), ballot(5), ballot(7)]
+    assert (statements.count("COMMIT"), changed) == (1, [1])
+    with closing(open_ledger(path)) as other:
+        assert {state.serial for state in states} == {other.me().serial} != {before}
+        assert other.register("a").tenure.holder == "n1"
+    assert codec.decode_reply(voter.answer(prepare("c"))).serial > states[0].serial
+
+
+def test_a_group_whose_commit_fails_gets_no_answer_and_changes_nothing(ledger):
+    def refuse_commits(action, statement, *_):
+        return sqlite3.SQLITE_DENY if (action, statement) == (sqlite3.SQLITE_TRANSACTION, "COMMIT") else 0
+
+    ledger._db._connection.set_authorizer(refuse_commits)
+    assert Voter(ledger, "polity").answer_all([prepare("a"), prepare("b")], 650) == [None, None]
+    assert ledger.roles() == []
+
+
+def test_a_malformed_message_costs_the_others_in_its_group_nothing(ledger):
+    answers = Voter(ledger, "polity").answer_all([prepare("a"), b"noise", prepare("b")], 650)
+    assert ([answer is not None for answer in answers], ledger.roles()) == ([True, False, True], ["a", "b"])
+
+
+def test_a_group_stops_when_sqlite_has_rolled_it_back(ledger):
+    def write_after_a_roll_back():
+        with ledger.group():
+            ledger._db._connection.execute("ROLLBACK")  # as on a full disk
+            handler.answer(ledger, prepare("a"))
+
+    with pytest.raises(LedgerError):
+        write_after_a_roll_back()
+    assert ledger.roles() == []
