@@ -18,6 +18,7 @@ from hashlib import sha256
 from polity_cli.system.log import logger
 from polity_cli.system.shortage import shortage
 from polity_cli.transport.endpoint import Endpoint
+from polity_cli.transport.limits import Client
 from polity_cli.transport.tls import SECRET_BYTES, fingerprint
 from polity_cli.wire.frames import HEAD, MAX_BYTES, frame
 
@@ -29,18 +30,54 @@ MAX_UNSENT_BYTES = 4 << 20
 PEER_ERRORS = (OSError, EOFError, ValueError, TypeError, LookupError)
 """What is raised when a peer disconnects, fails the handshake or sends malformed data."""
 _MESSAGES_PER_TURN = 16
+_WRITE_BYTES = 64 << 10
+"""asyncio's TLS passes a whole write on to a buffer that `get_write_buffer_size` does not count."""
 _UNACKNOWLEDGED_MS = 5000
 """By default TCP takes a quarter of an hour to notice that the other machine is gone."""
 
 
-class Connection:
-    """Sends and receives messages in the frames of `wire/frames.py`."""
+class _Reader(asyncio.StreamReader):
+    """Counts the bytes that have arrived and are not read yet."""
 
-    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    def __init__(self, client: Client) -> None:
+        super().__init__()
+        self.unread_bytes = 0
+        self._client = client
+
+    def feed_data(self, data: bytes) -> None:  # type: ignore[override]
+        super().feed_data(data)
+        self.unread_bytes += len(data)
+        self._client.count_bytes(len(data))
+
+    async def readexactly(self, n: int) -> bytes:
+        data = await super().readexactly(n)
+        self.unread_bytes -= n
+        return data
+
+
+class Connection:
+    """Sends and receives messages in the frames of `wire/frames.py`. An accepted one has a `client`."""
+
+    def __init__(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, client: Client | None = None
+    ) -> None:
         self._reader = reader
         self._writer = writer
+        self._client = client
         self._unsent = bytearray()
         self._received = 0
+        self._held_bytes = 0
+        """The size of the latest message, which its receiver holds until the next one arrives."""
+
+    @property
+    def buffered_bytes(self) -> int:
+        return self._held_bytes + self._unsent_bytes
+
+    @property
+    def _unsent_bytes(self) -> int:
+        if self._writer.is_closing():
+            return 0
+        return len(self._unsent) + self._writer.transport.get_write_buffer_size()
 
     def close(self) -> None:
         """Close at once. An orderly shutdown would wait for a peer that may hang."""
@@ -48,31 +85,57 @@ class Connection:
 
     def send(self, number: int, data: bytes) -> bool:
         """Send a message without waiting. Returns False if it was dropped: the peer is gone or too slow."""
-        unsent_bytes = len(self._unsent) + self._writer.transport.get_write_buffer_size()
-        if self._writer.is_closing() or unsent_bytes > MAX_UNSENT_BYTES:
+        if self._writer.is_closing() or self._unsent_bytes > MAX_UNSENT_BYTES:
             return False
         if not self._unsent:  # all messages of one turn of the event loop share a system call
             asyncio.get_running_loop().call_soon(self._flush)
         self._unsent += frame(number, data)
+        if self._client is not None:
+            self._client.count_bytes(HEAD.size + len(data))
         return True
 
     def _flush(self) -> None:
-        if not self._writer.is_closing():
-            self._writer.write(bytes(self._unsent))
+        for start in range(0, len(self._unsent), _WRITE_BYTES):
+            if not self._writer.is_closing():
+                self._writer.write(self._unsent[start : start + _WRITE_BYTES])
         self._unsent.clear()
 
     async def drain(self) -> None:
         await self._writer.drain()
 
-    async def receive(self, max_bytes: int = MAX_BYTES) -> tuple[int, bytes]:
+    async def receive(self) -> tuple[int, bytes]:
         """Return the next message's number and bytes. Raises EOFError, and ValueError if it is too long."""
         self._received += 1
         if self._received % _MESSAGES_PER_TURN == 0:
             await asyncio.sleep(0)  # a sender with many buffered messages must not starve the others
-        size, number = HEAD.unpack(await self._reader.readexactly(HEAD.size))
-        if size > max_bytes:
-            raise ValueError(f"{size} bytes, {max_bytes} at most")
-        return number, await self._reader.readexactly(size)
+        number, data = await _read_frame(self._reader, MAX_BYTES)
+        self._held_bytes = len(data)
+        if self._client is not None:
+            await self._client.take_turn()
+        return number, data
+
+
+async def _read_frame(reader: asyncio.StreamReader, max_bytes: int) -> tuple[int, bytes]:
+    size, number = HEAD.unpack(await reader.readexactly(HEAD.size))
+    if size > max_bytes:
+        raise ValueError(f"{size} bytes, {max_bytes} at most")
+    return number, await reader.readexactly(size)
+
+
+async def accept_process(sock: socket.socket, client: Client) -> Connection:
+    """Take over an accepted unix socket. Raises OSError."""
+    return await _take_over(sock, _Reader(client), client, None)
+
+
+async def _take_over(
+    sock: socket.socket, reader: _Reader, client: Client, context: ssl.SSLContext | None
+) -> Connection:
+    loop = asyncio.get_running_loop()
+    protocol = asyncio.StreamReaderProtocol(reader)
+    transport, _ = await loop.connect_accepted_socket(lambda: protocol, sock, ssl=context)
+    connection = Connection(reader, asyncio.StreamWriter(transport, protocol, reader, loop), client)
+    client.buffered_bytes = lambda: reader.unread_bytes + connection.buffered_bytes
+    return connection
 
 
 async def connect_to_peer(host: str, endpoint: Endpoint, context: ssl.SSLContext) -> Connection:
@@ -95,23 +158,27 @@ async def connect_to_peer(host: str, endpoint: Endpoint, context: ssl.SSLContext
     return connection
 
 
-async def authenticate_peer(sock: socket.socket, token: str, context: ssl.SSLContext) -> Connection:
-    """Take over an accepted socket, as the server of the handshake. Raises one of PEER_ERRORS."""
-    loop = asyncio.get_running_loop()
-    async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
-        with ExitStack() as on_error:
-            on_error.enter_context(sock)
-            _configure(sock)
+async def check_preamble(sock: socket.socket, token: str) -> None:
+    """The server's first step of the handshake. Closes the socket if it raises one of PEER_ERRORS."""
+    with ExitStack() as on_error:
+        on_error.enter_context(sock)
+        _configure(sock)
+        async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
             if not hmac.compare_digest(await _read_preamble(sock), preamble(token)):
                 raise PermissionError("wrong preamble")
-            on_error.pop_all()  # from here on asyncio closes the socket
-        reader = asyncio.StreamReader()
-        protocol = asyncio.StreamReaderProtocol(reader)
-        transport, _ = await loop.connect_accepted_socket(lambda: protocol, sock, ssl=context)
-        connection = Connection(reader, asyncio.StreamWriter(transport, protocol, reader, loop))
+        on_error.pop_all()
+
+
+async def authenticate_peer(
+    sock: socket.socket, token: str, context: ssl.SSLContext, client: Client
+) -> Connection:
+    """The server's other steps, after which asyncio owns the socket. Raises one of PEER_ERRORS."""
+    reader = _Reader(client)
+    async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
+        connection = await _take_over(sock, reader, client, context)
         with ExitStack() as on_error:
             on_error.callback(connection.close)
-            _, presented = await connection.receive(2 * SECRET_BYTES)
+            _, presented = await _read_frame(reader, 2 * SECRET_BYTES)
             if not hmac.compare_digest(presented, token.encode()):
                 raise PermissionError("wrong token")
             on_error.pop_all()

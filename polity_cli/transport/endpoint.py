@@ -49,10 +49,9 @@ def withdraw(serf: SerfClient, namespace: str, node: str) -> None:
 
 @contextmanager
 def socket_address(path: str) -> Iterator[str]:
-    """Yield a short address for the unix socket at `path`, which may exceed the limit of 108 bytes."""
-    folder, name = os.path.split(path)
-    directory = os.open(folder, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    """Yield a short name for an existing socket or directory. A socket's address has 108 bytes at most."""
+    descriptor = os.open(path, os.O_PATH | os.O_CLOEXEC)
     try:
-        yield f"/proc/self/fd/{directory}/{name}"
+        yield f"/proc/self/fd/{descriptor}"
     finally:
-        os.close(directory)
+        os.close(descriptor)

@@ -12,10 +12,9 @@ process that sent a message then sends it by Serf as well (see `direct.py`).
 """
 
 import asyncio
-import socket
 from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from time import monotonic
 from typing import TypeVar
@@ -27,11 +26,12 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.system.log import logger
 from polity_cli.system.shortage import shortage
 from polity_cli.transport.answering import Voter, VoterThread
-from polity_cli.transport.connection import IDLE_S, PEER_ERRORS, Connection, contain_errors
+from polity_cli.transport.connection import IDLE_S, Connection, contain_errors
 from polity_cli.transport.direct import is_served
 from polity_cli.transport.directory import ASK_STATUS, ClusterView, Directory
 from polity_cli.transport.link import Link
-from polity_cli.transport.listener import accept, listen_locally
+from polity_cli.transport.listener import listen_locally
+from polity_cli.transport.local_port import accept_processes
 from polity_cli.transport.news import SUBSCRIBE, Subscribers
 from polity_cli.transport.peer_port import PeerPort
 from polity_cli.transport.tls import client_context
@@ -133,8 +133,7 @@ class Exchange:
             with listen_locally(self._path) as listener:
                 async with self._tasks:
                     self._tasks.create_task(self._follow_cluster(port))
-                    while True:
-                        self._tasks.create_task(self._serve_process(await accept(listener)))
+                    await accept_processes(listener, self._serve_process, self._tasks)
         except ExceptionGroup as group:
             raise group.exceptions[0] from None
 
@@ -180,27 +179,25 @@ class Exchange:
 
     # Processes of this node
 
-    async def _serve_process(self, sock: socket.socket) -> None:
+    async def _serve_process(self, connection: Connection) -> None:
         """Send the messages of a local process to the voters, and forward their answers to the process."""
 
         def forward(number: int, node: str, answer: bytes | None) -> None:
             connection.send(number, pack([node, answer]))
 
-        with contain_errors(*PEER_ERRORS):
-            connection = Connection(*await asyncio.open_unix_connection(sock=sock))
-            with closing(connection), ExitStack() as subscriptions:
-                while True:
-                    number, data = await connection.receive()
-                    nodes, message = msgpack.unpackb(data)
-                    if nodes is None:
-                        self._offload(self._directory_thread, partial(self._directory.announce, message))
-                    elif message.startswith(SUBSCRIBE):
-                        reply = partial(forward, number, self._node)
-                        subscriptions.enter_context(self._subscribers.subscribed(message, reply))
-                    elif nodes:
-                        self._ask_nodes(nodes, message, partial(forward, number))
-                    else:
-                        self._ask_all(message, partial(forward, number))
+        with ExitStack() as subscriptions:
+            while True:
+                number, data = await connection.receive()
+                nodes, message = msgpack.unpackb(data)
+                if nodes is None:
+                    self._offload(self._directory_thread, partial(self._directory.announce, message))
+                elif message.startswith(SUBSCRIBE):
+                    reply = partial(forward, number, self._node)
+                    subscriptions.enter_context(self._subscribers.subscribed(message, reply))
+                elif nodes:
+                    self._ask_nodes(nodes, message, partial(forward, number))
+                else:
+                    self._ask_all(message, partial(forward, number))
 
     def _ask_all(self, message: bytes, forward: Callable[[str, bytes | None], None]) -> None:
         """Send a message to all voters.

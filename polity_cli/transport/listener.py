@@ -2,13 +2,15 @@
 
 import asyncio
 import os
+import secrets
 import socket
-from contextlib import suppress
+from contextlib import ExitStack
+from typing import Any
 
 from polity_cli.errors import Unfit
 from polity_cli.transport.endpoint import socket_address
 
-_ACCEPT_RETRY_S = 1.0
+_ACCEPT_RETRY_S = 0.1
 ALL_ADDRESSES = ("::", "0.0.0.0")
 
 
@@ -33,32 +35,37 @@ def listen(host: str, port: int, address: str) -> socket.socket:
 def _listen(host: str, port: int) -> socket.socket:
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     dual_stack = host == "::" and socket.has_dualstack_ipv6()
-    return socket.create_server((host, port), family=family, dualstack_ipv6=dual_stack)
+    return socket.create_server(
+        (host, port), family=family, backlog=socket.SOMAXCONN, dualstack_ipv6=dual_stack
+    )
 
 
 def listen_locally(path: str, kind: int = socket.SOCK_STREAM) -> socket.socket:
     """Listen at a unix socket that only this user and root can use. Raises OSError."""
-    with suppress(FileNotFoundError):
-        os.unlink(path)
+    # The file's own name may be too long for an address, so the socket gets it by a rename.
+    folder, temporary = os.path.dirname(path), f".{secrets.token_hex(8)}.socket"
     listener = socket.socket(socket.AF_UNIX, kind)
     try:
         os.fchmod(listener.fileno(), 0o600)  # `bind` gives the file this mode
-        with socket_address(path) as address:
-            listener.bind(address)
-        if kind == socket.SOCK_STREAM:
-            listener.listen()
+        with socket_address(folder) as address, ExitStack() as on_error:
+            listener.bind(f"{address}/{temporary}")
+            on_error.callback(os.unlink, f"{address}/{temporary}")
+            if kind == socket.SOCK_STREAM:
+                listener.listen(socket.SOMAXCONN)
+            os.replace(f"{address}/{temporary}", path)
+            on_error.pop_all()
     except BaseException:
         listener.close()
         raise
     return listener
 
 
-async def accept(listener: socket.socket) -> socket.socket:
+async def accept(listener: socket.socket) -> tuple[socket.socket, Any]:
+    """Return the next connection, and the address of its peer."""
     listener.setblocking(False)
+    await asyncio.sleep(0)  # `sock_accept` does not yield to other tasks while connections are queued
     while True:
         try:
-            sock, _ = await asyncio.get_running_loop().sock_accept(listener)
+            return await asyncio.get_running_loop().sock_accept(listener)
         except OSError:  # for example, too many open files
             await asyncio.sleep(_ACCEPT_RETRY_S)
-        else:
-            return sock

@@ -6,17 +6,29 @@ import socket
 from collections.abc import Callable
 from contextlib import closing
 from functools import partial
+from weakref import WeakValueDictionary
 
-from polity_cli.system.log import logger
-from polity_cli.transport.connection import PEER_ERRORS, Connection, authenticate_peer, contain_errors
+from polity_cli.errors import Unfit
+from polity_cli.system.log import logger, occurrence
+from polity_cli.transport.connection import (
+    PEER_ERRORS,
+    Connection,
+    authenticate_peer,
+    check_preamble,
+    contain_errors,
+)
 from polity_cli.transport.endpoint import Endpoint
+from polity_cli.transport.limits import PortLimit, claim_descriptors
 from polity_cli.transport.listener import ALL_ADDRESSES, accept, listen
 from polity_cli.transport.tls import SECRET_BYTES, server_context
 
-_MAX_UNAUTHENTICATED = 64
-"""How many peers may be in the handshake at a time. A few more can wait in the kernel's backlog."""
+_MAX_UNAUTHENTICATED = 128
+"""How many connections may have yet to send the preamble. They cannot displace those that have sent it."""
+_MAX_PEERS = 256
+"""How many connections may use TLS, which takes 300 KB for each."""
 _MAX_UNANSWERED = 64
 """How many messages of one connection may wait for the voter, and so delay those of other peers."""
+_MAX_UNANSWERED_PER_HOST = 512
 
 
 class PeerPort:
@@ -40,16 +52,36 @@ class PeerPort:
         self._context, self._fingerprint = server_context()
         self._address: str | None = None
         self._accepting: asyncio.Task[None] | None = None
+        self._failures = 0
+        self._unauthenticated = PortLimit(
+            "unauthenticated connections to the direct port", claim_descriptors(_MAX_UNAUTHENTICATED, 1 / 16)
+        )
+        self._peers = PortLimit("connections of other agents", claim_descriptors(_MAX_PEERS, 1 / 8))
+        self._host_windows: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
 
     async def follow(self, address: str) -> bool:
-        """Listen as befits this address in Serf. Returns True if `endpoint` has changed. Raises OSError."""
+        """Listen as befits this address in Serf. Returns True if there is a new `endpoint`.
+
+        After a failure the next call tries again: at a boot, an address may appear after the agent's start.
+        """
         if address == self._address:
             return False
         if self._accepting is not None:
             self._accepting.cancel()
             await asyncio.wait([self._accepting])  # frees the port
-        self._address = address
-        listener = listen(*self._listen_on, address)
+        self.endpoint = self._address = self._accepting = None
+        try:
+            listener = listen(*self._listen_on, address)
+        except Unfit as error:
+            self._failures += 1
+            logger.warning(
+                "%s; trying again, and until then other agents reach this one by Serf. If this lasts, %s",
+                error,
+                error.hint,
+                extra=occurrence(self._failures),
+            )
+            return False
+        self._address, self._failures = address, 0
         host, port = listener.getsockname()[:2]
         instead = "" if port == self._listen_on[1] else f" instead of {self._listen_on[1]}"
         logger.info("listening for other agents at %s, TCP port %d%s", host, port, instead)
@@ -59,31 +91,34 @@ class PeerPort:
         return True
 
     async def _accept_agents(self, listener: socket.socket) -> None:
-        permits = asyncio.Semaphore(_MAX_UNAUTHENTICATED)
         with listener:
             while True:
-                await permits.acquire()
-                self._tasks.create_task(self._serve_agent(await accept(listener), permits))
+                sock, address = await accept(listener)
+                self._tasks.create_task(self._serve_agent(sock, address[0]))
 
-    async def _serve_agent(self, sock: socket.socket, permits: asyncio.Semaphore) -> None:
-        """Authenticate another agent, release the permit for its handshake, and answer its messages."""
+    async def _serve_agent(self, sock: socket.socket, host: str) -> None:
+        """Authenticate another agent, and answer its messages."""
         with contain_errors(*PEER_ERRORS):
-            try:
-                connection = await authenticate_peer(sock, self._token, self._context)
-            finally:
-                permits.release()
-            with closing(connection):
-                await self._answer_all(connection)
+            with self._unauthenticated.admit(host):
+                await check_preamble(sock, self._token)
+            with (
+                self._peers.admit(host) as client,
+                closing(await authenticate_peer(sock, self._token, self._context, client)) as connection,
+            ):
+                await self._answer_all(connection, host)
 
-    async def _answer_all(self, connection: Connection) -> None:
+    async def _answer_all(self, connection: Connection, host: str) -> None:
         window = asyncio.Semaphore(_MAX_UNANSWERED)
+        host_window = self._host_windows.setdefault(host, asyncio.Semaphore(_MAX_UNANSWERED_PER_HOST))
 
         def reply(number: int, answer: bytes) -> None:
             window.release()
+            host_window.release()
             connection.send(number, answer)
 
         while True:
             await window.acquire()
             number, message = await connection.receive()
+            await host_window.acquire()
             self._answer(message, partial(reply, number))
             await connection.drain()

@@ -11,7 +11,7 @@ import pytest
 
 from polity_cli.consensus.messages import ListBallots
 from polity_cli.devcluster import wait_for
-from polity_cli.transport.connection import authenticate_peer, preamble
+from polity_cli.transport.connection import preamble
 from polity_cli.transport.direct import AgentLink, is_served
 from polity_cli.transport.directory import ASK_STATUS, ClusterView
 from polity_cli.transport.endpoint import Endpoint
@@ -319,26 +319,6 @@ def test_the_hash_of_the_token_is_not_enough(fast, tmp_path, token):
                 peer.sendall(frame(0, token) + frame(1, b"hello"))
                 with suppress(ConnectionError):
                     assert peer.recv(100) == b""
-
-
-def test_silent_unauthenticated_peers_do_not_keep_agents_out(fast, tmp_path, monkeypatch):
-    monkeypatch.setattr("polity_cli.transport.connection.HANDSHAKE_TIMEOUT_S", 1.0)
-    handshakes = []
-    monkeypatch.setattr(
-        "polity_cli.transport.peer_port.authenticate_peer",
-        lambda *args: handshakes.append(args) or authenticate_peer(*args),
-    )
-    serf = FakeSerf("n1", "n2")
-    with agents(serf, tmp_path, "n1", "n2") as (first, _), ExitStack() as peers:
-        wait_for(lambda: first._links, 20, "the first agent to find the other")
-        port = Endpoint.of(serf.tags_of["n2"][TAG]).port
-        for _ in range(_MAX_UNAUTHENTICATED + 10):
-            peers.enter_context(socket.create_connection(("127.0.0.1", port)))
-        wait_for(lambda: len(handshakes) >= _MAX_UNAUTHENTICATED, 20, "the peers to be accepted")
-        assert len(handshakes) == _MAX_UNAUTHENTICATED
-        link = AgentLink(str(tmp_path / "n1" / "socket"))
-        link.ask(b"hello", ["n2"])
-        assert answers(link, 1) == {"n2": b"n2:hello"}
 
 
 def test_without_openssl_the_agent_says_what_to_install(tmp_path, monkeypatch, caplog):

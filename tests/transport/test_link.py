@@ -7,8 +7,9 @@ from functools import wraps
 
 import pytest
 
-from polity_cli.transport.connection import IDLE_S, PEER_ERRORS, authenticate_peer
+from polity_cli.transport.connection import IDLE_S, PEER_ERRORS, authenticate_peer, check_preamble
 from polity_cli.transport.endpoint import Endpoint, Peer
+from polity_cli.transport.limits import PortLimit
 from polity_cli.transport.link import Link
 from polity_cli.transport.tls import client_context, server_context
 
@@ -26,13 +27,18 @@ class EchoAgent:
         self.reads = True
         self.accepted = self.authenticated = 0
 
+    async def authenticate(self, sock, admitted):
+        await check_preamble(sock, TOKEN)
+        return await authenticate_peer(sock, TOKEN, self.context, admitted)
+
     async def serve(self, listener):
         while True:
             sock, _ = await asyncio.get_running_loop().sock_accept(listener)
             self.accepted += 1
             with (
                 suppress(*PEER_ERRORS),
-                closing(await authenticate_peer(sock, TOKEN, self.context)) as client,
+                PortLimit("links", 1).admit("host") as admitted,
+                closing(await self.authenticate(sock, admitted)) as client,
             ):
                 self.authenticated += 1
                 while self.reads:
