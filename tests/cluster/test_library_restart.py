@@ -5,7 +5,7 @@ from tests.cluster.commands import founded
 
 
 def test_the_first_call_after_a_restart_of_serf_succeeds(cluster):
-    node = founded(cluster(1, voters="hook"))["n1"]
+    node = founded(cluster(1, voters="hook"), "--min-votes", "1")["n1"]
     with Polity.connect(node.rpc_addr, state_dir=str(node.state_dir), vote=False) as polity:
         assert polity.run_election("before").result().holder == "n1"
         node.kill()
