@@ -1,34 +1,39 @@
 """Checks which voters answer this node directly, and whether their Serf agents show this node alive."""
 
+import asyncio
 import os
 from collections.abc import Collection, Iterator, Mapping
+from contextlib import closing, suppress
 from time import sleep
 
 from polity_cli.config.paths import file_of
-from polity_cli.config.settings import Settings
+from polity_cli.config.settings import Settings, namespace_words
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.messages import Fetch
 from polity_cli.doctor.finding import OK, WARN, Finding
+from polity_cli.doctor.node import has_handler
 from polity_cli.serf.client import SerfClient
+from polity_cli.serf.types import Member
 from polity_cli.system.clock import Deadline
+from polity_cli.transport.connection import PEER_ERRORS, connect_to_peer
 from polity_cli.transport.direct import AgentLink
 from polity_cli.transport.directory import ASK_STATUS
 from polity_cli.transport.endpoint import Endpoint, tag_name
+from polity_cli.transport.serf_queries import VOTER_TAG
+from polity_cli.transport.tls import client_context
 from polity_cli.wire import codec
 
 _TIMEOUT_S = 2.0
 _RETRY_S = 0.2
+_AGENT_LOG = "its log (journalctl -u polity)"
 
 
 def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Finding]:
-    """Ask all voters through the agent of this node."""
+    """Ask all voters through the agent of this node, and connect to that agent's port."""
     try:
         link = AgentLink(file_of(settings.state_dir, settings.namespace, node, "socket"))
-    except PermissionError:
-        yield Finding("direct", OK, "this user may not use the agent's socket, so messages travel by Serf")
-        return
-    except OSError:
-        yield Finding("direct", OK, "no agent passes messages on here, so they travel by Serf")
+    except OSError as error:
+        yield _without_socket(settings, serf, node, error)
         return
     tag = tag_name(settings.namespace)
     endpoints = {
@@ -36,34 +41,95 @@ def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Fi
         for member in serf.members()
         if member.status == "alive" and settings.namespace in member.tags
     }
-    question = codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0))
-    deadline = Deadline(_TIMEOUT_S)
-    answered = _answers(link, question, endpoints.keys())
     listening = {name for name, endpoint in endpoints.items() if endpoint}
-    # A restarted agent has a new token. The first query makes this node's agent reread the token, so retry.
-    while (silent := listening - answered.keys()) and deadline.left_s():
-        sleep(_RETRY_S)
-        answered |= _answers(link, question, silent)
-    seen = _answers(link, ASK_STATUS + node.encode(), answered.keys() - {node})
-    link.close()
+    question = codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0))
+    with closing(link):
+        deadline = Deadline(_TIMEOUT_S)
+        answered = _answers(link, question, endpoints.keys())
+        # A restarted agent has a new token. The first query makes this node's agent reread it, so retry.
+        while (silent := listening - answered.keys()) and deadline.left_s():
+            sleep(_RETRY_S)
+            answered |= _answers(link, question, silent)
+        seen = _answers(link, ASK_STATUS + node.encode(), answered.keys() - {node})
     yield from _check_status(node, seen)
-    closed = {name: endpoint for name, endpoint in endpoints.items() if endpoint and name not in answered}
-    by_serf = [name for name in endpoints if name not in answered and name not in closed]
-    text = f"{', '.join(sorted(answered)) or 'no voter'} can be reached directly"
-    if by_serf:
-        text += f"; {', '.join(sorted(by_serf))} only by Serf, because no agent listens there"
-    if not closed:
-        yield Finding("direct", OK, text)
-        return
-    ports = sorted({str(endpoint.port) for endpoint in closed.values()})
-    yield Finding(
+    parts = [f"{', '.join(sorted(answered)) or 'no voter'} can be reached directly"]
+    advice = []
+    if by_serf := endpoints.keys() - answered.keys() - listening:
+        parts.append(f"{', '.join(sorted(by_serf))} only by Serf, because no agent listens there")
+    if closed := {
+        name: endpoint for name, endpoint in endpoints.items() if endpoint and name not in answered
+    }:
+        ports = " and ".join(sorted({str(endpoint.port) for endpoint in closed.values()}))
+        parts.append(
+            f"{', '.join(sorted(closed))} only by Serf, which takes longer, because no agent answers there"
+        )
+        advice.append(f"check that `polity agent` runs there, and open TCP port {ports} between the voters")
+    if problem := _own_port_problem(serf, node, tag):
+        parts.append(f"other agents reach {node} only by Serf, because {problem}")
+        advice.append(
+            f"check `listen` in the table [direct]; the agent of {node} names the cause in {_AGENT_LOG}"
+        )
+    yield Finding("direct", WARN if advice else OK, "; ".join(parts), "; ".join(advice))
+
+
+def _without_socket(settings: Settings, serf: SerfClient, node: str, error: OSError) -> Finding:
+    """The finding that commands cannot use an agent. That is fine only where none is meant to serve them."""
+    if isinstance(error, PermissionError):
+        text = "this user may not use the agent's socket, so messages travel by Serf"
+        return Finding("direct", WARN, text, "run commands as the user of `polity agent`, or as root")
+    if settings.direct is not None and not settings.direct.enabled:
+        return Finding("direct", OK, "[direct] turns direct connections off, so messages travel by Serf")
+    tags = me.tags if (me := _member(serf, node)) else {}
+    needs_agent = tags.get(settings.namespace) == VOTER_TAG and not has_handler(settings, serf)
+    if not needs_agent and tag_name(settings.namespace) not in tags:
+        return Finding("direct", OK, "no agent passes messages on here, so they travel by Serf")
+    return Finding(
         "direct",
         WARN,
-        f"{text}; {', '.join(sorted(closed))} only by Serf, which takes longer, because no agent "
-        "answers there",
-        f"check that `polity agent` runs there, and open TCP port {' and '.join(ports)} between the voters. "
-        "Agents try a closed port again after a minute",
+        f"messages travel by Serf, which takes longer, because no agent has a socket in {settings.state_dir} "
+        f"({error.strerror})",
+        f"start `polity agent{namespace_words(settings.namespace)}` with this state directory; if it "
+        f"runs, see {_AGENT_LOG}",
     )
+
+
+def _member(serf: SerfClient, node: str) -> Member | None:
+    return next((member for member in serf.members() if member.name == node), None)
+
+
+def _own_port_problem(serf: SerfClient, node: str, tag: str) -> str:
+    """Why other agents cannot connect to this node's agent; empty if they can, as far as this node sees."""
+    deadline = Deadline(_TIMEOUT_S)  # an agent that has just started has yet to set its tag
+    while True:
+        me = _member(serf, node)
+        endpoint = Endpoint.of(me.tags.get(tag, "")) if me else None
+        if me is None or endpoint is None:
+            problem = f"its agent has published no port in the tag {tag}"
+        elif any(_accepts(host, endpoint) for host in _own_hosts(me, endpoint)):
+            return ""
+        else:
+            problem = f"its agent does not listen at {endpoint.host or me.addr}, TCP port {endpoint.port}"
+        if not deadline.left_s():
+            return problem
+        sleep(_RETRY_S)
+
+
+def _own_hosts(me: Member, endpoint: Endpoint) -> list[str]:
+    """Behind NAT the address in Serf may be out of reach, and the agent listens at all addresses."""
+    return [endpoint.host] if endpoint.host else ["127.0.0.1", me.addr]
+
+
+def _accepts(host: str, endpoint: Endpoint) -> bool:
+    """Whether the agent that has published `endpoint` completes a handshake at `host`."""
+
+    async def connect() -> None:
+        async with asyncio.timeout(_TIMEOUT_S):
+            (await connect_to_peer(host, endpoint, client_context())).close()
+
+    with suppress(*PEER_ERRORS):
+        asyncio.run(connect())
+        return True
+    return False
 
 
 def _check_status(node: str, seen: Mapping[str, bytes]) -> Iterator[Finding]:

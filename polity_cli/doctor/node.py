@@ -19,6 +19,7 @@ from polity_cli.membership.rescue import reports_on
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Done, Response
 from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.serf_queries import RELAY_FACTOR
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import codec
 
@@ -139,9 +140,14 @@ def _ask_voter(
     settings: Settings, serf: SerfClient, node: str, timeout_s: float
 ) -> tuple[list[bytes], float]:
     """The answers to a query to this node, and the milliseconds until the first."""
+    relay_factor = min(RELAY_FACTOR, len(serf.members()) - 1)
     started = monotonic()
     question = codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0))
-    query = serf.query(settings.namespace, question, filter_nodes=[node], timeout_s=timeout_s)
+    # Serf sends the answer to this node's advertised address, which behind NAT only other nodes may reach. So
+    # they relay it. Serf relays nothing if it knows fewer other nodes than the factor.
+    query = serf.query(
+        settings.namespace, question, filter_nodes=[node], relay_factor=relay_factor, timeout_s=timeout_s
+    )
     deadline = started + timeout_s + 1
     answers: list[bytes] = []
     took_ms = 0.0
@@ -158,10 +164,15 @@ def _ask_voter(
     return answers, took_ms
 
 
+def has_handler(settings: Settings, serf: SerfClient) -> bool:
+    """Whether Serf runs an event handler for polity's queries."""
+    handlers = serf.stats().get("event_handlers", {})
+    return any(event in handlers for event in (f"query:{settings.namespace}", "query:", "*:"))
+
+
 def _voting_program(settings: Settings, serf: SerfClient, node: str) -> str:
     """The program that should answer queries on this node; empty if there seems to be none."""
-    handlers = serf.stats().get("event_handlers", {})
-    if any(event in handlers for event in (f"query:{settings.namespace}", "query:", "*:")):
+    if has_handler(settings, serf):
         return "event handler"
     try:
         AgentLink(file_of(settings.state_dir, settings.namespace, node, "socket")).close()

@@ -4,9 +4,81 @@ from __future__ import annotations
 
 import pytest
 
+from polity_cli.config.direct import DirectSettings
+from polity_cli.config.settings import Settings
 from polity_cli.devcluster import wait_for
+from polity_cli.doctor import direct
+from polity_cli.doctor.finding import OK, WARN
+from polity_cli.transport.endpoint import Endpoint
 from tests.cluster.commands import ask
 from tests.doctor.on_nodes import TIMEOUT_S, configure, found, three_agents
+from tests.transport.agents import TAG, FakeSerf, agents
+
+FOREIGN = "192.0.2.1"  # reserved for documentation, so never of this machine
+
+
+@pytest.fixture
+def check(tmp_path, monkeypatch):
+    monkeypatch.setattr("polity_cli.transport.exchange._POLL_EVERY_S", 0.05)
+    monkeypatch.setattr(direct, "_TIMEOUT_S", 0.5)
+    monkeypatch.setattr(direct, "file_of", lambda *_: str(tmp_path / "n1" / "socket"))
+
+    def check(serf, handlers=(), table=None):
+        client = serf.connect("n1")
+        client.stats = lambda: {"event_handlers": handlers}
+        settings = Settings("", None, str(tmp_path), "polity", None, direct=table)
+        return list(direct.check_direct(settings, client, "n1"))[-1]
+
+    return check
+
+
+@pytest.mark.parametrize(
+    ("tags", "handlers", "table", "level"),
+    [
+        ({"polity": "voter"}, [], None, WARN),
+        ({TAG: "7374:token:print"}, [], None, WARN),
+        ({"polity": "voter"}, ["query:polity"], None, OK),
+        ({"polity": "voter"}, [], DirectSettings(enabled=False), OK),
+        ({}, [], None, OK),
+    ],
+    ids=["voter", "agent is gone", "hook", "turned off", "non-voter"],
+)
+def test_a_missing_socket_is_fine_only_where_none_is_expected(check, tags, handlers, table, level):
+    serf = FakeSerf("n1")
+    serf.tags_of["n1"] = tags
+    assert check(serf, handlers, table).level == level
+
+
+@pytest.mark.parametrize("tag", ["", "1:earlier:agent"], ids=["no tag", "stale tag"])
+def test_an_agent_whose_port_is_not_open_is_not_ok(check, tmp_path, caplog, tag):
+    serf = FakeSerf("n1")
+    serf.tags_of["n1"][TAG] = tag
+    with agents(serf, tmp_path, "n1", has_tag=False, listen_on=(FOREIGN, 0)):
+        wait_for(lambda: "cannot listen" in caplog.text, TIMEOUT_S, "the agent to try")
+        finding = check(serf)
+    assert finding.level == WARN
+    assert "other agents reach n1 only by Serf" in finding.text
+
+
+def test_a_link_that_backs_off_is_not_ok(check, tmp_path):
+    serf = FakeSerf("n1", "n2")
+    with agents(serf, tmp_path, "n1"):
+        with agents(serf, tmp_path, "n2"):
+            wait_for(lambda: check(serf)[1:3] == (OK, "n1, n2 can be reached directly"), TIMEOUT_S, "a link")
+        finding = check(serf)
+    assert finding.level == WARN
+    assert f"open TCP port {Endpoint.of(serf.tags_of['n2'][TAG]).port}" in finding.advice
+
+
+def test_a_port_behind_nat_without_hairpin_is_open(check, tmp_path, monkeypatch):
+    accepts = direct._accepts
+    monkeypatch.setattr(
+        direct, "_accepts", lambda host, endpoint: host != FOREIGN and accepts(host, endpoint)
+    )
+    serf = FakeSerf("n1")
+    serf.address = FOREIGN
+    with agents(serf, tmp_path, "n1", listen_on=("", 0)):
+        wait_for(lambda: check(serf).level == OK, 5, "the port to be found")
 
 
 @pytest.mark.slow

@@ -8,7 +8,7 @@ import pytest
 
 from polity_cli.config.settings import Settings
 from polity_cli.doctor import node
-from polity_cli.doctor.finding import FAIL, WARN
+from polity_cli.doctor.finding import FAIL, OK, WARN
 from polity_cli.serf.types import Done, Response
 from polity_cli.voter.handler import answer
 from polity_cli.voter.ledger import Ledger, ledger_path
@@ -21,12 +21,18 @@ class Serf:
         self.handlers = dict.fromkeys(handlers, "polity-hook")
         self.ledger = ledger
         self.delay_s = delay_s
+        self.nodes = ["n1"]
+        self.has_hairpin = True
 
     def stats(self):
         return {"event_handlers": self.handlers}
 
-    def query(self, name, payload, *, filter_nodes, timeout_s):
-        in_time = self.ledger is not None and self.delay_s < timeout_s
+    def members(self):
+        return self.nodes
+
+    def query(self, name, payload, *, filter_nodes, relay_factor, timeout_s):
+        arrives = self.has_hairpin or 0 < relay_factor < len(self.nodes)
+        in_time = arrives and self.ledger is not None and self.delay_s < timeout_s
         records = [Response("n1", answer(self.ledger, payload))] if in_time else []
         return Records(records, self.delay_s)
 
@@ -73,6 +79,15 @@ def test_a_handler_that_is_slow_or_queued_is_not_called_missing(settings):
     assert (found.level, found.text) == (FAIL, "the event handler of n1 has not answered within 8 s")
     assert "serf-config" not in found.advice
     assert "one by one" in found.advice
+    ledger.close()
+
+
+@pytest.mark.parametrize("nodes", [["n1", "n2"], ["n1", "n2", "n3"]], ids=len)
+def test_a_voter_behind_nat_without_hairpin_is_fit(settings, nodes):
+    ledger = Ledger.open(ledger_path(settings.state_dir, "polity", "n1"), "n1")
+    serf = Serf(["query:polity"], ledger)
+    serf.nodes, serf.has_hairpin = nodes, False
+    assert check(settings, serf).level == OK
     ledger.close()
 
 
