@@ -21,6 +21,10 @@ MAX_BUFFERED_BYTES = 32 << 20
 _CHECK_EVERY_BYTES = 2 << 20
 _MESSAGES_PER_TURN = 64
 """How many messages of one host or user a turn of the event loop handles, on however many connections."""
+_GUEST_MESSAGES_PER_S = 1000
+"""Far less than a voter handles, so that a guest cannot fill the queues that all clients share."""
+_EVICTED_SHARE = 1 / 16
+"""How many of the heaviest origin's connections are closed at once. Finding the origin takes 1 ms."""
 _WANTED_DESCRIPTORS = 8192
 """Not the hard limit: commands inherit the soft limit, and some close every possible descriptor."""
 _RESERVED_DESCRIPTORS = 64
@@ -44,7 +48,11 @@ class Client:
     """An accepted connection, as its port's limit sees it. `count_bytes` is called when its buffers grow."""
 
     def __init__(
-        self, origin: tuple[str, ...], turns: asyncio.Semaphore, count_bytes: Callable[[int], None]
+        self,
+        origin: tuple[str, ...],
+        turns: asyncio.Semaphore,
+        count_bytes: Callable[[int], None],
+        is_guest: bool,
     ) -> None:
         self.origin = origin
         self.count_bytes = count_bytes
@@ -52,12 +60,17 @@ class Client:
         self.use = False, monotonic()
         """Whether the client has sent a request, and when it last did so or else connected."""
         self._turns = turns
+        self._is_guest = is_guest
 
     async def take_turn(self) -> None:
         """Wait until the next request may be handled."""
         self.use = True, monotonic()
         await self._turns.acquire()
-        asyncio.get_running_loop().call_soon(self._turns.release)
+        loop = asyncio.get_running_loop()
+        if self._is_guest:
+            loop.call_later(_MESSAGES_PER_TURN / _GUEST_MESSAGES_PER_S, self._turns.release)
+        else:
+            loop.call_soon(self._turns.release)
 
 
 class PortLimit:
@@ -72,15 +85,19 @@ class PortLimit:
         self._evictions = count(1)
 
     @contextmanager
-    def admit(self, *origin: str) -> Iterator[Client]:
-        """Count the connection that the current task serves. The limit closes it by cancelling the task."""
+    def admit(self, *origin: str, is_guest: bool = False) -> Iterator[Client]:
+        """Count the connection that the current task serves. The limit closes it by cancelling the task.
+
+        A guest is a user who has no power over the agent. A guest's messages are throttled.
+        """
         if len(self._tasks) >= self._max_clients:
-            client = min(_heaviest(self._tasks, len), key=lambda client: client.use)
-            self._evict(client, f"the agent has room for {self._max_clients}")
+            clients = sorted(_heaviest(self._tasks, len), key=lambda client: client.use)
+            for client in clients[: max(1, int(_EVICTED_SHARE * len(clients)))]:
+                self._evict(client, f"the agent has room for {self._max_clients}")
         task = asyncio.current_task()
         assert task is not None
         turns = self._turns.setdefault(origin[0], asyncio.Semaphore(_MESSAGES_PER_TURN))
-        client = Client(origin, turns, self._count_bytes)
+        client = Client(origin, turns, self._count_bytes, is_guest)
         self._tasks[client] = task
         try:
             yield client

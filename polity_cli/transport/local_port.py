@@ -1,6 +1,7 @@
 """Accepts the processes of an agent's own node on its unix socket."""
 
 import asyncio
+import os
 import socket
 import struct
 from collections.abc import Awaitable, Callable
@@ -25,7 +26,7 @@ async def accept_processes(
         pid, uid, _ = _CREDENTIALS.unpack(credentials)
         with (
             contain_errors(*PEER_ERRORS),
-            limit.admit(f"user {uid}", f"process {pid}") as client,
+            limit.admit(f"user {uid}", f"process {pid}", is_guest=uid not in (0, os.geteuid())) as client,
             closing(await accept_process(sock, client)) as connection,
         ):
             await serve(connection)

@@ -195,6 +195,26 @@ def test_many_connections_get_no_larger_share_of_the_event_loop():
     assert asyncio.run(main()) == limits._MESSAGES_PER_TURN
 
 
+def test_the_messages_of_a_guest_are_throttled(monkeypatch):
+    monkeypatch.setattr(limits, "_GUEST_MESSAGES_PER_S", 1)
+
+    async def main():
+        limit, handled = PortLimit("connections", 10), []
+
+        async def serve(user):
+            with limit.admit(user, is_guest=user == "guest") as client:
+                for _ in range(500):
+                    await client.take_turn()
+                    handled.append(user)
+
+        await asyncio.wait(
+            [asyncio.create_task(serve(user)) for user in ("guest", "root")], return_when="FIRST_COMPLETED"
+        )
+        return handled.count("guest"), handled.count("root")
+
+    assert asyncio.run(main()) == (limits._MESSAGES_PER_TURN, 500)
+
+
 @pytest.mark.parametrize(
     ("before", "soft", "room"),
     [((1024, 524288), 8192, 2048), ((20000, 20000), 20000, 2048), ((100, 264), 264, 100), ((40, 40), 40, 4)],
