@@ -20,6 +20,8 @@ from polity_cli.wire.frames import REPLY_BYTES
 _NEWS_DELAY_S = 0.01
 """Nobody waits for an announcement, so it may wait this long to share the commit of a later message."""
 
+_MAX_QUEUED_BYTES = 32 << 20
+
 _Reply = Callable[[bytes], object]
 _Request = tuple[bytes, _Reply | None]
 
@@ -44,14 +46,18 @@ class VoterThread:
         self._voter: Voter | None = None
         self._requests: SimpleQueue[_Request | None] = SimpleQueue()
         self._is_started = False
+        self._bytes_put = self._bytes_taken = 0
+        """Two counters, so that each has only one thread that writes it."""
 
     def ask(self, message: bytes, reply: _Reply) -> None:
         """Have the event loop call `reply` with the answer, or with empty bytes if there is none."""
         if not self._is_started:
             start_thread(self._name, self._run, asyncio.get_running_loop())
             self._is_started = True
-        has_room, is_news = self._requests.qsize() < self._most_queued, codec.is_announcement(message)
+        is_news, queued_bytes = codec.is_announcement(message), self._bytes_put - self._bytes_taken
+        has_room = self._requests.qsize() < self._most_queued and queued_bytes < _MAX_QUEUED_BYTES
         if has_room:
+            self._bytes_put += len(message)
             self._requests.put((message, None if is_news else reply))
         if is_news or not has_room:
             reply(b"")
@@ -71,7 +77,7 @@ class VoterThread:
             else:
                 news += [request for request in requests if request[1] is None]
                 requests = [request for request in requests if request[1] is not None]
-                if monotonic() >= news_due_s:
+                if monotonic() >= news_due_s or len(news) >= self._per_commit:
                     news, requests = [], news + requests
             if requests:
                 answers = self._answer([message for message, _ in requests])
@@ -87,6 +93,7 @@ class VoterThread:
                 if request is None:
                     return None
                 requests.append(request)
+                self._bytes_taken += len(request[0])
         return requests
 
     def _answer(self, messages: list[bytes]) -> list[bytes | None]:

@@ -63,3 +63,17 @@ def test_an_announcement_waits_for_the_next_write_but_not_for_ever(monkeypatch):
         thread.stop()
 
     asyncio.run(check())
+
+
+def test_long_messages_do_not_pile_up_while_the_disk_hangs():
+    async def check():
+        voter = Voter()
+        thread = VoterThread("voter", lambda: voter, per_commit=1, most_queued=100)
+        answers = [ask(thread, bytes(8 << 20)) for _ in range(10)]
+        assert sum(answer.done() for answer in answers) >= 5
+        voter.disk.set()
+        await asyncio.gather(*answers)
+        assert await ask(thread, b"later") == b"later"
+        thread.stop()
+
+    asyncio.run(check())
