@@ -29,7 +29,7 @@ from polity_cli.membership.reconcile import reconcile, take_charge
 from polity_cli.run.left_over import give_back
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
-from polity_cli.serf.types import Event
+from polity_cli.serf.types import Event, MemberEvent, UserEvent
 from polity_cli.system.log import log_to_stderr, logger, occurrence
 from polity_cli.system.shortage import end_on_shortage
 from polity_cli.system.signals import on_stop_signal
@@ -95,7 +95,7 @@ class Agent:
                 self._handle_event,
                 stop=self._stopping,
                 on_change=self._connection_changed,
-                more=(f"query:{query_name(self._settings.namespace)}",),
+                more=(f"query:{query_name(self._settings.namespace)}", "member-join", "member-update"),
                 tick_s=_TICK_S,
             )
         finally:
@@ -111,10 +111,15 @@ class Agent:
             self._start_voting(client)
         if event is not None and self._voter is not None:
             self._voter.take(event, client.respond)
-            if self._watcher is not None:
-                self._watcher.wake_up.wake_for_event(event, self._settings.namespace)
-            if self._http is not None:
-                self._http.on_event(event)
+            self._wake_readers(event)
+        if isinstance(event, MemberEvent) and self._exchange is not None:
+            self._exchange.poll_soon()
+
+    def _wake_readers(self, event: Event) -> None:
+        if self._watcher is not None:
+            self._watcher.wake_up.wake_for_event(event, self._settings.namespace)
+        if self._http is not None:
+            self._http.on_event(event)
 
     def _start_voting(self, client: SerfClient) -> None:
         """Open the ledger, if this is the first connection, and announce that the voter is ready."""
@@ -131,6 +136,8 @@ class Agent:
         logger.info("voting as %s with %s", node, self._ledger.path)
         _notify_systemd(f"READY=1\nSTATUS=voting as {node}")
         self._client = client
+        if self._exchange is not None:
+            self._exchange.poll_soon()  # a Serf agent that has restarted lacks the tag
         if self._watcher is not None:
             self._watcher.wake_up.wake_for_all()  # events may have been missed
         if self._http is not None:
@@ -159,6 +166,7 @@ class Agent:
             connect=self._connect,
             listen_on=(direct.host, direct.port),
             enrolled=partial(enrolled_nodes, ledger_path(state_dir, namespace, node), node),
+            on_announcement=lambda message: self._wake_readers(UserEvent(namespace, 0, message, False)),
         )
         self._exchange.run()
 

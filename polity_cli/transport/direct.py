@@ -1,15 +1,17 @@
 """Reaches the voters through this node's agent, and with Serf queries where that is not enough.
 
-A message first goes to the agent, which forwards it over its direct connections (see `exchange.py`). A Serf
-query with the same message follows if a voter has not answered after 20 ms, or after 2 s if the message is
-about many roles. The query follows at once if the agent cannot reach a majority, or cannot reach any of the
-voters that have yet to answer. A voter may safely handle a message twice, so either answer may arrive first.
+A message goes to the agent, which forwards it over its direct connections (see `exchange.py`). A Serf query
+with the same message follows if the agent cannot reach a majority, or any of the voters that have yet to
+answer. The agent judges that (see `silence.py`). The query also follows if the agent itself is silent. A
+voter may safely handle a message twice, so either answer may arrive first.
 """
 
+import random
 import select
 import socket
 from collections.abc import Callable, Collection
-from contextlib import closing, suppress
+from contextlib import suppress
+from functools import partial
 from time import monotonic
 
 import msgpack
@@ -26,35 +28,39 @@ from polity_cli.consensus.messages import (
 from polity_cli.serf.client import SerfClient
 from polity_cli.transport.endpoint import socket_address
 from polity_cli.transport.port import Node, Received
+from polity_cli.transport.query_budget import take_query
 from polity_cli.transport.serf_fallback import SerfFallback
 from polity_cli.transport.serf_queries import SerfNetwork
 from polity_cli.wire import codec
 from polity_cli.wire.fields import pack
 from polity_cli.wire.frames import MAX_BYTES, REPLY_BYTES, frame, take_frame
 
-QUERY_AFTER_S = 0.02
+NOTICE = 0
+"""The number of the agent's notices, which no request has. Processes of earlier versions ignore them."""
+QUERY_AFTER_S = 0.25
+"""An agent that is silent for this long hangs, or is of an earlier version and sends no heartbeat."""
 _MANY_QUERY_AFTER_S = 2.0
 """The delay for messages about many roles, which take longer to answer. An answer by Serf has room for only a
 few roles, so one Serf query would lead to hundreds more."""
 _MANY = (ListBallots, ListRegisters, PrepareMany, AcceptMany)
+_BACKOFF_S = 0.2
+"""A query for which the node has no budget left is tried again after up to this time."""
 _SEND_TIMEOUT_S = 1.0
 _MEMBERS_CACHE_S = 1.0
 
 
-def connect(
-    serf: SerfClient, namespace: str, path: str, voters: Collection[str] = ()
-) -> "DirectNetwork | SerfNetwork":
-    """Return a transport that uses Serf, and also this node's agent if that listens at `path`.
+def connect(serf: SerfClient, namespace: str, path: str, voters: Collection[str] = ()) -> "DirectNetwork":
+    """Return a transport that uses Serf, and also this node's agent whenever that listens at `path`.
 
-    If the nodes of the `voters` are given, the agent alone is enough: Serf may fail.
+    The holder of a role passes the nodes of the `voters`. The agent alone is then enough: Serf may fail. And
+    its queries need no budget, so that no other process can cost it its role.
     """
-    try:
-        link = AgentLink(path)
-    except OSError:
-        return SerfNetwork(serf, namespace)
+    link = AgentLink(path, is_optional=True)
     if voters:
-        return DirectNetwork(link, SerfFallback(serf, namespace, voters, lambda: link.is_open))
-    return DirectNetwork(link, SerfNetwork(serf, namespace))
+        by_serf = SerfFallback(serf, namespace, voters, lambda: link.is_open)
+        return DirectNetwork(link, by_serf, reconnect=link.reconnect)
+    may_query = partial(take_query, path.removesuffix("socket") + "queries")
+    return DirectNetwork(link, SerfNetwork(serf, namespace), reconnect=link.reconnect, may_query=may_query)
 
 
 def is_served(path: str) -> bool:
@@ -67,29 +73,49 @@ def is_served(path: str) -> bool:
 
 
 class AgentLink:
-    """A connection to this node's agent. Raises OSError if there is no agent, or this user may not use it."""
+    """A connection to this node's agent.
 
-    def __init__(self, path: str) -> None:
+    Raises OSError if there is no agent, or this user may not use it. With `is_optional` it is closed instead.
+    """
+
+    def __init__(self, path: str, *, is_optional: bool = False) -> None:
         self._path = path
+        self._number = 0
+        self._for_news: AgentLink | None = None
+        self.is_open = False
+        try:
+            self._connect()
+        except OSError:
+            if not is_optional:
+                raise
+
+    def _connect(self) -> None:
+        self._received = bytearray()
         self._socket = socket.socket(socket.AF_UNIX)
         # A blocking `connect` would wait forever for an agent that hangs and accepts no connections.
         self._socket.setblocking(False)
         try:
-            with socket_address(path) as address:
+            with socket_address(self._path) as address:
                 self._socket.connect(address)
         except OSError:
             self._socket.close()
             raise
-        self._received = bytearray()
-        self._number = 0
         self.is_open = True
+
+    def reconnect(self) -> None:
+        """Open a closed connection again, if an agent listens now."""
+        with suppress(OSError):
+            self._connect()
 
     def fileno(self) -> int:
         return self._socket.fileno()
 
     def close(self) -> None:
-        self.is_open = False
-        self._socket.close()
+        if self.is_open:
+            self.is_open = False
+            self._socket.close()
+        if self._for_news is not None:
+            self._for_news.close()
 
     def ask(self, data: bytes, nodes: list[str] | None) -> int:
         """Send a message to the voters on `nodes`, or to all voters if the list is empty.
@@ -97,13 +123,15 @@ class AgentLink:
         If `nodes` is None, the message is an announcement and gets no answers. Returns the request's number,
         which its answers carry.
         """
-        self._number = (self._number + 1) % 2**32
+        self._number = self._number % (2**32 - 1) + 1
         message = frame(self._number, pack([nodes, data]))
         if nodes is None:
             # Use a separate connection. If this process closes the main connection while answers are still
             # arriving, the agent stops reading from it and would miss the announcement.
-            with suppress(OSError), closing(AgentLink(self._path)) as other:
-                other._send(message)
+            if self._for_news is None or not self._for_news.is_open:
+                self._for_news = AgentLink(self._path, is_optional=True)
+            if self._for_news.is_open:
+                self._for_news._send(message)
         else:
             self._send(message)
         return self._number
@@ -119,7 +147,8 @@ class AgentLink:
     def next(self) -> tuple[int, str, bytes | None] | None:
         """Return the number, node and bytes of the next answer, or None if none has arrived.
 
-        The bytes are None if the agent cannot reach the node.
+        The bytes are None if the agent cannot reach the node. A NOTICE names a node whose answer is overdue,
+        or no node if it is a heartbeat.
         """
         while self.is_open:
             # The limit is above MAX_BYTES, because the agent adds the node's name to each answer.
@@ -148,11 +177,15 @@ class _Request:
         self.silent = set(asked)
         self.unreachable: set[str] = set()
         self.sent_at_s = now_s
-        if isinstance(message, _MANY):
-            self.query_at_s = now_s + _MANY_QUERY_AFTER_S
-        else:
-            self.query_at_s = now_s if again else now_s + QUERY_AFTER_S
+        self.is_about_many = isinstance(message, _MANY)
+        self.query_at_s = now_s + (_MANY_QUERY_AFTER_S if self.is_about_many else QUERY_AFTER_S)
+        self.needs_query = False
         self.is_queried = False
+
+    def give_up(self) -> None:
+        """Stop relying on direct answers. They still count if they arrive."""
+        if not self.needs_query:
+            self.needs_query, self.query_at_s = True, 0.0
 
     def record(self, node: str, has_answered: bool) -> None:
         """Record that a node has answered, or else that no direct answer can be expected from it."""
@@ -161,15 +194,27 @@ class _Request:
         else:
             self.unreachable.add(node)
         if self.silent <= self.unreachable or 2 * len(self.unreachable & self.asked) >= len(self.asked):
-            self.query_at_s = 0.0
+            self.give_up()
 
 
 class DirectNetwork:
-    """Implements `Network` with this node's agent and with Serf queries. Not thread-safe."""
+    """Implements `Network` with this node's agent and with Serf queries. Not thread-safe.
+
+    `reconnect` tries to open `link` again. `may_query` is asked before a query replaces a direct message.
+    """
 
     def __init__(
-        self, link: AgentLink, by_serf: SerfNetwork, *, clock: Callable[[], float] = monotonic
+        self,
+        link: AgentLink,
+        by_serf: SerfNetwork,
+        *,
+        clock: Callable[[], float] = monotonic,
+        reconnect: Callable[[], None] = lambda: None,
+        may_query: Callable[[], bool] = lambda: True,
     ) -> None:
+        self._reconnect = reconnect
+        self._may_query = may_query
+        self._is_agent_silent = False
         self._link = link
         self._by_serf = by_serf
         self._clock = clock
@@ -199,14 +244,35 @@ class DirectNetwork:
         self._by_serf.serial_entries = serial_entries
 
     def ask(self, message: Query, *, again: bool) -> None:
-        if not self._link.is_open:
+        nodes = [message.node] if isinstance(message, AskEnd) else []
+        number = self._ask_agent(message, nodes)
+        if number is None:
             self._ask_by_serf(message, again)
             return
-        nodes = [message.node] if isinstance(message, AskEnd) else []
-        number = self._link.ask(codec.encode_with_serials(message, self.serial_entries(), REPLY_BYTES), nodes)
         if not self.last_members:
             self.members()
-        self._requests[number] = _Request(message, again, set(nodes) or self._voters(), self._clock())
+        request = _Request(message, again, set(nodes) or self._voters(), self._clock())
+        earlier = [other for other in self._requests.values() if other.message == message]
+        # A repeat needs Serf unless direct answers are still under way: a voter may be unknown to the agent.
+        is_under_way = any(not other.needs_query for other in earlier)
+        if not request.is_about_many and (self._is_agent_silent or (again and not is_under_way)):
+            request.give_up()
+        for other in earlier:
+            other.is_queried = True  # the query of the repeat is enough
+        self._requests[number] = request
+
+    def _ask_agent(self, message: Query, nodes: list[str]) -> int | None:
+        """Return the number of the request, or None if there is no agent."""
+        for _ in range(2):  # only a failed attempt shows that the agent has restarted
+            if not self._link.is_open:
+                self._reconnect()
+            if not self._link.is_open:
+                break
+            data = codec.encode_with_serials(message, self.serial_entries(), REPLY_BYTES)
+            number = self._link.ask(data, nodes)
+            if self._link.is_open:
+                return number
+        return None
 
     def forget(self) -> None:
         for request in self._requests.values():
@@ -220,24 +286,43 @@ class DirectNetwork:
             self._by_serf.ask(message, again=again)
 
     def listen(self, timeout_s: float) -> Received | None:
+        if not self._link.is_open and not self._requests:
+            received = self._by_serf.listen(timeout_s)
+            self._count_undecodable()
+            return received
         deadline_s = self._clock() + timeout_s
         while True:
             received = self._next_direct()
             if received is None and self._by_serf.is_asked:
                 received = self._by_serf.listen(0)
-            self.undecodable += self._by_serf.undecodable
-            self._by_serf.undecodable = 0
+            self._count_undecodable()
             if received is not None:
                 return received  # before any query is sent: this answer may make it unnecessary
             now_s = self._clock()
-            for request in self._requests.values():
-                if now_s >= request.query_at_s and not request.is_queried:
-                    request.is_queried = True
-                    self._ask_by_serf(request.message, request.again)
+            self._send_due_queries(now_s)
             if now_s >= deadline_s:
                 return None
             due_s = (request.query_at_s for request in self._requests.values() if not request.is_queried)
             self._wait(min([deadline_s, *due_s]))
+
+    def _count_undecodable(self) -> None:
+        self.undecodable += self._by_serf.undecodable
+        self._by_serf.undecodable = 0
+
+    def _send_due_queries(self, now_s: float) -> None:
+        for request in self._requests.values():
+            if not self._link.is_open:
+                request.give_up()
+            if request.is_queried or now_s < request.query_at_s:
+                continue
+            if not request.needs_query and request.silent == request.asked:
+                self._is_agent_silent = True
+            request.needs_query = True
+            if self._may_query():
+                request.is_queried = True
+                self._ask_by_serf(request.message, request.again)
+            else:
+                request.query_at_s = now_s + random.uniform(_BACKOFF_S / 2, _BACKOFF_S)
 
     def _wait(self, until_s: float) -> None:
         """Wait until the agent or Serf has an answer, but no longer than `until_s`."""
@@ -251,6 +336,10 @@ class DirectNetwork:
     def _next_direct(self) -> Received | None:
         while (found := self._link.next()) is not None:
             number, node, answer = found
+            self._is_agent_silent = False
+            if number == NOTICE:
+                self._take_notice(node)
+                continue
             request = self._requests.get(number)
             if request is not None:
                 request.record(node, bool(answer))
@@ -268,6 +357,13 @@ class DirectNetwork:
             except codec.Garbled:
                 self.undecodable += 1
         return None
+
+    def _take_notice(self, overdue: str) -> None:
+        for request in self._requests.values():
+            if not request.needs_query and not request.is_about_many:
+                request.query_at_s = self._clock() + QUERY_AFTER_S
+                if overdue:
+                    request.record(overdue, has_answered=False)
 
     @property
     def answer_s(self) -> float:
@@ -287,7 +383,7 @@ class DirectNetwork:
         return {node.name for node in self.last_members if node.votes and node.status == "alive"}
 
     def announce(self, news: Announce) -> None:
-        """Let the agent send the user event, so that this process need not wait for Serf."""
+        """Let the agent spread the news, so that this process need not wait for Serf."""
         if self._link.is_open:
             self._link.ask(codec.encode(news), None)
         else:
@@ -298,8 +394,8 @@ class DirectNetwork:
         return self._by_serf.last_members
 
     def members(self) -> tuple[Node, ...]:
-        """Return Serf's members. They are cached for a second, because every election asks for them."""
-        if self._clock() >= self._members_until_s:
+        """Return Serf's members. With an agent they are cached, because every election asks for them."""
+        if self._clock() >= self._members_until_s or not self._link.is_open:
             self._by_serf.members()
             self._members_until_s = self._clock() + _MEMBERS_CACHE_S
         return self.last_members

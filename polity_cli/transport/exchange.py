@@ -21,28 +21,34 @@ from typing import TypeVar
 
 import msgpack
 
+from polity_cli.consensus.messages import Announce
 from polity_cli.errors import SerfError, Unfit
 from polity_cli.serf.client import SerfClient
 from polity_cli.system.log import logger
 from polity_cli.system.shortage import shortage
 from polity_cli.transport.answering import Voter, VoterThread
-from polity_cli.transport.connection import IDLE_S, Connection, contain_errors
-from polity_cli.transport.direct import is_served
+from polity_cli.transport.connection import Connection, contain_errors
+from polity_cli.transport.direct import NOTICE, is_served
 from polity_cli.transport.directory import ASK_STATUS, ClusterView, Directory
+from polity_cli.transport.gossip import Gossip
 from polity_cli.transport.link import Link
 from polity_cli.transport.listener import listen_locally
 from polity_cli.transport.local_port import accept_processes
 from polity_cli.transport.news import SUBSCRIBE, Subscribers
 from polity_cli.transport.peer_port import PeerPort
+from polity_cli.transport.silence import Notices, Silence, WaitingProcess
 from polity_cli.transport.tls import client_context
-from polity_cli.wire.codec import is_about_many
+from polity_cli.wire.codec import decode_message, is_about_many, is_announcement
 from polity_cli.wire.fields import pack
 
 T = TypeVar("T")
+_Forward = Callable[[str, bytes | None], None]
 
 _POLL_EVERY_S = 5.0
+_POLL_PAUSE_S = 0.1
+"""Polls are at least this far apart, however many members change."""
 _NON_VOTER_IDLE_S = 2.0
-"""The idle time-out, instead of IDLE_S, if either end of a link is in `ClusterView.non_voters`."""
+"""A link is closed after this time without use if either end of a link is in `ClusterView.non_voters`."""
 _UNLISTED_KEPT_S = 300.0
 """How long a link is kept after Serf has stopped listing its agent. Serf may need a minute to rejoin."""
 _MAX_QUEUED = 100
@@ -55,7 +61,8 @@ class Exchange:
 
     `path` is the unix socket for those processes. `open_voter` is called once by each thread that answers
     messages. `listen_on` is a host and a port; an empty host means this node's address in Serf. For
-    `enrolled` see `Directory`.
+    `enrolled` see `Directory`. `on_announcement` gets each announcement that arrives directly, and must not
+    block.
     """
 
     def __init__(
@@ -68,7 +75,9 @@ class Exchange:
         connect: Callable[[], SerfClient],
         listen_on: tuple[str, int],
         enrolled: Callable[[], Collection[str] | None] = lambda: None,
+        on_announcement: Callable[[bytes], None] = lambda message: None,
     ) -> None:
+        self._on_announcement = on_announcement
         self._node = node
         self._path = path
         self._listen_on = listen_on
@@ -87,6 +96,9 @@ class Exchange:
         self._unlinked: frozenset[str] = frozenset()
         self._non_voters: frozenset[str] = frozenset()
         self._subscribers = Subscribers()
+        self._own_silence = Silence()
+        self._notices = Notices(self._is_overdue)
+        self._gossip = Gossip(self._send_event, lambda: 1 + len(self._links))
         self._poll_now = asyncio.Event()
         self._tasks = asyncio.TaskGroup()
         self._loop = asyncio.new_event_loop()
@@ -102,6 +114,11 @@ class Exchange:
         if self._subscribers.has_any(key.encode()):
             with suppress(RuntimeError):  # the loop is closed
                 self._loop.call_soon_threadsafe(self._subscribers.notify, key.encode())
+
+    def poll_soon(self) -> None:
+        """Read Serf's members again, because they have changed. May be called from any thread."""
+        with suppress(RuntimeError):  # the loop is closed
+            self._loop.call_soon_threadsafe(self._poll_now.set)
 
     def run(self) -> None:
         """Serve until another thread calls `stop`. After a failure the agent works on with Serf alone."""
@@ -133,6 +150,7 @@ class Exchange:
             with listen_locally(self._path) as listener:
                 async with self._tasks:
                     self._tasks.create_task(self._follow_cluster(port))
+                    self._tasks.create_task(self._gossip.run())
                     await accept_processes(listener, self._serve_process, self._tasks)
         except ExceptionGroup as group:
             raise group.exceptions[0] from None
@@ -150,6 +168,7 @@ class Exchange:
                     continue  # the next poll publishes the endpoint
             with suppress(TimeoutError):
                 async with asyncio.timeout(_POLL_EVERY_S):
+                    await asyncio.sleep(_POLL_PAUSE_S)
                     await self._poll_now.wait()
 
     def _update_links(self, view: ClusterView) -> None:
@@ -157,8 +176,8 @@ class Exchange:
         self._unlisted_s = {node: self._unlisted_s.get(node, monotonic()) for node in unlisted}
         for node, link in list(self._links.items()):
             if view.peers.get(node) == link.peer or (node in unlisted and self._keeps_unlisted(node)):
-                is_temporary = node in view.non_voters or self._node in view.non_voters
-                link.close_if_idle(_NON_VOTER_IDLE_S if is_temporary else IDLE_S)
+                if node in view.non_voters or self._node in view.non_voters:
+                    link.close_if_idle(_NON_VOTER_IDLE_S)
             else:
                 link.close()
                 del self._links[node]
@@ -167,6 +186,17 @@ class Exchange:
                 self._links[node] = Link(peer, self._client_context, self._tasks)
         self._unlinked = view.unlinked.difference(self._links)
         self._non_voters = view.non_voters
+        if self._node not in view.non_voters:
+            for link in self._voter_links().values():
+                link.open()  # so that no message waits for a handshake
+
+    def _voter_links(self) -> dict[str, Link]:
+        return {node: link for node, link in self._links.items() if node not in self._non_voters}
+
+    def _is_overdue(self, node: str) -> bool:
+        if node == self._node:
+            return self._own_silence.is_overdue
+        return node in self._links and self._links[node].is_overdue
 
     def _keeps_unlisted(self, node: str) -> bool:
         """Whether to keep the link to an agent that Serf no longer lists.
@@ -185,28 +215,41 @@ class Exchange:
         def forward(number: int, node: str, answer: bytes | None) -> None:
             connection.send(number, pack([node, answer]))
 
+        process = WaitingProcess(lambda node: forward(NOTICE, node, None))
         with ExitStack() as subscriptions:
             while True:
                 number, data = await connection.receive()
                 nodes, message = msgpack.unpackb(data)
                 if nodes is None:
-                    self._offload(self._directory_thread, partial(self._directory.announce, message))
+                    self._announce(message)
                 elif message.startswith(SUBSCRIBE):
                     reply = partial(forward, number, self._node)
                     subscriptions.enter_context(self._subscribers.subscribed(message, reply))
                 elif nodes:
-                    self._ask_nodes(nodes, message, partial(forward, number))
+                    self._ask_nodes(process, nodes, message, partial(forward, number))
                 else:
-                    self._ask_all(message, partial(forward, number))
+                    self._ask_all(process, message, partial(forward, number))
 
-    def _ask_all(self, message: bytes, forward: Callable[[str, bytes | None], None]) -> None:
+    def _announce(self, message: bytes) -> None:
+        """Send an announcement to all linked voters, and have it gossiped to the other nodes."""
+        news = decode_message(message)
+        if isinstance(news, Announce):
+            for link in self._voter_links().values():
+                link.ask(message, lambda answer: None, is_timed=False)
+            self._answer(message, lambda answer: None)
+            self._gossip.add(news, message)
+
+    async def _send_event(self, message: bytes) -> None:
+        await self._directory_thread.run(partial(self._directory.announce, message))
+
+    def _ask_all(self, process: WaitingProcess, message: bytes, forward: _Forward) -> None:
         """Send a message to all voters.
 
         If no majority can be reached directly, this node's voter is asked only after another voter has
         answered. The other voters then get the message by Serf, which is slower. Without this delay, every
         candidate would get its own vote first, and the vote would split; see `SerfNetwork.ask`.
         """
-        links = {node: link for node, link in self._links.items() if node not in self._non_voters}
+        links = self._voter_links()
         others = [*links, *self._unlinked]
         is_own_deferred = 2 * sum(link.is_responsive for link in links.values()) < len(others)
 
@@ -215,32 +258,40 @@ class Exchange:
             forward(node, answer)
             if answer and is_own_deferred:
                 is_own_deferred = False
-                self._answer(message, partial(forward, self._node))
+                self._ask(process, self._node, message, forward)
 
         for node in others:
-            self._ask_peer(node, message, partial(on_answer, node))
+            self._ask(process, node, message, on_answer)
         if not is_own_deferred:
-            self._answer(message, partial(forward, self._node))
+            self._ask(process, self._node, message, forward)
 
     def _ask_nodes(
-        self, nodes: list[str], message: bytes, forward: Callable[[str, bytes | None], None]
+        self, process: WaitingProcess, nodes: list[str], message: bytes, forward: _Forward
     ) -> None:
         for node in nodes:
-            if node == self._node:
-                continue
-            if node not in self._links or not self._links[node].is_responsive:
+            if node != self._node and (node not in self._links or not self._links[node].is_responsive):
                 self._poll_now.set()  # its agent may have restarted, with a new token
-            self._ask_peer(node, message, partial(forward, node))
-        if self._node in nodes:
-            self._answer(message, partial(forward, self._node))
+            self._ask(process, node, message, forward)
 
-    def _ask_peer(self, node: str, message: bytes, on_answer: Callable[[bytes | None], None]) -> None:
-        """Send a message to another agent. `on_answer(None)` makes the process fall back to Serf at once."""
-        link = self._links.get(node)
-        if link is None or link.seems_lost:
+    def _ask(self, process: WaitingProcess, node: str, message: bytes, forward: _Forward) -> None:
+        """Send a message to one voter. Forwarding None makes the process fall back to Serf at once."""
+        is_timed = not is_about_many(message) and not message.startswith(ASK_STATUS)
+
+        def on_answer(answer: bytes | None) -> None:
+            if is_timed:
+                self._notices.settle(process, node)
+            forward(node, answer)
+
+        if is_timed:
+            self._notices.expect(process, node)
+        if node == self._node:
+            self._answer(message, self._own_silence.timed(on_answer) if is_timed else on_answer)
+        elif (link := self._links.get(node)) is None:
             on_answer(None)
-        if link is not None:
-            link.ask(message, on_answer)  # a late direct answer still counts
+        else:
+            if link.seems_lost:
+                forward(node, None)  # a late direct answer still counts
+            link.ask(message, on_answer, is_timed=is_timed)
 
     # This node's answers
 
@@ -256,6 +307,8 @@ class Exchange:
             self._bulk_voter.ask(message, reply)
         else:
             self._voter.ask(message, reply)
+            if is_announcement(message):
+                self._on_announcement(message)
 
     def _offload(
         self,

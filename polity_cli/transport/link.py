@@ -16,11 +16,11 @@ from polity_cli.transport.connection import (
     contain_errors,
 )
 from polity_cli.transport.endpoint import Peer
+from polity_cli.transport.silence import Silence
 
-_UNRESPONSIVE_AFTER_S = 0.1
 _LOST_AFTER_S = 2.0
 """Longer than any answer takes, even an answer about many roles."""
-_RETRY_S = 60.0
+_RETRY_S = 0.5
 """The back-off after a failed attempt to connect. An agent with a new token gets a new link at once."""
 
 
@@ -42,21 +42,29 @@ class Link:
         self._silent_since_s = inf
         """The time of the last answer, or of the first request after it. Infinity if no answer is due."""
         self._retry_at_s = 0.0
+        self._silence = Silence()
+        self.has_failed = False
+        """Whether the last attempt to connect has failed."""
 
     @property
     def is_responsive(self) -> bool:
-        """Whether the link is connected, and the peer answers promptly."""
-        return self._connection is not None and monotonic() - self._silent_since_s < _UNRESPONSIVE_AFTER_S
+        """Whether the link is connected, and the peer answers as promptly as usual."""
+        return self._connection is not None and not self.is_overdue
+
+    @property
+    def is_overdue(self) -> bool:
+        """Whether the peer has been silent for longer than its distance and its load explain."""
+        return self.has_failed or self._silence.is_overdue
 
     @property
     def seems_lost(self) -> bool:
-        """Whether an answer is overdue, as behind a firewall that drops packets. TCP is slower to notice."""
+        """Whether all answers are lost, as behind a firewall that drops packets. TCP is slower to notice."""
         return monotonic() - self._silent_since_s >= _LOST_AFTER_S
 
-    @property
-    def has_failed(self) -> bool:
-        """Whether an attempt to connect has failed, and the link is backing off."""
-        return monotonic() < self._retry_at_s
+    def open(self) -> None:
+        """Start to connect, unless there is a connection, or an attempt has just failed."""
+        if self._task is None and monotonic() >= self._retry_at_s:
+            self._task = self._tasks.create_task(self._run())
 
     def close(self) -> None:
         if self._task is not None:
@@ -68,14 +76,18 @@ class Link:
         if monotonic() > self._last_used_s + (IDLE_S if self._pending else idle_s):
             self.close()
 
-    def ask(self, message: bytes, on_answer: Callable[[bytes | None], None]) -> None:
-        """Send a request. `on_answer` gets the answer, or None if the peer cannot be reached."""
+    def ask(
+        self, message: bytes, on_answer: Callable[[bytes | None], None], *, is_timed: bool = True
+    ) -> None:
+        """Send a request. `on_answer` gets the answer, or None if the peer cannot be reached.
+
+        A request that takes far more or less time than a vote must not be timed.
+        """
         self._last_used_s = monotonic()
-        if self._task is None and self._last_used_s >= self._retry_at_s:
-            self._task = self._tasks.create_task(self._run())
+        self.open()
         self._number = (self._number + 1) % 2**32
         if self._send(self._number, message):
-            self._pending[self._number] = on_answer
+            self._pending[self._number] = self._silence.timed(on_answer) if is_timed else on_answer
             self._silent_since_s = min(self._silent_since_s, self._last_used_s)
         else:
             on_answer(None)
@@ -91,7 +103,10 @@ class Link:
 
     async def _run(self) -> None:
         with contain_errors(*PEER_ERRORS):
+            started_s = monotonic()
             self._connection = await connect_to_peer(*self.peer, self._context)
+            self._silence.connected((monotonic() - started_s) / 2)  # TCP and TLS take a round trip each
+            self.has_failed = False
             with closing(self._connection):
                 await self._converse(self._connection)
         self._reset()  # not reached after `close`, which has done this already
@@ -111,6 +126,7 @@ class Link:
         """Forget the connection, and fail the requests that it has left unanswered."""
         if self._connection is None:
             self._retry_at_s = monotonic() + _RETRY_S
+            self.has_failed = True
         self._task = self._connection = None
         self._backlog.clear()
         self._silent_since_s = inf

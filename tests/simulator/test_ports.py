@@ -40,11 +40,11 @@ def test_between_agents_messages_travel_directly(step_by_step):
 @pytest.mark.parametrize("step_by_step", [False, True])
 @pytest.mark.parametrize("hook", [False, True])
 def test_what_does_not_arrive_directly_arrives_by_serf(step_by_step, hook):
-    """n1 has no agent, or is cut off on the direct way alone: its voter answers Serf queries."""
+    """n1 has no agent, or n0 is cut off on the direct way alone: the other voters answer Serf queries."""
     if hook:
         net, log, electorate = with_agents(nodes=["n0", "n2"])
     else:
-        net, log, electorate = with_agents(Only(Route.DIRECT, Cut({"n0"}, {"n1"})))
+        net, log, electorate = with_agents(Only(Route.DIRECT, Cut({"n0"}, {"n1", "n2"})))
     if step_by_step:
         operation(net, electorate, "E", "n0", seed=1).begin(local=m.Register())
     else:
@@ -52,7 +52,7 @@ def test_what_does_not_arrive_directly_arrives_by_serf(step_by_step, hook):
     net.run(1.0)
     assert "ask by Serf at n1: answer" in log.lines
     assert "ask directly at n1: answer" not in log.lines
-    assert {"ask directly at n2: answer", "ask by Serf at n2: answer"} <= {*log.lines}, "twice"
+    assert {"ask directly at n0: answer", "ask by Serf at n0: answer"} <= {*log.lines}, "twice"
 
 
 def test_an_operation_goes_on_by_serf_when_its_agent_ends():

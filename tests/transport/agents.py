@@ -6,6 +6,7 @@ from contextlib import contextmanager, suppress
 
 from polity_cli.devcluster import wait_for
 from polity_cli.serf.types import Member
+from polity_cli.transport.direct import NOTICE
 from polity_cli.transport.endpoint import tag_name
 from polity_cli.transport.exchange import Exchange
 from polity_cli.transport.tls import client_context
@@ -97,7 +98,7 @@ def answers(link, count, number=None):
 
     def next_one():
         answer = link.next()
-        if answer is not None and number in (None, answer[0]):
+        if answer is not None and answer[0] != NOTICE and number in (None, answer[0]):
             found[answer[1]] = answer[2]
         return len(found) >= count
 

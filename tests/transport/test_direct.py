@@ -12,8 +12,8 @@ from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.transport.direct import QUERY_AFTER_S, DirectNetwork, connect
 from polity_cli.transport.port import Node, Received
-from polity_cli.transport.serf_queries import SerfNetwork
 from polity_cli.wire import codec
+from tests.transport.serf_agent import Agent
 
 READ = m.Read(b"attempt1", b"polity-1", 1, "leader")
 
@@ -236,7 +236,9 @@ def test_a_message_that_is_too_long_for_serf_goes_only_directly(network, link, s
 
 
 def test_without_a_socket_there_are_only_queries(tmp_path):
-    assert type(connect(None, "polity", str(tmp_path / "none"))) is SerfNetwork
+    serf = Agent("n1")
+    connect(serf, "polity", str(tmp_path / "none")).ask(READ, again=False)
+    assert len(serf.asked) == 1
 
 
 def test_an_agent_that_hangs_does_not_stop_commands(tmp_path):
@@ -247,4 +249,4 @@ def test_an_agent_that_hangs_does_not_stop_commands(tmp_path):
         networks = [connect(None, "polity", path) for _ in range(5)]
         for network in networks:
             earlier.callback(network.close)
-    assert {type(network) for network in networks} == {DirectNetwork, SerfNetwork}
+        assert {network.has_agent for network in networks} == {True, False}

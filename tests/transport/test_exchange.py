@@ -9,7 +9,9 @@ from queue import SimpleQueue
 
 import pytest
 
-from polity_cli.consensus.messages import ListBallots
+from polity_cli.consensus.ballot import ZERO
+from polity_cli.consensus.messages import Announce, ListBallots
+from polity_cli.consensus.tenure import VACANT
 from polity_cli.devcluster import wait_for
 from polity_cli.transport.connection import preamble
 from polity_cli.transport.direct import AgentLink, is_served
@@ -23,6 +25,7 @@ from polity_cli.wire.frames import frame
 from tests.transport.agents import TAG, FakeSerf, Voter, agents, answers, client_hello
 
 MANY = codec.encode(ListBallots(b"attempt1", b"polity-1", 1, ""))
+NEWS = codec.encode(Announce(b"polity-1", 1, "leader", ZERO, VACANT))
 
 
 def logged_bugs(caplog):
@@ -241,24 +244,25 @@ def test_the_status_of_a_node_is_newer_than_the_last_poll(tmp_path):
 def test_an_announcement_becomes_a_user_event(fast, tmp_path):
     serf = FakeSerf("n1")
     with agents(serf, tmp_path, "n1"):
-        AgentLink(str(tmp_path / "n1" / "socket")).ask(b"news", None)
+        AgentLink(str(tmp_path / "n1" / "socket")).ask(NEWS, None)
         wait_for(lambda: serf.events, 20, "the event")
-    assert serf.events == [("n1", "polity", b"news")]
+    assert serf.events == [("n1", "polity", NEWS)]
 
 
 def test_an_announcement_survives_the_exit_of_the_process_that_made_it(fast, tmp_path):
     serf = FakeSerf("n1", "n2", "n3", "n4")
-    count = 100
-    with agents(serf, tmp_path, "n1", "n2", "n3", "n4") as (first, *_):
+    count, heard = 100, []
+    with agents(serf, tmp_path, "n1", "n2", "n3", "n4") as (first, *_, last):
+        last._on_announcement = heard.append
         wait_for(lambda: len(first._links) == 3, 20, "the first agent to find the others")
         for _ in range(count):
             link = AgentLink(str(tmp_path / "n1" / "socket"))
             link.ask(b"hello", [])
             while link.next() is None:
                 pass
-            link.ask(b"news", None)
+            link.ask(NEWS, None)
             link.close()  # while answers are still on their way
-        wait_for(lambda: len(serf.events) == count, 5, "all events")
+        wait_for(lambda: heard == [NEWS] * count, 5, "all announcements")
 
 
 def test_an_agent_that_restarted_is_found_again(fast, tmp_path):

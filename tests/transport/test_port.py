@@ -30,7 +30,7 @@ class Cluster(Agent):
     def ask(self, data, nodes):
         if nodes is None:
             return self.event("polity", data)
-        return self._numbers.setdefault(data, len(self._numbers))
+        return self._numbers.setdefault(data, 1 + len(self._numbers))
 
     def next(self):
         return self._answers.pop(0) if self._answers else None

@@ -1,0 +1,58 @@
+"""Passes announcements to Serf at a rate that its gossip can carry.
+
+Linked agents get each announcement directly. The gossip is for hooks, watchers and nodes without a link. They
+read a role themselves when they hear of it, so the latest announcement of each role is enough.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from time import monotonic
+from typing import NamedTuple
+
+from polity_cli.consensus.messages import Announce
+
+_BURST = 10
+"""After a quiet time, this many announcements are gossiped at once."""
+_CLUSTER_INTERVAL_S = 0.1
+"""Every node forwards every event, so all agents together keep to this interval."""
+_LONGEST_INTERVAL_S = 0.5
+_MAX_ROLES = 1000
+
+
+class _Unsent(NamedTuple):
+    message: bytes
+    term: int
+    changes: int
+
+
+class Gossip:
+    """`send` sends a user event. `agents` returns how many agents share the cluster's rate."""
+
+    def __init__(self, send: Callable[[bytes], Awaitable[object]], agents: Callable[[], int]) -> None:
+        self._send = send
+        self._agents = agents
+        self._unsent: dict[str, _Unsent] = {}
+        self._has_unsent = asyncio.Event()
+
+    def add(self, news: Announce, message: bytes) -> None:
+        """Queue `message`, the bytes of `news`, in place of an older announcement of the role."""
+        earlier = self._unsent.get(news.role, _Unsent(message, news.tenure.term, 0))
+        latest = earlier if earlier.term > news.tenure.term else _Unsent(message, news.tenure.term, 0)
+        self._unsent[news.role] = latest._replace(changes=earlier.changes + 1)
+        if len(self._unsent) > _MAX_ROLES:
+            del self._unsent[next(iter(self._unsent))]  # its readers find the change when they next poll
+        self._has_unsent.set()
+
+    async def run(self) -> None:
+        paid_until_s = 0.0
+        while True:
+            await self._has_unsent.wait()
+            # A role that changes all the time must not delay the single change of another role.
+            role = min(self._unsent, key=lambda role: self._unsent[role].changes)
+            message = self._unsent.pop(role).message
+            if not self._unsent:
+                self._has_unsent.clear()
+            await self._send(message)
+            interval_s = min(_CLUSTER_INTERVAL_S * self._agents(), _LONGEST_INTERVAL_S)
+            paid_until_s = max(paid_until_s, monotonic()) + interval_s
+            await asyncio.sleep(paid_until_s - (_BURST - 1) * interval_s - monotonic())
