@@ -61,8 +61,6 @@ class Confirmer(threading.Thread):
         # Serf may have restarted since the last query, which only a new session can tell.
         with suppress(SerfError):
             while self._next_s < close_at_s and not self._wait_until(self._next_s):
-                if not session.has_agent and self._held.is_agent_up():
-                    return
                 self._ask(session)
 
     def _ask(self, session: Session) -> None:

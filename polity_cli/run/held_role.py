@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from typing import NamedTuple
 
-from polity_cli.client.connect import is_agent_up, open_holder_session
+from polity_cli.client.connect import open_holder_session
 from polity_cli.client.explain import error_of
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
@@ -53,10 +53,6 @@ class HeldRole(NamedTuple):
             session.names.remember_name(self.job.role, self.job.role)
             session.voters.base_pace = Pace(ask_again_s=min(Pace().ask_again_s, grace_s / 5))
             yield session
-
-    def is_agent_up(self) -> bool:
-        """Whether a new session would reach this node's `polity agent`."""
-        return is_agent_up(self.settings, self.node)
 
     def confirm(self, session: Session, deadline: Deadline) -> Tenure:
         """Renew the lease of the command, and then ask a quorum who holds the role.

@@ -24,6 +24,7 @@ from polity_cli.consensus.messages import (
     ListRegisters,
     PrepareMany,
     Query,
+    Renew,
 )
 from polity_cli.serf.client import SerfClient
 from polity_cli.transport.endpoint import socket_address
@@ -39,6 +40,8 @@ NOTICE = 0
 """The number of the agent's notices, which no request has. Processes of earlier versions ignore them."""
 QUERY_AFTER_S = 0.25
 """An agent that is silent for this long hangs, or is of an earlier version and sends no heartbeat."""
+_SHORT_LEASE_S, _SHORT_LEASE_QUERY_AFTER_S = 4, 0.12
+"""The renewal of a short lease needs most of its time for the way by Serf."""
 _MANY_QUERY_AFTER_S = 2.0
 """The delay for messages about many roles, which take longer to answer. An answer by Serf has room for only a
 few roles, so one Serf query would lead to hundreds more."""
@@ -178,7 +181,10 @@ class _Request:
         self.unreachable: set[str] = set()
         self.sent_at_s = now_s
         self.is_about_many = isinstance(message, _MANY)
-        self.query_at_s = now_s + (_MANY_QUERY_AFTER_S if self.is_about_many else QUERY_AFTER_S)
+        self.wait_s = _MANY_QUERY_AFTER_S if self.is_about_many else QUERY_AFTER_S
+        if isinstance(message, Renew) and 0 < message.lasts_s <= _SHORT_LEASE_S:
+            self.wait_s = _SHORT_LEASE_QUERY_AFTER_S
+        self.query_at_s = now_s + self.wait_s
         self.needs_query = False
         self.is_queried = False
 
@@ -254,11 +260,13 @@ class DirectNetwork:
         request = _Request(message, again, set(nodes) or self._voters(), self._clock())
         earlier = [other for other in self._requests.values() if other.message == message]
         # A repeat needs Serf unless direct answers are still under way: a voter may be unknown to the agent.
-        is_under_way = any(not other.needs_query for other in earlier)
+        is_under_way = any(not (other.needs_query or other.is_queried) for other in earlier)
         if not request.is_about_many and (self._is_agent_silent or (again and not is_under_way)):
             request.give_up()
         for other in earlier:
-            other.is_queried = True  # the query of the repeat is enough
+            if not other.is_queried:  # one query is enough for both
+                other.is_queried = True
+                request.query_at_s = min(request.query_at_s, other.query_at_s)
         self._requests[number] = request
 
     def _ask_agent(self, message: Query, nodes: list[str]) -> int | None:
@@ -361,7 +369,7 @@ class DirectNetwork:
     def _take_notice(self, overdue: str) -> None:
         for request in self._requests.values():
             if not request.needs_query and not request.is_about_many:
-                request.query_at_s = self._clock() + QUERY_AFTER_S
+                request.query_at_s = self._clock() + request.wait_s
                 if overdue:
                     request.record(overdue, has_answered=False)
 

@@ -19,7 +19,7 @@ _LONGEST_PAUSE_S = 0.5
 """A longer pause was an outage, and says nothing about the next answer."""
 _HALF_LIFE_S = 2.0
 _CHECK_EVERY_S = 0.02
-_HEARTBEAT_S = 0.08
+_HEARTBEAT_S = 0.06
 
 
 class Silence:

@@ -76,12 +76,10 @@ class Played:
     def __init__(self, tmp_path, monkeypatch):
         self.now_s, self.takes_s, self.errors = 0.0, 0.0, {}
         self.opened, self.asked, self.ledger_reads = [], [], []
-        self.has_agent = self.is_agent_up = True
         self._held = held_role(tmp_path, bounds=Bounds.of_lease(2))._replace(confirmed_s=0.0)
         monkeypatch.setattr(confirmer_module, "boottime_s", lambda: self.now_s)
         monkeypatch.setattr(HeldRole, "session", lambda *_: self._open())
         monkeypatch.setattr(HeldRole, "confirm", lambda _, session, deadline: self._confirm(deadline))
-        monkeypatch.setattr(HeldRole, "is_agent_up", lambda _: self.is_agent_up)
         monkeypatch.setattr(HeldRole, "newest_term_here", lambda _: self.ledger_reads.append(self.now_s) or 0)
 
     def run(self, for_s):
@@ -96,8 +94,7 @@ class Played:
 
     def _open(self):
         self.opened.append(round(self.now_s, 1))
-        session, self.has_agent = SimpleNamespace(has_agent=self.has_agent), self.is_agent_up
-        return nullcontext(session)
+        return nullcontext()
 
     def _confirm(self, deadline):
         assert deadline.left_s() > self.takes_s
@@ -128,10 +125,3 @@ def test_a_connection_that_broke_since_the_last_query_is_replaced_at_once_and_si
     played.errors = {2: SerfUnreachable("closed")}
     assert not any(isinstance(answer, Exception) for answer in played.run(0.7))
     assert (played.opened, played.asked) == ([0.2, 0.4], [0.2, 0.4, 0.4, 0.6])
-
-
-@pytest.mark.parametrize(("is_agent_up", "opened"), [(True, [0.2, 0.4]), (False, [0.2])])
-def test_the_renewals_return_to_an_agent_that_is_back(played, is_agent_up, opened):
-    played.has_agent, played.is_agent_up = False, is_agent_up
-    played.run(1.1)
-    assert played.opened == opened
