@@ -87,12 +87,14 @@ def test_a_reset_during_the_handshake_disturbs_no_other_connection(fast, tmp_pat
 
 
 def test_a_hanging_thread_drops_the_excess_messages_and_does_not_delay_the_stop(fast, tmp_path, monkeypatch):
-    resume = threading.Event()
-    monkeypatch.setattr(Voter, "answer", lambda *_: resume.wait(60) and b"late")
+    started, resume = threading.Event(), threading.Event()
+    monkeypatch.setattr(Voter, "answer", lambda *_: started.set() or (resume.wait(60) and b"late"))
     try:
         with agents(FakeSerf("n1"), tmp_path, "n1"):
             link = AgentLink(str(tmp_path / "n1" / "socket"))
-            numbers = [link.ask(MANY, []) for _ in range(_MAX_QUEUED + 2)]
+            link.ask(MANY, [])
+            assert started.wait(20)
+            numbers = [link.ask(MANY, []) for _ in range(_MAX_QUEUED + 1)]
             assert wait_for(link.next, 20, "the refusal") == (numbers[-1], "n1", b"")
     finally:
         resume.set()
