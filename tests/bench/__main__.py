@@ -36,6 +36,7 @@ from tests.bench.etcd import measure_beside_etcd
 from tests.bench.failover import measure_successions
 from tests.bench.faults import measure_faults
 from tests.bench.http import measure_checks, measure_monitoring
+from tests.bench.links import measure_links
 from tests.bench.load import measure_load
 from tests.bench.queue import measure_queue
 from tests.bench.soak import measure_long_life
@@ -62,6 +63,7 @@ def main() -> None:
             "busy",
             "queue",
             "load",
+            "links",
         ),
         default="elections",
         help="elections; how long a role has no living holder (needs root); many roles and voters; "
@@ -69,6 +71,7 @@ def main() -> None:
         "how soon a service is back, beside keepalived (needs root); whether a busy machine ends a healthy "
         "service (needs root); how soon and in which order waiters are served, beside etcd; "
         "operations a second with 1 to 64 clients, beside etcd; "
+        "slow links, busy agents and cuts (needs root); "
         "or whether 100,000 elections in one process leave memory and open files where they were",
     )
     parser.add_argument("--quick", action="store_true", help="a quarter of the rounds, or a tenth")
@@ -85,6 +88,8 @@ def main() -> None:
         measure_queue(report, 6 if options.quick else 30)
     elif options.what == "load":
         measure_load(report, 3 if options.quick else 12)
+    elif options.what == "links":
+        measure_links(report, 15 if options.quick else 60)
     elif options.what == "changes":
         measure_changes(report, options.quick)
     elif options.what == "etcd":

@@ -29,10 +29,7 @@ def finding(it, node):
 
 
 def connected(field, *asking):
-    """Return five nodes, once the `asking` nodes (by default n1) reach all others directly.
-
-    An agent retries a failed connection after a minute.
-    """
+    """Return five nodes, once the `asking` nodes (by default n1) reach all others directly."""
     it = field(5)
     for node in asking or ("n1",):
         wait_for(

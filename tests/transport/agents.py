@@ -92,13 +92,20 @@ def agents(serf, tmp_path, *nodes, has_tag=True, listen_on=("127.0.0.1", 0)):
             assert not thread.is_alive()
 
 
+def next_answer(link):
+    """Like `link.next`, without the agent's notices."""
+    while (answer := link.next()) is not None and answer[0] == NOTICE:
+        pass
+    return answer
+
+
 def answers(link, count, number=None):
     """Wait for `count` answers, and return them by node."""
     found = {}
 
     def next_one():
-        answer = link.next()
-        if answer is not None and answer[0] != NOTICE and number in (None, answer[0]):
+        answer = next_answer(link)
+        if answer is not None and number in (None, answer[0]):
             found[answer[1]] = answer[2]
         return len(found) >= count
 

@@ -5,6 +5,7 @@ import socket
 import struct
 import threading
 from contextlib import ExitStack, suppress
+from functools import partial
 from queue import SimpleQueue
 
 import pytest
@@ -22,7 +23,7 @@ from polity_cli.transport.peer_port import _MAX_UNANSWERED, _MAX_UNAUTHENTICATED
 from polity_cli.transport.tls import client_context
 from polity_cli.wire import codec
 from polity_cli.wire.frames import frame
-from tests.transport.agents import TAG, FakeSerf, Voter, agents, answers, client_hello
+from tests.transport.agents import TAG, FakeSerf, Voter, agents, answers, client_hello, next_answer
 
 MANY = codec.encode(ListBallots(b"attempt1", b"polity-1", 1, ""))
 NEWS = codec.encode(Announce(b"polity-1", 1, "leader", ZERO, VACANT))
@@ -371,9 +372,10 @@ def test_an_agent_whose_answer_is_overdue_is_not_waited_for_but_still_heard(fast
         link.ask(b"one", ["n2"])
         wait_for(lambda: first._links["n2"].seems_lost, 20, "the answer to be overdue")
         second = link.ask(b"two", ["n2"])
-        assert wait_for(link.next, 5, "word that n2 is not to be waited for") == (second, "n2", None)
+        heard = partial(next_answer, link)
+        assert wait_for(heard, 5, "word that n2 is not to be waited for") == (second, "n2", None)
         resume.set()
-        assert [wait_for(link.next, 20, "an answer")[2] for _ in range(2)] == [b"n2:one", b"n2:two"]
+        assert [wait_for(heard, 20, "an answer")[2] for _ in range(2)] == [b"n2:one", b"n2:two"]
         assert not first._links["n2"].seems_lost
 
 

@@ -105,6 +105,19 @@ async def test_an_agent_with_another_certificate_gets_no_token_and_no_second_att
 
 
 @in_event_loop
+async def test_a_link_that_failed_to_open_is_tried_again_soon(agent):
+    async with link_to(agent) as link:
+        peer = link.peer
+        link.peer = peer._replace(endpoint=peer.endpoint._replace(token="wrong"))
+        assert await ask(link, b"hello") is None
+        assert link.is_overdue
+        link.peer = peer
+        await asyncio.sleep(0.6)
+        assert await ask(link, b"hello") == b"hello"
+        assert link.is_responsive
+
+
+@in_event_loop
 async def test_closing_a_link_fails_its_unanswered_requests(agent):
     async with link_to(agent) as link:
         answer = ask(link, b"hello")
