@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from typing import Any
 
 from polity_cli.client.session import Session
@@ -10,7 +11,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.errors import SerfError
 from polity_cli.serf.client import SerfClient
-from polity_cli.transport.direct import is_served
+from polity_cli.transport.direct import DirectNetwork, is_served
 
 
 def connect_to_agent(settings: Settings, limit_s: float = 10.0) -> SerfClient:
@@ -63,6 +64,8 @@ def open_holder_session(
             electorate=electorate,
             should_stop=should_stop,
         )
+        if isinstance(network := session.voters.network, DirectNetwork):
+            network.on_reconnect = partial(serf.set_timeout, fallback_limit_s)
         yield stack.enter_context(session)
 
 

@@ -164,6 +164,12 @@ class SerfClient:
         """
         self._execute("force-leave", {"Node": check_text("node", node), "Prune": check_bool("prune", prune)})
 
+    def set_timeout(self, timeout_s: float) -> None:
+        """Change the time limit of later calls."""
+        self._timeout_s = timeout_s
+        if self._conn is not None:
+            self._conn.timeout_s = timeout_s
+
     def join(self, addresses: Iterable[str], replay: bool = False, *, timeout_s: float | None = None) -> int:
         """Join the cluster by these gossip addresses, and return how many nodes were reached.
 

@@ -219,6 +219,7 @@ class DirectNetwork:
         may_query: Callable[[], bool] = lambda: True,
     ) -> None:
         self._reconnect = reconnect
+        self.on_reconnect: Callable[[], None] = lambda: None
         self._may_query = may_query
         self._is_agent_silent = False
         self._link = link
@@ -274,8 +275,9 @@ class DirectNetwork:
         for _ in range(2):  # only a failed attempt shows that the agent has restarted
             if not self._link.is_open:
                 self._reconnect()
-            if not self._link.is_open:
-                break
+                if not self._link.is_open:
+                    break
+                self.on_reconnect()
             data = codec.encode_with_serials(message, self.serial_entries(), REPLY_BYTES)
             number = self._link.ask(data, nodes)
             if self._link.is_open:

@@ -4,10 +4,12 @@ from unittest.mock import MagicMock, Mock
 
 import pytest
 
-from polity_cli.client.connect import connect_to_agent, open_session
+from polity_cli.client.connect import connect_to_agent, open_holder_session, open_session
 from polity_cli.config.settings import Settings
 from polity_cli.errors import LedgerError
 from polity_cli.serf.client import SerfClient
+from polity_cli.transport.direct import DirectNetwork
+from tests.transport.test_direct import READ, Link, Serf
 
 SETTINGS = Settings("127.0.0.1:1", "a token", "", "polity", None)
 
@@ -31,3 +33,16 @@ def test_the_connection_is_closed_if_the_session_cannot_be_opened(connect, monke
     with pytest.raises(LedgerError), open_session(SETTINGS):
         pass
     connect.return_value.__exit__.assert_called_once()
+
+
+def test_a_holder_waits_less_for_serf_once_its_agent_is_back(connect, monkeypatch):
+    link = Link()
+    link.is_open = False
+    network = DirectNetwork(link, Serf("n1"), reconnect=lambda: setattr(link, "is_open", True))
+    monkeypatch.setattr("polity_cli.client.connect.is_agent_up", lambda *_: False)
+    monkeypatch.setattr(
+        "polity_cli.client.connect.Session", lambda *_, **__: MagicMock(voters=Mock(network=network))
+    )
+    with open_holder_session(SETTINGS, "n1", None, limit_s=0.8, fallback_limit_s=0.3, should_stop=bool):
+        network.ask(READ, again=False)
+    connect.return_value.__enter__.return_value.set_timeout.assert_called_once_with(0.3)
