@@ -273,16 +273,19 @@ class DirectNetwork:
     def _ask_agent(self, message: Query, nodes: list[str]) -> int | None:
         """Return the number of the request, or None if there is no agent."""
         for _ in range(2):  # only a failed attempt shows that the agent has restarted
-            if not self._link.is_open:
-                self._reconnect()
-                if not self._link.is_open:
-                    break
-                self.on_reconnect()
+            if not self._link.is_open and not self._reopen():
+                break
             data = codec.encode_with_serials(message, self.serial_entries(), REPLY_BYTES)
             number = self._link.ask(data, nodes)
             if self._link.is_open:
                 return number
         return None
+
+    def _reopen(self) -> bool:
+        self._reconnect()
+        if self._link.is_open:
+            self.on_reconnect()
+        return self._link.is_open
 
     def forget(self) -> None:
         for request in self._requests.values():
