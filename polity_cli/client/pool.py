@@ -9,6 +9,7 @@ from polity_cli.client.session import Session
 
 KEPT_S = 10.0
 """An older session is closed, because what it knows of its node and the electorate may be out of date."""
+_SAVE_EVERY_S = 1.0
 _KEPT_WHEN_IDLE = 4
 _KEPT_PER_OPERATION = 4
 """So busy threads share a set of sessions, and the set shrinks again when their work ends."""
@@ -24,6 +25,7 @@ class SessionPool:
         self._operations = 0
         self._cleared_s = float("-inf")
         self._is_closed = False
+        self._saved_s = float("-inf")
 
     @contextmanager
     def lend(self, should_stop: Callable[[], bool]) -> Iterator[Session]:
@@ -40,11 +42,11 @@ class SessionPool:
             yield session
             reusable = unwanted.pop(), opened_s
             if kept is None:
-                session.save_serials(in_background=True)
+                self._save_serials(session)
         finally:
             for old in unwanted + self._finish(reusable):
                 old.close()
-                old.save_serials(in_background=True)
+                self._save_serials(old)
 
     def clear(self) -> None:
         """Close the idle sessions, and those in use when their operation has ended."""
@@ -52,12 +54,19 @@ class SessionPool:
             idle, self._idle, self._cleared_s = self._idle, [], monotonic()
         for session, _ in idle:
             session.close()
-            session.save_serials()
+        if idle:
+            idle[-1][0].save_serials()  # the session that was used last
 
     def close(self) -> None:
         """Keep no session from now on."""
         self._is_closed = True
         self.clear()
+
+    def _save_serials(self, session: Session) -> None:
+        """Saving takes the voter's write lock, and all sessions have seen much the same numbers."""
+        if session.rolled_back or monotonic() >= self._saved_s + _SAVE_EVERY_S:
+            self._saved_s = monotonic()
+            session.save_serials(in_background=True)
 
     def _open(self) -> tuple[Session, float]:
         opened_s = monotonic()

@@ -13,6 +13,7 @@ class Session:
         self.voters = self
         self.remembered = 0
         self.is_open = True
+        self.rolled_back = ()
 
     def save_serials(self, *, in_background=False):
         self.remembered += 1
@@ -47,8 +48,9 @@ def test_a_session_is_used_again_until_it_is_old(pool, clock):
     assert use(pool, lambda: True) is first
     assert first.remembered == 1, "that would take as long as the operation"
     clock[0] += KEPT_S / 2
-    assert use(pool) is not first
-    assert (first.is_open, first.remembered) == (False, 2)
+    second = use(pool)
+    assert second is not first
+    assert (first.is_open, first.remembered + second.remembered) == (False, 2)
 
 
 def test_operations_at_the_same_time_have_sessions_of_their_own(pool):
@@ -94,3 +96,12 @@ def test_a_session_that_was_in_use_during_a_reconnection_is_not_lent_again(pool,
         clock[0] += 1
         pool.clear()
     assert use(pool) is not stale
+
+
+def test_a_rollback_is_saved_at_once_and_other_serial_numbers_once_a_second(pool):
+    lent = [pool.lend(bool) for _ in range(3)]
+    sessions = [each.__enter__() for each in lent]
+    sessions[2].rolled_back = ("n2",)
+    for each in lent:
+        each.__exit__(None, None, None)
+    assert [session.remembered for session in sessions] == [1, 0, 1]
