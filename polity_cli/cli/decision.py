@@ -6,8 +6,11 @@ from typing import NamedTuple
 from polity_cli.cli.answer import Answer
 from polity_cli.cli.invocation import Invocation
 from polity_cli.client.explain import error_of
+from polity_cli.client.gate import Caller
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.errors import NoQuorum, OutcomeUnknown, PolityError
+
+_CALLERS = {Purpose.ELECT: Caller.CANDIDATE, Purpose.RECALL: Caller.HOLDER}
 
 
 class Decision(NamedTuple):
@@ -52,13 +55,15 @@ def decide(
     If `role` was never used but another role's name looks the same, the user probably meant that role, so the
     operation is repeated on it. `is_exact_name` turns this off.
     """
-    session, deadline, retry = invocation.session, invocation.deadline, invocation.options.wait
+    session, retry = invocation.session, invocation.options.wait
 
     def attempt() -> Outcome:
-        outcome = operation(role, deadline=deadline, retry=retry)
-        if not is_exact_name and (look_alike := session.names.meant_instead(role, outcome, deadline)):
-            return operation(look_alike, deadline=deadline, retry=retry)
-        return outcome
+        with invocation.admitted(_CALLERS.get(purpose, Caller.OTHER)):
+            deadline = invocation.deadline
+            outcome = operation(role, deadline=deadline, retry=retry)
+            if not is_exact_name and (look_alike := session.names.meant_instead(role, outcome, deadline)):
+                return operation(look_alike, deadline=deadline, retry=retry)
+            return outcome
 
     try:
         outcome = invocation.with_retries(attempt)

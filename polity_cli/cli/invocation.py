@@ -11,6 +11,7 @@ A command looks like this:
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import cached_property
+from math import inf
 from time import monotonic, sleep
 from typing import TypeVar
 
@@ -22,6 +23,7 @@ from polity_cli.cli.interruption import Interrupted, Interruption
 from polity_cli.cli.options import Options
 from polity_cli.cli.progress import Progress
 from polity_cli.client.connect import connect_to_agent, open_session
+from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.local import node_name, open_ledger
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
@@ -102,6 +104,27 @@ class Invocation:
         self.interruption.defer_signals()
         ledger = open_ledger(self.settings.state_dir, self.settings.namespace, node)
         return node, self._resources.enter_context(closing(ledger))
+
+    @contextmanager
+    def admitted(self, caller: Caller) -> Iterator[None]:
+        """Wait for the other commands of this node, if it has no agent.
+
+        The wait does not count towards the default time limit. A limit that the user has set is kept, and
+        half of it is left for the voters.
+        """
+        is_fixed, started_s = self.options.has_timeout, monotonic()
+        with admitted(
+            self.session,
+            self.settings.state_dir,
+            caller,
+            self.options.timeout,
+            wait_s=self.deadline.left_s() / 2 if is_fixed else inf,
+            is_fixed=is_fixed,
+            on_wait=self._progress.note,
+        ):
+            if not is_fixed:
+                self.deadline.at_s += monotonic() - started_s
+            yield
 
     def with_retries(self, operation: Callable[[], T]) -> T:
         """Call `operation`. With --wait, retry while too few voters answer for a quorum or a founding."""

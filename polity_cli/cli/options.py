@@ -62,6 +62,8 @@ class Options(NamedTuple):
     as_json: bool = False
     verbose: bool = False
     location: Location = Location()
+    has_timeout: bool = False
+    """Whether the user has set `timeout`."""
 
 
 class Command(click.Command):
@@ -217,7 +219,9 @@ def with_options(
 
     @wraps(function)
     def wrapped(*, timeout: float, wait: bool, verbose: bool, as_json: bool = False, **given: Any) -> Any:
-        options = Options(timeout, wait, as_json, verbose, _pop_location(given))
+        source = click.get_current_context().get_parameter_source("timeout")
+        has_timeout = source is not click.core.ParameterSource.DEFAULT
+        options = Options(timeout, wait, as_json, verbose, _pop_location(given), has_timeout)
         return function(options=options, **given)
 
     return _add(

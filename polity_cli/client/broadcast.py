@@ -10,6 +10,7 @@ from contextlib import suppress
 from time import monotonic, time
 from typing import NamedTuple
 
+from polity_cli.client.backlog import Backlog
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import survey
 from polity_cli.consensus.ballot import ID_BYTES, round_of_time
@@ -122,6 +123,8 @@ class Broadcaster:
         self.ignores_other_polities = False
         self.base_pace = Pace()
         """The delays of an operation while nothing is known about the speed of the voters."""
+        self.backlog: Backlog | None = None
+        """If set, it delays repeats and deadlines while the hooks are busy."""
         self.on_outcome: Callable[[Purpose, Verdict, float], None] | None = None
         """Called after each operation on a role, with its duration in seconds."""
         self._attempts: set[bytes] = set()
@@ -160,7 +163,7 @@ class Broadcaster:
         sent = unsent or step.state
         while True:
             state = step.state
-            if state.outcome is None and (self.clock() >= deadline.at_s or self.should_stop()):
+            if state.outcome is None and (self.clock() >= self._end_s(deadline) or self.should_stop()):
                 # Drop unsent messages at the deadline, so that they cannot take effect later.
                 state = machine.give_up(sent if step.send else state).state
             if state.outcome is not None:
@@ -180,17 +183,25 @@ class Broadcaster:
 
     def _next_step(self, machine: Machine[S], state: S, deadline: Deadline, polity: bytes) -> Step[S]:
         """Wait for an answer, or for the time at which the machine wakes up, and return what follows."""
-        now_s = self.clock()
-        if now_s >= state.wake_at_s:
+        now_s, wake_at_s = self.clock(), state.wake_at_s
+        if now_s >= wake_at_s:
             self.watch(Waiting(*state.progress))
-            return machine.wake(state, now_s, self.rng, self.alive(state.voters), electorate_codec)
-        received = self.listen(min(state.wake_at_s, deadline.at_s))
+            alive = self.alive(state.voters)
+            # Without enough living voters the machine should find out quickly that there is no quorum.
+            if self.backlog is not None and self.backlog.answers < state.progress.need <= len(alive):
+                wake_at_s = self.backlog.repeat_at_s(frozenset(e.node for e in state.voters))
+            if now_s >= wake_at_s:
+                return machine.wake(state, now_s, self.rng, alive, electorate_codec)
+        received = self.listen(min(wake_at_s, self._end_s(deadline)))
         if received is None:
             return Step(state)
         self.watch(Replied(*received, state.counts(*received)))
         if isinstance(received.reply, m.Refusal) and received.reply.reason == m.OTHER_POLITY:
             self.check_polities(polity, warning(_may_take_effect(machine, state)))
         return machine.on_reply(state, *received, self.clock(), self.rng, electorate_codec)
+
+    def _end_s(self, deadline: Deadline) -> float:
+        return deadline.at_s if self.backlog is None else max(deadline.at_s, self.backlog.give_up_at_s)
 
     def answers(
         self, query: m.Query, deadline: Deadline, is_over: Callable[[int], bool]
@@ -203,14 +214,16 @@ class Broadcaster:
         asks, ask_at = 0, self.clock()
         answered: set[str] = set()
         while True:
-            now_s = self.clock()
-            if now_s >= deadline.at_s or self.should_stop() or (now_s >= ask_at and is_over(asks)):
+            now_s, end_s = self.clock(), self._end_s(deadline)
+            if self.backlog is not None and asks and not answered:
+                ask_at = max(ask_at, self.backlog.repeat_at_s(frozenset()))
+            if now_s >= end_s or self.should_stop() or (now_s >= ask_at and is_over(asks)):
                 return
             if now_s >= ask_at:
                 self.ask(query, again=asks > 0)
                 asks += 1
                 ask_at = now_s + self.ask_again_s() * survey.wait_factor(asks)
-            received = self.listen(min(ask_at, deadline.at_s))
+            received = self.listen(min(ask_at, end_s))
             if received is not None and received.reply.attempt == query.attempt:
                 self.watch(Replied(received.node, received.reply, True))
                 if received.node not in answered:  # others may answer soon
@@ -222,6 +235,8 @@ class Broadcaster:
         self._attempts.add(message.attempt)
         self.rollbacks.asked(message.attempt)
         self.network.ask(message, again=again)
+        if self.backlog is not None:
+            self.backlog.asked(message, again=again)
         self.watch(Sent(message, again))
 
     def listen(self, until_s: float) -> Received | None:
@@ -230,6 +245,8 @@ class Broadcaster:
         Returns None if no answer arrives, or if the answer is from a voter whose ledger was rolled back.
         """
         received = self.network.listen(max(0.0, min(until_s - self.clock(), _STOP_CHECK_S)))
+        if self.backlog is not None:
+            self.backlog.listened(received)
         if received is not None and received.reply.attempt in self._attempts:
             self.polities[received.node] = received.reply.polity
         if received is None or self.rollbacks.check(received.node, received.reply):

@@ -30,7 +30,9 @@ def run_operation(
     voters.start()
     started_s = voters.clock()
     alive = voters.alive(electorate.voters)
-    first = proposer.start(order, electorate, local=local, alive=alive, now_s=voters.clock(), rng=voters.rng, pace=voters.base_pace)
+    first = proposer.start(
+        order, electorate, local=local, alive=alive, now_s=voters.clock(), rng=voters.rng, pace=voters.pace()
+    )
 
     def adjust(op: Proposer) -> Proposer:
         if at_least_of is not None and op.electorate != electorate:

@@ -15,7 +15,7 @@ from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import is_run_here
 from polity_cli.run.job import Job
 from polity_cli.run.slot_user import noted
-from polity_cli.run.slots import not_run
+from polity_cli.run.slots import known_as_done, not_run
 from polity_cli.run.takeover import Holder, HolderWatch
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.run_locks import RunLock
@@ -39,6 +39,8 @@ class Candidacy:
 
     def win(self, session: Session, job: Job, lock: RunLock) -> Tenure | None:
         """Win the role. Returns None if the caller should try again at once. Raises PolityError."""
+        if done := known_as_done(session, job):
+            raise done
         deadline = Deadline(job.timeout_s)
         lock.write(job.role, 0)  # the term is not known yet
         try:
@@ -57,7 +59,7 @@ class Candidacy:
         if isinstance(error, LostElection):
             return self._contest(session, job, lock, outcome)
         if isinstance(error, SlotTaken):
-            error = not_run(session, job) or error
+            error = not_run(session, job, tenure) or error
         if error is not None:
             raise error
         assert tenure is not None
@@ -80,6 +82,9 @@ class Candidacy:
                     reason=noted(job, job.reason),
                 )
             except (NoQuorum, FoundingRefused) as error:
+                # The stand-by retries too, and does not keep the other commands of this node waiting.
+                if session.voters.backlog is not None and session.voters.backlog.is_seen:
+                    raise
                 if not job.wait or deadline.left_s() <= _FOUNDING_RETRY_S or self._frontend.should_stop():
                     raise
                 self._frontend.show_progress(str(error))

@@ -34,9 +34,11 @@ class Confirmer(threading.Thread):
         grace_s = held.job.bounds.grace_s
         self._limit_s = min(QUERY_TIMEOUT_S, max(_SHORTEST_LIMIT_S, grace_s / 2))
         self._retry_s = min(self._check_s, grace_s / 6)
-        self._asked_s = held.confirmed_s
+        self._asked_s = self._confirmed_s = held.confirmed_s
         # Count from the last query, not from its answer: if that was slow, little of the grace is left.
         self._next_s = self._asked_s + self._check_s
+        self._took_s = max(0.0, boottime_s() - held.confirmed_s)
+        """How long the last confirmation took."""
         self.wake = -1
         self._stopped = threading.Event()
         self._newest_term = held.tenure.term
@@ -49,7 +51,7 @@ class Confirmer(threading.Thread):
         while not self._wait_until(self._next_s):
             self._asked_s = boottime_s()
             try:
-                with self._held.session(self._limit_s) as session:
+                with self._held.session(self._limit_s, self._stopped.is_set) as session:
                     self._ask_repeatedly(session)
             except PolityError as error:
                 self._report(error, self._retry_s)
@@ -64,8 +66,13 @@ class Confirmer(threading.Thread):
                 self._ask(session)
 
     def _ask(self, session: Session) -> None:
-        self._asked_s = boottime_s()
-        self._report(self._held.confirm(session, Deadline(self._limit_s)), self._check_s)
+        bounds = self._held.job.bounds
+        spare_s = min(bounds.spare_s, bounds.grace_s - 2 * self._took_s)
+        with self._held.admitted(session, bounds.grace_s / 3, self._confirmed_s + spare_s - boottime_s()):
+            self._asked_s = boottime_s()
+            tenure = self._held.confirm(session, Deadline(self._limit_s))
+        self._confirmed_s, self._took_s = self._asked_s, boottime_s() - self._asked_s
+        self._report(tenure, self._check_s)
 
     def _report(self, answer: Tenure | PolityError, next_after_s: float) -> None:
         self.answers.append((self._asked_s, answer))

@@ -2,11 +2,12 @@
 
 import os
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from typing import NamedTuple
 
 from polity_cli.client.connect import open_holder_session
 from polity_cli.client.explain import error_of
+from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
@@ -53,6 +54,12 @@ class HeldRole(NamedTuple):
             session.names.remember_name(self.job.role, self.job.role)
             session.voters.base_pace = Pace(ask_again_s=min(Pace().ask_again_s, grace_s / 5))
             yield session
+
+    def admitted(self, session: Session, limit_s: float, wait_s: float) -> AbstractContextManager[None]:
+        """Wait for the holders on this node that came earlier, but for `wait_s` at most."""
+        return admitted(
+            session, self.settings.state_dir, Caller.HOLDER, limit_s, wait_s=wait_s, expects_backlog=True
+        )
 
     def confirm(self, session: Session, deadline: Deadline) -> Tenure:
         """Renew the lease of the command, and then ask a quorum who holds the role.
@@ -134,15 +141,17 @@ class HeldRole(NamedTuple):
         role, timeout_s = self.job.role, self.job.timeout_s
         with self.session(min(timeout_s, QUERY_TIMEOUT_S), should_stop) as session:
             try:
-                outcome = session.recall(
-                    role,
-                    holder=self.node,
-                    term=self.tenure.term,
-                    deadline=Deadline(timeout_s),
-                    released=released,
-                    spares_slot=spares_slot,
-                    reason=reason,
-                )
+                # The lease must not run out meanwhile, or a take-over would log the command as cut off.
+                with self.admitted(session, timeout_s, self.job.bounds.spare_s / 2):
+                    outcome = session.recall(
+                        role,
+                        holder=self.node,
+                        term=self.tenure.term,
+                        deadline=Deadline(timeout_s),
+                        released=released,
+                        spares_slot=spares_slot,
+                        reason=reason,
+                    )
             finally:  # afterwards, so that the next holder does not wait for this disk
                 if released and session.ledger is not None:
                     with suppress(PolityError):

@@ -34,6 +34,11 @@ class Bounds(NamedTuple):
         return self.grace_s + self.kill_grace_s
 
     @property
+    def spare_s(self) -> float:
+        """How long after a confirmation the next one can still wait for other holders on the node."""
+        return max(0.0, self.grace_s - max(QUERY_TIMEOUT_S, self.grace_s / 3))
+
+    @property
     def lease_s(self) -> int:
         """How long other nodes wait for the command. Their clocks may run faster than this one."""
         return self.given_lease_s or ceil(self.longest_s * CLOCKS_DIFFER) + 2

@@ -17,13 +17,14 @@ This module knows neither terminal nor signals: those belong to the `Frontend` a
 """
 
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from functools import partial
 from math import ceil
 from time import sleep
 from typing import NamedTuple, Protocol
 
 from polity_cli.client.explain import shell_word
+from polity_cli.client.gate import Caller
 from polity_cli.client.session import DEFAULT_TIMEOUT_S, Session
 from polity_cli.config.settings import Settings
 from polity_cli.errors import BadInput, FoundingRefused, NotFit, PolityError, SlotTaken, Unfit
@@ -37,6 +38,7 @@ from polity_cli.run.only_if import check_fit
 from polity_cli.run.queue import own_address
 from polity_cli.run.slots import NOT_STARTED, ended_with, not_run
 from polity_cli.run.standby import StandBy
+from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
 from polity_cli.voter.run_locks import RunLock, has_runner, lock_run
@@ -166,12 +168,24 @@ class Run:
         with self._frontend.session(settings, self.job.timeout_s) as session:
             self.node, self._last_session = session.node, session
             if self.held is None and self._await_turn(session, settings):
-                self._win(session, settings, self._lock(session, settings))
+                lock = self._lock(session, settings)
+                with self._standby.admitted(session, Caller.CANDIDATE):
+                    won = self._win(session, settings, lock)
+                    # A winner that lined up again would keep all losers in doubt about its slot.
+                    if won is not None and not self._is_earlier_running(session, won):
+                        return self._confirm(session, won)
             if (held := self.held) is None:
                 return None
             if self._wait_for_earlier_commands(session, held):
                 self._give_back_if_unfit(settings, held)
-            return self._confirm(session, held)
+            with self._as_holder(session, held):
+                return self._confirm(session, held)
+
+    def _as_holder(self, session: Session, held: HeldRole) -> AbstractContextManager[None]:
+        # Other runs take the role over if its first lease is long in coming.
+        return held.admitted(
+            session, self.job.query_timeout_s, min(self.job.bounds.spare_s, FIRST_LEASE_S / 3)
+        )
 
     def _await_turn(self, session: Session, settings: Settings) -> bool:
         """Wait until this run may stand for the role. Returns False if the session is too old by then."""
@@ -230,13 +244,15 @@ class Run:
         self._work.prepare(self.job, session.node, lock)
         return lock
 
-    def _win(self, session: Session, settings: Settings, lock: RunLock) -> None:
+    def _win(self, session: Session, settings: Settings, lock: RunLock) -> HeldRole | None:
+        if self._frontend.should_stop():
+            raise not_started()
         job = self.job._replace(timeout_s=self._standby.limited(self.job.timeout_s))
         ended_up_to = left_over.clear(session, lock, Deadline(job.timeout_s))
         self._ended_up_to = max(self._ended_up_to, ended_up_to)
         tenure = self._candidacy.win(session, job, lock)
         if tenure is None:
-            return
+            return None
         self._resolve_name(session, holder=session.node)  # of two stored forms, the election chooses one
         self.held = HeldRole(self.job, settings, session.node, tenure, session.electorate(), lock)
         self._earlier_until_s, self.given_back = 0.0, False
@@ -245,6 +261,7 @@ class Run:
         if note := session.names.note_on_case(self.job.role, tenure):
             logger.warning("%s", note)
         self._standby.leave_queue(session)
+        return self.held
 
     def _resolve_name(self, session: Session, holder: str | None = None) -> str:
         """Continue with the name under which the voters know the role, and return that name."""
@@ -263,27 +280,37 @@ class Run:
 
     def _wait_for_earlier_commands(self, session: Session, held: HeldRole) -> bool:
         """Returns False if there was nothing to wait for."""
-        role, term, has_waited = self.job.role, held.tenure.term, self._earlier_until_s > 0
+        has_waited = self._earlier_until_s > 0
         while not self._frontend.should_stop():
-            deadline = Deadline(self.job.query_timeout_s)
-            wait = wait_for_runs(session, role, held.tenure, ended_up_to=self._ended_up_to, deadline=deadline)
-            # Never extend the wait: an earlier holder that renews its lease from now on learns that it has
-            # lost the role, and stops.
-            until_s = boottime_s() + wait.left_s
-            self._earlier_until_s = min(self._earlier_until_s or until_s, until_s)
-            left_s = self._earlier_until_s - boottime_s()
-            if left_s <= 0:
-                self._ended_up_to = term  # this term's command has not started yet
-                return has_waited
+            if has_waited:
+                sleep(max(0.0, min(self._earlier_until_s - boottime_s(), _HANDOVER_POLL_S)))
+            with self._as_holder(session, held):
+                if not self._is_earlier_running(session, held):
+                    return has_waited
             has_waited = True
-            where = f" on {wait.node}" if wait.node else ""
-            self._standby.report_once(
-                f"{self.node} holds {role} (term {term}); the command starts once the earlier one{where} has "
-                f"ended, in {ceil(left_s)} s at most",
-                topic=term,
-            )
-            sleep(min(left_s, _HANDOVER_POLL_S))
         raise not_started()
+
+    def _is_earlier_running(self, session: Session, held: HeldRole) -> bool:
+        """Ask whether an earlier command may still run, and report it if so."""
+        if self._frontend.should_stop():
+            raise not_started()
+        role, term, deadline = self.job.role, held.tenure.term, Deadline(self.job.query_timeout_s)
+        wait = wait_for_runs(session, role, held.tenure, ended_up_to=self._ended_up_to, deadline=deadline)
+        # Never extend the wait: an earlier holder that renews its lease from now on learns that it has lost
+        # the role, and stops.
+        until_s = boottime_s() + wait.left_s
+        self._earlier_until_s = min(self._earlier_until_s or until_s, until_s)
+        left_s = self._earlier_until_s - boottime_s()
+        if left_s <= 0:
+            self._ended_up_to = term  # this term's command has not started yet
+            return False
+        where = f" on {wait.node}" if wait.node else ""
+        self._standby.report_once(
+            f"{self.node} holds {role} (term {term}); the command starts once the earlier one{where} has "
+            f"ended, in {ceil(left_s)} s at most",
+            topic=term,
+        )
+        return True
 
     def _confirm(self, session: Session, held: HeldRole) -> HeldRole | None:
         """Have a quorum confirm the role, and use the slot. Returns None if the role was lost."""

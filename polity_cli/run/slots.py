@@ -10,13 +10,15 @@ from enum import Enum
 from time import time
 from typing import NamedTuple
 
-from polity_cli.client.explain import shell_word
+from polity_cli.client.explain import shell_word, slot_taken
+from polity_cli.client.local import known_history
 from polity_cli.client.role_names import answered
 from polity_cli.client.session import Session
+from polity_cli.client.waiters import voting_ledger
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.slot import NO_SLOT, is_after, order_of
 from polity_cli.consensus.tenure import MAX_TERM, Tenure
-from polity_cli.errors import NoQuorum, SerfError, SlotTaken
+from polity_cli.errors import NoQuorum, NotFounded, SerfError, SlotTaken
 from polity_cli.run.cron import latest_slots, time_of
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.slot_user import SlotUser, split_note, user_of
@@ -219,23 +221,63 @@ def why_lost(runs: Sequence[SlotRun], slot: str) -> str:
     return f"the command for {later[-1]} began first" if reaches_back and later else ""
 
 
-def not_run(session: Session, job: Job) -> SlotTaken | None:
-    """The error for a used slot in which the job's command did not run, or may not have; otherwise None."""
-    role, slot = job.role, job.slot
+def known_as_done(session: Session, job: Job) -> SlotTaken | None:
+    """The error for a slot whose command has ended, if this node's own ledger proves that; otherwise None.
+
+    Every later tenure keeps the slot of a chosen vacancy, so no quorum is needed. A tenure with a holder may
+    still free its slot.
+    """
+    if not job.slot or session.ledger is None:
+        return None
+    vacancy = session.ledger.register(job.role).confirmed
+    if not vacancy.is_vacant or vacancy.slot != job.slot:
+        return None
+    runs = _known_runs(session, job, vacancy)
+    return (_error_of(runs, job, session.node) or slot_taken(job.role, vacancy)) if runs else None
+
+
+def not_run(session: Session, job: Job, current: Tenure | None = None) -> SlotTaken | None:
+    """The error for a used slot in which the job's command did not run, or may not have; otherwise None.
+
+    `current` is the role's tenure, if a quorum has just named it.
+    """
+    deadline = Deadline(QUERY_TIMEOUT_S)
+
+    def counts(run: SlotRun) -> bool:
+        return not is_after(run.slot, job.slot)
+
     try:
-        runs = read_runs(
-            session,
-            role,
-            1,
-            deadline=Deadline(QUERY_TIMEOUT_S),
-            counts=lambda run: not is_after(run.slot, slot),
-        )
+        if current is None:
+            runs = read_runs(session, job.role, 1, deadline=deadline, counts=counts)
+        else:
+            runs = _known_runs(session, job, current) or slot_runs(
+                read_log(session, job.role, current, 1, deadline=deadline, counts=counts), current
+            )
+            runs = judged_by_lease(session, job.role, current, runs, deadline=deadline)
     except (NoQuorum, SerfError):
         return None
+    return _error_of(runs, job, session.node)
+
+
+def _known_runs(session: Session, job: Job, current: Tenure) -> list[SlotRun]:
+    """The run of the job's slot, if this node's ledger knows all about it up to the `current` tenure."""
+    with suppress(NoQuorum, NotFounded):
+        if (ledger := voting_ledger(session, Deadline(QUERY_TIMEOUT_S))) is not None:
+            log = known_history(ledger, job.role, limit=2)
+            if log and log[0].term == current.term and current.slot == job.slot:
+                fate = Fate.ENDED if current.is_vacant else Fate.RUNNING
+                return [
+                    run for run in slot_runs(log) if run.user and (run.slot, run.fate) == (job.slot, fate)
+                ]
+    return []
+
+
+def _error_of(runs: Sequence[SlotRun], job: Job, node: str) -> SlotTaken | None:
+    role, slot = job.role, job.slot
     if not runs or is_after(slot, runs[0].slot):
         return None
     run = next((run for run in runs if run.slot == slot), None)
-    if run is not None and _is_another_job(run, job, session.node):
+    if run is not None and _is_another_job(run, job, node):
         return SlotTaken(
             f"nothing was started: the slot {slot} of {role} was used on {run.node} for another command"
             + (f", by {run.user}" if run.user and run.user.line else ""),
@@ -251,7 +293,7 @@ def not_run(session: Session, job: Job) -> SlotTaken | None:
     # A node that starts late on purpose finds that another node has run the command. A node that finds its
     # own command of hours ago is started at times that --slot does not name.
     hours = (time() - (_time_s(slot) or time())) / 3600
-    if hours >= _LONG_H and (run is None or run.node == session.node):
+    if hours >= _LONG_H and (run is None or run.node == node):
         return SlotTaken(
             f"nothing was started for {role}: the latest time of its cron line was {hours:.0f} h ago",
             is_news=True,

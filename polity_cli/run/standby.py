@@ -8,11 +8,12 @@ once, and a dead waiter costs one turn. Nobody is handed the role, so a wrong qu
 
 import random
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from math import inf
 from time import monotonic, sleep
 
 from polity_cli.client.connect import open_session
+from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.role_names import answered
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
@@ -34,6 +35,7 @@ from polity_cli.run.hints import Hints
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.queue import OwnPlace, own_address
 from polity_cli.run.slots import SHARED_ROLE_HINT
+from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.run.turn import Turn, turn_of
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.run_locks import has_runner
@@ -43,6 +45,7 @@ _ASK_QUORUM_S = 5.0
 """How often the first waiter asks a quorum although it has hints, in case its voter has missed a change."""
 _FIRST_RETRY_S = 0.05
 _DOUBT_S = 1.0
+_ANSWERS_PER_START = 5
 _LAST_TRY_S = 3.0
 _LONGEST_PAUSE_S = 60.0
 _AGENTS_PAUSE_S = 15.0
@@ -91,6 +94,20 @@ class StandBy:
     def limited(self, timeout_s: float) -> float:
         """A time limit that ends soon after the job's wait."""
         return min(timeout_s, max(self._limit_s - monotonic(), _LAST_TRY_S))
+
+    def admitted(self, session: Session, caller: Caller) -> AbstractContextManager[None]:
+        """Wait until the other commands of this node let this run ask, or the job may wait no longer."""
+        return admitted(
+            session,
+            self._load_settings().state_dir,
+            caller,
+            self.limited(self._job.timeout_s),
+            wait_s=self._limit_s - monotonic(),
+            # The first job that cron starts cannot see the others yet.
+            expects_backlog=bool(self._job.slot),
+            is_fixed=self._limit_s < inf,
+            on_wait=self._frontend.show_progress,
+        )
 
     def after_failure(
         self, why: PolityError, tenure: Tenure | None = None, *, has_role: bool = False
@@ -221,7 +238,8 @@ class StandBy:
         return is_here and self._asked_s <= self._open_since_s < inf
 
     def _renew(self, session: Session, own: OwnPlace, queue: RoleQueue | None) -> None:
-        own.renew(session, len(queue.places) if queue else 0, Deadline(self.limited(QUERY_TIMEOUT_S)))
+        with self.admitted(session, Caller.OTHER):
+            own.renew(session, len(queue.places) if queue else 0, Deadline(self.limited(QUERY_TIMEOUT_S)))
 
     def _due_s(self, session: Session, hints: Hints, ahead: list[Place], jitter: float) -> float:
         """When this waiter should stand, if nothing changes."""
@@ -246,11 +264,14 @@ class StandBy:
         """Wait until another question may show whether the holder lives, for a run that does not queue."""
         tenure, started_s, lease_until_s = self._lost_in, monotonic(), hints.lease_until_s
         until_s = min(max(started_s + _DOUBT_S, lease_until_s), started_s + _ASK_QUORUM_S)
+        # The holder needs several round trips to use its slot, and each question delays them.
+        busy_s = min(_ANSWERS_PER_START * session.voters.network.answer_s, FIRST_LEASE_S)
+        until_s = max(until_s, started_s + busy_s)
         while monotonic() < until_s and self._tenure == tenure and not self._frontend.should_stop():
             self._sleep(hints, until_s)
             self._read_hints(session, hints)
             if hints.lease_until_s > lease_until_s + _DOUBT_S:  # the lease was renewed
-                until_s = min(until_s, started_s + _DOUBT_S)
+                until_s = min(until_s, started_s + max(_DOUBT_S, busy_s))
 
     def _back_off(self, session: Session, hints: Hints) -> None:
         """Sleep twice as long after each failure, but stop if a node comes back in Serf."""
@@ -293,7 +314,8 @@ class StandBy:
     def _ask_quorum(self, session: Session) -> None:
         """Find out and report why this run still waits. Raises NoQuorum, SerfError."""
         role = self._job.role
-        outcome = session.who(role, deadline=Deadline(self.limited(self._job.query_timeout_s)))
+        with self.admitted(session, Caller.OTHER):
+            outcome = session.who(role, deadline=Deadline(self.limited(self._job.query_timeout_s)))
         tenure = answered(role, outcome, session.electorate())
         self._asked_s, self._failures = monotonic(), 0
         self._note(tenure)

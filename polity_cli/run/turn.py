@@ -6,18 +6,13 @@ runs for the same or a later slot by testing for locks from its own position on.
 when its process ends.
 """
 
-import errno
-import fcntl
 import os
-import struct
 
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.names import composed
 from polity_cli.run.cron import slot_at, time_of
+from polity_cli.system.byte_locks import lock_byte, locked_byte
 from polity_cli.voter.run_locks import file_of_role
-
-_FLOCK = "hhqqi4x"
-"""`struct flock` of fcntl(2): type, whence, start, length and process ID."""
 
 
 class Turn:
@@ -33,23 +28,14 @@ class Turn:
 
         Raises OSError.
         """
-        kind, _, minute, _, _ = self._fcntl(fcntl.F_OFD_GETLK, 0)  # 0: up to the last byte
-        if kind != fcntl.F_UNLCK:
+        if (minute := locked_byte(self._fd, self._minute)) is not None:
             return slot_at(60 * max(minute, self._minute))
-        try:
-            self._fcntl(fcntl.F_OFD_SETLK, 1)
-        except OSError as error:
-            if error.errno not in (errno.EAGAIN, errno.EACCES):  # another run was faster
-                raise
+        lock_byte(self._fd, self._minute)  # if another run was faster, the next call finds that run
         return ""
 
     def close(self) -> None:
         """End the wait, so that another run may wait."""
         os.close(self._fd)
-
-    def _fcntl(self, command: int, length: int) -> tuple[int, ...]:
-        lock = struct.pack(_FLOCK, fcntl.F_WRLCK, os.SEEK_SET, self._minute, length, 0)
-        return struct.unpack(_FLOCK, fcntl.fcntl(self._fd, command, lock))
 
 
 def turn_of(settings: Settings, role: str, slot: str) -> Turn:

@@ -37,6 +37,7 @@ from tests.bench.failover import measure_successions
 from tests.bench.faults import measure_faults
 from tests.bench.http import measure_checks, measure_monitoring
 from tests.bench.links import measure_links
+from tests.bench.jobs import measure_jobs
 from tests.bench.load import measure_load
 from tests.bench.queue import measure_queue
 from tests.bench.soak import measure_long_life
@@ -64,6 +65,7 @@ def main() -> None:
             "queue",
             "load",
             "links",
+            "jobs",
         ),
         default="elections",
         help="elections; how long a role has no living holder (needs root); many roles and voters; "
@@ -72,10 +74,17 @@ def main() -> None:
         "service (needs root); how soon and in which order waiters are served, beside etcd; "
         "operations a second with 1 to 64 clients, beside etcd; "
         "slow links, busy agents and cuts (needs root); "
+        "many cron jobs at the same second; "
         "or whether 100,000 elections in one process leave memory and open files where they were",
     )
     parser.add_argument("--quick", action="store_true", help="a quarter of the rounds, or a tenth")
     parser.add_argument("--json", action="store_true", help="figures as JSON on standard output")
+    parser.add_argument(
+        "--row",
+        action="append",
+        metavar="NODES,HOOK_MS,JOBS,JOB_S",
+        help="of jobs: only this row; 0 ms: agents",
+    )
     options = parser.parse_args()
     report = Report()
     if options.what == "succession":
@@ -90,6 +99,8 @@ def main() -> None:
         measure_load(report, 3 if options.quick else 12)
     elif options.what == "links":
         measure_links(report, 15 if options.quick else 60)
+    elif options.what == "jobs":
+        measure_jobs(report, options.row)
     elif options.what == "changes":
         measure_changes(report, options.quick)
     elif options.what == "etcd":

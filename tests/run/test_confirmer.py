@@ -18,6 +18,11 @@ from polity_cli.system.clock import boottime_s
 from tests.run.jobs import held_role
 
 
+@pytest.fixture(autouse=True)
+def _no_gate(monkeypatch):
+    monkeypatch.setattr(HeldRole, "admitted", lambda *_: nullcontext())
+
+
 def test_each_answer_or_error_wakes_the_runner_and_has_the_time_of_its_question(tmp_path, monkeypatch):
     held, error = held_role(tmp_path, bounds=Bounds(check_s=0.0, grace_s=3.0)), NoQuorum("nobody answers")
     confirmer, asked = Confirmer(held), []
@@ -88,7 +93,7 @@ class Played:
             return self.now_s > for_s
 
         confirmer = Confirmer(self._held)
-        confirmer._stopped = SimpleNamespace(wait=wait)
+        confirmer._stopped = SimpleNamespace(wait=wait, is_set=bool)
         confirmer.run()
         return [answer for _, answer in confirmer.answers]
 

@@ -108,9 +108,10 @@ def a_new_term_does_not_wait_for_the_term_before(patch: Patch) -> None:
     shipped = Run._win
 
     def win(self, *arguments):
-        shipped(self, *arguments)
-        if self.held is not None:
-            self._ended_up_to = self.held.tenure.term - 2  # a transfer skips a term
+        held = shipped(self, *arguments)
+        if held is not None:
+            self._ended_up_to = held.tenure.term - 2  # a transfer skips a term
+        return held
 
     patch.setattr(Run, "_win", win)
 

@@ -150,19 +150,19 @@ def _(patch: Patch) -> None:
     ),
 )
 def _(patch: Patch) -> None:
-    shipped = lifecycle.Run._wait_for_earlier_commands
+    shipped = lifecycle.Run._is_earlier_running
     wait_for_runs, waiting = lifecycle.wait_for_runs, {}
 
-    def remember(self, session: Session, held: HeldRole) -> None:
+    def remember(self, session: Session, held: HeldRole) -> bool:
         waiting[held.tenure] = held
-        shipped(self, session, held)
+        return shipped(self, session, held)
 
     def wait(session: Session, role: str, tenure: Tenure, **options) -> Wait:
         found = wait_for_runs(session, role, tenure, **options)
         waiting[tenure].confirm(session, options["deadline"])
         return found
 
-    patch.setattr(lifecycle.Run, "_wait_for_earlier_commands", remember)
+    patch.setattr(lifecycle.Run, "_is_earlier_running", remember)
     patch.setattr(lifecycle, "wait_for_runs", wait)
 
 

@@ -1,0 +1,30 @@
+"""Locks on single bytes of a file, whose positions put waiting processes in order.
+
+Such a lock belongs to the open file, and the kernel releases it when the last descriptor is closed.
+"""
+
+import errno
+import fcntl
+import os
+import struct
+
+_FLOCK = "hhqqi4x"
+"""`struct flock` of fcntl(2): type, whence, start, length and process ID."""
+
+
+def lock_byte(fd: int, position: int, kind: int = fcntl.F_WRLCK) -> bool:
+    """Lock a byte, or unlock it with F_UNLCK. Returns False if another has locked it. Raises OSError."""
+    try:
+        fcntl.fcntl(fd, fcntl.F_OFD_SETLK, struct.pack(_FLOCK, kind, os.SEEK_SET, position, 1, 0))
+    except OSError as error:
+        if error.errno not in (errno.EAGAIN, errno.EACCES):
+            raise
+        return False
+    return True
+
+
+def locked_byte(fd: int, start: int, end: int | None = None) -> int | None:
+    """The position of any byte from `start` to before `end` that another has locked. Raises OSError."""
+    query = struct.pack(_FLOCK, fcntl.F_WRLCK, os.SEEK_SET, start, 0 if end is None else end - start, 0)
+    kind, _, position, _, _ = struct.unpack(_FLOCK, fcntl.fcntl(fd, fcntl.F_OFD_GETLK, query))
+    return None if kind == fcntl.F_UNLCK else int(position)
