@@ -141,9 +141,12 @@ class AgentLink:
 
     def _send(self, message: bytes) -> None:
         try:
-            self._socket.settimeout(_SEND_TIMEOUT_S)
-            self._socket.sendall(message)
-            self._socket.setblocking(False)
+            with suppress(BlockingIOError):
+                message = message[self._socket.send(message) :]
+            if message:  # rare, and changing the socket's mode takes two more system calls
+                self._socket.settimeout(_SEND_TIMEOUT_S)
+                self._socket.sendall(message)
+                self._socket.setblocking(False)
         except OSError:
             self.close()
 
