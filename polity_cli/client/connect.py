@@ -1,6 +1,6 @@
 """Opens connections to the Serf agent that the settings name, and sessions on them."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
@@ -38,17 +38,17 @@ def open_session(settings: Settings, limit_s: float = 10.0, **options: Any) -> I
 def open_holder_session(
     settings: Settings,
     node: str,
-    electorate: Electorate,
+    electorate: Electorate | None,
     *,
     limit_s: float,
     fallback_limit_s: float,
-    should_stop: Callable[[], bool],
+    **options: Any,
 ) -> Iterator[Session]:
     """Like `open_session`, but the session does without Serf for as long as `polity agent` runs on `node`.
 
     Serf is then only the fallback, and gets `fallback_limit_s` for each call.
     """
-    has_agent = is_agent_up(settings, node)
+    has_agent = electorate is not None and is_agent_up(settings, node)
     with ExitStack() as stack:
         try:
             serf = stack.enter_context(connect_to_agent(settings, fallback_limit_s if has_agent else limit_s))
@@ -62,7 +62,7 @@ def open_holder_session(
             state_dir=settings.state_dir,
             node=node,
             electorate=electorate,
-            should_stop=should_stop,
+            **options,
         )
         if isinstance(network := session.voters.network, DirectNetwork):
             network.on_reconnect = partial(serf.set_timeout, fallback_limit_s)

@@ -64,7 +64,8 @@ class Session:
     `ledger` is None if this node has no ledger that this user can write. If this session founded the polity,
     `founded` is the first record of the electorate. If an `electorate` is given, the session uses only the
     polity of that electorate. If the name of this `node` is given too, the session needs no Serf agent for as
-    long as `polity agent` runs.
+    long as `polity agent` runs. With the `serials` that voters have shown, the session leaves the ledger
+    alone.
     """
 
     def __init__(
@@ -75,6 +76,7 @@ class Session:
         state_dir: str,
         node: str = "",
         electorate: Electorate | None = None,
+        serials: Mapping[Source, int] | None = None,
         watch: Watch = lambda event: None,
         should_stop: Callable[[], bool] = lambda: False,
     ) -> None:
@@ -82,11 +84,12 @@ class Session:
         self.namespace = namespace
         self.node = node or node_name(serf)
         self.founded: Electorate | None = None
-        self.ledger = _open_ledger(ledger_path(state_dir, namespace, self.node), self.node)
+        path = ledger_path(state_dir, namespace, self.node)
+        self.ledger = _open_ledger(path, self.node) if serials is None else None
         voters = [voter.node for voter in electorate.voters] if node and electorate else []
         self._network = connect(serf, namespace, file_of(state_dir, namespace, self.node, "socket"), voters)
         try:
-            serials = None if self.ledger is None else self.ledger.known_serials()
+            serials = serials if self.ledger is None else self.ledger.known_serials()
             self.voters = Broadcaster(self._network, watch=watch, should_stop=should_stop, remembered=serials)
             self._network.serial_entries = self.voters.rollbacks.serial_entries
             if os.path.exists(counts := file_of(state_dir, namespace, self.node, "counts")):

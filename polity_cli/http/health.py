@@ -10,7 +10,9 @@ from math import inf
 
 from polity_cli.errors import LedgerError
 from polity_cli.http.holding import VALID_S
-from polity_cli.http.role_reader import RoleReader
+from polity_cli.http.quorum import TIMEOUT_S
+from polity_cli.http.role_reader import RoleReader, Urgency
+from polity_cli.http.roles import NOT_STARTED, is_done
 from polity_cli.http.server import Response
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.threads import run_in_thread
@@ -52,17 +54,20 @@ class Health:
 class Readiness:
     """Asks the voters only if no role has been read recently."""
 
-    def __init__(self, reader: RoleReader) -> None:
+    def __init__(self, reader: RoleReader, started: Future[None]) -> None:
+        self._started = started
         self._reader = reader
 
     async def answer(self, _: str) -> Response:
+        if not await is_done(self._started, TIMEOUT_S):
+            return _response(NOT_STARTED)
         now_s = boottime_s()
         if now_s < self._reader.read_s + VALID_S:
             return _response("")
-        read = self._reader.request([_PROBE_ROLE])
-        if now_s >= self._reader.failed_s + VALID_S:  # after a recent failure, do not wait
+        read = self._reader.request(_PROBE_ROLE, Urgency.OWN)
+        if now_s >= self._reader.quorum.failed_s + VALID_S:  # after a recent failure, do not wait
             await asyncio.wrap_future(read)
-        return _response(self._reader.problem)
+        return _response(self._reader.quorum.problem)
 
 
 def _response(error: str) -> Response:

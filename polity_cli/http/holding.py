@@ -17,6 +17,8 @@ from polity_cli.consensus.tenure import Tenure
 VALID_S = 2.0
 WAIT_S = 2.5
 """At least VALID_S times the ratio of the fastest clock to the slowest, 1.1 / 0.9."""
+REFRESH_S = 0.75
+"""A request that finds an older reading still uses it, but also starts a new read."""
 
 
 class Reading(NamedTuple):

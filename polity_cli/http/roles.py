@@ -2,27 +2,37 @@
 
 import asyncio
 import json
+from concurrent.futures import Future
+from contextlib import suppress
 
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import Tenure, check_role
 from polity_cli.errors import BadInput
-from polity_cli.http.holding import VALID_S, Reading, holds, is_valid
-from polity_cli.http.role_reader import RoleReader
+from polity_cli.http.holding import REFRESH_S, VALID_S, Reading, holds, is_valid
+from polity_cli.http.ledger_view import LedgerView
+from polity_cli.http.quorum import TIMEOUT_S
+from polity_cli.http.role_reader import RoleReader, Urgency
 from polity_cli.http.server import BadRequest, Response
+from polity_cli.http.unknown_names import UnknownNames
 from polity_cli.system.clock import boottime_s
+from polity_cli.system.threads import shared_future
 
-_REFRESH_S = 0.75
-"""A request that finds an older reading still uses it, but also starts a new read."""
+NOT_STARTED = "the agent has not begun to answer: it waits for Serf or its ledger"
+_TOO_MANY = "this node knows no such role, and clients ask for too many unknown names"
+_WAIT_S = 2 * TIMEOUT_S
+"""How long a client waits for a read, which may be queued behind the reads of other roles."""
 _SEND_MARGIN_S = 0.1
 """A reading must stay valid for this long, so that it does not expire before the response is sent."""
 
 
 class Roles:
-    """Answers for `node`, which is empty until the agent knows its name."""
+    """Answers for the node of `view`, as soon as the caller has completed `started`."""
 
-    def __init__(self, reader: RoleReader) -> None:
-        self.node = ""
+    def __init__(self, reader: RoleReader, unknown: UnknownNames, view: LedgerView) -> None:
+        self.started: Future[None] = shared_future()
         self._reader = reader
+        self._unknown = unknown
+        self._view = view
 
     async def answer(self, name: str) -> Response:
         role = composed(name)
@@ -31,28 +41,42 @@ class Roles:
                 check_role(role)
             except BadInput as error:
                 raise BadRequest(404, str(error)) from None
+        if not await is_done(self.started, TIMEOUT_S):
+            return _cannot_tell(role, NOT_STARTED)
+
+        if role not in self._reader.readings and role not in self._view.names:
+            exists = await self._unknown.exists(role)
+            if exists is None:
+                return _cannot_tell(role, self._unknown.quorum.problem or _TOO_MANY)
+            if not exists:
+                return _response(503, role, None, 0, None, "no node holds it")
 
         reading = self._valid_reading(role)
         if reading is None:
-            read = self._reader.request([role])
-            if boottime_s() >= self._reader.failed_s + VALID_S:  # after a recent failure, do not wait
-                await asyncio.wrap_future(read)
+            read = self._request(role)
+            if boottime_s() >= self._reader.quorum.failed_s + VALID_S:  # after a recent failure, do not wait
+                await is_done(read, _WAIT_S)
                 reading = self._valid_reading(role)
-        elif boottime_s() > reading.started_s + _REFRESH_S:
-            self._reader.request([role])
+        elif boottime_s() > reading.started_s + REFRESH_S:
+            self._request(role)
 
         if reading is None:
-            why = self._reader.problem or "the voters answer too late"
-            return _response(503, role, None, None, None, f"cannot tell who holds {role}: {why}")
+            return _cannot_tell(role, self._reader.quorum.problem or "the voters answer too late")
         return self._report(role, reading)
 
     def on_announcement(self, role: str, tenure: Tenure) -> None:
         """Read a known role again if its term has risen, and an unknown role if this node has won it."""
         role = composed(role)
+        self._view.names.add(role)
         reading = self._reader.readings.get(role)
-        is_news = tenure.holder == self.node if reading is None else tenure.term > reading.tenure.term
+        is_news = tenure.holder == self._view.node if reading is None else tenure.term > reading.tenure.term
         if is_news:
-            self._reader.request([role], fresh=True)
+            self._reader.request(role, Urgency.AHEAD)
+
+    def _request(self, role: str) -> Future[None]:
+        reading = self._reader.readings.get(role)
+        is_own = reading is not None and reading.tenure.holder == self._view.node
+        return self._reader.request(role, Urgency.OWN if is_own else Urgency.ASKED)
 
     def _valid_reading(self, role: str) -> Reading | None:
         reading = self._reader.readings.get(role)
@@ -60,18 +84,30 @@ class Roles:
 
     def _report(self, role: str, reading: Reading) -> Response:
         tenure = reading.tenure
-        is_held = holds(self.node, reading, boottime_s())
+        is_held = holds(self._view.node, reading, boottime_s())
         if is_held:
             error = ""
         elif tenure.holder is None:
             error = "no node holds it"
-        elif tenure.holder != self.node:
+        elif tenure.holder != self._view.node:
             error = f"{tenure.holder} holds it"
         else:
             error = f"{tenure.holder} has won it a moment ago, and waits until no other node can answer 200"
         term, since = self._reader.dates.get(role, (tenure.term, None))
         since = since if term == tenure.term else None
         return _response(200 if is_held else 503, role, tenure.holder, tenure.term, since, error)
+
+
+async def is_done(future: Future[None], timeout_s: float) -> bool:
+    """Wait for a future that other clients share, and return whether it is complete."""
+    if not future.done():
+        with suppress(TimeoutError):
+            await asyncio.wait_for(asyncio.wrap_future(future), timeout_s)
+    return future.done()
+
+
+def _cannot_tell(role: str, why: str) -> Response:
+    return _response(503, role, None, None, None, f"cannot tell who holds {role}: {why}")
 
 
 def _response(

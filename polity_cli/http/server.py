@@ -17,11 +17,15 @@ Content-Length is 0.
 import asyncio
 import concurrent.futures
 import re
+import resource
 import socket
 import string
+import time
+from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from email.utils import formatdate
+from functools import lru_cache
 from http import HTTPStatus
 from itertools import count
 from typing import NamedTuple
@@ -34,7 +38,14 @@ from polity_cli.system.log import logger, occurrence
 _METHODS = ("GET", "HEAD", "OPTIONS")
 _MAX_HEAD_BYTES = 8192
 _MAX_CLIENTS = 256
-"""Beyond this number of open connections, the server drops the oldest."""
+_MIN_CLIENTS = 4
+_RESERVED_DESCRIPTORS = 64
+"""What the agent needs for itself. Clients get a quarter of the other descriptors."""
+_BACKLOG = 1024
+_WORK_S = 0.002
+_MAX_CPU_SHARE = 1 / 3
+"""After each _WORK_S of processor time the server sleeps if it has used more than this share of a core. The
+voter runs in the same interpreter."""
 _CLIENT_TIMEOUT_S = 60.0
 """The time limit for a request and its response together."""
 _BIND_RETRY_S = 5.0
@@ -68,6 +79,9 @@ class Server:
         self._address = (host, port)
         self._routes = routes
         self._route_failures = count(1)
+        self._clients: dict[asyncio.Task[None], Route | None] = {}
+        """The open connections, oldest first, each with the route that it waits for."""
+        self._paced_s = self._paced_cpu_s = 0.0
         self._stopped: concurrent.futures.Future[None] = concurrent.futures.Future()
 
     def run(self) -> None:
@@ -102,40 +116,75 @@ class Server:
     async def _accept_clients(self, listener: socket.socket) -> None:
         # Not `asyncio.start_server`, which cannot limit its connections, and floods the log with tracebacks
         # when the process runs out of file descriptors.
-        clients: list[asyncio.Task[None]] = []
         while True:
             try:
                 connection, _ = await asyncio.get_running_loop().sock_accept(listener)
             except OSError:  # for example, too many open files
                 await asyncio.sleep(_ACCEPT_RETRY_S)
                 continue
-            clients.append(asyncio.create_task(self._serve_client(connection)))
+            client = asyncio.create_task(self._serve_client(connection))
+            self._clients[client] = None
             await asyncio.sleep(0)  # `sock_accept` does not yield to other tasks while clients are queued
-            clients = [client for client in clients if not client.done()]
-            if len(clients) > _MAX_CLIENTS:
-                clients.pop(0).cancel()
+            if len(self._clients) > _max_clients():
+                await self._drop_client()
+
+    async def _drop_client(self) -> None:
+        """Drop the oldest client of the most common kind, so that idle clients displace no waiting check."""
+        ((kind, _),) = Counter(self._clients.values()).most_common(1)
+        client = next(client for client, route in self._clients.items() if route == kind)
+        client.cancel()
+        await asyncio.wait([client])
 
     async def _serve_client(self, connection: socket.socket) -> None:
-        with connection, suppress(OSError, EOFError):  # the client has disconnected or timed out
-            async with asyncio.timeout(_CLIENT_TIMEOUT_S):
-                response = await self._respond(await _read_head(connection))
-                await asyncio.get_running_loop().sock_sendall(connection, response)
+        client = asyncio.current_task()
+        assert client is not None
+        try:
+            with connection, suppress(OSError, EOFError):  # the client has disconnected or timed out
+                async with asyncio.timeout(_CLIENT_TIMEOUT_S):
+                    response = await self._respond(client, await self._read_head(connection))
+                    self._clients[client] = None
+                    await asyncio.get_running_loop().sock_sendall(connection, response)
+        finally:
+            del self._clients[client]
 
-    async def _respond(self, head: bytes) -> bytes:
+    async def _read_head(self, connection: socket.socket) -> bytes:
+        """Read until the request line and headers are complete, or too long. Raises EOFError and OSError."""
+        head = b""
+        while not _is_complete(head) and len(head) <= _MAX_HEAD_BYTES:
+            self._pace()
+            data = await asyncio.get_running_loop().sock_recv(connection, _MAX_HEAD_BYTES)
+            if not data:
+                raise EOFError
+            head += data
+        return head
+
+    def _pace(self) -> None:
+        """Block the whole loop for as long as it takes to keep this thread to _MAX_CPU_SHARE."""
+        used_s = time.thread_time() - self._paced_cpu_s
+        if used_s >= _WORK_S:
+            # Capped, because one long step, such as a large response, must not delay the checks after it.
+            due_s = self._paced_s + min(used_s, 2 * _WORK_S) / _MAX_CPU_SHARE
+            if (sleep_s := due_s - time.monotonic()) > 0:
+                time.sleep(sleep_s)
+            self._paced_s, self._paced_cpu_s = time.monotonic(), time.thread_time()
+
+    async def _respond(self, client: asyncio.Task[None], head: bytes) -> bytes:
         """Return the encoded response to a request."""
-        http = h11.Connection(h11.SERVER)
         method = "GET"
         try:
-            request = _parse(http, head)
+            if len(head) > _MAX_HEAD_BYTES:
+                raise BadRequest(431, f"the head of a request may have {_MAX_HEAD_BYTES} bytes")
+            request = _parse(head.partition(b"\n")[0])
             method = request.method.decode()
             route, name = self._find_route(request)
+            self._clients[client] = route
             response = await route(name)
         except BadRequest as error:
             response = Response(error.status, body=f"{error}\n".encode())
         except Exception:  # noqa: BLE001 - a bug in a route is answered with 500
             logger.exception("cannot answer %r", head[:80], extra=occurrence(next(self._route_failures)))
             response = Response(500, body=b"polity has failed; its log says why\n")
-        return _encode(http, response, method)
+        return _encode(response, method)
 
     def _find_route(self, request: h11.Request) -> tuple[Route, str]:
         """Return the route for a request, and the route's argument. Raises BadRequest."""
@@ -153,12 +202,18 @@ class Server:
         return route, name
 
 
+def _max_clients() -> int:
+    """Return how many connections may be open, so that the voter never runs out of descriptors."""
+    spare = resource.getrlimit(resource.RLIMIT_NOFILE)[0] - _RESERVED_DESCRIPTORS
+    return min(_MAX_CLIENTS, max(_MIN_CLIENTS, spare // 4))
+
+
 def _listen(host: str, port: int) -> socket.socket:
     """Return a listening socket. Raises OSError."""
     listener = socket.create_server(
         (host, port),
         family=socket.AF_INET6 if ":" in host else socket.AF_INET,
-        backlog=_MAX_CLIENTS,
+        backlog=_BACKLOG,
         dualstack_ipv6=host == "::" and socket.has_dualstack_ipv6(),
     )
     listener.setblocking(False)
@@ -172,35 +227,24 @@ def _format_address(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-async def _read_head(connection: socket.socket) -> bytes:
-    """Read until the request line and headers are complete, or too long. Raises EOFError and OSError."""
-    head = b""
-    while not _is_complete(head) and len(head) <= _MAX_HEAD_BYTES:
-        data = await asyncio.get_running_loop().sock_recv(connection, _MAX_HEAD_BYTES)
-        if not data:
-            raise EOFError
-        head += data
-    return head
-
-
 def _is_complete(head: bytes) -> bool:
     """A blank line ends the headers. A request line without a version (HTTP/0.9) has no headers."""
     request_line, newline, _ = head.partition(b"\n")
     return b"\n\r\n" in head or b"\n\n" in head or (bool(newline) and b" HTTP/" not in request_line)
 
 
-def _parse(http: h11.Connection, head: bytes) -> h11.Request:
+@lru_cache(maxsize=64)  # checks repeat themselves, and h11 takes much of their time
+def _parse(request_line: bytes) -> h11.Request:
     """Parse the request line. Raises BadRequest.
 
     Health checkers send hand-written requests that h11 would reject: no Host header, malformed headers, raw
     UTF-8 in the path. No route needs a header, so h11 gets the request line alone, percent-encoded, and as
     HTTP/1.0, which requires no Host.
     """
-    if len(head) > _MAX_HEAD_BYTES:
-        raise BadRequest(431, f"the head of a request may have {_MAX_HEAD_BYTES} bytes")
-    line = quote_from_bytes(head.partition(b"\n")[0], safe=string.punctuation + " ")
+    line = quote_from_bytes(request_line, safe=string.punctuation + " ")
     line, is_http_1 = re.subn(r" HTTP/1\.\S*$", " HTTP/1.0", line)
     if is_http_1:
+        http = h11.Connection(h11.SERVER)
         http.receive_data(f"{line}\r\n\r\n".encode())
         with suppress(h11.RemoteProtocolError):
             if isinstance(request := http.next_event(), h11.Request):
@@ -218,17 +262,33 @@ def _path(target: str) -> str:
     return target.partition("?")[0]
 
 
-def _encode(http: h11.Connection, response: Response, method: str) -> bytes:
+def _encode(response: Response, method: str) -> bytes:
+    length = 0 if method == "OPTIONS" else len(response.body)
+    before, after = _encode_head(response.status, response.content_type, length, response.headers)
+    head = before + _date(int(time.time())) + after
+    return head if method in ("HEAD", "OPTIONS") else head + response.body
+
+
+@lru_cache(maxsize=1)
+def _date(unix_s: int) -> bytes:
+    return formatdate(unix_s, usegmt=True).encode()
+
+
+@lru_cache(maxsize=64)
+def _encode_head(
+    status: int, content_type: str, length: int, more: tuple[tuple[str, str], ...]
+) -> tuple[bytes, bytes]:
+    """Return the head of a response before and after the value of its Date header."""
     headers = [
-        ("Date", formatdate(usegmt=True)),
-        ("Content-Type", response.content_type),
-        ("Content-Length", "0" if method == "OPTIONS" else str(len(response.body))),
+        ("Date", "?"),
+        ("Content-Type", content_type),
+        ("Content-Length", str(length)),
         ("Allow", ", ".join(_METHODS)),
         ("Cache-Control", "no-store"),
         ("X-Content-Type-Options", "nosniff"),
-        *response.headers,
+        *more,
         ("Connection", "close"),
     ]
-    reason = HTTPStatus(response.status).phrase
-    head = http.send(h11.Response(status_code=response.status, reason=reason, headers=headers))
-    return head if method in ("HEAD", "OPTIONS") else head + http.send(h11.Data(response.body))
+    response = h11.Response(status_code=status, reason=HTTPStatus(status).phrase, headers=headers)
+    before, _, after = h11.Connection(h11.SERVER).send(response).partition(b"?")
+    return before, after

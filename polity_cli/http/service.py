@@ -1,25 +1,27 @@
 """The HTTP service of `polity agent`, configured by the table [http]: the routes and their threads."""
 
 import socket
-from contextlib import closing, suppress
+import threading
+from contextlib import suppress
 
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.messages import Announce
-from polity_cli.consensus.names import composed
-from polity_cli.errors import LedgerError
 from polity_cli.http import web
 from polity_cli.http.durations import Durations
 from polity_cli.http.health import Health, Readiness
-from polity_cli.http.role_reader import RoleReader
+from polity_cli.http.held_roles import HeldRolesFile
+from polity_cli.http.ledger_view import LedgerView
+from polity_cli.http.quorum import Quorum
+from polity_cli.http.role_reader import RoleReader, Urgency
 from polity_cli.http.roles import Roles
 from polity_cli.http.server import Server
+from polity_cli.http.unknown_names import UnknownNames
 from polity_cli.serf.types import Event, UserEvent
 from polity_cli.system.log import logger
 from polity_cli.system.threads import start_thread
 from polity_cli.transport.listener import listen_locally
 from polity_cli.transport.outcomes import reports
-from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import codec
 
 
@@ -31,32 +33,34 @@ class HttpService:
         self._namespace = settings.namespace
         self._state_dir = settings.state_dir
         self._durations = Durations()
-        self._is_counting = False
-        self._reader = RoleReader(settings)
-        self._roles = Roles(self._reader)
+        self._is_started = False
+        self._stopping = threading.Event()
+        self._view = LedgerView()
+        self._reader = RoleReader(Quorum(settings, self._view, self._stopping.is_set), self._view)
+        self._unknown = UnknownNames(Quorum(settings, self._view, self._stopping.is_set))
+        self._roles = Roles(self._reader, self._unknown, self._view)
         self._health = Health()
         routes = web.routes(settings, self._durations) | {
             "/role/": self._roles.answer,
             "/health": self._health.answer,
-            "/ready": Readiness(self._reader).answer,
+            "/ready": Readiness(self._reader, self._roles.started).answer,
         }
         self._server = Server(settings.http.host, settings.http.port, routes)
 
     def run(self) -> None:
-        start_thread("http-reader", self._reader.run)
         self._server.run()
 
     def stop(self) -> None:
-        self._reader.stop()
-        self._server.stop()
+        self._stopping.set()
+        for part in (self._server, self._reader, self._unknown, self._view):
+            part.stop()
 
     def start_answering(self, node: str, path: str) -> None:
         """Start to answer for `node`, whose ledger is at `path`. Call this again after each reconnection."""
-        self._roles.node = node
         self._health.set_ledger(path, node)
-        start_thread("http-held-roles", self._read_held_roles, node, path)
-        if not self._is_counting:
-            self._is_counting = True
+        if not self._is_started:
+            self._is_started = True
+            start_thread("http-ledger", self._follow_ledger, node, path)
             start_thread("http-count", self._count_operations, node)
 
     def _count_operations(self, node: str) -> None:
@@ -69,14 +73,17 @@ class HttpService:
         except OSError as error:
             logger.warning("the metrics cannot count operations: the socket %s failed: %s", path, error)
 
-    def _read_held_roles(self, node: str, path: str) -> None:
-        """Read this node's roles before any client asks, because a holder's wait starts at the first read."""
-        with suppress(LedgerError):
-            with closing(Ledger.open(path, node)) as ledger:
-                registers = ledger.registers(limit=-1)
-            held = {composed(role) for role, register in registers if role and register.tenure.holder == node}
-            if held:
-                self._reader.request(held, fresh=True)
+    def _follow_ledger(self, node: str, path: str) -> None:
+        """Start the readers with what the disk knows of this node's roles, then keep the view up to date."""
+        held_roles = HeldRolesFile(file_of(self._state_dir, self._namespace, node, "http"), node)
+        readings = self._reader.readings = held_roles.load()
+        for role, claim in self._view.load(path, node).items():
+            if role not in readings or readings[role].tenure.claim != claim:
+                self._reader.request(role, Urgency.AHEAD)
+        start_thread("http-reader", self._reader.run)
+        start_thread("http-unknown-names", self._unknown.run)
+        self._roles.started.set_result(None)
+        self._view.run(path, held_roles)
 
     def on_event(self, event: Event) -> None:
         """Read a role at once if a Serf event announces that the role has changed hands."""

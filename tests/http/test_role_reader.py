@@ -1,64 +1,141 @@
 """How the voters are asked for the roles that HTTP clients want to know."""
 
-import asyncio
-import itertools
-import json
+import threading
 from types import SimpleNamespace
 
-from polity_cli.client.explain import error_of
-from polity_cli.consensus.operation import Outcome, Purpose, Verdict
+import pytest
+
+from polity_cli.client import queries
+from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import VACANT
-from polity_cli.errors import NoQuorum
-from polity_cli.http import role_reader
-from polity_cli.http.role_reader import RoleReader
-from polity_cli.http.roles import Roles
+from polity_cli.devcluster import wait_for
+from polity_cli.http import quorum as quorum_module
+from polity_cli.http.held_roles import HeldRolesFile
+from polity_cli.http.ledger_view import LedgerView
+from polity_cli.http.quorum import RoleList
+from polity_cli.http.role_reader import RoleReader, Urgency
+from polity_cli.voter.ledger import Ledger
+from tests.http.readers import quorum_of, record_queries
 
 HELD = VACANT.filled_by("n1", b"claim--1")
 
 
-def test_an_error_names_the_role_that_was_asked_for():
-    reader = RoleReader(None)
-    outcome = Outcome(Verdict.NO_QUORUM, None, None, frozenset(), frozenset(), 2, 3, 1, silent=("n1",))
-    reader._record_failure(error_of((Purpose.QUERY, "another"), outcome, None))
-    error = json.loads(asyncio.run(Roles(reader).answer("web")).body)["error"]
-    assert error == "cannot tell who holds web: 2 of 3 voters are needed; no answer from n1"
+@pytest.fixture
+def n1(simulated, monkeypatch):
+    """The reader of a node that holds the roles a to d."""
+    cluster = simulated(3)
+    for role in "abcd":
+        cluster.session("n1").elect(role)
+    cluster.sleep(1)
+    quorum, view = quorum_of(cluster, "n1", monkeypatch)
+    asked = record_queries(quorum, monkeypatch)
+    return SimpleNamespace(cluster=cluster, view=view, reader=RoleReader(quorum, view), asked=asked)
 
 
-def test_roles_are_read_one_by_one_if_voters_make_no_list():
-    lists = []
-
-    def holders(names=None, *, deadline):
-        if names is None:
-            lists.append(deadline)
-            raise NoQuorum("voters of an earlier version are silent")
-        return {names[0]: HELD}
-
-    reader, session = RoleReader(None), SimpleNamespace(holders=holders, is_listing_quicker=bool)
-    for wanted in ({"a", "b"}, {"c", "d"}):
-        reader._read_tenures(session, wanted)
-    assert {role: reading.tenure for role, reading in reader.readings.items()} == dict.fromkeys("abcd", HELD)
-    assert len(lists) == 1
+def read(reader, roles, urgency=Urgency.ASKED):
+    requests = [reader.request(role, urgency) for role in roles]
+    while not all(request.done() for request in requests):
+        reader.read_next()
+    return [reader.readings[role].tenure.holder for role in roles if role in reader.readings]
 
 
-def test_clients_share_a_read_in_progress_unless_they_need_a_fresh_one():
-    reader = RoleReader(None)
-    first = reader.request(["a"])
-    assert reader.request(["b"]) is first
-    assert reader._next_batch(0).roles == {"a", "b"}
-    assert reader.request(["a"]) is first
-    following = reader.request(["a"], fresh=True)
-    assert following is not first
-    assert reader.request(["b", "c"]) is following
+def test_an_error_names_no_role_of_another_client(n1):
+    n1.cluster.kill("n2"), n1.cluster.kill("n3")
+    assert read(n1.reader, "a") == []
+    assert n1.reader.quorum.problem.startswith("2 of 3 voters are needed; no answer from n2")
 
 
-def test_made_up_roles_do_not_fill_the_cache(monkeypatch):
-    monkeypatch.setattr(role_reader, "_MAX_READINGS", 2)
-    monkeypatch.setattr(role_reader, "boottime_s", itertools.count().__next__)
-    session = SimpleNamespace(
-        holders=lambda names, **_: {names[0]: VACANT}, is_listing_quicker=lambda _: False
-    )
-    reader = RoleReader(None)
-    for role in "abac":
-        reader.request([role], fresh=True)
-        reader._read(session, reader._next_batch(0))
-    assert set(reader.readings) == {"a", "c"}, "b was not asked for the longest time"
+def test_a_read_does_not_wait_for_the_disk(n1, monkeypatch):
+    for name in ("open", "open_existing"):
+        monkeypatch.setattr(Ledger, name, lambda *_, **__: pytest.fail("the ledger was opened"))
+    monkeypatch.setattr(HeldRolesFile, "save", lambda *_: pytest.fail("a file was written"))
+    assert read(n1.reader, "a") == ["n1"]
+    n1.cluster.sleep(60)
+    assert read(n1.reader, "abcx") == ["n1", "n1", "n1", None]
+    assert n1.reader.dates["a"][1]
+
+
+def test_a_voter_that_was_rolled_back_confirms_no_holder(n1):
+    n1.view.serials({source: serial + 1 for source, serial in serials_of(n1.cluster).items()})
+    assert read(n1.reader, "a") == []
+
+
+def test_the_serials_of_one_session_pass_to_the_next(n1):
+    read(n1.reader, "a")
+    n1.reader.quorum.close()
+    seen = n1.view.serials({})
+    assert len(seen) >= 2
+    assert seen.items() <= serials_of(n1.cluster).items()
+
+
+def serials_of(cluster):
+    voters = {node: cluster.ledger(node).me() for node in ("n1", "n2", "n3")}
+    return {(node, me.voter): me.serial for node, me in voters.items()}
+
+
+def test_the_view_saves_serials_and_roles_in_its_own_thread(tmp_path):
+    path, view, saved = str(tmp_path / "ledger"), LedgerView(), []
+    view.load(path, "n1")
+    view.serials({("n2", b"voter--2"): 7})
+    view.reload()
+    view.save({"web": None})
+    threading.Thread(target=view.run, args=(path, SimpleNamespace(save=saved.append)), daemon=True).start()
+    wait_for(lambda: saved, 5, "the roles to be saved")
+    view.stop()
+    later = LedgerView()
+    later.load(path, "n1")
+    assert later.serials({}) == {("n2", b"voter--2"): 7}
+
+
+def test_one_list_refreshes_all_readings(n1):
+    read(n1.reader, "a")
+    before = n1.reader.readings["a"]
+    assert read(n1.reader, "bc") == ["n1", "n1"]
+    assert n1.asked == ["a", "*"]
+    assert n1.reader.readings["a"].started_s > before.started_s
+
+
+def test_roles_are_read_one_by_one_for_a_while_if_voters_make_no_list(n1, monkeypatch):
+    monkeypatch.setattr(queries, "list_holders", lambda *_, **__: None)
+    assert read(n1.reader, "ab") + read(n1.reader, "cd") == ["n1"] * 4
+    assert n1.asked == list("*abcd")
+    for _ in range(2):
+        n1.cluster.sleep(11)
+        read(n1.reader, "ab")
+    assert n1.asked[5:] == list("*abab"), "the pause grows"
+
+
+def test_a_check_of_an_own_role_overtakes_the_other_reads(n1):
+    n1.view.role_count = 500  # too many for a list by Serf
+    for role, urgency in zip("abc", (Urgency.AHEAD, Urgency.AHEAD, Urgency.ASKED), strict=True):
+        n1.reader.request(role, urgency)
+    assert read(n1.reader, "b", Urgency.OWN) == ["n1"]
+    assert n1.asked == ["b"]
+    read(n1.reader, "a", Urgency.AHEAD)
+    assert n1.asked == ["b", "c", "a"]
+
+
+def test_a_session_by_serf_is_replaced_as_soon_as_the_agent_listens(n1, monkeypatch):
+    closed = []
+    monkeypatch.setattr(Session, "close", lambda session: closed.append(session))
+    read(n1.reader, "a"), read(n1.reader, "a")
+    assert not closed
+    monkeypatch.setattr(quorum_module, "is_agent_up", lambda *_: True)
+    read(n1.reader, "a")
+    assert closed
+
+
+def test_clients_share_a_read_in_progress_but_an_announcement_needs_a_later_one(n1):
+    first = n1.reader.request("a", Urgency.ASKED)
+    assert n1.reader.request("a", Urgency.OWN) is first
+    n1.reader._take(["a"])
+    assert n1.reader.request("a", Urgency.OWN) is first
+    assert n1.reader.request("a", Urgency.AHEAD) is not first
+
+
+def test_a_list_finds_other_spellings_and_is_silent_on_unsettled_roles():
+    listed = RoleList({"cle\u0301": HELD, "web\u200b": HELD}, ["db", "cafe\u0301"])
+    assert listed.find("clé") == ("cle\u0301", HELD)
+    assert listed.find("web") == ("web\u200b", HELD)
+    assert listed.find("other") == ("other", VACANT)
+    assert listed.find("db") is listed.find("café") is None

@@ -10,6 +10,7 @@ import pytest
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.http import roles
 from polity_cli.http.holding import Reading
+from polity_cli.http.role_reader import Urgency
 from polity_cli.http.roles import Roles
 from polity_cli.http.server import BadRequest
 
@@ -21,15 +22,16 @@ class Reader(SimpleNamespace):
     """Records the requests, and completes the latest when `read` is called."""
 
     def __init__(self):
-        super().__init__(readings={}, dates={}, failed_s=float("-inf"), problem="", wanted=[])
+        quorum = SimpleNamespace(failed_s=float("-inf"), problem="")
+        super().__init__(readings={}, dates={}, quorum=quorum, wanted=[])
 
-    def request(self, names, *, fresh=False):
-        self.wanted.append(([*names], Future(), fresh))
+    def request(self, role, urgency):
+        self.wanted.append((role, Future(), urgency))
         return self.wanted[-1][1]
 
     def read(self, now_s, tenure):
-        names, done, _ = self.wanted.pop()
-        self.readings[names[0]] = Reading(tenure, now_s, 0.0)
+        role, done, _ = self.wanted.pop()
+        self.readings[role] = Reading(tenure, now_s, 0.0)
         done.set_result(None)
 
 
@@ -43,8 +45,8 @@ def clock(monkeypatch):
 @pytest.fixture
 def web(clock):
     """The answers of n1, which holds web."""
-    web = Roles(Reader())
-    web.node = "n1"
+    web = Roles(Reader(), None, SimpleNamespace(node="n1", names={"web"}))
+    web.started.set_result(None)
     assert answer_after(web, lambda: web._reader.read(clock.now_s, HELD)).status == 200
     return web
 
@@ -95,7 +97,7 @@ def test_a_holder_without_a_quorum_gives_up_and_clients_do_not_wait_again(web, c
     clock.now_s += 0.1
 
     def fail():
-        web._reader.problem, web._reader.failed_s = "no quorum", clock.now_s
+        web._reader.quorum.problem, web._reader.quorum.failed_s = "no quorum", clock.now_s
         web._reader.wanted.pop()[1].set_result(None)
 
     for response in (answer_after(web, fail), answer_now(web)):
@@ -114,7 +116,15 @@ def test_an_event_about_a_new_term_causes_a_reading_at_once(web):
     assert not web._reader.wanted
     web.on_announcement("web", RECALLED)
     web.on_announcement("other", HELD)
-    assert [(names, fresh) for names, _, fresh in web._reader.wanted] == [(["web"], True), (["other"], True)]
+    wanted = [(role, urgency) for role, _, urgency in web._reader.wanted]
+    assert wanted == [("web", Urgency.AHEAD), ("other", Urgency.AHEAD)]
+
+
+def test_the_roles_of_this_node_are_the_most_urgent(web, clock):
+    web._reader.readings["db"] = Reading(RECALLED, clock.now_s, 0.0)
+    clock.now_s += 1
+    answer_now(web, "db"), answer_now(web)
+    assert [urgency for _, _, urgency in web._reader.wanted] == [Urgency.ASKED, Urgency.OWN]
 
 
 def test_names_that_no_role_can_have_are_not_asked_for(web):

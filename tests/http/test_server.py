@@ -1,11 +1,14 @@
 """The HTTP server: what it answers, and what it refuses."""
 
+import asyncio
 import gc
 import os
+import resource
 import socket
 import threading
 import time
 from contextlib import ExitStack
+from types import SimpleNamespace
 
 import pytest
 
@@ -168,6 +171,48 @@ def test_a_new_client_replaces_the_oldest(address, monkeypatch):
         for client in (second, third):
             client.sendall(b"\r\n")
             assert receive_all(client).endswith("sick")
+
+
+def test_idle_clients_displace_no_check_that_waits(monkeypatch):
+    monkeypatch.setattr(server, "_MAX_CLIENTS", 3)
+    started, release = threading.Event(), threading.Event()
+    waits = BlockingRoute(lambda: (started.set(), release.wait(30), Response(200, body=b"held"))[-1])
+    with serving({"/waits": waits}) as address, ExitStack() as stack:
+        check = stack.enter_context(send(address, request("GET /waits")))
+        assert started.wait(5)
+        idle = [stack.enter_context(send(address, b"GET /wai")) for _ in range(10)]
+        assert receive_all(idle[7]) == ""
+        release.set()
+        assert receive_all(check).endswith("held")
+
+
+def test_clients_leave_most_descriptors_to_the_voter(address, monkeypatch):
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (96, 96))
+    before = len(os.listdir("/proc/self/fd"))
+    with ExitStack() as stack:
+        for _ in range(100):
+            stack.enter_context(send(address, b"GET /hea"))
+        assert ask(address, request("GET /health")) == (503, "sick")
+        assert len(os.listdir("/proc/self/fd")) - before - 100 <= 8 + 1
+
+
+def test_a_flood_gets_a_third_of_the_time(monkeypatch):
+    clock = SimpleNamespace(worked_s=0.0, slept_s=0.0)
+
+    def sleep(seconds):
+        clock.slept_s += seconds
+
+    async def work(_):
+        clock.worked_s += 0.0005
+        await asyncio.sleep(0)
+        return Response(200)
+
+    times = {"thread_time": lambda: clock.worked_s, "monotonic": lambda: clock.worked_s + clock.slept_s}
+    monkeypatch.setattr(server, "time", SimpleNamespace(time=time.time, sleep=sleep, **times))
+    with serving({"/": work}) as address:
+        for _ in range(200):
+            assert ask(address, request("GET /")) == (200, "")
+    assert clock.slept_s == pytest.approx(2 * clock.worked_s, rel=0.1)
 
 
 def test_a_burst_of_complete_requests_replaces_no_client(address, monkeypatch):

@@ -1,9 +1,13 @@
 """HTTP answers of real agents."""
 
 import re
+import time
 from concurrent.futures import ThreadPoolExecutor
 from urllib.request import urlopen
 
+import pytest
+
+from polity_cli import Polity
 from polity_cli.devcluster import wait_for
 from tests.cluster.commands import OK
 from tests.support.http_nodes import AGENT_WITH_HTTP, PORT, ask, host_of
@@ -66,6 +70,30 @@ def test_one_node_says_that_it_holds_a_role(cluster):
     assert (status, data["holder"]) == (503, None)
     assert "cannot tell who holds clé: 2 of 3 voters are needed; no answer from n1" in data["error"]
     assert ask(n2, "/health") == (200, {"ok": True, "error": ""})
+
+
+@pytest.mark.slow
+def test_the_holder_of_many_roles_answers_after_a_restart_and_without_serf(cluster):
+    n1, _, _ = cluster(3, voters="agent", agent_command=AGENT_WITH_HTTP).nodes
+    assert n1.polity("found", "--expect", "3", "--min-votes", "2", "--wait").returncode == OK
+    roles = [f"shard-{number}" for number in range(300)]
+    with Polity.connect(n1.rpc_addr, state_dir=str(n1.state_dir), vote=False) as polity:
+        for role in roles:
+            polity.run_election(role).result()
+
+    def statuses():
+        with ThreadPoolExecutor(10) as pool:
+            return list(pool.map(lambda role: ask(n1, f"/role/{role}"), roles))
+
+    wait_for(lambda: all(status == 200 for status, _ in statuses()), 30, "200 for all roles")
+    n1.kill_voter()
+    n1.start_voter()
+    wait_for(lambda: ask(n1, "/role/shard-0")[0] == 200, 10, "n1 to answer again")
+    assert [data for status, data in statuses() if status != 200] == []
+
+    n1.pause_serf()
+    time.sleep(2.5)
+    assert ask(n1, "/role/shard-0")[0] == 200
 
 
 def test_metrics_count_the_elections_of_commands(cluster):

@@ -1,0 +1,22 @@
+"""The parts that answer `/role/NAME` on a node of a simulated cluster, without their threads."""
+
+from polity_cli.http.ledger_view import LedgerView
+from polity_cli.http.quorum import Quorum
+from polity_cli.voter.ledger import Ledger, ledger_path
+
+
+def quorum_of(cluster, node, patch):
+    """Return a `Quorum` and its view of the ledger as it is now."""
+    patch.setattr(Ledger, "close", lambda _: None)  # the simulated voter shares the connection
+    patch.setattr("polity_cli.http.quorum._RELOAD_S", 0)
+    view = LedgerView()
+    view.load(ledger_path(cluster.folder, "polity", node), node)
+    return Quorum(cluster.settings(node), view, lambda: False), view
+
+
+def record_queries(quorum, patch):
+    """Return a list that gets the name of each role that is asked for, and `*` for each list."""
+    queries, role, all_roles = [], quorum.role, quorum.all_roles
+    patch.setattr(quorum, "role", lambda name: queries.append(name) or role(name))
+    patch.setattr(quorum, "all_roles", lambda: queries.append("*") or all_roles())
+    return queries
