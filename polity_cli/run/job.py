@@ -77,6 +77,8 @@ class Job(NamedTuple):
     """Whether to take the role from a run whose lease is over."""
     stop_signal: int = signal.SIGTERM
     """The signal that asks the command to stop."""
+    is_block: bool = False
+    """Whether the work is a block of Python in this process, and so cannot outlive the process."""
 
     @property
     def is_cron_slot(self) -> bool:

@@ -226,11 +226,11 @@ class Run:
 
     def _lock(self, session: Session, settings: Settings) -> RunLock:
         """Lock the role on this node. Raises Busy if another run has the lock."""
-        role, address = self.job.role, own_address(session)
+        role, is_block, address = self.job.role, self.job.is_block, own_address(session)
         place = settings.namespace, session.node, role
         # An agent also holds the lock while it gives back the role of a killed run, for this long at most.
         deadline = Deadline(QUERY_TIMEOUT_S)
-        while (lock := lock_run(settings.state_dir, *place, agent=address)) is None:
+        while (lock := lock_run(settings.state_dir, *place, agent=address, is_block=is_block)) is None:
             if self._frontend.should_stop():
                 raise not_started()
             # The other run may be another job that is about to use this job's slot, which must be reported.

@@ -7,6 +7,7 @@ but no run is alive.
 """
 
 import errno
+import fcntl
 import hashlib
 import json
 import os
@@ -43,6 +44,8 @@ class RunLock:
         self.fd = fd
         self.node_socket: int | None = None
         self.runner_socket: int | None = None
+        self.is_block = False
+        self._is_closed = False
 
     @property
     def fds(self) -> tuple[int, ...]:
@@ -55,7 +58,8 @@ class RunLock:
         Only term 0 is synced to disk, which is enough to give the role back after a crash. Raises
         BadConfiguration.
         """
-        content = json.dumps({"role": role, "term": term}, ensure_ascii=False)  # escapes might not fit
+        fields = {"role": role, "term": term} | ({"block": True} if self.is_block else {})
+        content = json.dumps(fields, ensure_ascii=False)  # escapes might not fit
         self._write(content.encode(), is_durable=not term)
 
     def clear(self) -> None:
@@ -70,9 +74,18 @@ class RunLock:
         return None
 
     def close(self) -> None:
-        for fd in (*self.fds, self.runner_socket):
-            if fd is not None:
-                os.close(fd)
+        """Unlock. If the file still names a block's role, the role is given back as released."""
+        if self.is_block and not self._is_closed:
+            fcntl.flock(self.fd, fcntl.LOCK_UN)  # a child may have been forked without Python's knowledge
+        self.close_inherited()
+
+    def close_inherited(self) -> None:
+        """Close this process's descriptors after a fork. The parent keeps the lock."""
+        if not self._is_closed:
+            self._is_closed = True
+            for fd in (*self.fds, self.runner_socket):
+                if fd is not None:
+                    os.close(fd)
 
     def _write(self, data: bytes, *, is_durable: bool = True) -> None:
         # The content has a fixed length below that of a disk sector, so a crash cannot leave half of it.
@@ -87,7 +100,9 @@ class RunLock:
             raise _unwritable(self.path, error) from error
 
 
-def lock_run(state_dir: str, namespace: str, node: str, role: str, *, agent: str) -> RunLock | None:
+def lock_run(
+    state_dir: str, namespace: str, node: str, role: str, *, agent: str, is_block: bool = False
+) -> RunLock | None:
     """Return the lock for running `role` on this node, or None if another process has it.
 
     `agent` is the Serf agent's address in the cluster, which distinguishes nodes of the same name. Raises
@@ -95,6 +110,7 @@ def lock_run(state_dir: str, namespace: str, node: str, role: str, *, agent: str
     """
     lock = _lock(file_of_role(state_dir, namespace, node, role, "run"), create=True)
     if lock is not None:
+        lock.is_block = is_block
         try:
             lock.node_socket = _bind(_node_socket(namespace, node, role, agent))
             lock.runner_socket = _bind(_runner_socket(namespace, node, role, agent))
