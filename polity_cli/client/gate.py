@@ -30,16 +30,15 @@ _POLL_FIRST_S, _POLL_S = 0.02, 0.1
 _STALLED_S = 5.0
 _SHUFFLE_S = 60.0
 """Cron starts jobs in the same order on all nodes. In that order, all nodes would contend for each job."""
-_HOLDERS_BEHIND_S = 1.0
-"""If a holder has waited so long, the hooks have no room for another job."""
 _LONGEST_YIELD_S = 60.0
-"""How long a candidate leaves the hooks to holders that are behind. Services may keep them busy for ever."""
+"""How long a candidate leaves the hooks to the holders of its node. Services may keep them busy for ever."""
 
 
 class Caller(Enum):
     CANDIDATE = "waits at the first gate, in random order"
     OTHER = "waits at the first gate, before most candidates"
     HOLDER = "waits at the holders' gate: first come, first served"
+    HURRIED = "neither waits nor keeps others waiting, because it asks nearly all the time"
 
 
 @contextmanager
@@ -74,11 +73,11 @@ def admitted(
         if own.is_occupied():
             free_since_s = monotonic()
         is_yielding = caller is Caller.CANDIDATE and monotonic() < free_since_s + _LONGEST_YIELD_S
-        return not (is_yielding and holders.has_waiter_before(monotonic() - _HOLDERS_BEHIND_S))
+        return not (is_yielding and holders.has_others())
 
     try:
         with suppress(OSError):
-            while not (may_enter() and own.enter()):
+            while caller is not Caller.HURRIED and not (may_enter() and own.enter()):
                 if not has_waited:
                     has_waited = True
                     delay_s = _SHUFFLE_S * voters.rng.jitter() if caller is Caller.CANDIDATE else 0.0
@@ -149,10 +148,6 @@ class _Gate:
             self.line_up(self._rank / _RANKS_PER_S)
             self._sign_seen_s = monotonic()
             sleep(_POLL_S)  # until the others have lined up again
-
-    def has_waiter_before(self, rank_s: float) -> bool:
-        # A holder that has waited for minutes is stopped.
-        return self._has_lock(_rank_of(rank_s - _LONGEST_YIELD_S), _rank_of(rank_s) + 1)
 
     def is_occupied(self) -> bool:
         return self._has_lock(0, 1)

@@ -57,8 +57,9 @@ class HeldRole(NamedTuple):
 
     def admitted(self, session: Session, limit_s: float, wait_s: float) -> AbstractContextManager[None]:
         """Wait for the holders on this node that came earlier, but for `wait_s` at most."""
+        caller = Caller.HOLDER if self.job.bounds.spare_s else Caller.HURRIED
         return admitted(
-            session, self.settings.state_dir, Caller.HOLDER, limit_s, wait_s=wait_s, expects_backlog=True
+            session, self.settings.state_dir, caller, limit_s, wait_s=wait_s, expects_backlog=True
         )
 
     def confirm(self, session: Session, deadline: Deadline) -> Tenure:
