@@ -221,6 +221,9 @@ class _Agent:
     def __exit__(self, *error: object) -> None:
         pass
 
+    def set_timeout(self, timeout_s: float) -> None:
+        pass
+
     def stats(self) -> dict[str, dict[str, str]]:
         return {"agent": {"name": self.node}}
 
