@@ -11,6 +11,8 @@ _MODULES = {
     "__version__": "polity_cli.version",
     "Polity": "polity_cli.api",
     "Election": "polity_cli.api",
+    "Watch": "polity_cli.watch.iterator",
+    "RoleChange": "polity_cli.watch.outbox",
     "SerfClient": "polity_cli.serf.client",
     "QuorumPercentage": "polity_cli.consensus.quorum",
     "SimpleMajority": "polity_cli.consensus.quorum",
@@ -43,6 +45,8 @@ if TYPE_CHECKING:  # type checkers and editors cannot follow `__getattr__`
     from polity_cli.serf.client import SerfClient as SerfClient
     from polity_cli.serf.lamport import LamportWindow as LamportWindow
     from polity_cli.version import __version__ as __version__
+    from polity_cli.watch.iterator import Watch as Watch
+    from polity_cli.watch.outbox import RoleChange as RoleChange
 
 
 def __getattr__(name: str) -> object:

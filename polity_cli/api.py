@@ -3,15 +3,17 @@
 `docs/library.md` describes it. Names such as `run_election` come from the Go package that it replaces.
 """
 
+import asyncio
 import select
 import threading
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from concurrent.futures import wait as wait_for_futures
 from contextlib import closing, contextmanager
-from functools import cache, partial
+from functools import cache, cached_property, partial
 from itertools import takewhile
 from types import TracebackType
+from typing import Any
 
 from polity_cli.client.connect import connect_to_agent
 from polity_cli.client.explain import error_of
@@ -44,6 +46,7 @@ from polity_cli.system.threads import complete, start_thread
 from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S, subscribe
 from polity_cli.voter.events import Voter
 from polity_cli.voter.ledger import Ledger, ledger_path
+from polity_cli.watch.iterator import Feed, Watch
 
 _TICK_S = 0.25
 _ABORT_S = 2.0
@@ -55,12 +58,26 @@ class Election(Future[Tenure]):
     `result()` raises LostElection, RoleUnfilled, GuardFailed or SlotTaken if the voters decided against the
     operation, NoQuorum if the operation was not decided and cannot take effect later, and OutcomeUnknown if
     it may still take effect. Other errors are ElectionAborted, SerfError and Unfit.
+
+    `await election` returns or raises the same. Cancelling the `await` aborts the operation.
     """
 
     def __init__(self) -> None:
         super().__init__()
         self._abort = threading.Event()
         self.set_running_or_notify_cancel()
+
+    def __await__(self) -> Generator[Any, None, Tenure]:
+        return asyncio.wrap_future(self).__await__()
+
+    def cancel(self) -> bool:
+        """Abort the operation if it still runs. Returns False, because votes cannot be taken back.
+
+        asyncio calls this when an `await` of the election is cancelled.
+        """
+        if not self.done():
+            self.abort()
+        return False
 
     def abort(self) -> None:
         """Abort the operation. Unless it is decided already, `result()` raises ElectionAborted.
@@ -100,6 +117,7 @@ class Polity:
         self._state_dir = state_dir or environment.load_for_voter()[0]
         self._closed = threading.Event()
         self._running: set[Election] = set()
+        self._feeds: set[Feed] = set()
         self._sessions = SessionPool(
             lambda: Session(self.serf, namespace=self._namespace, state_dir=self._state_dir)
         )
@@ -148,7 +166,7 @@ class Polity:
         self.close()
 
     def close(self) -> None:
-        """Abort all operations and stop voting. A client that was passed to the constructor stays open.
+        """Abort all operations, end all watches and stop voting. A client of the caller's stays open.
 
         This takes some seconds if the Serf agent is busy, because the voter waits for a safe moment to
         disconnect. Otherwise the Serf agent could crash.
@@ -157,12 +175,23 @@ class Polity:
         aborted = list(self._running)
         for election in aborted:
             election.abort()
-        wait_for_futures(aborted, timeout=_ABORT_S)  # they need the client to find out their outcome
+        feeds = list(self._feeds)
+        for feed in feeds:
+            feed.stop()
+        # Elections need the client to find out their outcome.
+        running: list[Future[Any]] = [*aborted, *(feed.ended for feed in feeds)]
+        wait_for_futures(running, timeout=_ABORT_S)
         self._sessions.close()
         if self._connect is not None:
             self.serf.close()
         if self._voter is not None:
             self._voter.join(timeout=DISCONNECT_TIMEOUT_S + 2.0)
+
+    @cached_property
+    def node(self) -> str:
+        """This node's name in Serf: the candidate of this object's elections."""
+        with self._session() as session:
+            return session.node
 
     def run_election(
         self,
@@ -174,6 +203,8 @@ class Polity:
         reason: str = "",
     ) -> Election:
         """Stand for `role` with this node as candidate. Succeeds too if this node holds the role already.
+
+        The node is elected, not the process: this succeeds for every process of the holding node.
 
         With `wait`, retry until the time limit if too few voters are alive. A `slot` has 1 to 32 characters.
         The election is won only if the slot comes after all earlier slots of the role; otherwise `result()`
@@ -253,6 +284,41 @@ class Polity:
             raise error
         assert outcome.tenure is not None
         return outcome.tenure
+
+    def roles(self, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> dict[str, Tenure]:
+        """The tenure of every role, held or vacant, by name in byte order.
+
+        A quorum has decided each tenure, but the list is not a snapshot of a single moment.
+        """
+        with self._session() as session:
+            tenures = session.holders(deadline=Deadline(timeout_s))
+        return {role: tenure for role, tenure in tenures.items() if not tenure.is_unused}
+
+    def watch(self, *roles: str, since: Mapping[str, int] | None = None, every_s: float = 15.0) -> Watch:
+        """The present state of these roles (default: all), and then each change, for `for` and `async for`.
+
+        A quorum has decided each `RoleChange`. A role's changes come in the order of their terms, and none is
+        left out while the voters remember it. `since` maps roles to the last term that the caller has
+        handled; the watch continues after that term.
+
+        This node's agent or ledger wakes the watch. It also asks a quorum every `every_s` seconds. Without a
+        quorum or Serf it logs a warning and retries. It ends when it or this object is closed.
+        """
+        feed = Feed(
+            roles,
+            {} if since is None else since,
+            every_s=every_s,
+            lend=self._session,
+            state_dir=self._state_dir,
+            namespace=self._namespace,
+            node=self.node,
+            log=self.log,
+        )
+        self._feeds.add(feed)
+        feed.ended.add_done_callback(lambda _: self._feeds.discard(feed))
+        if self._closed.is_set():
+            feed.stop()
+        return Watch(feed)
 
     @contextmanager
     def _session(self, should_stop: Callable[[], bool] = lambda: False) -> Iterator[Session]:

@@ -50,6 +50,8 @@ serf = pytest.mark.serf
     [
         "Polity",
         "Election",
+        "Watch",
+        "RoleChange",
         "SerfClient",
         "QuorumPercentage",
         "SimpleMajority",
@@ -74,12 +76,12 @@ def test_an_unknown_name_is_an_attribute_error() -> None:
         polity_cli.Politty  # noqa: B018
 
 
-def test_an_election_can_be_aborted_but_not_cancelled() -> None:
+def test_cancelling_an_election_only_aborts_it() -> None:
     election = Election()
     assert election.running()
-    assert not election.cancel()
     assert not election.aborted
-    election.abort()
+    assert not election.cancel()
+    assert not election.cancelled()
     assert not election.done(), "the thread that runs it decides when it is done"
     assert [election.aborted] == [True]
 

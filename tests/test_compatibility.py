@@ -251,7 +251,9 @@ def test_the_file_of_a_watcher_is_read_and_written_as_before(tmp_path):
     path = tmp_path / "state"
     path.write_text(json.dumps(data), encoding="utf-8")
     outbox = Outbox(str(path), ["webhook"])
-    assert [entry._asdict() for entry in outbox.pending("webhook")] == [change]
+    assert [entry._asdict() for entry in outbox.pending("webhook")] == [
+        {**change, "address": None, "tags": {}}
+    ]
     assert outbox.last_term("98a5", "backup") == 8
     outbox.add("98a5", "backup", 9, "n1", seen="2026-11-24T03:02:00Z", node="n1")
     change = {

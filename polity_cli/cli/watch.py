@@ -82,9 +82,9 @@ def watch(
     With --state, --exec or --webhook the watcher resumes where it stopped, even after `kill -9`. Without
     --state, it keeps FILE in the state directory.
 
-    CMD has POLITY_ROLE, POLITY_TERM, POLITY_HOLDER (empty if vacant) and POLITY_NODE in its environment. CMD
-    is retried until it exits with 0. URL receives signed JSON, which is sent again until URL answers with
-    2xx.
+    CMD has POLITY_ROLE, POLITY_TERM, POLITY_HOLDER (empty if vacant), POLITY_HOLDER_ADDRESS,
+    POLITY_HOLDER_TAGS (JSON) and POLITY_NODE in its environment. CMD is retried until it exits with 0. URL
+    receives signed JSON, which is sent again until URL answers with 2xx.
     """
     for role in roles:
         check_role(role)

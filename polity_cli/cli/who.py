@@ -12,13 +12,15 @@ from polity_cli.cli.invocation import Invocation, open_invocation
 from polity_cli.cli.options import Command, Options, cached_option, with_options
 from polity_cli.cli.results import FROM_LEDGER, holder_and_term, holder_status, sentence
 from polity_cli.cli.terminal import printable
+from polity_cli.client.addresses import contacts, no_contact
+from polity_cli.client.connect import connect_to_agent
 from polity_cli.client.explain import never_held, shell_word
 from polity_cli.client.local import known_tenure, stored_name
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import queue_of, voting_ledger, waiting_nodes
 from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.tenure import Tenure, check_role
-from polity_cli.errors import PolityError, RoleUnfilled
+from polity_cli.errors import PolityError, RoleUnfilled, SerfError, Unfit
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
 
@@ -35,17 +37,42 @@ _MAX_QUEUE_S = 1.0
 @click.argument("role")
 @cached_option
 @click.option("-q", "--quiet", is_flag=True, help="Print only the holder's name.")
+@click.option("--address", is_flag=True, help="Print only the holder's IP address in Serf.")
 @with_options
-def who(role: str, cached: bool, quiet: bool, options: Options) -> int:
+def who(role: str, cached: bool, quiet: bool, address: bool, options: Options) -> int:
     """Show the holder of ROLE, as decided by a quorum, and the nodes that stand by.
 
     Exits with 0 if a node holds ROLE. Exits with 4 if ROLE is vacant, and then prints nothing to stdout.
     Unless stdout is a terminal, the nodes that stand by go to stderr; scripts find them in --json.
     """
     check_role(role)
+    quiet = quiet or address
     with open_invocation("who", options) as invocation:
         answer = _read_ledger(invocation, role, quiet) if cached else _ask_quorum(invocation, role, quiet)
+        if address or options.as_json:
+            answer = _with_contact(invocation, answer, cached=cached, is_required=address)
         return invocation.report(answer)
+
+
+def _with_contact(invocation: Invocation, answer: Answer, *, cached: bool, is_required: bool) -> Answer:
+    """Add the holder's address and tags, and make the address the answer's text."""
+    holder, contact, error = answer.data["holder"], no_contact(), answer.error
+    if isinstance(holder, str):
+        try:
+            if cached:
+                with connect_to_agent(invocation.settings, invocation.options.timeout) as serf:
+                    contact = contacts(serf).get(holder, contact)
+            else:
+                contact = contacts(invocation.session.serf).get(holder, contact)
+        except SerfError:
+            if is_required:
+                raise
+        if is_required and contact.address is None:
+            error = Unfit(
+                f"{holder} holds the role, but Serf does not know that node or its address",
+                hint="start the node again, or move the role: `polity transfer`, `polity recall`",
+            )
+    return answer._replace(data={**answer.data, **contact._asdict()}, text=contact.address or "", error=error)
 
 
 def _read_ledger(invocation: Invocation, role: str, quiet: bool) -> Answer:

@@ -1,1 +1,1 @@
-"""`polity watch`: reports changes of roles to commands and webhooks."""
+"""`polity watch` and `Polity.watch`: report changes of roles to commands, webhooks and programs."""

@@ -3,6 +3,9 @@
     {"version": 1, "polity": "98a5...", "sinks": {
         "webhook": {"delivered": {"backup": 7}, "knows_all": true, "pending": [a change, a change]}}}
 
+Earlier versions refuse a change with further keys. So the holders' addresses and tags are in the sink's list
+"contacts", which has an entry for each pending change. Earlier versions ignore that list, and drop it.
+
 A change is saved before the first attempt to deliver it, and removed after a successful delivery. So a crash
 never loses a change, but may cause a second delivery. Every update replaces the whole file. A lock file keeps
 a second watcher from using the same state file.
@@ -17,6 +20,7 @@ import threading
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
+from polity_cli.client.addresses import Contact, no_contact
 from polity_cli.consensus.names import as_seen, composed
 from polity_cli.errors import BadConfiguration, Busy
 from polity_cli.system import files, locks
@@ -31,6 +35,8 @@ class RoleChange(NamedTuple):
     """A role has moved to a newer term. `seen` is the time of day in UTC, `node` the watcher's node.
 
     `previous_term` is the last term reported to the sink before, or 0. Terms in between are not known.
+    `address` and `tags` are the holder's in Serf at the time `seen`: None and empty if the role is vacant or
+    Serf does not know the holder. Terms count within one `polity`.
     """
 
     polity: str
@@ -40,6 +46,8 @@ class RoleChange(NamedTuple):
     previous_term: int
     seen: str
     node: str
+    address: str | None = None
+    tags: Mapping[str, str] = {}
 
     def data(self) -> dict[str, object]:
         """Return the JSON object that sinks deliver."""
@@ -52,6 +60,8 @@ class RoleChange(NamedTuple):
             "seen": self.seen,
             "node": self.node,
             "polity": self.polity,
+            "address": self.address,
+            "tags": dict(self.tags),
         }
 
 
@@ -175,6 +185,7 @@ class Outbox:
         seen: str,
         node: str,
         is_past: bool = False,
+        contact: Contact | None = None,
     ) -> bool:
         """Add a tenure for every sink that has not seen its term yet; return whether any sink got it.
 
@@ -183,13 +194,16 @@ class Outbox:
         """
         with self.updated:
             self.set_polity(polity)
+            address, tags = contact or no_contact()
             sinks = dict(self._sinks)
             dropped, is_new = 0, False
             for name, state in sinks.items():
                 state = sinks[name] = self._with_since(state, role)
                 last = state.last_term(polity, role)
                 if term > (last or 0) and (last is not None or not is_past):
-                    change = RoleChange(polity, role, term, holder, last or 0, seen, node)
+                    change = RoleChange(
+                        polity, role, term, holder, last or 0, seen, node, address, dict(tags)
+                    )
                     pending, excess = _limit((*state.pending, change))
                     sinks[name] = state._replace(pending=pending)
                     dropped, is_new = dropped + excess, True
@@ -305,11 +319,10 @@ def _limit(pending: tuple[RoleChange, ...]) -> tuple[tuple[RoleChange, ...], int
 
 
 def _as_json(state: _SinkState) -> dict[str, object]:
-    return {
-        "delivered": dict(state.delivered),
-        "knows_all": state.knows_all,
-        "pending": [change._asdict() for change in state.pending],
-    }
+    pending = [change._asdict() for change in state.pending]
+    contacts = [{key: fields.pop(key) for key in Contact._fields} for fields in pending]
+    part = {"delivered": dict(state.delivered), "knows_all": state.knows_all, "pending": pending}
+    return {**part, "contacts": contacts} if any(change.address for change in state.pending) else part
 
 
 def _from_json(part: dict[str, object]) -> _SinkState:
@@ -318,15 +331,20 @@ def _from_json(part: dict[str, object]) -> _SinkState:
     if not isinstance(delivered, dict) or not isinstance(pending, list):
         raise TypeError("a sink's part must have an object and a list")
     terms = {_text(role): _term(term) for role, term in delivered.items()}
-    return _SinkState(terms, tuple(map(_change, pending)), part.get("knows_all") is True)
+    contacts = part.get("contacts", [{}] * len(pending))
+    if not isinstance(contacts, list):
+        raise TypeError("a sink's contacts must be a list")
+    changes = tuple(_change(fields | contact) for fields, contact in zip(pending, contacts, strict=True))
+    return _SinkState(terms, changes, part.get("knows_all") is True)
 
 
 def _change(fields: dict[str, object]) -> RoleChange:
     change = RoleChange(**fields)  # type: ignore[arg-type]
-    for text in (change.polity, change.role, change.seen, change.node):
+    for text in (change.polity, change.role, change.seen, change.node, *change.tags.values()):
         _text(text)
-    if change.holder is not None:
-        _text(change.holder)
+    for optional in (change.holder, change.address):
+        if optional is not None:
+            _text(optional)
     for term in (change.term, change.previous_term):
         _term(term)
     return change

@@ -7,13 +7,16 @@ reported. The poller also queries at regular intervals, so a lost event only cau
 advanced by several terms since the last answer, the poller reads the missing terms from the voters' history.
 """
 
+import logging
 import threading
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import cache, partial
 from time import monotonic
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
+from polity_cli.client.addresses import Contact, contacts
 from polity_cli.client.connect import open_session
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
@@ -43,7 +46,7 @@ _HISTORY_TIMEOUT_S = 60.0
 class Reading(NamedTuple):
     """A tenure that a quorum reported. The role "" means that the polity has no roles.
 
-    `is_past` marks a tenure that was over before this answer.
+    `is_past` marks a tenure that was over before this answer. `contact` is the holder's, if Serf knows it.
     """
 
     polity: str
@@ -51,6 +54,14 @@ class Reading(NamedTuple):
     term: int
     holder: str | None
     is_past: bool = False
+    contact: Contact | None = None
+
+
+class Hints(Protocol):
+    """Tells the poller when to ask."""
+
+    def wait(self, timeout_s: float, is_new: Callable[[str, int], bool]) -> frozenset[str] | None:
+        """Wait for roles that may have changed. None means all roles, and comes after `timeout_s` at last."""
 
 
 class WakeUp:
@@ -118,14 +129,16 @@ class Poller:
     def __init__(
         self,
         outbox: Outbox,
-        wake_up: WakeUp,
+        wake_up: Hints,
         *,
         node: str,
         roles: Collection[str],
         every_s: float,
         ask: Ask,
         stop: threading.Event,
+        log: logging.Logger = logger,
     ) -> None:
+        self._log = log
         self._outbox = outbox
         self._wake_up = wake_up
         self._node = node
@@ -170,9 +183,9 @@ class Poller:
                 self._log_failure(error)
             return False
         if self._last_error == BadConfiguration.__name__:
-            logger.info("changes are saved again")
+            self._log.info("changes are saved again")
         elif self._last_error not in ("", NotFounded.__name__):
-            logger.info("the cluster answers again")
+            self._log.info("the cluster answers again")
         self._failures, self._last_error = 0, ""
         return True
 
@@ -180,13 +193,15 @@ class Poller:
         before = self._outbox.polity
         self._outbox.set_polity(polity)
         if before not in ("", polity):
-            logger.warning("the polity is %s now, not %s: its roles are all reported again", polity, before)
+            self._log.warning(
+                "the polity is %s now, not %s: its roles are all reported again", polity, before
+            )
 
     def _save(self, reading: Reading) -> None:
         if not reading.term:  # a candidate failed to win the role, or its name is mistyped
             if self._roles and reading.role not in self._unheld:
                 self._unheld.add(reading.role)
-                logger.warning(
+                self._log.warning(
                     "no node has held %s yet; `polity roles` lists the existing roles", reading.role
                 )
             return
@@ -199,10 +214,11 @@ class Poller:
             seen=seen,
             node=self._node,
             is_past=reading.is_past,
+            contact=reading.contact,
         )
         if self._outbox.dropped != self._dropped:
             self._dropped = self._outbox.dropped
-            logger.warning("too many changes are pending: dropped %d superseded changes", self._dropped)
+            self._log.warning("too many changes are pending: dropped %d superseded changes", self._dropped)
 
     def _is_new(self, role: str, term: int) -> bool:
         is_watched = not self._roles or bool({composed(role), as_seen(role)} & self._roles)
@@ -218,9 +234,9 @@ class Poller:
         hint = f". {error.hint}" if error.hint and is_other_error and not isinstance(error, NoQuorum) else ""
         extra = occurrence(1 if is_other_error else self._failures)
         if isinstance(error, BadConfiguration):
-            logger.error("cannot report changes%s: %s%s", times, error, hint, extra=extra)
+            self._log.error("cannot report changes%s: %s%s", times, error, hint, extra=extra)
         else:
-            logger.warning("cannot determine the role holders%s: %s%s", times, error, hint, extra=extra)
+            self._log.warning("cannot determine the role holders%s: %s%s", times, error, hint, extra=extra)
 
 
 def ask_quorum(
@@ -233,12 +249,14 @@ def ask_quorum(
     with open_session(settings, should_stop=should_stop) as session:
         session.keep_to_own_polity()
         try:
-            yield from _readings(session, roles, last_term)
+            yield from read_roles(session, roles, last_term)
         finally:
             session.save_serials()
 
 
-def _readings(session: Session, roles: frozenset[str] | None, last_term: LastTerm) -> Iterator[Reading]:
+def read_roles(session: Session, roles: frozenset[str] | None, last_term: LastTerm) -> Iterator[Reading]:
+    """Like `ask_quorum`, with the caller's session."""
+    known_contacts = cache(partial(contacts, session.serf))  # most polls find no change, and need none
     electorate = session.electorate(deadline=Deadline(_QUERY_TIMEOUT_S))
     polity = electorate.polity.hex()
     tenures = session.holders(roles, deadline=Deadline(_LIST_TIMEOUT_S))
@@ -251,8 +269,10 @@ def _readings(session: Session, roles: frozenset[str] | None, last_term: LastTer
         if last is not None and last < tenure.term - 1:
             for entry in _history_after(session, role, last, tenure.term):
                 if entry.term < tenure.term:
-                    yield Reading(polity, role, entry.term, entry.holder, is_past=True)
-        yield Reading(polity, role, tenure.term, tenure.holder)
+                    contact = known_contacts().get(entry.holder) if entry.holder else None
+                    yield Reading(polity, role, entry.term, entry.holder, is_past=True, contact=contact)
+        contact = known_contacts().get(tenure.holder) if tenure.holder and tenure.term != last else None
+        yield Reading(polity, role, tenure.term, tenure.holder, contact=contact)
 
 
 def _history_after(session: Session, role: str, last: int, current: int) -> list[HistoryEntry]:

@@ -5,6 +5,7 @@ raises DeliveryFailed if the delivery has to be retried, and DeliveryStopped if 
 """
 
 import contextlib
+import json
 import math
 import os
 import select
@@ -160,6 +161,8 @@ class CommandSink:
                     "POLITY_ROLE": change.role,
                     "POLITY_TERM": str(change.term),
                     "POLITY_HOLDER": change.holder or "",
+                    "POLITY_HOLDER_ADDRESS": change.address or "",
+                    "POLITY_HOLDER_TAGS": json.dumps(dict(change.tags)),
                     "POLITY_NODE": change.node,
                 },
                 stdin=subprocess.DEVNULL,

@@ -124,6 +124,19 @@ def test_who_prints_a_bare_name_for_scripts_and_labels_cached_answers(nodes: Dev
     assert "ledger" in run(nodes["n2"], "who", "asked", "--cached", code=0)[0]
 
 
+@pytest.mark.parametrize("flags", [[], ["--cached"]])
+def test_who_names_the_holders_address_and_tags_but_no_token(nodes, flags):
+    with nodes["n2"].serf() as serf:
+        serf.tags({"port": "5432", "other-direct": "7000:token:fingerprint", "dial-direct": "yes"})
+        host = serf.members_filtered(name="n2")[0].addr
+    ask(nodes["n2"], "elect", "reached", code=0)
+    answer = ask(nodes["n2"], "who", "reached", *flags, code=0)
+    assert answer["tags"] == {"polity": "voter", "port": "5432", "dial-direct": "yes"}
+    assert answer["address"] == host
+    assert run(nodes["n2"], "who", "reached", "--address", *flags, code=0)[0] == f"{host}\n"
+    assert run(nodes["n2"], "who", "never held", "--address", *flags, code=4)[0] == ""
+
+
 def test_who_exits_with_4_and_an_empty_stdout_for_a_vacant_role(nodes: DevCluster) -> None:
     answer = ask(nodes["n1"], "who", "never held", code=4)
     assert (answer["outcome"], answer["term"]) == ("vacant", 0)

@@ -1,6 +1,7 @@
 """The keys of every JSON answer: the source of docs/json.md, and of the check of answers in tests.
 
-A kind is `text`, `count` (a whole number from 0), `number`, `yes/no`, words separated by `|` (one of them),
+A kind is `text`, `count` (a whole number from 0), `number`, `yes/no`, `texts by name`,
+words separated by `|` (one of them),
 the name of a shape, or any of these with `?` (or null) or in brackets (a list of them).
 
     python -m tests.docs.json_reference > docs/json.md
@@ -54,6 +55,11 @@ _HOLDER_STATUS = _more(
     "holder_status",
     "text?",
     "the holder's status in Serf: alive, leaving, left or failed; null if Serf was not asked",
+)
+
+_CONTACT = (
+    Key("address", "text?", "the holder's IP address in Serf; null if there is no holder, or Serf lacks it"),
+    Key("tags", "texts by name", "the holder's tags in Serf, except that of its agent's port; may be empty"),
 )
 
 _SINCE = Key("since", "text?", "when the holder last changed, by the voters' clocks; null if not known yet")
@@ -127,7 +133,9 @@ PARTS: dict[str, tuple[Key, ...]] = {
         _SINCE,
         Key("reason", "text", "why the holder changed; may be empty"),
         _WAITING,
-        _more("idle", "lease_over|no_run?", "why [no run works](http.md#idle-roles) on the holder; else null"),
+        _more(
+            "idle", "lease_over|no_run?", "why [no run works](http.md#idle-roles) on the holder; else null"
+        ),
     ),
     "change": (
         *_ROLE[:3],
@@ -257,6 +265,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         _more("slot", "text?", "the role's newest slot; null if there is none or it is unknown"),
         _HOLDER_STATUS,
         _WAITING,
+        *_CONTACT,
         _SECONDS,
     ),
     "forget": (
@@ -293,6 +302,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("seen", "text", "when the node saw the change: `2026-01-31T12:00:00.000Z`"),
         Key("node", "text", "the node that reports the change"),
         Key("polity", "text", "the polity's id; terms count within one polity"),
+        *_CONTACT,
     ),
     "voters": (*_ELECTORATE, _SECONDS),
     **dict.fromkeys(CHANGES, _CHANGE),
@@ -527,7 +537,9 @@ def _words(kind: str) -> str:
     """The type in words; nothing for a text."""
     if kind.startswith("["):
         return f"list of {_words(kind[1:-1]) or 'texts'}"
-    return {"text": "", "yes/no": "bool", "count": "int", "number": "float"}.get(kind, f"*{kind}*")
+    return {"text": "", "yes/no": "bool", "count": "int", "number": "float", "texts by name": "object"}.get(
+        kind, f"*{kind}*"
+    )
 
 
 if __name__ == "__main__":

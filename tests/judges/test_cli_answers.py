@@ -25,6 +25,8 @@ def answer(command: str, outcome: str, **keys: Any) -> dict[str, Any]:
             "slot": None,
             "holder_status": None,
             "waiting": None,
+            "address": None,
+            "tags": {},
         },
     }
     own = keys_of[command]

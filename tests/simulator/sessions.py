@@ -14,6 +14,7 @@ import re
 from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import NamedTuple
 
 import pytest
@@ -134,6 +135,12 @@ class _Agent(AbstractContextManager):
 
     def stats(self):
         return {"agent": {"name": self.node}}
+
+    def members(self):
+        self._call()
+        return [
+            SimpleNamespace(name=node.name, addr="192.0.2.1", tags={}) for node in self._cluster.members()
+        ]
 
     def members_filtered(self, *, name):
         self._call()

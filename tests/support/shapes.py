@@ -67,6 +67,8 @@ def _is(value: object, kind: str) -> bool:
     match kind:
         case "text":
             return isinstance(value, str)
+        case "texts by name":
+            return isinstance(value, dict) and all(isinstance(text, str) for text in value.values())
         case "count":
             return isinstance(value, int) and whole and value >= 0
         case "number":

@@ -1,0 +1,33 @@
+"""Where a node can be reached, by the member list of the local Serf agent."""
+
+from typing import NamedTuple
+
+from polity_cli.serf.client import SerfClient
+from polity_cli.transport.endpoint import Endpoint, tag_name
+
+
+class Contact(NamedTuple):
+    """A node's IP address and tags in Serf. `address` is None if Serf does not know the node."""
+
+    address: str | None
+    tags: dict[str, str]
+
+
+def no_contact() -> Contact:
+    """The contact of a vacant role, or of a node that Serf does not know."""
+    return Contact(None, {})
+
+
+def contacts(serf: SerfClient) -> dict[str, Contact]:
+    """Return the contact of each node that Serf knows, alive or not. Raises SerfError."""
+    return {
+        member.name: Contact(
+            member.addr, {name: value for name, value in member.tags.items() if not _has_token(name, value)}
+        )
+        for member in serf.members()
+    }
+
+
+def _has_token(name: str, value: str) -> bool:
+    """Whether this is the tag of an agent's port, in any namespace. Its token must not leave the cluster."""
+    return name.endswith(tag_name("")) and Endpoint.of(value) is not None

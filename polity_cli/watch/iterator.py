@@ -1,0 +1,200 @@
+"""The library's watch: the poller and the outbox of `polity watch`, with the caller's loop as the sink."""
+
+import asyncio
+import logging
+import threading
+import weakref
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from concurrent import futures
+from contextlib import AbstractContextManager, closing, suppress
+from functools import partial
+from typing import Self
+
+from polity_cli.client.session import Session
+from polity_cli.consensus.names import composed
+from polity_cli.consensus.tenure import MAX_TERM, check_role
+from polity_cli.errors import BadInput
+from polity_cli.system.threads import run_in_thread
+from polity_cli.watch.hints import LocalHints
+from polity_cli.watch.outbox import Outbox, RoleChange
+from polity_cli.watch.poller import LastTerm, Poller, Reading, read_roles
+
+LendSession = Callable[[Callable[[], bool]], AbstractContextManager[Session]]
+
+CLOSE_TIMEOUT_S = 2.0
+"""The thread ends within 0.2 s, unless it is in a call to a Serf agent that hangs."""
+_SINK = "library"
+
+
+class Feed:
+    """Polls in a thread of its own, and keeps the changes until they are taken. Thread-safe.
+
+    `ended` is done when the thread has ended.
+    """
+
+    def __init__(
+        self,
+        roles: Collection[str],
+        since: Mapping[str, int],
+        *,
+        every_s: float,
+        lend: LendSession,
+        state_dir: str,
+        namespace: str,
+        node: str,
+        log: logging.Logger,
+    ) -> None:
+        _check(roles, since, every_s)
+        self._lend = lend
+        self._outbox = Outbox(None, [_SINK], since)
+        self._stop = threading.Event()
+        self._is_abandoned = False
+        self._failure: Exception | None = None
+        self._async_waiters: set[Callable[[], object]] = set()
+        self._hints = LocalHints(
+            state_dir, namespace, node, all_roles=not roles, should_stop=self._should_stop
+        )
+        poller = Poller(
+            self._outbox,
+            self._hints,
+            node=node,
+            roles=roles,
+            every_s=every_s,
+            ask=self._ask,
+            stop=self._stop,
+            log=log,
+        )
+        self.ended = run_in_thread("polity watch", partial(self._run, poller))
+
+    def stop(self) -> None:
+        """End all waits for a change at once, and the thread soon."""
+        self._stop.set()
+        self._notify()
+
+    def abandon(self) -> None:
+        """Have the thread end. Takes no lock, because the garbage collector may call this anywhere."""
+        self._is_abandoned = True
+
+    def next(self) -> RoleChange:
+        with self._outbox.updated:
+            while not self._stop.is_set():
+                if change := self._take():
+                    return change
+                self._outbox.updated.wait()
+        raise self._failure or StopIteration
+
+    async def next_async(self) -> RoleChange:
+        updated = asyncio.Event()
+        wake = partial(asyncio.get_running_loop().call_soon_threadsafe, updated.set)
+        self._async_waiters.add(wake)
+        try:
+            while not self._stop.is_set():
+                # No `await` follows the taking, so a cancellation loses no change.
+                if change := self._take():
+                    return change
+                await updated.wait()
+                updated.clear()
+        finally:
+            self._async_waiters.discard(wake)
+        raise self._failure or StopAsyncIteration
+
+    def _take(self) -> RoleChange | None:
+        with self._outbox.updated:
+            if not (pending := self._outbox.pending(_SINK)):
+                return None
+            self._outbox.mark_delivered(_SINK, pending[0])
+            return pending[0]
+
+    def _notify(self) -> None:
+        with self._outbox.updated:
+            self._outbox.updated.notify_all()
+        for wake in self._async_waiters.copy():
+            with suppress(RuntimeError):  # the waiter's loop is closed
+                wake()
+
+    def _should_stop(self) -> bool:
+        if self._is_abandoned:
+            self._stop.set()
+        return self._stop.is_set()
+
+    def _run(self, poller: Poller) -> None:
+        try:
+            with closing(self._hints):
+                poller.run()
+        except Exception as error:  # noqa: BLE001 - a bug, which the caller's loop raises
+            self._failure = error
+        finally:
+            self.stop()
+
+    def _ask(self, roles: frozenset[str] | None, last_term: LastTerm) -> Iterator[Reading]:
+        with self._lend(self._should_stop) as session:
+            ignored_others = session.voters.ignores_other_polities
+            session.keep_to_own_polity()
+            for reading in read_roles(session, roles, last_term):
+                if reading.role:
+                    self._hints.follow(reading.role)
+                yield reading
+                self._notify()  # the poller has saved the reading by now
+            session.voters.ignores_other_polities = ignored_others  # an election may get the session next
+
+
+class Watch:
+    """The changes of roles, for `for` and `async for`. `Polity.watch` returns it.
+
+    The iteration ends when the watch or its `Polity` is closed. `with` and `async with` close the watch, and
+    so does dropping the last reference to it, as in `for change in polity.watch(role): break`. Cancelling
+    `anext(watch)` loses no change.
+    """
+
+    def __init__(self, feed: Feed) -> None:
+        self._feed = feed
+        weakref.finalize(self, feed.abandon)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> RoleChange:
+        return self._feed.next()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    def __anext__(self) -> Awaitable[RoleChange]:
+        # Not a coroutine itself: the traceback of a cancellation would keep the watch alive.
+        return self._feed.next_async()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *error: object) -> None:
+        await self.aclose()
+
+    def close(self) -> None:
+        """End the iteration, and wait for the watch's thread. Any thread may call this."""
+        self._feed.stop()
+        futures.wait([self._feed.ended], CLOSE_TIMEOUT_S)
+
+    async def aclose(self) -> None:
+        """Like `close`, without blocking the event loop."""
+        self._feed.stop()
+        await asyncio.wait([asyncio.wrap_future(self._feed.ended)], timeout=CLOSE_TIMEOUT_S)
+
+
+def _check(roles: Collection[str], since: Mapping[str, int], every_s: float) -> None:
+    example = 'write polity.watch("backup", "primary", since={"backup": 7})'
+    if not isinstance(since, Mapping) or not all(isinstance(role, str) for role in (*roles, *since)):
+        raise BadInput("each role must be a string, and `since` must map roles to terms", hint=example)
+    watched = {composed(check_role(role)) for role in roles}
+    for role, term in since.items():
+        if composed(check_role(role)) not in watched and watched:
+            raise BadInput(f"`since` names {role}, which is not one of the watched roles", hint=example)
+        if type(term) is not int or not 0 <= term <= MAX_TERM:
+            raise BadInput(f"`since` has {term!r} for {role}, which is not a term", hint=example)
+    if not every_s > 0:
+        raise BadInput(f"`every_s` is {every_s}", hint="give the seconds between two queries, more than 0")
