@@ -13,6 +13,9 @@ _MODULES = {
     "Election": "polity_cli.api",
     "Watch": "polity_cli.watch.iterator",
     "RoleChange": "polity_cli.watch.outbox",
+    "Hold": "polity_cli.run.hold",
+    "Busy": "polity_cli.errors",
+    "RoleLost": "polity_cli.errors",
     "SerfClient": "polity_cli.serf.client",
     "QuorumPercentage": "polity_cli.consensus.quorum",
     "SimpleMajority": "polity_cli.consensus.quorum",
@@ -34,14 +37,17 @@ if TYPE_CHECKING:  # type checkers and editors cannot follow `__getattr__`
     from polity_cli.consensus.quorum import QuorumPercentage as QuorumPercentage
     from polity_cli.consensus.quorum import SimpleMajority as SimpleMajority
     from polity_cli.consensus.tenure import Tenure as Tenure
+    from polity_cli.errors import Busy as Busy
     from polity_cli.errors import ElectionAborted as ElectionAborted
     from polity_cli.errors import GuardFailed as GuardFailed
     from polity_cli.errors import LostElection as LostElection
     from polity_cli.errors import NoQuorum as NoQuorum
     from polity_cli.errors import OutcomeUnknown as OutcomeUnknown
     from polity_cli.errors import PolityError as PolityError
+    from polity_cli.errors import RoleLost as RoleLost
     from polity_cli.errors import RoleUnfilled as RoleUnfilled
     from polity_cli.errors import SlotTaken as SlotTaken
+    from polity_cli.run.hold import Hold as Hold
     from polity_cli.serf.client import SerfClient as SerfClient
     from polity_cli.serf.lamport import LamportWindow as LamportWindow
     from polity_cli.version import __version__ as __version__

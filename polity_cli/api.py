@@ -12,6 +12,7 @@ from concurrent.futures import wait as wait_for_futures
 from contextlib import closing, contextmanager
 from functools import cache, cached_property, partial
 from itertools import takewhile
+from math import inf
 from types import TracebackType
 from typing import Any
 
@@ -24,8 +25,10 @@ from polity_cli.config import environment, settings
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.operation import Outcome, Purpose
 from polity_cli.consensus.rollback import rollback_advice
-from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.slot import check_slot
+from polity_cli.consensus.tenure import Tenure, check_role
 from polity_cli.errors import (
+    BadInput,
     ElectionAborted,
     FoundingRefused,
     NoQuorum,
@@ -36,6 +39,8 @@ from polity_cli.errors import (
     SerfUnreachable,
 )
 from polity_cli.membership.first_election import elect_or_found
+from polity_cli.run.hold import Hold, lose_all
+from polity_cli.run.job import Bounds, Job
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
 from polity_cli.serf.streams import Stream
@@ -115,6 +120,7 @@ class Polity:
         self.quorum_func = quorum_func
         self._namespace = environment.check_namespace(namespace)
         self._state_dir = state_dir or environment.load_for_voter()[0]
+        self._settings = settings.Settings(serf.addr, serf.auth_key, self._state_dir, self._namespace, None)
         self._closed = threading.Event()
         self._running: set[Election] = set()
         self._feeds: set[Feed] = set()
@@ -148,6 +154,7 @@ class Polity:
         )
         serf = connect_to_agent(given)
         polity = cls(serf, namespace=given.namespace, state_dir=given.state_dir, quorum_func=quorum_func)
+        polity._settings = given
         polity._connect = partial(connect_to_agent, given)
         try:
             if vote:
@@ -169,9 +176,11 @@ class Polity:
         """Abort all operations, end all watches and stop voting. A client of the caller's stays open.
 
         This takes some seconds if the Serf agent is busy, because the voter waits for a safe moment to
-        disconnect. Otherwise the Serf agent could crash.
+        disconnect. Otherwise the Serf agent could crash. Open holds are told of a loss, and give their roles
+        back when their blocks end.
         """
         self._closed.set()
+        lose_all(self._closed)
         aborted = list(self._running)
         for election in aborted:
             election.abort()
@@ -192,6 +201,44 @@ class Polity:
         """This node's name in Serf: the candidate of this object's elections."""
         with self._session() as session:
             return session.node
+
+    def hold(
+        self,
+        role: str,
+        *,
+        wait: bool | float = True,
+        max: int = 1,
+        slot: str = "",
+        reason: str = "",
+        lease_s: int | None = None,
+        check_s: float | None = None,
+        grace_s: float | None = None,
+        kill_grace_s: float | None = None,
+        take_over: bool = True,
+        kill: bool = False,
+    ) -> Hold:
+        """Hold `role` for a `with` or `async with` block, which excludes its other blocks and runs.
+
+        `wait` is True to stand by without a limit, False not to, or the longest wait in seconds. `max` lets
+        that many work at once. `slot`, `reason`, `lease_s`, `check_s`, `grace_s`, `kill_grace_s` and
+        `take_over` are the options of `polity run`. With `kill`, the kernel kills this process if the block
+        still runs `kill_grace_s` after a loss. Raises BadInput.
+        """
+        if wait is not True and not wait >= 0:
+            raise BadInput(f"wait must be True, False or a number of seconds, not {wait!r}")
+        job = Job(
+            check_role(role),
+            (),
+            Bounds.of(lease_s, check_s, grace_s, kill_grace_s),
+            slot and check_slot(slot),
+            reason=reason,
+            wait=bool(wait),
+            wait_for_s=inf if isinstance(wait, bool) or not wait else wait,
+            takes_over=take_over,
+            seats=max,
+            is_block=True,
+        )
+        return Hold(job, self._settings, self._session, self._closed, kill=kill)
 
     def run_election(
         self,

@@ -13,6 +13,7 @@
     ├── NoQuorum                   5  too few voters answered, and nothing can take effect later
     ├── GuardBusy                  5  another command still runs under `polity guard`
     ├── OutcomeUnknown             6  the operation may have taken effect, or may still do so
+    ├── RoleLost                 122  a block has lost the role that it held
     ├── ElectionAborted          130  the caller gave up; the error says whether the operation may take effect
     ├── SerfError                  7  a problem with the Serf agent
     │   ├── SerfUnreachable           nothing listens at its address, or the connection was lost
@@ -125,6 +126,16 @@ class GuardBusy(PolityError):
 
 class OutcomeUnknown(PolityError):
     exit_code = 6
+
+
+class RoleLost(PolityError):
+    """The role of a `Hold` was lost, for the reason `why`."""
+
+    exit_code = 122
+
+    def __init__(self, message: str, *, why: str, hint: str = "") -> None:
+        super().__init__(message, hint=hint)
+        self.why = why
 
 
 class ElectionAborted(PolityError):

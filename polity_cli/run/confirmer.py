@@ -2,6 +2,7 @@
 
 import os
 import threading
+from collections.abc import Callable
 from contextlib import suppress
 
 from polity_cli.client.session import Session
@@ -10,8 +11,11 @@ from polity_cli.errors import PolityError, SerfError
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline, boottime_s
+from polity_cli.transport.news import Subscription
 
 _READ_LEDGER_S = 0.5
+_NEWS_AFTER_S = 0.02
+"""News within this time of a query waits, so a short block needs no connection, and a busy role little."""
 _SESSION_KEPT_S = 4.0
 """Opening a session costs more than a renewal. An older session may lack a Serf agent that is back."""
 _SHORTEST_LIMIT_S = 0.8
@@ -23,13 +27,21 @@ ANSWERED = b"\0"
 class Confirmer(threading.Thread):
     """Asks every `check_s` seconds, and at once if this node's voter has seen a newer term.
 
-    `answers` holds pairs: the time of a query, and the resulting tenure or error. After each answer the
-    thread writes to the pipe `wake`.
+    An answer is the time of a query, and the resulting tenure or error. The thread passes it to `on_answer`;
+    without one it appends it to `answers` and writes to the pipe `wake`. With `news`, the agent wakes the
+    thread, which otherwise polls this node's ledger.
     """
 
-    def __init__(self, held: HeldRole) -> None:
+    def __init__(
+        self,
+        held: HeldRole,
+        on_answer: Callable[[float, Tenure | PolityError], None] | None = None,
+        news: Subscription | None = None,
+    ) -> None:
         super().__init__(name="confirmer", daemon=True)
         self._held = held
+        self._on_answer = on_answer or self._wake_runner
+        self._news = news
         self._check_s = held.job.bounds.check_s
         grace_s = held.job.bounds.grace_s
         self._limit_s = min(QUERY_TIMEOUT_S, max(_SHORTEST_LIMIT_S, grace_s / 2))
@@ -55,6 +67,8 @@ class Confirmer(threading.Thread):
                     self._ask_repeatedly(session)
             except PolityError as error:
                 self._report(error, self._retry_s)
+        if self._news is not None:
+            self._news.close()
 
     def _ask_repeatedly(self, session: Session) -> None:
         """Ask now, and whenever it is due, until a new session is needed. Raises PolityError."""
@@ -75,16 +89,27 @@ class Confirmer(threading.Thread):
         self._report(tenure, self._check_s)
 
     def _report(self, answer: Tenure | PolityError, next_after_s: float) -> None:
-        self.answers.append((self._asked_s, answer))
         self._next_s = self._asked_s + next_after_s
+        self._on_answer(self._asked_s, answer)
+
+    def _wake_runner(self, asked_s: float, answer: Tenure | PolityError) -> None:
+        self.answers.append((asked_s, answer))
         with suppress(OSError):
             os.write(self.wake, ANSWERED)
 
     def _wait_until(self, next_s: float) -> bool:
         """Sleep until the next query is due. Returns True if `stop` was called."""
+        if self._news is not None and self._stopped.wait(min(_NEWS_AFTER_S, next_s - boottime_s())):
+            return True
         while (left_s := next_s - boottime_s()) > 0:
-            if self._stopped.wait(min(_READ_LEDGER_S, left_s)):
+            sleep_s = min(_READ_LEDGER_S, left_s)
+            if self._news is not None and self._news.wait(sleep_s):
+                self._next_s = boottime_s()
+                break
+            if self._stopped.wait(sleep_s if self._news is None else 0):
                 return True
+            if self._news is not None and self._news.is_served:
+                continue
             if left_s <= _READ_LEDGER_S:
                 break  # opening the ledger takes two syncs, and the query is due anyway
             with suppress(PolityError):

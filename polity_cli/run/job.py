@@ -10,6 +10,7 @@ from polity_cli.errors import BadInput
 
 QUERY_TIMEOUT_S = 5.0
 """The usual time limit of a query that a run sends to the voters."""
+_DAY_S = 86_400
 CLOCKS_DIFFER = 1.1 / 0.9
 """Linux lets a clock run up to a tenth too fast or too slow while it is corrected (adjtimex(2))."""
 
@@ -27,6 +28,26 @@ class Bounds(NamedTuple):
     def of_lease(lease_s: int) -> "Bounds":
         """The bounds that fit into a lease. On the worst clocks, 0.13 of it is left for the watchdog."""
         return Bounds(lease_s / 10, 6 * lease_s / 10, lease_s / 10, lease_s)
+
+    @staticmethod
+    def of(
+        lease_s: float | None, check_s: float | None, grace_s: float | None, kill_grace_s: float | None
+    ) -> "Bounds":
+        """The bounds for the arguments of the library, of which None means the default. Raises BadInput."""
+        values = zip(Bounds._fields, (check_s, grace_s, kill_grace_s), strict=False)
+        given = {name: value for name, value in values if value is not None}
+        for name, value in given.items():
+            if not 0 < value <= _DAY_S:
+                raise BadInput(f"{name} must be above 0 and at most {_DAY_S} seconds, not {value!r}")
+        if lease_s is None:
+            bounds = Bounds()._replace(**given)  # type: ignore[arg-type]
+            bounds.check()
+            return bounds
+        if given:
+            raise BadInput(f"lease_s and {next(iter(given))} exclude each other", hint="give lease_s alone")
+        if not 1 <= lease_s <= _DAY_S or lease_s % 1:
+            raise BadInput(f"lease_s must be a whole number of seconds from 1 to {_DAY_S}, not {lease_s!r}")
+        return Bounds.of_lease(int(lease_s))
 
     @property
     def longest_s(self) -> float:
@@ -77,6 +98,9 @@ class Job(NamedTuple):
     """Whether to take the role from a run whose lease is over."""
     stop_signal: int = signal.SIGTERM
     """The signal that asks the command to stop."""
+    seats: int = 1
+    """How many runs of the role may work at once."""
+    seat: int = 1
     is_block: bool = False
     """Whether the work is a block of Python in this process, and so cannot outlive the process."""
 

@@ -21,8 +21,9 @@ from contextlib import AbstractContextManager, suppress
 from functools import partial
 from math import ceil
 from time import sleep
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
+from polity_cli.client.connect import open_session
 from polity_cli.client.explain import shell_word
 from polity_cli.client.gate import Caller
 from polity_cli.client.session import DEFAULT_TIMEOUT_S, Session
@@ -43,7 +44,7 @@ from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
 from polity_cli.voter.run_locks import RunLock, has_runner, lock_run
 
-_HANDOVER_POLL_S = 1.0
+_FIRST_HANDOVER_POLL_S, _HANDOVER_POLL_S = 0.02, 1.0
 _LOCK_POLL_S = 0.02
 _SHORTAGES = (OSError, MemoryError)
 """Raised when open files or memory run out. Such an error must not hide the command's exit code."""
@@ -62,8 +63,8 @@ class Ended(NamedTuple):
     may_run_on: bool = False
 
 
-class Work(Protocol):
-    """What a run does while it holds the role."""
+class Work:
+    """What a run does while it holds the role. A block of Python needs nothing: its program runs it."""
 
     def prepare(self, job: Job, node: str, lock: RunLock) -> None:
         """Get ready during the election, so that the work can start right after it."""
@@ -73,6 +74,7 @@ class Work(Protocol):
 
     def run(self, held: HeldRole) -> Ended:
         """Work for as long as a quorum confirms the role."""
+        raise NotImplementedError
 
     def close(self) -> None:
         """Clean up after `run`, once the role has been given back or is to be kept."""
@@ -115,8 +117,7 @@ class Run:
         try:
             held = self.acquire()
         except BaseException:
-            if self.held is not None:
-                self._give_back(self.held, NOT_STARTED, released=self.is_free, spares_slot=True)
+            self._give_back_unused()
             raise
         self.has_started = True
         ended = self._work.run(held)
@@ -144,11 +145,33 @@ class Run:
             raise not_started()
         except BaseException as error:
             self._work.dismiss()
-            if isinstance(error, PolityError):
+            if isinstance(error, PolityError | KeyboardInterrupt):
                 self._standby.give_up()
             raise
         finally:
             self._standby.close()
+
+    def abandon(self) -> None:
+        """Undo `acquire`, however far it has come, in a process that lives on without the work."""
+        self._give_back_unused()
+        if self.held is None and self.lock is not None and self.lock.read() is not None:
+            with suppress(PolityError), open_session(self._load_settings(), QUERY_TIMEOUT_S) as session:
+                left_over.clear(session, self.lock, Deadline(QUERY_TIMEOUT_S))  # an election is in doubt
+
+    def close(self) -> None:
+        """Unlock the role, in a process that lives on after the work."""
+        if self.lock is not None:
+            self.lock.close()
+
+    def close_inherited(self) -> None:
+        """Close a child's copies of the run's descriptors after a fork."""
+        self._standby.close()
+        if self.lock is not None:
+            self.lock.close_inherited()
+
+    def _give_back_unused(self) -> None:
+        if self.held is not None:
+            self._give_back(self.held, NOT_STARTED, released=self.is_free, spares_slot=True)
 
     def release(self, held: HeldRole, ended: Ended) -> None:
         """Take step 6, or keep the role if the job asks for that."""
@@ -280,10 +303,12 @@ class Run:
 
     def _wait_for_earlier_commands(self, session: Session, held: HeldRole) -> bool:
         """Returns False if there was nothing to wait for."""
+        poll_s = _FIRST_HANDOVER_POLL_S if session.has_agent else _HANDOVER_POLL_S
         has_waited = self._earlier_until_s > 0
         while not self._frontend.should_stop():
             if has_waited:
-                sleep(max(0.0, min(self._earlier_until_s - boottime_s(), _HANDOVER_POLL_S)))
+                sleep(max(0.0, min(self._earlier_until_s - boottime_s(), poll_s)))
+                poll_s = min(2 * poll_s, _HANDOVER_POLL_S)
             with self._as_holder(session, held):
                 if not self._is_earlier_running(session, held):
                     return has_waited

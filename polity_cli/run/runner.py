@@ -24,7 +24,7 @@ from polity_cli.run.command import KILL_TAKES_S
 from polity_cli.run.confirmer import ANSWERED, Confirmer
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
-from polity_cli.run.lifecycle import Ended
+from polity_cli.run.lifecycle import Ended, Work
 from polity_cli.run.orphans import Orphans
 from polity_cli.run.watchdog import cannot_end
 from polity_cli.run.watchdog_link import WatchdogLink
@@ -50,7 +50,7 @@ _SIGNALS = (*STOP_SIGNALS, signal.SIGUSR1, signal.SIGUSR2)
 """These signals are passed on to the command."""
 
 
-class SupervisedCommand:
+class SupervisedCommand(Work):
     """The `Work` of `polity run`: the job's command under a watchdog, in a process without other threads.
 
     `cancelled_by` returns the number of a signal that has asked the run to stop, or 0. If this process is
@@ -231,7 +231,12 @@ class Runner:
             self._deadline_s = asked_s + self._bounds.grace_s
             self._watchdog.order(f"until {self._deadline_s}")
             if self._is_doubtful:
-                logger.info("a quorum confirms again that %s holds %s", held.node, role, extra=occurrence(self._doubts))
+                logger.info(
+                    "a quorum confirms again that %s holds %s",
+                    held.node,
+                    role,
+                    extra=occurrence(self._doubts),
+                )
             self._is_doubtful = False
         else:
             self._watchdog.order("stop")  # before the message, because writing that may block

@@ -133,6 +133,11 @@ class SerfClient:
             self._conn.close()
 
     @property
+    def auth_key(self) -> str | None:
+        """The key that this client was made with, for further connections to the same agent."""
+        return self._auth_key
+
+    @property
     def closed(self) -> bool:
         """True if there is no connection."""
         return self._conn is None or self._conn.closed

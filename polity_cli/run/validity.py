@@ -1,0 +1,173 @@
+"""Decides until when a block of Python may work under its role, and tells the block when that time is over.
+
+For a command the watchdog does this. A block cannot be stopped, so it is told; or its process is killed.
+"""
+
+import os
+import threading
+from collections.abc import Callable
+from time import sleep
+
+from polity_cli.run.held_role import HeldRole
+from polity_cli.system.clock import boottime_s
+from polity_cli.system.kill_timer import KillTimer
+from polity_cli.system.log import logger
+from polity_cli.system.threads import start_thread
+
+_READ_CLOCK_S = 0.25
+"""Python's time-outs do not count the time in which the machine sleeps."""
+
+
+class Validity:
+    """The state of one hold: not yet started, valid, lost for the reason `why`, or finished. Thread-safe.
+
+    A loss is final. `over` is set by a loss, and by `finish`.
+    """
+
+    def __init__(self) -> None:
+        self.why = ""
+        self.lost = threading.Event()
+        self.over = threading.Event()
+        self._lock = threading.Lock()
+        self._held: HeldRole | None = None
+        self._timer: KillTimer | None = None
+        self._until_s = 0.0
+        self._callbacks: list[Callable[[], object]] = []
+
+    @property
+    def is_valid(self) -> bool:
+        if self._held is not None and boottime_s() >= self._until_s:
+            self.lose(f"no quorum has confirmed it for {self._held.job.bounds.grace_s:g} s")
+        return self._held is not None and not self.over.is_set()
+
+    def start(self, held: HeldRole, timer: KillTimer | None) -> None:
+        """Start with the confirmation that `held` has. With a `timer`, a loss kills the process."""
+        with self._lock:
+            self._timer = timer
+            self._extend(held, held.confirmed_s)
+            self._held = held
+        _deadlines.add(self)
+
+    def confirm(self, asked_s: float) -> None:
+        """Record that a quorum has confirmed the role, in answer to a query that started at `asked_s`."""
+        if self.is_valid:
+            with self._lock:
+                if self._held is not None and not self.over.is_set():
+                    self._extend(self._held, asked_s)
+
+    def lose(self, why: str) -> None:
+        with self._lock:
+            held = self._held
+            if held is None or self.over.is_set():
+                return
+            if self._timer is not None:
+                self._timer.set(min(self._until_s, boottime_s()) + held.job.bounds.kill_grace_s)
+            self.why = why
+            self.lost.set()
+            self.over.set()
+            callbacks, self._callbacks = self._callbacks, []
+        # A thread of its own: a slow callback or log must not delay the deadlines of other holds.
+        start_thread("polity loss", self._report_loss, held, callbacks)
+
+    def on_loss(self, callback: Callable[[], object]) -> None:
+        with self._lock:
+            if not self.lost.is_set():
+                self._callbacks.append(callback)
+                return
+        callback()
+
+    def finish(self) -> None:
+        """Record that the block was left. Its time may have run out just before."""
+        if not self.is_valid and self._held is None:
+            self.over.set()
+            return
+        with self._lock:
+            self.over.set()
+            if self._timer is not None:
+                self._timer.close()
+            self._held = self._timer = None
+        _deadlines.discard(self)
+
+    def lose_in_child(self) -> None:
+        """After a fork, in the child. The old locks may belong to threads that do not exist here."""
+        self._lock, self.lost, self.over = threading.Lock(), threading.Event(), threading.Event()
+        self._held = self._timer = None
+        self.why = "this process is a fork of the process that holds it"
+        self.lost.set()
+        self.over.set()
+
+    def check_deadlines(self) -> float | None:
+        """Act on the time. Returns when to call this again, by `boottime_s`, or None if never."""
+        held = self._held
+        if held is None:
+            return None
+        if self.is_valid:
+            return self._until_s
+        if boottime_s() < (latest_s := self._until_s + held.job.bounds.kill_grace_s):
+            return latest_s
+        start_thread("polity overrun", _report_overrun, held)
+        return None
+
+    def _extend(self, held: HeldRole, asked_s: float) -> None:
+        self._until_s = asked_s + held.job.bounds.grace_s
+        if self._timer is not None:
+            self._timer.set(self._until_s + held.job.bounds.kill_grace_s)
+
+    def _report_loss(self, held: HeldRole, callbacks: list[Callable[[], object]]) -> None:
+        for callback in callbacks:
+            try:
+                callback()
+            except Exception:  # noqa: BLE001 - the other callbacks must still run
+                logger.exception("a callback for the loss of %s has failed", held.job.role)
+        logger.warning("%s has lost %s (term %d): %s", held.node, held.job.role, held.tenure.term, self.why)
+
+
+def _report_overrun(held: HeldRole) -> None:
+    logger.critical(
+        "the block that has lost %s (term %d) is still running, and its successor may now start beside it. "
+        "Call `wait` or `check` more often, or hold the role with kill=True",
+        held.job.role,
+        held.tenure.term,
+    )
+
+
+class _Deadlines:
+    """One thread for the deadlines of all holds. It never asks the voters, because a query may hang."""
+
+    def __init__(self) -> None:
+        self.reset()
+
+    def reset(self) -> None:
+        self._lock = threading.Lock()
+        self._watched: set[Validity] = set()
+        self._is_running = False
+
+    def add(self, validity: Validity) -> None:
+        with self._lock:
+            self._watched.add(validity)
+            if not self._is_running:
+                start_thread("polity deadlines", self._run)
+                self._is_running = True
+
+    def discard(self, validity: Validity) -> None:
+        with self._lock:
+            self._watched.discard(validity)
+
+    def _run(self) -> None:
+        while True:
+            with self._lock:
+                watched = list(self._watched)
+                if not watched:
+                    self._is_running = False
+                    return
+            next_s = boottime_s() + _READ_CLOCK_S
+            for validity in watched:
+                if (due_s := validity.check_deadlines()) is None:
+                    self.discard(validity)
+                else:
+                    next_s = min(next_s, due_s)
+            sleep(max(0.0, next_s - boottime_s()))
+
+
+_deadlines = _Deadlines()
+os.register_at_fork(after_in_child=_deadlines.reset)
