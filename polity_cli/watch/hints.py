@@ -6,11 +6,10 @@ Serf's events would do too, but Serf can crash when their reader disconnects, an
 import os
 from collections.abc import Callable, Collection
 from contextlib import ExitStack, closing, suppress
-from time import sleep
+from time import monotonic, sleep
 
 from polity_cli.config.paths import file_of
 from polity_cli.errors import LedgerError
-from polity_cli.system.clock import Deadline
 from polity_cli.transport.news import Subscription
 from polity_cli.voter.ledger import Ledger, ledger_path
 
@@ -44,15 +43,17 @@ class LocalHints:
 
     def wait(self, timeout_s: float, is_new: Callable[[str, int], bool]) -> frozenset[str] | None:
         """Return the roles that may have changed, as soon as there are any; None after the time-out."""
-        deadline, next_read = Deadline(timeout_s), Deadline(0.0)
+        read_at_s = monotonic()
+        until_s = read_at_s + timeout_s
         with ExitStack() as stack:
             ledger = self._open_ledger(stack)
-            while not self._should_stop() and deadline.left_s():
-                roles = self._news(min(_TICK_S, deadline.left_s()))
-                if ledger is not None and not next_read.left_s():
+            while not self._should_stop() and (left_s := until_s - monotonic()) > 0:
+                roles = self._news(min(_TICK_S, left_s))
+                if ledger is not None and monotonic() >= read_at_s:
                     with suppress(LedgerError):  # the next regular poll finds the change
                         roles.update(role for role, term in self._voted(ledger) if is_new(role, term))
-                    next_read = Deadline(_READ_RARELY_S if self._all_roles or self._is_served() else 0.0)
+                    if self._all_roles or self._is_served():
+                        read_at_s = monotonic() + _READ_RARELY_S
                 if roles:
                     return frozenset(roles)
         return None

@@ -54,6 +54,8 @@ class Feed:
         self._hints = LocalHints(
             state_dir, namespace, node, all_roles=not roles, should_stop=self._should_stop
         )
+        for role in roles:
+            self._hints.follow(composed(role))  # a forgotten role has no reading
         poller = Poller(
             self._outbox,
             self._hints,

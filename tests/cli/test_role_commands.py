@@ -5,6 +5,7 @@ import sys
 
 import pytest
 
+from polity_cli.client.session import Session
 from polity_cli.devcluster import DevCluster
 from tests.cli.on_nodes import ask, run
 from tests.support.commands import polity
@@ -135,6 +136,18 @@ def test_who_names_the_holders_address_and_tags_but_no_token(nodes, flags):
     assert answer["address"] == host
     assert run(nodes["n2"], "who", "reached", "--address", *flags, code=0)[0] == f"{host}\n"
     assert run(nodes["n2"], "who", "never held", "--address", *flags, code=4)[0] == ""
+
+
+def test_who_has_no_address_for_a_holder_that_serf_does_not_know(nodes):
+    ask(nodes["n1"], "elect", "reaped", code=0)
+    with (
+        nodes["n1"].serf() as serf,
+        Session(serf, namespace="polity", state_dir=str(nodes["n1"].state_dir)) as session,
+    ):
+        session.transfer("reaped", "gone", anew=True)
+    assert ask(nodes["n1"], "who", "reaped", code=0)["address"] is None
+    out, err = run(nodes["n1"], "who", "reaped", "--address", code=8)
+    assert (out, "Serf does not know" in err) == ("", True)
 
 
 def test_who_exits_with_4_and_an_empty_stdout_for_a_vacant_role(nodes: DevCluster) -> None:

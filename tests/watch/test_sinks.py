@@ -228,3 +228,11 @@ def test_without_stderr_the_output_is_discarded(
     monkeypatch.setattr(sys, "stderr", None)
     commands.sink("echo loud; echo louder >&2").deliver(change())
     assert capfd.readouterr() == ("", "")
+
+
+def test_a_command_gets_the_holders_address_and_tags(tmp_path):
+    command = f'echo "$POLITY_HOLDER_ADDRESS,$POLITY_HOLDER_TAGS" >>{tmp_path}/seen'
+    sink = CommandSink(command, timeout_s=30, lock_path=None, stop=threading.Event())
+    sink.deliver(change()._replace(address="192.0.2.1", tags={"port": "5432"}))
+    sink.deliver(change(holder=None))
+    assert (tmp_path / "seen").read_text() == '192.0.2.1,{"port": "5432"}\n,{}\n'
