@@ -120,7 +120,6 @@ class Polity:
         self.quorum_func = quorum_func
         self._namespace = environment.check_namespace(namespace)
         self._state_dir = state_dir or environment.load_for_voter()[0]
-        self._settings = settings.Settings(serf.addr, serf.auth_key, self._state_dir, self._namespace, None)
         self._closed = threading.Event()
         self._running: set[Election] = set()
         self._feeds: set[Feed] = set()
@@ -195,6 +194,11 @@ class Polity:
             self.serf.close()
         if self._voter is not None:
             self._voter.join(timeout=DISCONNECT_TIMEOUT_S + 2.0)
+
+    @cached_property
+    def _settings(self) -> settings.Settings:
+        """What further connections need. `connect` replaces these settings by the complete ones."""
+        return settings.Settings(self.serf.addr, self.serf.auth_key, self._state_dir, self._namespace, None)
 
     @cached_property
     def node(self) -> str:
