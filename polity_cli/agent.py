@@ -18,7 +18,6 @@ from functools import partial
 
 from polity_cli.client.connect import connect_to_agent, open_session
 from polity_cli.client.local import enrolled_nodes, node_name
-from polity_cli.client.session import Session
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
@@ -26,7 +25,7 @@ from polity_cli.errors import LedgerError, NotFounded, PolityError
 from polity_cli.failover.service import FailoverService
 from polity_cli.http.service import HttpService
 from polity_cli.membership.reconcile import reconcile, take_charge
-from polity_cli.run.left_over import give_back
+from polity_cli.run.left_over import Orphans, give_back
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
 from polity_cli.serf.types import Event, MemberEvent, UserEvent
@@ -40,6 +39,7 @@ from polity_cli.transport.subscription import subscribe
 from polity_cli.voter.departures import Departures, query_name
 from polity_cli.voter.events import Voter
 from polity_cli.voter.ledger import Ledger, ledger_path
+from polity_cli.voter.lender import Lender
 from polity_cli.watch.watcher import AgentWatcher
 
 _TICK_S = 1.0
@@ -52,6 +52,7 @@ lock after each system call. Python's default of 5 ms is as long as a whole elec
 _EXCHANGE_BUSY_TIMEOUT_S = 1.0
 """The exchange waits this long at most for a locked ledger, because it answers no reads meanwhile."""
 _JOIN_TIMEOUT_S = 1.0
+_ORPHAN_DELAY_S = 15.0
 
 
 class Agent:
@@ -133,6 +134,7 @@ class Agent:
                 self._ledger, self._settings.namespace, departures, on_change=self._wake_waiters
             )
             self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
+            start_thread("orphans", self._give_back_orphans, node)
         logger.info("voting as %s with %s", node, self._ledger.path)
         _notify_systemd(f"READY=1\nSTATUS=voting as {node}")
         self._client = client
@@ -167,6 +169,7 @@ class Agent:
             listen_on=(direct.host, direct.port),
             enrolled=partial(enrolled_nodes, ledger_path(state_dir, namespace, node), node),
             on_announcement=lambda message: self._wake_readers(UserEvent(namespace, 0, message, False)),
+            lender=Lender(state_dir, namespace, node),
         )
         self._exchange.run()
 
@@ -184,7 +187,7 @@ class Agent:
             logger.warning("%s", change.error)
 
     def _reconcile_electorate(self) -> None:
-        """Keep the electorate in line with the cluster, and give back the roles of runs that were killed.
+        """Keep the electorate in line with the cluster.
 
         Each round queries all voters in the Serf cluster, so it also finds and logs voters of another polity.
         """
@@ -197,7 +200,6 @@ class Agent:
                 with open_session(self._settings, should_stop=self._stopping.is_set) as session:
                     lock = lock or take_charge(session, self._settings.state_dir)
                     try:
-                        self._give_back_orphans(session)
                         reconcile(
                             session,
                             self._settings.reconcile,
@@ -217,14 +219,26 @@ class Agent:
                     "cannot reconcile the electorate%s: %s%s", times, error, hint, extra=occurrence(failures)
                 )
 
-    def _give_back_orphans(self, session: Session) -> None:
-        """Give back the roles of killed runs. An error does not prevent the reconciliation."""
-        try:
-            give_back(session, self._settings)
-        except (PolityError, OSError) as error:
-            logger.warning(
-                "cannot give back the role of a run that was killed; trying again later: %s", error
-            )
+    def _give_back_orphans(self, node: str) -> None:
+        """Give back the roles of runs that were killed."""
+        delay_s = min(self._settings.reconcile.tend_every_s or _ORPHAN_DELAY_S, _ORPHAN_DELAY_S)
+        orphans = Orphans(self._settings, node, delay_s)
+        failures = 0
+        while not self._stopping.wait(_TICK_S):
+            try:
+                if roles := orphans.due():
+                    with open_session(self._settings, should_stop=self._stopping.is_set) as session:
+                        give_back(session, self._settings, roles)
+                    failures = 0
+            except NotFounded:
+                continue
+            except (PolityError, OSError) as error:
+                failures += 1
+                logger.warning(
+                    "cannot give back the role of a run that was killed; trying again later: %s",
+                    error,
+                    extra=occurrence(failures),
+                )
 
     def _connect(self) -> SerfClient:
         return connect_to_agent(self._settings)

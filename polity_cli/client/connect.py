@@ -11,7 +11,11 @@ from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.errors import SerfError
 from polity_cli.serf.client import SerfClient
+from polity_cli.transport.access import AgentAddress, token_of
 from polity_cli.transport.direct import DirectNetwork, is_served
+
+_TOKEN_LIMIT_S = 0.25
+"""Short, because a holder may be waiting. The next attempt reads the token again."""
 
 
 def connect_to_agent(settings: Settings, limit_s: float = 10.0) -> SerfClient:
@@ -71,4 +75,15 @@ def open_holder_session(
 
 def is_agent_up(settings: Settings, node: str) -> bool:
     """Whether `polity agent` listens on this node, and this user may use it."""
-    return is_served(file_of(settings.state_dir, settings.namespace, node, "socket"))
+    return is_served(agent_address(settings, node))
+
+
+def agent_address(settings: Settings, node: str) -> AgentAddress:
+    """The address of this node's `polity agent`. It connects to Serf whenever it needs the agent's token."""
+
+    def read_token() -> str:
+        with connect_to_agent(settings, _TOKEN_LIMIT_S) as serf:
+            return token_of(serf.members(), settings.namespace, node)
+
+    path = file_of(settings.state_dir, settings.namespace, node, "socket")
+    return AgentAddress(path, settings.rpc_addr, read_token)

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing, suppress
 
 from polity_cli.client.explain import shell_word
+from polity_cli.config.paths import file_of
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry, merged
 from polity_cli.consensus.messages import NO_POLITY
@@ -15,6 +16,7 @@ from polity_cli.consensus.names import composed, forms_of, look_alikes
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, MAX_TERM, Tenure, check_name, check_role
 from polity_cli.errors import BadInput, LedgerError, SerfProtocolError, Unfit
 from polity_cli.serf.client import SerfClient
+from polity_cli.transport.access import AgentAddress, token_of
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import electorate_codec
 
@@ -28,6 +30,12 @@ def node_name(serf: SerfClient) -> str:
         return check_name(name, "node name", MAX_NODE_BYTES)
     except BadInput as error:
         raise Unfit(str(error), hint="give the agent another name: serf agent -node=NAME") from error
+
+
+def find_agent(serf: SerfClient, state_dir: str, namespace: str, node: str) -> AgentAddress:
+    """The address of this node's `polity agent`, for as long as `serf` is open."""
+    path = file_of(state_dir, namespace, node, "socket")
+    return AgentAddress(path, serf.addr, lambda: token_of(serf.members(), namespace, node))
 
 
 def open_ledger(state_dir: str, namespace: str, node: str) -> Ledger:

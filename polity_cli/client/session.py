@@ -12,7 +12,7 @@ from typing import Self
 
 from polity_cli.client import queries
 from polity_cli.client.broadcast import Broadcaster, Watch
-from polity_cli.client.local import node_name
+from polity_cli.client.local import find_agent, node_name
 from polity_cli.client.operations import run_operation
 from polity_cli.client.records import ElectorateRecords
 from polity_cli.client.role_names import RoleNames, answered
@@ -41,6 +41,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.threads import start_thread
 from polity_cli.transport import outcomes
 from polity_cli.transport.direct import DirectNetwork, connect
+from polity_cli.transport.lending import RunFiles, report_end
 from polity_cli.transport.port import Node
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.schema import DiskFull
@@ -87,7 +88,9 @@ class Session:
         path = ledger_path(state_dir, namespace, self.node)
         self.ledger = _open_ledger(path, self.node) if serials is None else None
         voters = [voter.node for voter in electorate.voters] if node and electorate else []
-        self._network = connect(serf, namespace, file_of(state_dir, namespace, self.node, "socket"), voters)
+        self.agent = find_agent(serf, state_dir, namespace, self.node)
+        self.run_files = RunFiles(self.agent)
+        self._network = connect(serf, namespace, self.agent, voters)
         try:
             serials = serials if self.ledger is None else self.ledger.known_serials()
             self.voters = Broadcaster(self._network, watch=watch, should_stop=should_stop, remembered=serials)
@@ -148,6 +151,22 @@ class Session:
             start_thread("polity serials", _save_serials, *arguments)
         else:
             _save_serials(*arguments)
+
+    def note_end(self, role: str, term: int, polity: bytes) -> None:
+        """Record with this node's voter, if possible, that all commands up to this term have ended here."""
+        if self.ledger is None or self.agent.is_known:  # the agent then has another state directory
+            report_end(self.agent, role, term, polity)
+        if self.ledger is not None:
+            with suppress(LedgerError):  # the next holder then waits for the lease
+                self.ledger.save_end(role, term, polity)
+
+    def has_own_voter(self, deadline: Deadline) -> bool:
+        """Whether the agent runs an enrolled voter. Questions about queues then go to that voter alone."""
+        has_voter = self.has_agent and any(
+            voter.node == self.node for voter in self.electorate(deadline=deadline).voters
+        )
+        self._network.own_voter = self.node if has_voter else ""
+        return has_voter
 
     def suppress_hook_checks(self) -> None:
         """Keep hooks from checking the electorate, because the caller is about to change it."""

@@ -13,15 +13,16 @@ from polity_cli.voter.ledger import Ledger
 def queue_of(session: Session, role: str, *, deadline: Deadline) -> RoleQueue | None:
     """Return the queue of a role, by the name that the voters know.
 
-    If this node's ledger cannot tell, the voters are asked. Returns None if none of them answers; voters of
-    earlier versions never do. Raises SerfError, LedgerError.
+    If this node's ledger cannot tell, its voter is asked, or else all voters. Returns None if none of them
+    answers; voters of earlier versions never do. Raises SerfError, LedgerError.
     """
     if ledger := voting_ledger(session, deadline):
         return ledger.queue(role)
     electorate = session.electorate(deadline=deadline)
+    sends = 2 if session.has_own_voter(deadline) else 1  # the second one goes to all voters
     session.voters.start()
     query = m.AskQueue(session.voters.rng.id(), electorate.polity, role)
-    for node, reply in session.voters.answers(query, deadline, lambda asks: asks >= 1):
+    for node, reply in session.voters.answers(query, deadline, lambda asks: asks >= sends):
         if isinstance(reply, m.Queue) and electorate.node_of(reply.voter) == node:
             return reply.queue
     return None

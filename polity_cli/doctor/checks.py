@@ -1,4 +1,4 @@
-"""Runs the checks of `polity doctor` in order: configuration, Serf agent, this node's voter, electorate, roles.
+"""Runs the checks of `polity doctor` in order: configuration, Serf, this node's voter, electorate, roles.
 
 A check is skipped if it needs something that an earlier check found missing.
 """
@@ -8,9 +8,8 @@ from contextlib import closing, suppress
 
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.connect import connect_to_agent
-from polity_cli.client.local import known_roles, node_name, tenure_in
+from polity_cli.client.local import find_agent, known_roles, node_name, tenure_in
 from polity_cli.client.session import Session
-from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings, namespace_words
 from polity_cli.doctor.direct import check_direct
 from polity_cli.doctor.electorate import check_electorate
@@ -82,8 +81,8 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
         if ledger is not None:
             with suppress(LedgerError):
                 serials = ledger.known_serials()
-        socket = file_of(settings.state_dir, settings.namespace, node, "socket")
-        with closing(connect(serf, settings.namespace, socket)) as network:
+        agent = find_agent(serf, settings.state_dir, settings.namespace, node)
+        with closing(connect(serf, settings.namespace, agent)) as network:
             voters = Broadcaster(network, remembered=serials)
             findings = list(check_electorate(voters, node, votes, other_voters(settings, node)))
         yield from findings

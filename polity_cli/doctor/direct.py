@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import closing, suppress
 from time import sleep
 
-from polity_cli.config.paths import file_of
+from polity_cli.client.local import find_agent
 from polity_cli.config.settings import Settings, namespace_words
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.messages import Fetch
@@ -31,7 +31,7 @@ _AGENT_LOG = "its log (journalctl -u polity)"
 def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Finding]:
     """Ask all voters through the agent of this node, and connect to that agent's port."""
     try:
-        link = AgentLink(file_of(settings.state_dir, settings.namespace, node, "socket"))
+        link = AgentLink(find_agent(serf, settings.state_dir, settings.namespace, node))
     except OSError as error:
         yield _without_socket(settings, serf, node, error)
         return
@@ -75,8 +75,13 @@ def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Fi
 def _without_socket(settings: Settings, serf: SerfClient, node: str, error: OSError) -> Finding:
     """The finding that commands cannot use an agent. That is fine only where none is meant to serve them."""
     if isinstance(error, PermissionError):
-        text = "this user may not use the agent's socket, so messages travel by Serf"
-        return Finding("direct", WARN, text, "run commands as the user of `polity agent`, or as root")
+        text = "no agent serves this user, so messages travel by Serf"
+        return Finding(
+            "direct",
+            WARN,
+            text,
+            "check that `polity agent` runs in this network namespace, and restart it after an upgrade",
+        )
     if settings.direct is not None and not settings.direct.enabled:
         return Finding("direct", OK, "[direct] turns direct connections off, so messages travel by Serf")
     tags = me.tags if (me := _member(serf, node)) else {}

@@ -8,7 +8,7 @@ from pathlib import Path
 from time import monotonic
 from urllib.parse import unquote
 
-from polity_cli.config.paths import file_of
+from polity_cli.client.local import find_agent
 from polity_cli.config.serf_handler import hook_path
 from polity_cli.config.settings import Settings, namespace_words
 from polity_cli.consensus.ballot import ID_BYTES
@@ -175,7 +175,7 @@ def _voting_program(settings: Settings, serf: SerfClient, node: str) -> str:
     if has_handler(settings, serf):
         return "event handler"
     try:
-        AgentLink(file_of(settings.state_dir, settings.namespace, node, "socket")).close()
+        AgentLink(find_agent(serf, settings.state_dir, settings.namespace, node)).close()
     except PermissionError:
         return "polity agent"
     except OSError:

@@ -1,11 +1,10 @@
 """A role that this node holds for a job: confirming it, recording the end of its command, giving it back."""
 
-import os
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from typing import NamedTuple
 
-from polity_cli.client.connect import open_holder_session
+from polity_cli.client.connect import agent_address, open_holder_session
 from polity_cli.client.explain import error_of
 from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.session import Session
@@ -16,6 +15,8 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import BadConfiguration, NoQuorum, OutcomeUnknown, PolityError
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.system.clock import Deadline
+from polity_cli.system.locks import is_writable
+from polity_cli.transport.lending import report_end
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.run_locks import RunLock
 
@@ -112,9 +113,11 @@ class HeldRole(NamedTuple):
         """
         with suppress(PolityError):
             ledger = self._own_ledger()
+            if ledger is None or self.lock.is_lent:
+                report_end(agent_address(self.settings, self.node), *self._end)
             if ledger is not None:
                 with closing(ledger):
-                    self._save_end(ledger)
+                    ledger.save_end(*self._end)
 
     def note_survivors(self) -> None:
         """Record that processes of the command may still run.
@@ -154,9 +157,8 @@ class HeldRole(NamedTuple):
                         reason=reason,
                     )
             finally:  # afterwards, so that the next holder does not wait for this disk
-                if released and session.ledger is not None:
-                    with suppress(PolityError):
-                        self._save_end(session.ledger)
+                if released:
+                    session.note_end(*self._end)
             check_given_back(session, role, outcome)
             if session.ledger is not None:
                 with suppress(PolityError):  # without the serial numbers, only some rollbacks go undetected
@@ -168,12 +170,13 @@ class HeldRole(NamedTuple):
     def _renew(self, session: Session, deadline: Deadline) -> None:
         session.renew(self.job.role, self.tenure.term, self.job.bounds.lease_s, deadline=deadline)
 
-    def _save_end(self, ledger: Ledger) -> None:
-        ledger.save_end(self.job.role, self.tenure.term, self.electorate.polity)
+    @property
+    def _end(self) -> tuple[str, int, bytes]:
+        return self.job.role, self.tenure.term, self.electorate.polity
 
     def _own_ledger(self) -> Ledger | None:
         path = ledger_path(self.settings.state_dir, self.settings.namespace, self.node)
-        return Ledger.open_existing(path, self.node) if os.path.exists(path) else None
+        return Ledger.open_existing(path, self.node) if is_writable(path) else None
 
 
 def check_given_back(session: Session, role: str, outcome: Outcome) -> None:

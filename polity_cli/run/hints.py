@@ -1,13 +1,13 @@
 """Follows a role without asking a quorum, so that a waiting run learns of changes at once and cheaply.
 
-The hints come from this node's ledger, or else from any one voter. They only say when to ask a quorum.
+The hints come from this node's ledger or voter, or else from any voter. They only say when to ask a quorum.
 """
 
 from time import monotonic
 
+from polity_cli.client.connect import agent_address
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import queue_of, voting_ledger
-from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.run.job import QUERY_TIMEOUT_S
@@ -32,8 +32,8 @@ class Hints:
         self.queue: RoleQueue | None = None
         self.turn_s = _HOOKS_TURN_S
         self._node = node
-        self._socket_path = file_of(settings.state_dir, settings.namespace, node, "socket")
-        self._subscription = Subscription(self._socket_path, node, role)
+        self._agent = agent_address(settings, node)
+        self._subscription = Subscription(self._agent, node, role)
         self._read_at_s = float("-inf")
         self._is_local = False
         self._has_news = True
@@ -50,7 +50,7 @@ class Hints:
     def follow_as(self, place: Place) -> None:
         """Have the agent wake this run only while `place` is the first on this node."""
         self._subscription.close()
-        self._subscription = Subscription(self._socket_path, self._node, self.role, place)
+        self._subscription = Subscription(self._agent, self._node, self.role, place)
         self._has_news = self.queue is not None
 
     def update(self, session: Session, *, ahead: int = 0) -> None:
@@ -59,7 +59,7 @@ class Hints:
             self.turn_s = min(max(_SHORTEST_TURN_S, _ANSWERS_PER_TURN * answer_s), _LONGEST_TURN_S)
         if self._has_news or monotonic() >= self._due_s(ahead):
             deadline = Deadline(QUERY_TIMEOUT_S)
-            self._is_local = voting_ledger(session, deadline) is not None
+            self._is_local = voting_ledger(session, deadline) is not None or session.has_own_voter(deadline)
             self.queue = queue_of(session, self.role, deadline=deadline)
             self._read_at_s, self._has_news = monotonic(), False
 

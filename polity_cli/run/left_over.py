@@ -1,7 +1,9 @@
 """Gives back the roles that killed runs on this node still hold, or may still win."""
 
 import os
+from collections.abc import Container
 from contextlib import suppress
+from time import monotonic
 
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
@@ -12,17 +14,48 @@ from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.processes import of_environment
-from polity_cli.voter.run_locks import RunLock, orphans
+from polity_cli.voter.run_locks import RunLock, RunRecord, orphans
 
 _REASON = "left held by an earlier run"
+_FIRST_RETRY_S, _LONGEST_RETRY_S = 1.0, 10.0
 
 
-def give_back(session: Session, settings: Settings) -> None:
-    """Give back the roles of all killed runs, for an agent or a hook. Raises PolityError."""
-    for role, term, lock in orphans(settings.state_dir, settings.namespace, session.node):
+class Orphans:
+    """Tells an agent which roles to give back now.
+
+    The role of a command waits for `delay_s`. A run that is restarted meanwhile may find that the command has
+    ended (see `clear`), and then need not wait for the lease.
+    """
+
+    def __init__(self, settings: Settings, node: str, delay_s: float) -> None:
+        self._place = settings.state_dir, settings.namespace, node
+        self._delay_s = delay_s
+        self._attempts: dict[RunRecord | None, tuple[float, float]] = {}
+        """For each file: when the next attempt is due, and the pause after that attempt."""
+
+    def due(self) -> set[str]:
+        """Raises OSError."""
+        earlier, self._attempts = self._attempts, {}
+        roles = set()
+        for role, _, lock in orphans(*self._place):
+            record = lock.record()
+            delay_s = 0.0 if record and (record.is_block or record.is_lent) else self._delay_s
+            due_s, pause_s = earlier.get(record, (monotonic() + delay_s, _FIRST_RETRY_S))
+            if monotonic() >= due_s:
+                roles.add(role)
+                due_s, pause_s = monotonic() + pause_s, min(2 * pause_s, _LONGEST_RETRY_S)
+            self._attempts[record] = due_s, pause_s
+        return roles
+
+
+def give_back(session: Session, settings: Settings, roles: Container[str] | None = None) -> None:
+    """Give back the `roles` of killed runs, or all of them, for an agent or a hook. Raises PolityError."""
+    for role, _, lock in orphans(settings.state_dir, settings.namespace, session.node):
+        if (record := lock.record()) is None or (roles is not None and role not in roles):
+            continue
         try:
             with in_one_polity(session):
-                was_held = _recall(session, role, term, Deadline(QUERY_TIMEOUT_S))
+                was_held = _recall(session, record, Deadline(QUERY_TIMEOUT_S))
         except (NoQuorum, OutcomeUnknown):
             continue  # the next check retries
         lock.clear()
@@ -37,27 +70,46 @@ def clear(session: Session, lock: RunLock, deadline: Deadline) -> int:
     next command already runs. Returns the term up to which all commands of the role have ended on this node,
     as far as that is known.
     """
-    found = lock.read()
-    if found is None:
+    record = lock.record()
+    if record is None:
         return 0
-    role, term = found
+    has_ended = False
     with suppress(NotFounded):
-        _recall(session, role, term, deadline)
+        _recall(session, record, deadline)
+        has_ended = _is_ended_block(session, record, deadline)
     # Only root can read the environment of all processes. And the command of another user may have called
-    # sudo(8), which removes these variables. So the search proves something only for root's own runs.
-    is_roots = os.geteuid() == os.fstat(lock.fd).st_uid == 0
-    has_ended = is_roots and not of_environment(f"POLITY_ROLE={role}", f"POLITY_NODE={session.node}")
+    # sudo(8), which removes these variables. So the search proves something only for root's own runs. A run
+    # that borrows the file may be in a container, and a block has no such variables.
+    is_roots = os.geteuid() == os.fstat(lock.fd).st_uid == 0 and not (lock.is_lent or record.is_lent)
+    if is_roots and not record.is_block:
+        has_ended = not of_environment(f"POLITY_ROLE={record.role}", f"POLITY_NODE={session.node}")
     lock.clear()
-    return term if has_ended else 0
+    return record.term if has_ended else 0
 
 
-def _recall(session: Session, role: str, term: int, deadline: Deadline) -> bool:
-    """Recall a role that this node may hold in `term`, or in any term if that is 0. False if it did not.
+def _is_ended_block(session: Session, record: RunRecord, deadline: Deadline) -> bool:
+    """Whether the free lock proves that no work runs in the record's term, or in an earlier term."""
+    return bool(record.free_in and record.term) and (
+        record.free_in == session.electorate(deadline=deadline).polity  # each polity counts its own terms
+    )
+
+
+def _recall(session: Session, record: RunRecord, deadline: Deadline) -> bool:
+    """Recall a role that this node may hold in the record's term, or in any if that is 0. False if not.
 
     The recall is final: an election in doubt must not win the role later, when nothing gives it back.
     """
+    released = _is_ended_block(session, record, deadline)
+    if released:  # the role may have moved on, to a holder that waits for this block
+        session.note_end(record.role, record.term, record.free_in)
     outcome = session.recall(
-        role, holder=session.node, term=term or None, deadline=deadline, final=True, reason=_REASON
+        record.role,
+        holder=session.node,
+        term=record.term or None,
+        deadline=deadline,
+        final=True,
+        released=released,
+        reason=_REASON,
     )
-    check_given_back(session, role, outcome)
+    check_given_back(session, record.role, outcome)
     return outcome.verdict is Verdict.RECALLED

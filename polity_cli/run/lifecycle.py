@@ -253,7 +253,11 @@ class Run:
         place = settings.namespace, session.node, role
         # An agent also holds the lock while it gives back the role of a killed run, for this long at most.
         deadline = Deadline(QUERY_TIMEOUT_S)
-        while (lock := lock_run(settings.state_dir, *place, agent=address, is_block=is_block)) is None:
+        while (
+            lock := lock_run(
+                settings.state_dir, *place, agent=address, is_block=is_block, lender=session.run_files
+            )
+        ) is None:
             if self._frontend.should_stop():
                 raise not_started()
             # The other run may be another job that is about to use this job's slot, which must be reported.
@@ -339,6 +343,7 @@ class Run:
 
     def _confirm(self, session: Session, held: HeldRole) -> HeldRole | None:
         """Have a quorum confirm the role, and use the slot. Returns None if the role was lost."""
+        held.lock.note_free(self.job.role, held.tenure.term, held.electorate.polity)
         asked_s = boottime_s()
         confirm = held.use_slot if self.job.slot else held.confirm
         current = confirm(session, Deadline(self.job.query_timeout_s))

@@ -47,6 +47,21 @@ def acquire(
         os.close(fd)  # The file was removed or replaced meanwhile, so lock the new file instead.
 
 
+def acquire_open(fd: int, timeout_s: float) -> int | None:
+    """Like `acquire`, for a file that is open already. Takes over `fd`, and may return another number."""
+    deadline_s = monotonic() + timeout_s
+    delay_s = _FIRST_DELAY_S
+    try:
+        while not _try_lock(fd, fcntl.LOCK_EX):
+            if monotonic() >= deadline_s:
+                return None
+            sleep(delay_s)
+            delay_s = min(delay_s * 2, _MAX_DELAY_S)
+        return fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, 3)  # never stdin, stdout or stderr
+    finally:
+        os.close(fd)
+
+
 def release(fd: int) -> None:
     """Unlock the file, even if children have inherited the descriptor, and close the descriptor."""
     fcntl.flock(fd, fcntl.LOCK_UN)
@@ -66,6 +81,11 @@ def is_locked(path: str) -> bool:
         return not _try_lock(fd, fcntl.LOCK_SH)
     finally:
         os.close(fd)
+
+
+def is_writable(path: str) -> bool:
+    """Return whether the path exists, and this process may write to it."""
+    return os.access(path, os.W_OK, effective_ids=True)
 
 
 def _open(path: str, flags: int, mode: int) -> int:

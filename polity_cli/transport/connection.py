@@ -164,7 +164,7 @@ async def check_preamble(sock: socket.socket, token: str) -> None:
         on_error.enter_context(sock)
         _configure(sock)
         async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
-            if not hmac.compare_digest(await _read_preamble(sock), preamble(token)):
+            if not hmac.compare_digest(await read_exactly(sock, SECRET_BYTES), preamble(token)):
                 raise PermissionError("wrong preamble")
         on_error.pop_all()
 
@@ -190,11 +190,11 @@ def preamble(token: str) -> bytes:
     return sha256(token.encode()).digest()[:SECRET_BYTES]
 
 
-async def _read_preamble(sock: socket.socket) -> bytes:
-    """Read from the bare socket, because a stream would also consume the start of the TLS handshake."""
+async def read_exactly(sock: socket.socket, size: int) -> bytes:
+    """Read from the bare socket, because a stream would also consume what follows the handshake."""
     received = b""
-    while len(received) < SECRET_BYTES:
-        part = await asyncio.get_running_loop().sock_recv(sock, SECRET_BYTES - len(received))
+    while len(received) < size:
+        part = await asyncio.get_running_loop().sock_recv(sock, size - len(received))
         if not part:
             raise EOFError
         received += part

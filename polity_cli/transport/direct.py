@@ -8,7 +8,6 @@ voter may safely handle a message twice, so either answer may arrive first.
 
 import random
 import select
-import socket
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
@@ -20,6 +19,7 @@ from polity_cli.consensus.messages import (
     AcceptMany,
     Announce,
     AskEnd,
+    AskQueue,
     ListBallots,
     ListRegisters,
     PrepareMany,
@@ -27,7 +27,7 @@ from polity_cli.consensus.messages import (
     Renew,
 )
 from polity_cli.serf.client import SerfClient
-from polity_cli.transport.endpoint import socket_address
+from polity_cli.transport.access import AgentAddress, Handshake
 from polity_cli.transport.port import Node, Received
 from polity_cli.transport.query_budget import take_query
 from polity_cli.transport.serf_fallback import SerfFallback
@@ -49,42 +49,46 @@ _MANY = (ListBallots, ListRegisters, PrepareMany, AcceptMany)
 _BACKOFF_S = 0.2
 """A query for which the node has no budget left is tried again after up to this time."""
 _SEND_TIMEOUT_S = 1.0
+_PROOF_TIMEOUT_S = 2.0
 _MEMBERS_CACHE_S = 1.0
 
 
-def connect(serf: SerfClient, namespace: str, path: str, voters: Collection[str] = ()) -> "DirectNetwork":
-    """Return a transport that uses Serf, and also this node's agent whenever that listens at `path`.
+def connect(
+    serf: SerfClient, namespace: str, agent: AgentAddress, voters: Collection[str] = ()
+) -> "DirectNetwork":
+    """Return a transport that uses Serf, and also this node's agent whenever that listens.
 
     The holder of a role passes the nodes of the `voters`. The agent alone is then enough: Serf may fail. And
     its queries need no budget, so that no other process can cost it its role.
     """
-    link = AgentLink(path, is_optional=True)
+    link = AgentLink(agent, is_optional=True)
     if voters:
         by_serf = SerfFallback(serf, namespace, voters, lambda: link.is_open)
         return DirectNetwork(link, by_serf, reconnect=link.reconnect)
-    may_query = partial(take_query, path.removesuffix("socket") + "queries")
+    may_query = partial(take_query, agent.path.removesuffix("socket") + "queries")
     return DirectNetwork(link, SerfNetwork(serf, namespace), reconnect=link.reconnect, may_query=may_query)
 
 
-def is_served(path: str) -> bool:
-    """Whether an agent listens at `path`, and this user may use it."""
+def is_served(agent: AgentAddress | str) -> bool:
+    """Whether an agent listens, and this user may use it."""
     try:
-        AgentLink(path).close()
+        AgentLink(agent).close()
     except OSError:
         return False
     return True
 
 
 class AgentLink:
-    """A connection to this node's agent.
+    """A connection to this node's agent, given by its address or by the path of its socket.
 
     Raises OSError if there is no agent, or this user may not use it. With `is_optional` it is closed instead.
     """
 
-    def __init__(self, path: str, *, is_optional: bool = False) -> None:
-        self._path = path
+    def __init__(self, agent: AgentAddress | str, *, is_optional: bool = False) -> None:
+        self._address = AgentAddress(agent) if isinstance(agent, str) else agent
         self._number = 0
         self._for_news: AgentLink | None = None
+        self._handshake: Handshake | None = None
         self.is_open = False
         try:
             self._connect()
@@ -94,16 +98,33 @@ class AgentLink:
 
     def _connect(self) -> None:
         self._received = bytearray()
-        self._socket = socket.socket(socket.AF_UNIX)
-        # A blocking `connect` would wait forever for an agent that hangs and accepts no connections.
-        self._socket.setblocking(False)
-        try:
-            with socket_address(self._path) as address:
-                self._socket.connect(address)
-        except OSError:
-            self._socket.close()
-            raise
+        self._unsent = bytearray()
+        """The requests that wait for the agent's proof."""
+        self._socket, self._handshake = self._address.connect()
         self.is_open = True
+
+    def _finish_handshake(self) -> None:
+        """Check the agent's proof, if that is due and has arrived."""
+        if self._handshake is None or not self.is_open:
+            return
+        try:
+            self._handshake.finish(self._socket)
+        except BlockingIOError:
+            # An impostor that keeps silent must not keep this process from the next agent.
+            if not self._handshake.is_trusted and monotonic() > self._handshake.started_s + _PROOF_TIMEOUT_S:
+                self.close()
+        except OSError:
+            self.close()
+        else:
+            self._handshake = None
+            self._send(bytes(self._unsent))
+            self._unsent.clear()
+
+    def _await_proof(self) -> None:
+        if self.is_open and self._handshake is not None and not self._handshake.is_trusted:
+            readable = select.poll()
+            readable.register(self._socket, select.POLLIN)
+            readable.poll(1000 * QUERY_AFTER_S)
 
     def reconnect(self) -> None:
         """Open a closed connection again, if an agent listens now."""
@@ -132,7 +153,8 @@ class AgentLink:
             # Use a separate connection. If this process closes the main connection while answers are still
             # arriving, the agent stops reading from it and would miss the announcement.
             if self._for_news is None or not self._for_news.is_open:
-                self._for_news = AgentLink(self._path, is_optional=True)
+                self._for_news = AgentLink(self._address, is_optional=True)
+            self._for_news._await_proof()  # nothing reads from that connection later
             if self._for_news.is_open:
                 self._for_news._send(message)
         else:
@@ -140,6 +162,10 @@ class AgentLink:
         return self._number
 
     def _send(self, message: bytes) -> None:
+        self._finish_handshake()
+        if self._handshake is not None and not self._handshake.is_trusted:
+            self._unsent += message
+            return
         try:
             with suppress(BlockingIOError):
                 message = message[self._socket.send(message) :]
@@ -156,7 +182,8 @@ class AgentLink:
         The bytes are None if the agent cannot reach the node. A NOTICE names a node whose answer is overdue,
         or no node if it is a heartbeat.
         """
-        while self.is_open:
+        self._finish_handshake()
+        while self.is_open and self._handshake is None:
             # The limit is above MAX_BYTES, because the agent adds the node's name to each answer.
             if (message := take_frame(self._received, 2 * MAX_BYTES)) is not None:
                 node, answer = msgpack.unpackb(message[1])
@@ -210,6 +237,7 @@ class DirectNetwork:
     """Implements `Network` with this node's agent and with Serf queries. Not thread-safe.
 
     `reconnect` tries to open `link` again. `may_query` is asked before a query replaces a direct message.
+    `own_voter` is this node's name if its voter is known to be enrolled, and so knows the queues.
     """
 
     def __init__(
@@ -221,6 +249,7 @@ class DirectNetwork:
         reconnect: Callable[[], None] = lambda: None,
         may_query: Callable[[], bool] = lambda: True,
     ) -> None:
+        self.own_voter = ""
         self._reconnect = reconnect
         self.on_reconnect: Callable[[], None] = lambda: None
         self._may_query = may_query
@@ -255,6 +284,8 @@ class DirectNetwork:
 
     def ask(self, message: Query, *, again: bool) -> None:
         nodes = [message.node] if isinstance(message, AskEnd) else []
+        if isinstance(message, AskQueue) and self.own_voter and not again:
+            nodes = [self.own_voter]
         number = self._ask_agent(message, nodes)
         if number is None:
             self._ask_by_serf(message, again)

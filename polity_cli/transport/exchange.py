@@ -16,8 +16,9 @@ from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from functools import partial
+from io import FileIO
 from time import monotonic
-from typing import TypeVar
+from typing import Any, Protocol, TypeVar
 
 import msgpack
 
@@ -31,9 +32,10 @@ from polity_cli.transport.connection import Connection, contain_errors
 from polity_cli.transport.direct import NOTICE, is_served
 from polity_cli.transport.directory import ASK_STATUS, ClusterView, Directory
 from polity_cli.transport.gossip import Gossip
+from polity_cli.transport.lending import OPEN_RUN_FILE, SAVE_END
 from polity_cli.transport.link import Link
-from polity_cli.transport.listener import listen_locally
-from polity_cli.transport.local_port import accept_processes
+from polity_cli.transport.listener import listen_locally, listen_shared
+from polity_cli.transport.local_port import LocalPort
 from polity_cli.transport.news import SUBSCRIBE, Subscribers
 from polity_cli.transport.peer_port import PeerPort
 from polity_cli.transport.silence import Notices, Silence, WaitingProcess
@@ -54,6 +56,15 @@ _UNLISTED_KEPT_S = 300.0
 _MAX_QUEUED = 100
 """How many messages may wait for a background thread. More are dropped."""
 _PER_COMMIT, _MAX_QUEUED_VOTES = 256, 4096
+_MAX_CALLS = 1024
+_MAX_SUBSCRIPTIONS = 256
+"""For each connection."""
+
+
+class Lender(Protocol):
+    def open_run_file(self, role: str) -> FileIO | None: ...
+
+    def save_end(self, role: str, term: int, polity: bytes) -> None: ...
 
 
 class Exchange:
@@ -62,7 +73,7 @@ class Exchange:
     `path` is the unix socket for those processes. `open_voter` is called once by each thread that answers
     messages. `listen_on` is a host and a port; an empty host means this node's address in Serf. For
     `enrolled` see `Directory`. `on_announcement` gets each announcement that arrives directly, and must not
-    block.
+    block. `lender` handles the calls of `lending.py`.
     """
 
     def __init__(
@@ -76,7 +87,11 @@ class Exchange:
         listen_on: tuple[str, int],
         enrolled: Callable[[], Collection[str] | None] = lambda: None,
         on_announcement: Callable[[bytes], None] = lambda message: None,
+        lender: Lender | None = None,
     ) -> None:
+        self._lender = lender
+        self._files_thread = _BackgroundThread("exchange-run-files")
+        self._ends_thread = _BackgroundThread("exchange-ends")
         self._on_announcement = on_announcement
         self._node = node
         self._path = path
@@ -140,6 +155,8 @@ class Exchange:
             self._loop.close()
             self._voter.stop()
             self._bulk_voter.stop()
+            self._files_thread.stop()
+            self._ends_thread.stop()
             self._directory_thread.stop(then=self._directory.close)
 
     async def _serve(self) -> None:
@@ -147,11 +164,13 @@ class Exchange:
         while is_served(self._path):  # by another agent of this node; take over when that agent stops
             await asyncio.sleep(_POLL_EVERY_S)
         try:
-            with listen_locally(self._path) as listener:
+            with listen_locally(self._path) as listener, listen_shared(port.token) as shared:
+                local = LocalPort(self._serve_process, self._answer_call, self._tasks)
                 async with self._tasks:
+                    self._tasks.create_task(local.accept(shared, port.token))
                     self._tasks.create_task(self._follow_cluster(port))
                     self._tasks.create_task(self._gossip.run())
-                    await accept_processes(listener, self._serve_process, self._tasks)
+                    await local.accept(listener)
         except ExceptionGroup as group:
             raise group.exceptions[0] from None
 
@@ -216,6 +235,7 @@ class Exchange:
             connection.send(number, pack([node, answer]))
 
         process = WaitingProcess(lambda node: forward(NOTICE, node, None))
+        subscribed = 0
         with ExitStack() as subscriptions:
             while True:
                 number, data = await connection.receive()
@@ -224,11 +244,27 @@ class Exchange:
                     self._announce(message)
                 elif message.startswith(SUBSCRIBE):
                     reply = partial(forward, number, self._node)
-                    subscriptions.enter_context(self._subscribers.subscribed(message, reply))
+                    if (subscribed := subscribed + 1) <= _MAX_SUBSCRIPTIONS:
+                        subscriptions.enter_context(self._subscribers.subscribed(message, reply))
+                    else:
+                        reply(b"")
                 elif nodes:
                     self._ask_nodes(process, nodes, message, partial(forward, number))
                 else:
                     self._ask_all(process, message, partial(forward, number))
+
+    async def _answer_call(self, request: list[Any]) -> FileIO | None:
+        if (
+            self._lender is None
+            or max(self._files_thread.unfinished, self._ends_thread.unfinished) > _MAX_CALLS
+        ):
+            return None
+        match request:
+            case [kind, str(role)] if kind == OPEN_RUN_FILE:
+                return await self._files_thread.run(partial(self._lender.open_run_file, role))
+            case [kind, str(role), int(term), bytes(polity)] if kind == SAVE_END:
+                await self._ends_thread.run(partial(self._lender.save_end, role, term, polity))
+        return None
 
     def _announce(self, message: bytes) -> None:
         """Send an announcement to all linked voters, and have it gossiped to the other nodes."""
@@ -336,9 +372,11 @@ class _BackgroundThread:
         """Return the result of `work`, or None after a SerfError or a bug."""
         result = None
         self.unfinished += 1
-        with contain_errors(SerfError):
-            result = await asyncio.get_running_loop().run_in_executor(self._executor, work)
-        self.unfinished -= 1
+        try:
+            with contain_errors(SerfError):
+                result = await asyncio.get_running_loop().run_in_executor(self._executor, work)
+        finally:  # a full port cancels the task of a connection
+            self.unfinished -= 1
         return result
 
     def stop(self, then: Callable[[], None] | None = None) -> None:

@@ -21,8 +21,9 @@ MAX_BUFFERED_BYTES = 32 << 20
 _CHECK_EVERY_BYTES = 2 << 20
 _MESSAGES_PER_TURN = 64
 """How many messages of one host or user a turn of the event loop handles, on however many connections."""
-_GUEST_MESSAGES_PER_S = 1000
-"""Far less than a voter handles, so that a guest cannot fill the queues that all clients share."""
+_GUEST_MESSAGES_PER_S = 4000
+"""Enough for waiters that take turns without a pause. Less than a voter handles, so that a guest cannot fill
+the queues that all clients share."""
 _EVICTED_SHARE = 1 / 16
 """How many of the heaviest origin's connections are closed at once. Finding the origin takes 1 ms."""
 _WANTED_DESCRIPTORS = 8192

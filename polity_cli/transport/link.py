@@ -22,6 +22,8 @@ _LOST_AFTER_S = 2.0
 """Longer than any answer takes, even an answer about many roles."""
 _RETRY_S = 0.5
 """The back-off after a failed attempt to connect. An agent with a new token gets a new link at once."""
+_MAX_PENDING = 8192
+"""How many requests may wait for their answers. A peer may go on reading requests and answer none."""
 
 
 class Link:
@@ -86,7 +88,7 @@ class Link:
         self._last_used_s = monotonic()
         self.open()
         self._number = (self._number + 1) % 2**32
-        if self._send(self._number, message):
+        if len(self._pending) < _MAX_PENDING and self._send(self._number, message):
             self._pending[self._number] = self._silence.timed(on_answer) if is_timed else on_answer
             self._silent_since_s = min(self._silent_since_s, self._last_used_s)
         else:

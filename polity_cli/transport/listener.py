@@ -8,6 +8,7 @@ from contextlib import ExitStack
 from typing import Any
 
 from polity_cli.errors import Unfit
+from polity_cli.transport.access import shared_name
 from polity_cli.transport.endpoint import socket_address
 
 _ACCEPT_RETRY_S = 0.1
@@ -58,6 +59,11 @@ def listen_locally(path: str, kind: int = socket.SOCK_STREAM) -> socket.socket:
         listener.close()
         raise
     return listener
+
+
+def listen_shared(token: str) -> socket.socket:
+    """Listen at the socket that all users of this network namespace can reach. Raises OSError."""
+    return socket.create_server(shared_name(token), family=socket.AF_UNIX, backlog=socket.SOMAXCONN)
 
 
 async def accept(listener: socket.socket) -> tuple[socket.socket, Any]:

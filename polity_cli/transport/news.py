@@ -12,6 +12,7 @@ from contextlib import contextmanager, suppress
 from time import monotonic, sleep
 
 from polity_cli.consensus.places import KEY_LENGTH, Place, key_of
+from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.direct import AgentLink
 
 SUBSCRIBE = b"news of "
@@ -56,13 +57,13 @@ class Subscribers:
 class Subscription:
     """A process's side. It works without an agent too, but then nothing ends a wait early.
 
-    `path` is the agent's socket. A waiter passes its `place`.
+    A waiter passes its `place`.
     """
 
-    def __init__(self, path: str, node: str, role: str, place: Place | None = None) -> None:
+    def __init__(self, agent: AgentAddress | str, node: str, role: str, place: Place | None = None) -> None:
         rank = "" if place is None else f"{place.priority:08}{place.ticket:020}{place.number:08}"
         self._request = SUBSCRIBE + (key_of(role) + rank).encode()
-        self._path = path
+        self._agent = agent
         self._node = node
         self._link: AgentLink | None = None
         self._retry_at_s = 0.0
@@ -74,7 +75,7 @@ class Subscription:
         if self._link is None and monotonic() >= self._retry_at_s:
             self._retry_at_s = monotonic() + _RETRY_S
             with suppress(OSError):
-                self._link = AgentLink(self._path)
+                self._link = AgentLink(self._agent)
                 self._link.ask(self._request, [self._node])
         if self._link is None or not self._link.is_open:
             self.close()

@@ -48,7 +48,7 @@ class PeerPort:
         self._listen_on = listen_on
         self._answer = answer
         self._tasks = tasks
-        self._token = secrets.token_urlsafe(SECRET_BYTES)
+        self.token = secrets.token_urlsafe(SECRET_BYTES)
         self._context, self._fingerprint = server_context()
         self._address: str | None = None
         self._accepting: asyncio.Task[None] | None = None
@@ -86,7 +86,7 @@ class PeerPort:
         instead = "" if port == self._listen_on[1] else f" instead of {self._listen_on[1]}"
         logger.info("listening for other agents at %s, TCP port %d%s", host, port, instead)
         is_at_serf_address = host in (*ALL_ADDRESSES, address)
-        self.endpoint = Endpoint(port, self._token, self._fingerprint, "" if is_at_serf_address else host)
+        self.endpoint = Endpoint(port, self.token, self._fingerprint, "" if is_at_serf_address else host)
         self._accepting = self._tasks.create_task(self._accept_agents(listener))
         return True
 
@@ -100,10 +100,10 @@ class PeerPort:
         """Authenticate another agent, and answer its messages."""
         with contain_errors(*PEER_ERRORS):
             with self._unauthenticated.admit(host):
-                await check_preamble(sock, self._token)
+                await check_preamble(sock, self.token)
             with (
                 self._peers.admit(host) as client,
-                closing(await authenticate_peer(sock, self._token, self._context, client)) as connection,
+                closing(await authenticate_peer(sock, self.token, self._context, client)) as connection,
             ):
                 await self._answer_all(connection, host)
 

@@ -4,6 +4,8 @@ Each role that was ever run here has a file in the state directory. A run keeps 
 its role and term into it. The kernel releases the lock when the last process that holds it exits, but the
 content stays. So an unlocked file with content marks a role that was left behind: this node holds the role,
 but no run is alive.
+
+A process with another state directory borrows the file from the agent (`transport/lending.py`).
 """
 
 import errno
@@ -13,9 +15,10 @@ import json
 import os
 import socket
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from itertools import count
 from time import time
+from typing import NamedTuple, Protocol
 
 from polity_cli.config.paths import file_of
 from polity_cli.errors import BadConfiguration
@@ -28,6 +31,28 @@ _LOCK_TIMEOUT_S = 0.3
 _CONTENT_BYTES = 400
 _ROLE_HASH_LENGTH = 16
 """The number of hex digits that stand for the role in the name of its file."""
+
+
+class AgentFiles(Protocol):
+    """See `transport.lending.RunFiles`."""
+
+    @property
+    def has_agent(self) -> bool: ...
+
+    def borrow(self, role: str) -> int | None: ...
+
+
+class RunRecord(NamedTuple):
+    """The content of a run file."""
+
+    role: str
+    term: int
+    is_block: bool = False
+    is_lent: bool = False
+    free_in: bytes = b""
+    """The polity, once a block has outwaited all earlier commands. A free lock then proves the term's end."""
+    is_tried: bool = False
+    """Whether a hook has started a process to give the role back."""
 
 
 class RunLock:
@@ -45,6 +70,7 @@ class RunLock:
         self.node_socket: int | None = None
         self.runner_socket: int | None = None
         self.is_block = False
+        self.is_lent = False
         self._is_closed = False
 
     @property
@@ -58,9 +84,13 @@ class RunLock:
         Only term 0 is synced to disk, which is enough to give the role back after a crash. Raises
         BadConfiguration.
         """
-        fields = {"role": role, "term": term} | ({"block": True} if self.is_block else {})
-        content = json.dumps(fields, ensure_ascii=False)  # escapes might not fit
-        self._write(content.encode(), is_durable=not term)
+        self._save(RunRecord(role, term, self.is_block, self.is_lent), is_durable=not term)
+
+    def note_free(self, role: str, term: int, polity: bytes) -> None:
+        """Record that all commands of earlier terms have ended. Only then may a block's role be released."""
+        if self.is_block:
+            with suppress(BadConfiguration):  # after a kill, the next holder then waits for the lease
+                self._save(RunRecord(role, term, True, self.is_lent, polity), is_durable=False)
 
     def clear(self) -> None:
         """Record that the role is no longer held."""
@@ -68,9 +98,22 @@ class RunLock:
 
     def read(self) -> tuple[str, int] | None:
         """Return the role and term that an earlier run has left behind, or None."""
-        with suppress(ValueError, KeyError, TypeError):  # the file is empty or damaged
+        record = self.record()
+        return None if record is None else (record.role, record.term)
+
+    def record(self) -> RunRecord | None:
+        """Return all that an earlier run has left behind, or None."""
+        with suppress(ValueError, KeyError, TypeError, OverflowError):  # the file is empty or damaged
             found = json.loads(os.pread(self.fd, 4096, 0))
-            return str(found["role"]), int(found["term"])
+            role, term = str(found["role"]), int(found["term"])
+            return RunRecord(
+                role,
+                int(found.get("lent", term)),
+                is_block="block" in found,
+                is_lent="lent" in found,
+                free_in=bytes.fromhex(found.get("block", "")),
+                is_tried="tried" in found,
+            )
         return None
 
     def close(self) -> None:
@@ -87,6 +130,17 @@ class RunLock:
                 if fd is not None:
                     os.close(fd)
 
+    def _save(self, record: RunRecord, *, is_durable: bool) -> None:
+        fields: dict[str, object] = {"role": record.role, "term": record.term}
+        if record.is_lent:  # given the term, earlier versions would take the run for one of the file's owner
+            fields |= {"term": 0, "lent": record.term}
+        if record.is_block:
+            fields["block"] = record.free_in.hex()
+        if record.is_tried:
+            fields["tried"] = 1
+        content = json.dumps(fields, ensure_ascii=False)  # escapes might not fit
+        self._write(content.encode(), is_durable=is_durable)
+
     def _write(self, data: bytes, *, is_durable: bool = True) -> None:
         # The content has a fixed length below that of a disk sector, so a crash cannot leave half of it.
         try:
@@ -101,14 +155,26 @@ class RunLock:
 
 
 def lock_run(
-    state_dir: str, namespace: str, node: str, role: str, *, agent: str, is_block: bool = False
+    state_dir: str,
+    namespace: str,
+    node: str,
+    role: str,
+    *,
+    agent: str,
+    is_block: bool = False,
+    lender: AgentFiles | None = None,
 ) -> RunLock | None:
     """Return the lock for running `role` on this node, or None if another process has it.
 
-    `agent` is the Serf agent's address in the cluster, which distinguishes nodes of the same name. Raises
-    BadConfiguration.
+    `agent` is the Serf agent's address in the cluster, which distinguishes nodes of the same name. `lender`
+    is the node's `polity agent`. Raises BadConfiguration.
     """
-    lock = _lock(file_of_role(state_dir, namespace, node, role, "run"), create=True)
+    path = file_of_role(state_dir, namespace, node, role, "run")
+    agents_socket = file_of(state_dir, namespace, node, "socket")
+    if lender is None or (locks.is_writable(agents_socket) and locks.is_writable(state_dir)):
+        lock = _lock(path, create=True)
+    else:
+        lock = _lock_lent(path, role, lender)
     if lock is not None:
         lock.is_block = is_block
         try:
@@ -224,20 +290,45 @@ def paths(state_dir: str, namespace: str, node: str) -> list[str]:
 def is_left_behind(path: str) -> bool:
     """Return whether a killed run has left a role behind in this file.
 
-    A True result touches the file, and the result is False for 30 seconds after any change of the file.
+    A True result touches the file, and the result is False for 30 seconds after any change of the file. The
+    first call for a block's file does not wait.
     """
     try:
         stat = os.stat(path)
     except OSError:
         return False
-    if not stat.st_size or abs(time() - stat.st_mtime) < _RETRY_S:
-        return False
-    lock = _lock(path, create=False)
+    lock = _lock(path, create=False) if stat.st_size else None
     if lock is None:
         return False
-    os.utime(lock.fd)
-    lock.close()
-    return True
+    with closing(lock):
+        record = lock.record()
+        if record is not None and record.is_block and not record.is_tried:
+            with suppress(BadConfiguration):
+                lock._save(record._replace(is_tried=True), is_durable=False)
+                return True
+        if abs(time() - stat.st_mtime) < _RETRY_S:
+            return False
+        os.utime(lock.fd)
+        return True
+
+
+def _lock_lent(path: str, role: str, lender: AgentFiles) -> RunLock | None:
+    """Lock the agent's run file, or else the file at `path`."""
+    fd = lender.borrow(role)
+    if fd is None:
+        try:
+            return _lock(path, create=True)
+        except BadConfiguration:
+            if not lender.has_agent:
+                raise
+            # A restart of the agent must not end a waiting run. The sockets still exclude other runs.
+            fd = os.memfd_create("polity-run")
+    fd = locks.acquire_open(fd, _LOCK_TIMEOUT_S)
+    if fd is None:
+        return None
+    lock = RunLock("the run file in the state directory of `polity agent`", fd)
+    lock.is_lent = True
+    return lock
 
 
 def _lock(path: str, *, create: bool) -> RunLock | None:

@@ -19,7 +19,7 @@ from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.schema import ledger_error
 from tests.simulator.electorates import MAJORITY
 
-SERF: Any = SimpleNamespace(addr="127.0.0.1:1", stats=lambda: {"agent": {"name": "n1"}})
+SERF: Any = SimpleNamespace(members=tuple, addr="127.0.0.1:1", stats=lambda: {"agent": {"name": "n1"}})
 
 
 def test_a_new_node_enters_the_polity_that_it_has_asked(simulated):

@@ -21,7 +21,7 @@ FOREIGN = "192.0.2.1"  # reserved for documentation, so never of this machine
 def check(tmp_path, monkeypatch):
     monkeypatch.setattr("polity_cli.transport.exchange._POLL_EVERY_S", 0.05)
     monkeypatch.setattr(direct, "_TIMEOUT_S", 0.5)
-    monkeypatch.setattr(direct, "file_of", lambda *_: str(tmp_path / "n1" / "socket"))
+    monkeypatch.setattr(direct, "find_agent", lambda *_: str(tmp_path / "n1" / "socket"))
 
     def check(serf, handlers=(), table=None):
         client = serf.connect("n1")

@@ -17,6 +17,8 @@ from polity_cli.voter.ledger import Ledger, ledger_path
 class Serf:
     """An agent with these event handlers, which answer after `delay_s` if they have a ledger."""
 
+    addr = "127.0.0.1:1"
+
     def __init__(self, handlers=(), ledger=None, delay_s=0.0):
         self.handlers = dict.fromkeys(handlers, "polity-hook")
         self.ledger = ledger
@@ -56,6 +58,7 @@ def settings(tmp_path, monkeypatch):
             return self.now_s
 
     monkeypatch.setattr(node, "monotonic", Clock())
+    monkeypatch.setattr("polity_cli.client.local.token_of", lambda *_: "")
     return Settings("", None, str(tmp_path), "polity", None)
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.errors import NoQuorum
-from polity_cli.run.left_over import clear, give_back
+from polity_cli.run.left_over import Orphans, clear, give_back
 from polity_cli.system.clock import Deadline
 from polity_cli.voter import run_locks
 from tests.run.jobs import ELECTORATE, SETTINGS, held_role
@@ -98,3 +98,31 @@ def test_an_earlier_command_has_ended_only_if_root_finds_none_of_its_processes(l
     assert ended_up_to() == 7
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
     assert ended_up_to() == 0
+
+
+@pytest.mark.parametrize("free_in", ["this polity", "another polity", "none yet"])
+def test_a_dead_block_is_released_only_if_it_had_outwaited_its_predecessors(simulated, free_in):
+    cluster = simulated(3)
+    session = cluster.session("n1")
+    session.elect("job")
+    place = cluster.folder, "polity", "n1", "job"
+    with closing(run_locks.lock_run(*place, agent=cluster.folder, is_block=True)) as lock:
+        lock.write("job", 1)
+        if free_in != "none yet":
+            lock.note_free("job", 1, session.electorate().polity if free_in == "this polity" else b"12345678")
+    assert [run_locks.is_left_behind(lock.path) for _ in range(2)] == [True, False], "a hook tries at once"
+    with closing(run_locks.lock_run(*place, agent=cluster.folder)) as lock:
+        ended_up_to = clear(session, lock, Deadline(5.0))
+    assert ended_up_to == cluster.done[-1].order.released == (free_in == "this polity")
+
+
+def test_an_agent_gives_blocks_back_at_once_and_commands_later_and_backs_off(tmp_path, monkeypatch):
+    for role in ("block", "command"):
+        place = str(tmp_path), "polity", "n1", role
+        with closing(run_locks.lock_run(*place, agent=str(tmp_path), is_block=role == "block")) as lock:
+            lock.write(role, 7)
+    orphans, due = Orphans(SETTINGS._replace(state_dir=str(tmp_path)), "n1", 4.0), []
+    for now_s in range(5):
+        monkeypatch.setattr("polity_cli.run.left_over.monotonic", lambda now_s=now_s: now_s)
+        due.append(orphans.due())
+    assert due == [{"block"}, {"block"}, set(), {"block"}, {"command"}]

@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import NamedTuple
+from unittest.mock import Mock
 
 import pytest
 
@@ -27,6 +28,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.consensus.operation import Order, Outcome
 from polity_cli.serf.client import SerfClient
 from polity_cli.system import clock
+from polity_cli.transport.access import AgentAddress
 from polity_cli.voter.ledger import Ledger, ledger_path
 from tests.simulator.cluster import Cluster, ClusterPort
 from tests.simulator.electorates import MAJORITY
@@ -67,6 +69,7 @@ class SessionCluster(Cluster):
         self.rng = Seeded(1, lambda: self.tick)  # rounds grow with time, as in real clusters
         patch.setattr(SerfClient, "connect", lambda addr, **_: _Agent(self, addr.partition(":")[0]))
         patch.setattr(session_module, "connect", lambda agent, *_: ClusterPort(self, agent.node))
+        patch.setattr(AgentAddress, "connect_shared", Mock(side_effect=FileNotFoundError))
         patch.setattr(session_module, "Broadcaster", partial(Broadcaster, clock=self.clock, rng=self.rng))
         patch.setattr(session_module, "run_operation", self._run_operation)
         patch.setattr(Ledger, "open_existing", lambda _, node, **__: self.ledger(node))
@@ -128,6 +131,7 @@ class _Agent(AbstractContextManager):
 
     def __init__(self, cluster, node):
         self._cluster, self.node = cluster, node
+        self.addr = node
         self._call()
 
     def __exit__(self, *error):

@@ -64,7 +64,7 @@ class Voter:
 
 
 @contextmanager
-def agents(serf, tmp_path, *nodes, has_tag=True, listen_on=("127.0.0.1", 0)):
+def agents(serf, tmp_path, *nodes, has_tag=True, listen_on=("127.0.0.1", 0), lender=None):
     started = {}
     for node in nodes:
         (tmp_path / node).mkdir(exist_ok=True)
@@ -78,6 +78,7 @@ def agents(serf, tmp_path, *nodes, has_tag=True, listen_on=("127.0.0.1", 0)):
             connect=lambda node=node: serf.connect(node),
             listen_on=listen_on,
             enrolled=tuple,
+            lender=lender,
         )
         started[exchange] = threading.Thread(target=exchange.run)
         started[exchange].start()

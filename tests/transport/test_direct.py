@@ -10,6 +10,7 @@ import pytest
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.tenure import VACANT
+from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.direct import QUERY_AFTER_S, DirectNetwork, connect
 from polity_cli.transport.port import Node, Received
 from polity_cli.wire import codec
@@ -237,7 +238,7 @@ def test_a_message_that_is_too_long_for_serf_goes_only_directly(network, link, s
 
 def test_without_a_socket_there_are_only_queries(tmp_path):
     serf = Agent("n1")
-    connect(serf, "polity", str(tmp_path / "none")).ask(READ, again=False)
+    connect(serf, "polity", AgentAddress(str(tmp_path / "none"))).ask(READ, again=False)
     assert len(serf.asked) == 1
 
 
@@ -246,7 +247,7 @@ def test_an_agent_that_hangs_does_not_stop_commands(tmp_path):
     with socket.socket(socket.AF_UNIX) as agent, ExitStack() as earlier:
         agent.bind(path)
         agent.listen(0)
-        networks = [connect(None, "polity", path) for _ in range(5)]
+        networks = [connect(None, "polity", AgentAddress(path)) for _ in range(5)]
         for network in networks:
             earlier.callback(network.close)
         assert {network.has_agent for network in networks} == {True, False}

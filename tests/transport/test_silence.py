@@ -10,6 +10,7 @@ import pytest
 from polity_cli.consensus import messages as m
 from polity_cli.devcluster import wait_for
 from polity_cli.transport import query_budget, silence
+from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.direct import QUERY_AFTER_S, AgentLink, DirectNetwork, connect
 from polity_cli.transport.silence import Silence
 from polity_cli.wire import codec
@@ -120,7 +121,7 @@ def test_the_processes_of_a_node_share_a_budget_of_queries(clock, tmp_path):
 
 def test_a_session_uses_an_agent_that_starts_or_restarts_later(fast, tmp_path, monkeypatch):
     monkeypatch.setattr(Voter, "answer", lambda *_: codec.encode(answer("n1")))
-    with closing(connect(Agent("n1"), "polity", str(tmp_path / "n1" / "socket"))) as network:
+    with closing(connect(Agent("n1"), "polity", AgentAddress(str(tmp_path / "n1" / "socket")))) as network:
         for _ in range(2):
             with agents(FakeSerf("n1"), tmp_path, "n1"):
                 network.ask(READ, again=False)

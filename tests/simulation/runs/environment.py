@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from polity_cli.cli import terminal
 from polity_cli.cli.interruption import Interruption
+from polity_cli.client import connect, local
 from polity_cli.client import session as session_module
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.session import Session
@@ -114,6 +115,8 @@ class Environment:
             "_node_socket",
             lambda namespace, node, role, agent: place(namespace, node, role, f"{self._place()} {agent}"),
         )
+        for module in (local, connect):  # no agent has a shared socket
+            patch.setattr(module, "token_of", lambda *_: "")
         patch.setattr(hints, "Subscription", partial(FakeSubscription, self))
         patch.setattr(runner, "WatchdogLink", FakeLink)
         patch.setattr(session_module, "Broadcaster", self._operation_runner)
@@ -212,7 +215,7 @@ class _Agent:
     def __init__(self, environment: Environment, node: str) -> None:
         if not environment.net.is_up(node):
             raise SerfUnreachable(f"{node} is down")
-        self.node = node
+        self.node = self.addr = node
         self._environment = environment
 
     def __enter__(self) -> Self:

@@ -1,0 +1,144 @@
+"""How a process reaches the agent of its node: whoever may use the node's Serf may use its agent.
+
+Root and the agent's user connect to the socket in the state directory. Every other process reads the token in
+the agent's Serf tag, and connects to the agent's *shared socket*, an abstract socket (unix(7)) of its network
+namespace. The name of that socket and the proofs of both sides are keyed hashes of the token.
+
+- The agent binds the name before it publishes the token, so nobody can take the name first.
+- The process sends its proof, and the agent answers a correct proof with its own. The process sends nothing
+  else until then.
+- The proofs need no challenge. Another user can bind the name only after the agent has stopped, and each
+  agent has a new token. So the proof that an impostor collects opens nothing.
+
+The process's proof also says what the connection is for: MESSAGES to the voters, or one CALL (`lending.py`).
+"""
+
+import hmac
+import socket
+import struct
+from collections.abc import Callable, Iterable
+from contextlib import ExitStack, suppress
+from time import monotonic
+from typing import NamedTuple
+
+from polity_cli.errors import SerfError
+from polity_cli.serf.types import Member
+from polity_cli.transport.endpoint import Endpoint, socket_address, tag_name
+
+MESSAGES, CALL, AGENT = "messages", "call", "agent"
+PROOF_BYTES = 32
+_READ_TAG_EVERY_S = 0.5
+_CREDENTIALS = struct.Struct("iII")
+_OUTSIDER = 0, 65534
+"""The credentials that a rootless container sees of every process outside it."""
+
+
+class _Agent(NamedTuple):
+    token: str
+    credentials: tuple[int, int]
+
+
+_proven: dict[tuple[str, str], _Agent] = {}
+"""The agents that have proved themselves to this process, which can so reach them while Serf is down."""
+
+
+def proof(token: str, purpose: str) -> bytes:
+    return hmac.digest(token.encode(), f"polity {purpose}".encode(), "sha256")
+
+
+def shared_name(token: str) -> str:
+    return f"\0polity-agent {proof(token, 'name').hex()}"
+
+
+def credentials_of(sock: socket.socket) -> tuple[int, int]:
+    """Return the process ID and the user ID of a unix socket's peer."""
+    pid, uid, _ = _CREDENTIALS.unpack(
+        sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+    )
+    return pid, uid
+
+
+def token_of(members: Iterable[Member], namespace: str, node: str) -> str:
+    """Return the token that the agent of `node` has published, or ""."""
+    tag = next((member.tags.get(tag_name(namespace), "") for member in members if member.name == node), "")
+    endpoint = Endpoint.of(tag)
+    return "" if endpoint is None else endpoint.token
+
+
+class Handshake:
+    """Awaits the agent's proof on a new connection. If `is_trusted`, the same process has proved itself."""
+
+    def __init__(self, key: tuple[str, str], agent: _Agent) -> None:
+        self.is_trusted = _proven.get(key) == agent and agent.credentials != _OUTSIDER
+        self.started_s = monotonic()
+        self._key = key
+        self._agent = agent
+
+    def finish(self, sock: socket.socket) -> None:
+        """Raises BlockingIOError if the proof has yet to arrive, and another OSError if it is wrong."""
+        if not hmac.compare_digest(sock.recv(PROOF_BYTES), proof(self._agent.token, AGENT)):
+            raise ConnectionRefusedError(0, "the program at the agent's socket does not know its token")
+        _proven[self._key] = self._agent
+
+
+class AgentAddress:
+    """Where this node's agent is. `path` is its socket in this process's state directory, if it has one.
+
+    `read_token` asks the Serf agent at `rpc_addr`, and may raise SerfError.
+    """
+
+    def __init__(self, path: str, rpc_addr: str = "", read_token: Callable[[], str] = lambda: "") -> None:
+        self.path = path
+        self._key = path, rpc_addr
+        self._read_token = read_token
+        self._token = ""
+        self._read_at_s = float("-inf")
+
+    @property
+    def is_known(self) -> bool:
+        """Whether a call of `connect_shared` has found that the node has an agent, running or not."""
+        return bool(self._token) or self._key in _proven
+
+    def connect(self) -> tuple[socket.socket, Handshake | None]:
+        """Return a non-blocking connection for messages. Raises OSError."""
+        try:
+            with socket_address(self.path) as address:
+                return _connect(address), None
+        except (FileNotFoundError, NotADirectoryError, PermissionError):
+            with suppress(OSError):
+                return self.connect_shared(MESSAGES)
+            raise
+
+    def connect_shared(self, purpose: str) -> tuple[socket.socket, Handshake]:
+        """Connect to the shared socket, and send this process's proof. Raises OSError."""
+        if known := _proven.get(self._key):
+            with suppress(OSError):
+                sock, handshake = self._greet(known.token, purpose)
+                if handshake.is_trusted:
+                    return sock, handshake
+                sock.close()  # the agent may have stopped, and another process have taken the name
+        if monotonic() >= self._read_at_s + _READ_TAG_EVERY_S:
+            with suppress(SerfError):
+                self._token = self._read_token()
+            self._read_at_s = monotonic()
+        if not (token := self._token or (known and known.token)):
+            raise FileNotFoundError("no agent has published a token")
+        return self._greet(token, purpose)
+
+    def _greet(self, token: str, purpose: str) -> tuple[socket.socket, Handshake]:
+        with ExitStack() as on_error:
+            sock = on_error.enter_context(_connect(shared_name(token)))
+            sock.sendall(proof(token, purpose))
+            handshake = Handshake(self._key, _Agent(token, credentials_of(sock)))
+            on_error.pop_all()
+        return sock, handshake
+
+
+def _connect(address: str) -> socket.socket:
+    with ExitStack() as on_error:
+        sock = on_error.enter_context(socket.socket(socket.AF_UNIX))
+        # A blocking `connect` would wait forever for an agent that hangs and accepts no connections.
+        sock.setblocking(False)
+        sock.connect(address)
+        on_error.pop_all()
+    return sock

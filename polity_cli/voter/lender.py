@@ -1,0 +1,41 @@
+"""The agent's side of `transport/lending.py`: its state directory, for processes without access to it."""
+
+import os
+from io import FileIO
+
+from polity_cli.consensus.tenure import MAX_TERM, check_role
+from polity_cli.errors import PolityError
+from polity_cli.system.log import logger, occurrence
+from polity_cli.voter.ledger import Ledger, ledger_path
+from polity_cli.voter.run_locks import file_of_role
+
+
+class Lender:
+    """Each method belongs to one thread, and logs its failures."""
+
+    def __init__(self, state_dir: str, namespace: str, node: str) -> None:
+        self._place = state_dir, namespace, node
+        self._node = node
+        self._ledger: Ledger | None = None
+        self._failures = 0
+
+    def open_run_file(self, role: str) -> FileIO | None:
+        flags = os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK
+        try:
+            return FileIO(os.open(file_of_role(*self._place, role, "run"), flags, 0o600), "r+")
+        except OSError as error:
+            self._log("cannot open a run file for another user", error)
+            return None
+
+    def save_end(self, role: str, term: int, polity: bytes) -> None:
+        if not 0 < term <= MAX_TERM:
+            return
+        try:
+            self._ledger = self._ledger or Ledger.open(ledger_path(*self._place), self._node)
+            self._ledger.save_end(check_role(role), term, polity)
+        except PolityError as error:
+            self._log("cannot record the end of another user's command", error)
+
+    def _log(self, what: str, error: Exception) -> None:
+        self._failures += 1
+        logger.warning("%s: %s", what, error, extra=occurrence(self._failures))

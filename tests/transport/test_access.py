@@ -1,0 +1,131 @@
+"""A process that cannot use the socket in the agent's state directory."""
+
+import os
+import socket
+from contextlib import closing
+
+import pytest
+
+from polity_cli.devcluster import wait_for
+from polity_cli.errors import BadConfiguration, SerfUnreachable
+from polity_cli.transport import access, direct, exchange, link
+from polity_cli.transport.access import AGENT, MESSAGES, AgentAddress, proof, shared_name, token_of
+from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.lending import RunFiles
+from polity_cli.transport.news import SUBSCRIBE, Subscription
+from polity_cli.voter.lender import Lender
+from polity_cli.voter.run_locks import lock_run, orphans
+from tests.transport.agents import FakeSerf, agents, answers
+
+
+@pytest.fixture
+def serf(monkeypatch):
+    monkeypatch.setattr(access, "_READ_TAG_EVERY_S", 0)
+    return FakeSerf("n1")
+
+
+@pytest.fixture
+def token(serf):
+    return lambda: token_of(serf.connect("n1").members(), "polity", "n1")
+
+
+@pytest.fixture
+def address(tmp_path, token):
+    return AgentAddress(str(tmp_path / "none" / "socket"), "rpc", token)
+
+
+def is_answered(address):
+    with closing(AgentLink(address)) as connection:
+        return answers(connection, 1, connection.ask(b"hello", [])) == {"n1": b"n1:hello"}
+
+
+def test_the_token_is_enough_to_ask_and_to_subscribe(serf, address, tmp_path):
+    with agents(serf, tmp_path, "n1"), closing(Subscription(address, "n1", "job")) as subscription:
+        assert is_answered(address)
+        wait_for(lambda: subscription.wait(0.1), 10, "the agent's confirmation")
+
+
+def test_a_known_agent_is_reached_while_serf_is_down(serf, address, tmp_path):
+    def fail():
+        raise SerfUnreachable("down")
+
+    with agents(serf, tmp_path, "n1"):
+        assert is_answered(address)
+        assert is_answered(AgentAddress(address.path, "rpc", fail))
+        assert not direct.is_served(AgentAddress(address.path, "another cluster", fail))
+
+
+def test_a_wrong_proof_gets_no_byte(serf, token, tmp_path):
+    with agents(serf, tmp_path, "n1"), socket.socket(socket.AF_UNIX) as sock:
+        sock.connect(shared_name(token()))
+        sock.sendall(proof("a guess", MESSAGES))
+        assert sock.recv(1) == b""
+
+
+@pytest.mark.parametrize("is_silent", [False, True])
+def test_an_impostor_learns_nothing_and_locks_nobody_out(
+    serf, token, address, tmp_path, monkeypatch, is_silent
+):
+    with agents(serf, tmp_path, "n1"):
+        assert is_answered(address)
+    stale = token()
+    monkeypatch.setattr(access, "credentials_of", lambda _: (1, 33))
+    monkeypatch.setattr(direct, "_PROOF_TIMEOUT_S", 0.2)
+    with socket.create_server(shared_name(stale), family=socket.AF_UNIX) as impostor:
+        victim = AgentLink(address)
+        victim.ask(b"a secret", [])
+        with impostor.accept()[0], impostor.accept()[0] as sock:  # the remembered token, then the tag's
+            heard = sock.recv(1000)
+            assert heard == proof(stale, MESSAGES) != proof(stale, AGENT)
+            if not is_silent:
+                sock.sendall(heard)
+            wait_for(lambda: victim.next() is None and not victim.is_open, 10, "the process to give up")
+            assert sock.recv(1000) == b""
+        with agents(serf, tmp_path, "n1"):
+            assert is_answered(address)
+
+
+def test_a_lent_lock_outlasts_the_agent(serf, address, tmp_path):
+    place = str(tmp_path / "n1"), "polity", "n1"
+    with agents(serf, tmp_path, "n1", lender=Lender(*place)):
+        lock = lock_run("/dev/null/none", *place[1:], "job", agent=place[0], lender=RunFiles(address))
+    assert not os.get_inheritable(lock.fd)
+    lock.write("job", 7)
+    assert list(orphans(*place)) == []
+    assert b'"term": 0' in os.pread(lock.fd, 400, 0), "an earlier version must not conclude that it has ended"
+    lock.close()
+    assert [found[:2] for found in orphans(*place)] == [("job", 7)]
+
+
+def test_a_run_without_a_directory_outlasts_a_restart_but_needs_an_agent(serf, address, tmp_path):
+    def lock():
+        return lock_run(
+            "/dev/null/none", "polity", "n1", "job", agent=str(tmp_path), lender=RunFiles(address)
+        )
+
+    with pytest.raises(BadConfiguration):
+        lock()
+    with agents(serf, tmp_path, "n1"):
+        pass
+    with closing(lock()):
+        assert lock() is None
+
+
+def test_subscriptions_are_capped(serf, address, tmp_path, monkeypatch):
+    monkeypatch.setattr(exchange, "_MAX_SUBSCRIPTIONS", 1)
+    with agents(serf, tmp_path, "n1"), closing(AgentLink(address)) as connection:
+        replies = [answers(connection, 1, connection.ask(SUBSCRIBE + b"key", ["n1"])) for _ in range(2)]
+    assert replies == [{"n1": b"!"}, {"n1": b""}]
+
+
+def test_unanswered_requests_of_a_link_are_capped(tmp_path, monkeypatch):
+    monkeypatch.setattr(link, "_MAX_PENDING", 1)
+    monkeypatch.setattr(link, "_LOST_AFTER_S", 60)
+    with (
+        agents(FakeSerf("n1", "n2"), tmp_path, "n1", "n2") as (_, second),
+        closing(AgentLink(str(tmp_path / "n1" / "socket"))) as connection,
+    ):
+        wait_for(lambda: answers(connection, 1, connection.ask(b"hello", ["n2"]))["n2"], 20, "the link")
+        monkeypatch.setattr(second._voter, "ask", lambda *_: None)
+        connection.ask(b"one", ["n2"])
+        assert answers(connection, 1, connection.ask(b"two", ["n2"])) == {"n2": None}
