@@ -10,7 +10,7 @@ from polity_cli.cli.terminal import say
 from polity_cli.config.duration import seconds
 from polity_cli.config.paths import expanded
 from polity_cli.config.settings import Settings, load
-from polity_cli.consensus.tenure import usable_reason
+from polity_cli.consensus.tenure import MAX_SEATS, usable_reason
 
 Function = Callable[..., Any]
 """The callback of a command, which returns the exit code."""
@@ -160,6 +160,14 @@ reason_option = click.option(
     default="",
     callback=_usable_reason,
     help="The reason, shown by `polity log`: up to 100 bytes.",
+)
+max_option = click.option(
+    "--max",
+    "seats",
+    type=click.IntRange(1, MAX_SEATS),
+    metavar="N",
+    default=1,
+    help="ROLE has N seats, so that N nodes can hold it at once: ROLE, ROLE#2 and so on.",
 )
 holder_option = click.option("--holder", metavar="NAME", help="Only if node NAME holds the role.")
 term_option = click.option(

@@ -15,6 +15,7 @@ from polity_cli.cli.options import (
     SecondsRange,
     above_zero,
     from_home,
+    max_option,
     reason_option,
     seconds_option,
     with_options,
@@ -78,6 +79,7 @@ def _signal(_: click.Context, __: click.Parameter, name: str) -> int:
 @click.argument("role")
 @click.argument("argv", metavar="CMD...", nargs=-1, required=True, type=click.UNPROCESSED)
 @click.option("--keep", is_flag=True, help="Keep ROLE after CMD has ended.")
+@max_option
 @click.option(
     "--conflict-exit-code",
     type=click.IntRange(0, 255),
@@ -147,6 +149,7 @@ def run(
     role: str,
     argv: tuple[str, ...],
     keep: bool,
+    seats: int,
     conflict_exit_code: int,
     report: str | None,
     line: str | None,
@@ -181,6 +184,9 @@ def run(
     With --slot or --slot-id, CMD runs at most once for each slot in the whole cluster, even if it is very
     short or clocks differ. If the slot was used already, polity exits with 3, as it does if another node
     holds ROLE. CMD finds the slot in POLITY_SLOT.
+
+    With --max N, up to N commands run at once, each on a seat with its own terms. POLITY_ROLE is then the
+    seat's name, and POLITY_SEAT its number.
     """
     with run_report.of_failure(report, role):
         terminal.log_to_terminal()
@@ -200,6 +206,7 @@ def run(
             wait_for_s=wait_for or inf,
             takes_over=bool(slot or lease) if take_over is None else take_over,
             stop_signal=stop_signal,
+            seats=seats,
         )
         run_command.check(job, options)
         if no_new_privileges:

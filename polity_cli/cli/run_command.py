@@ -8,8 +8,8 @@ from polity_cli.cli.interruption import Interrupted, Interruption
 from polity_cli.cli.options import Options
 from polity_cli.cli.run_frontend import TerminalFrontend
 from polity_cli.client.explain import shell_word
+from polity_cli.client.seats import check_seats
 from polity_cli.consensus.names import invisible_in
-from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import BadConfiguration, LostElection, OutcomeUnknown, PolityError, SlotTaken
 from polity_cli.run.cron import warnings_about
 from polity_cli.run.job import Job
@@ -20,7 +20,7 @@ from polity_cli.system import processes
 
 def check(job: Job, options: Options) -> None:
     """Raise the PolityError of a run that cannot succeed, before it wins a role and uses up a slot."""
-    check_role(job.role)
+    check_seats(job.role, job.seats, job.slot)
     settings = options.location.settings()
     job.bounds.check()
     table = settings.misspelt_table(job.role)
@@ -58,7 +58,7 @@ def execute(job: Job, options: Options, *, conflict_exit_code: int = 3, report: 
         terminal.say(f"  the slot {job.slot} is still free")
     if report is not None:
         content = run_report.content(
-            job.role,
+            run.job.role if run.held is not None and run.job.seat > 1 else job.role,
             outcome,
             code,
             node=run.node,

@@ -111,9 +111,11 @@ def list_roles(
 
 
 def list_holders(
-    voters: Broadcaster, electorate: Electorate, *, deadline: Deadline
+    voters: Broadcaster, electorate: Electorate, *, deadline: Deadline, after: str = "", until: str = ""
 ) -> tuple[dict[str, Tenure], list[str]] | None:
     """Return the current tenure of every role, and the roles on which an operation is under way.
+
+    With `after` and `until`, only the roles between these names in byte order are sure to be included.
 
     None if each role needs a question of its own: too few voters have a version that lists registers, or
     a register does not fit into an answer. Raises NoQuorum.
@@ -122,9 +124,8 @@ def list_holders(
     voters.electorate = electorate
     found: dict[str, Tenure] = {}
     unsettled: list[str] = []
-    after = ""
+    is_first_page = True
     while True:
-        is_first_page = not after
         try:
             answers = _of_quorum(
                 voters,
@@ -142,10 +143,10 @@ def list_holders(
             return None
         found |= page.tenures
         unsettled += page.unsettled
-        if page.cut is None:
+        if page.cut is None or (until and page.cut.encode() >= until.encode()):
             voters.check_polities(electorate.polity)
             return found, unsettled
-        after = page.cut
+        after, is_first_page = page.cut, False
 
 
 def _listing(voters: Broadcaster, answers: list[m.RegisterList], deadline: Deadline) -> Listing | None:

@@ -17,6 +17,7 @@ from polity_cli.consensus.slot import NO_SLOT, is_after
 from polity_cli.errors import BadInput
 
 MAX_ROLE_BYTES = 128
+MAX_SEATS = 64
 MAX_NODE_BYTES = 128
 MAX_TERM = 2**62
 MAX_REASON_BYTES = 100

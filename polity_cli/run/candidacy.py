@@ -34,7 +34,8 @@ class Candidacy:
 
     def __init__(self, frontend: Frontend) -> None:
         self._frontend = frontend
-        self._watch = HolderWatch(0)
+        self._watches: dict[str, HolderWatch] = {}
+        """By the name of the seat."""
         self.lost_in: Tenure | None = None
 
     def win(self, session: Session, job: Job, lock: RunLock) -> Tenure | None:
@@ -126,13 +127,13 @@ class Candidacy:
         assert held is not None
         may_take = job.takes_over and held.is_of_a_run
         may_spare_slot = bool(job.slot) and held.slot == held.after_slot
-        is_new = held.term != self._watch.term
+        is_new = job.role not in self._watches or held.term != self._watches[job.role].term
         if is_new:
-            self._watch = HolderWatch(held.term)
+            self._watches[job.role] = HolderWatch(held.term)
         if may_spare_slot and is_new:
             holder = Holder.UNKNOWN  # most holders use their slot in a moment, so a question would be wasted
         elif may_take or (may_spare_slot and not job.wait):
-            holder = self._watch.judge(session, job.role, held, Deadline(job.query_timeout_s))
+            holder = self._watches[job.role].judge(session, job.role, held, Deadline(job.query_timeout_s))
         else:
             holder = Holder.STAYS
         if holder is Holder.LAPSED and may_take:

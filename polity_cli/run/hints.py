@@ -27,13 +27,15 @@ _ANSWERS_PER_TURN = 25
 class Hints:
     """`queue` is the latest hint, or None if there is none. `turn_s` is ample time for an election."""
 
-    def __init__(self, settings: Settings, node: str, role: str) -> None:
+    def __init__(self, settings: Settings, node: str, role: str, *seats: str) -> None:
         self.role = role
+        self._seats = seats
+        """The further seats of the role, which `seat_hints.py` reads."""
         self.queue: RoleQueue | None = None
         self.turn_s = _HOOKS_TURN_S
         self._node = node
         self._agent = agent_address(settings, node)
-        self._subscription = Subscription(self._agent, node, role)
+        self._subscription = Subscription(self._agent, node, role, None, seats)
         self._read_at_s = float("-inf")
         self._is_local = False
         self._has_news = True
@@ -47,10 +49,14 @@ class Hints:
         """When the role's latest lease is over, by `monotonic`."""
         return self._read_at_s + (self.queue.lease_ms / 1000 if self.queue else 0)
 
+    def of(self, role: str) -> RoleQueue | None:
+        """The latest hint about one of the role's seats."""
+        return self.queue
+
     def follow_as(self, place: Place) -> None:
         """Have the agent wake this run only while `place` is the first on this node."""
         self._subscription.close()
-        self._subscription = Subscription(self._agent, self._node, self.role, place)
+        self._subscription = Subscription(self._agent, self._node, self.role, place, self._seats)
         self._has_news = self.queue is not None
 
     def update(self, session: Session, *, ahead: int = 0) -> None:
@@ -58,9 +64,7 @@ class Hints:
         if answer_s := session.voters.network.answer_s:
             self.turn_s = min(max(_SHORTEST_TURN_S, _ANSWERS_PER_TURN * answer_s), _LONGEST_TURN_S)
         if self._has_news or monotonic() >= self._due_s(ahead):
-            deadline = Deadline(QUERY_TIMEOUT_S)
-            self._is_local = voting_ledger(session, deadline) is not None or session.has_own_voter(deadline)
-            self.queue = queue_of(session, self.role, deadline=deadline)
+            self._read(session, Deadline(QUERY_TIMEOUT_S))
             self._read_at_s, self._has_news = monotonic(), False
 
     def sleep(self, seconds: float, *, ahead: int = 0) -> None:
@@ -76,6 +80,10 @@ class Hints:
 
     def close(self) -> None:
         self._subscription.close()
+
+    def _read(self, session: Session, deadline: Deadline) -> None:
+        self._is_local = voting_ledger(session, deadline) is not None or session.has_own_voter(deadline)
+        self.queue = queue_of(session, self.role, deadline=deadline)
 
     def _due_s(self, ahead: int) -> float:
         if self._is_local:

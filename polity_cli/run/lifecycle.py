@@ -8,7 +8,8 @@
 6. Give the role back.
 
 A run that loses the role before step 5 starts over. A job that may wait also retries after a lost election or
-a missing quorum, when its turn in the role's queue has come (`standby.py`).
+a missing quorum, when its turn in the role's queue has come (`standby.py`). If the role has several seats,
+each attempt takes these steps for one seat, which is an ordinary role (`client/seats.py`).
 
 Whenever this process may hold the role, the run file (`voter/run_locks.py`) names the role. So an agent or
 the next run can give the role back if this process is killed.
@@ -26,6 +27,7 @@ from typing import NamedTuple
 from polity_cli.client.connect import open_session
 from polity_cli.client.explain import shell_word
 from polity_cli.client.gate import Caller
+from polity_cli.client.seats import seat_name
 from polity_cli.client.session import DEFAULT_TIMEOUT_S, Session
 from polity_cli.config.settings import Settings
 from polity_cli.errors import BadInput, FoundingRefused, NotFit, PolityError, SlotTaken, Unfit
@@ -96,6 +98,8 @@ class Run:
         self.held: HeldRole | None = None
         self.has_started = False
         self.given_back = False
+        self._role = job.role
+        """The name of the role and of its first seat. `job` names the seat of the latest attempt."""
         self._work = work
         self._load_settings = load_settings
         self._frontend = frontend
@@ -212,15 +216,22 @@ class Run:
 
     def _await_turn(self, session: Session, settings: Settings) -> bool:
         """Wait until this run may stand for the role. Returns False if the session is too old by then."""
-        policy = settings.failover_of(self._resolve_name(session))
+        self.job = self.job._replace(role=self._role, seat=1)
+        self._role = self._resolve_name(session)
+        policy = settings.failover_of(self._role)
         is_fit = partial(check_fit, policy, session.node, self._frontend.should_stop)
         try:
             if not self._standby.has_place:
                 is_fit()
-            return self._standby.await_turn(session, self.job, policy.priority if policy else 0, is_fit)
+            if not self._standby.await_turn(session, self.job, policy.priority if policy else 0, is_fit):
+                return False
         except NotFit:
             self._standby.leave_queue(session)
             raise
+        if (seat := self._standby.seat) > 1:
+            self.job = self.job._replace(role=seat_name(self._role, seat), seat=seat)
+            self._resolve_name(session)
+        return True
 
     def _stand_back(self, error: PolityError) -> None:
         """Prepare for the next attempt after this error."""
@@ -244,7 +255,7 @@ class Run:
         if self.job.wait:
             may_wait = self._standby.has_time or self.held is not None
         else:
-            may_wait = is_handing_over or isinstance(error, HolderInDoubt)
+            may_wait = is_handing_over or isinstance(error, HolderInDoubt) or self._standby.tries_on(error)
         return may_wait and not is_final and not self._frontend.should_stop()
 
     def _lock(self, session: Session, settings: Settings) -> RunLock:
@@ -299,7 +310,7 @@ class Run:
     def _give_back_if_unfit(self, settings: Settings, held: HeldRole) -> None:
         """Run `only_if` once more, because a hand-over may take a minute. Raises NotFit."""
         try:
-            check_fit(settings.failover_of(self.job.role), self.node, self._frontend.should_stop)
+            check_fit(settings.failover_of(self._role), self.node, self._frontend.should_stop)
         except NotFit:
             self._give_back(held, NOT_STARTED, released=True, spares_slot=True)
             self.held = None

@@ -1,9 +1,7 @@
 """When a run that could not get its role stands for it again.
 
-A waiter has a place in the role's queue, and follows the role by hints (`hints.py`). The role is *open* if it
-is vacant, if it was given to this node, or if this run would take it over and the holder's lease seems over.
-With k waiters ahead, a waiter stands once the role has been open for k turns. So the first waiter stands at
-once, and a dead waiter costs one turn. Nobody is handed the role, so a wrong queue cannot give it to two.
+A waiter has a place in the role's queue, follows the role by hints (`hints.py`), and stands when a seat is
+open and its turn has come (`openings.py`). A run that does not wait tries each seat once (`seat_round.py`).
 """
 
 import random
@@ -15,6 +13,14 @@ from time import monotonic, sleep
 from polity_cli.client.connect import open_session
 from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.role_names import answered
+from polity_cli.client.seats import (
+    Seating,
+    all_held,
+    note_on_quorum,
+    seat_name,
+    seat_names,
+    seats_to_stand_for,
+)
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.places import Place, RoleQueue
@@ -33,12 +39,14 @@ from polity_cli.run.candidacy import HolderInDoubt, lost_to, run_under_way
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.hints import Hints
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
-from polity_cli.run.queue import OwnPlace, own_address
+from polity_cli.run.openings import Opening, SeatNews, next_opening
+from polity_cli.run.queue import OwnPlace
+from polity_cli.run.seat_hints import SeatHints
+from polity_cli.run.seat_round import SeatRound
 from polity_cli.run.slots import SHARED_ROLE_HINT
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.run.turn import Turn, turn_of
 from polity_cli.system.clock import Deadline
-from polity_cli.voter.run_locks import has_runner
 
 _STOP_CHECK_S = 0.25
 _ASK_QUORUM_S = 5.0
@@ -55,9 +63,10 @@ _SESSION_S = 60.0
 
 
 class StandBy:
-    """Waits between the attempts of one run, unless the user stops the run."""
+    """Waits between the attempts of one run, unless the user stops the run. `seat` is the next to try."""
 
     def __init__(self, job: Job, load_settings: Callable[[], Settings], frontend: Frontend) -> None:
+        self.seat = 1
         self._job = job
         self._load_settings = load_settings
         self._frontend = frontend
@@ -71,14 +80,11 @@ class StandBy:
         self._failures = 0
         """How often in a row no quorum has answered."""
         self._backs_off = False
-        self._tenure: Tenure | None = None
-        """The role's tenure by the latest news, from a hint or from a quorum."""
-        self._hinted: Tenure | None = None
+        self._seats = [SeatNews(n, seat_name(job.role, n)) for n in range(1, job.seats + 1)]
+        self._round = SeatRound(takes_over=job.takes_over) if job.seats > 1 and not job.wait else None
         self._lost_in: Tenure | None = None
-        self._tenure_since_s = 0.0
-        self._open_since_s = inf
         self._asked_s = -inf
-        self._not_before_s = 0.0
+        self._notes: set[str] = set()
         self._alive: frozenset[str] = frozenset()
         self._alive_at_s = -inf
 
@@ -90,6 +96,10 @@ class StandBy:
     def has_time(self) -> bool:
         """False once the job has waited as long as it may."""
         return monotonic() < self._limit_s
+
+    def tries_on(self, why: PolityError) -> bool:
+        """Whether this error refuses only one of several seats to a run that does not wait."""
+        return self._round is not None and bool(self._round.untried) and isinstance(why, LostElection | Busy)
 
     def limited(self, timeout_s: float) -> float:
         """A time limit that ends soon after the job's wait."""
@@ -116,51 +126,57 @@ class StandBy:
 
         Raises SlotTaken if another run waits for a later time of the cron line.
         """
-        self._why = why
+        if self._round is not None and self.tries_on(why):
+            self._round.move_on(why)
+            return
+        self._why, seat = why, self._seats[self.seat - 1]
         if self._job.wait or not isinstance(why, HolderInDoubt):
             self._report(why)
         self._lost_in = tenure
         if tenure is not None:
-            self._note(tenure)
+            seat.note(tenure)
         is_refusal = isinstance(why, LostElection | Busy)
         if has_role or not (is_refusal or (self._hints and isinstance(why, NoQuorum | OutcomeUnknown))):
             self._pause(may_give_way=not has_role)
         elif is_refusal:
             self._failures, self._asked_s = 0, monotonic()
-            # Doubles while the role seems open. Other voters end a lease a moment later than this node's.
-            open_s = monotonic() - self._open_since_s
+            # Doubles while the seat seems open. Other voters end a lease a moment later than this node's.
+            open_s = monotonic() - seat.open_since_s
             most_s = min(max(_DOUBT_S, self._job.bounds.check_s), _ASK_QUORUM_S)
-            self._not_before_s = monotonic() + min(max(_FIRST_RETRY_S, open_s), most_s)
+            seat.not_before_s = monotonic() + min(max(_FIRST_RETRY_S, open_s), most_s)
         else:
             self._failures += 1
             self._backs_off = True
 
     def await_turn(self, session: Session, job: Job, priority: int, check_fit: Callable[[], None]) -> bool:
-        """Wait until this run should stand for the role. Returns False if it needs a new session first.
+        """Wait until this run should stand for `seat`. Returns False if it needs a new session first.
 
         `check_fit` raises NotFit if this node may not take the role. Raises PolityError, also when the job
         has waited as long as it may.
         """
         self._job = job
+        if self._round is not None:
+            return self._choose_from(session, self._round)
         if not job.wait and self._why is None:
             return True
         if self._hints is None or self._hints.role != job.role:
             self.leave_queue(session)
-            self._hints = Hints(self._load_settings(), session.node, job.role)
+            self._hints = self._follow(session)
         hints = self._hints
         if self._backs_off:
             self._back_off(session, hints)
         try:
             self._read_hints(session, hints)
         except (NotFounded, NoQuorum) as error:
-            if isinstance(error, NoQuorum) and self._why is not None:
+            if isinstance(error, NoQuorum) and (self._why is not None or job.seats > 1):
                 raise
             check_fit()
+            self.seat = 1
             return True  # the election founds the polity, or reports what is missing
         if not job.wait:
             self._await_change(session, hints)
             return True
-        if self._why is None and not priority and self._is_unopposed(session, hints.queue):
+        if self._why is None and not priority and self._is_unopposed(session, hints):
             return True
         return self._wait_in_queue(session, hints, priority, check_fit)
 
@@ -192,12 +208,38 @@ class StandBy:
             self._frontend.report(text, hint=hint, is_urgent=bool(hint))
         self._last_topic = topic
 
-    def _is_unopposed(self, session: Session, queue: RoleQueue | None) -> bool:
-        """Whether a run that has just arrived can stand without taking a place."""
-        if queue is None:
+    def _follow(self, session: Session) -> Hints:
+        job, settings = self._job, self._load_settings()
+        if job.seats == 1:
+            self._seats[0].role = job.role
+            return Hints(settings, session.node, job.role)
+        names = seat_names(session, job.role, job.seats, Deadline(job.query_timeout_s))
+        for seat, name in zip(self._seats, names, strict=True):
+            seat.role = name
+        return SeatHints(settings, session.node, names, takes_over=job.takes_over)
+
+    def _choose_from(self, session: Session, seats: SeatRound) -> bool:
+        """Choose the next seat of a run that does not wait. Raises PolityError if no seat is left."""
+        if not seats.untried:
+            if seats.has_doubts:
+                self._pause(may_give_way=False)
+            seats.start(session, self._read_seats(session))
+        self.seat = seats.untried[0]
+        return True
+
+    def _is_unopposed(self, session: Session, hints: Hints) -> bool:
+        """Whether a run that has just arrived can stand without taking a place. Chooses its seat."""
+        queue, job = hints.queue, self._job
+        others = self._living(session, list(queue.places)) if queue else []
+        if job.seats == 1:
+            return queue is None or queue.tenure.has_had(job.slot) or (queue.tenure.is_vacant and not others)
+        # The ledger may not know yet of a seat that this node holds.
+        seating = self._read_seats(session)
+        due_s, self.seat = next_opening(session, job, hints, self._seats, others, inf)
+        if due_s <= monotonic():
             return True
-        others = self._living(session, list(queue.places))
-        return queue.tenure.has_had(self._job.slot) or (queue.tenure.is_vacant and not others)
+        self._explain_wait(self._refusal_in(session, seating))
+        return False
 
     def _wait_in_queue(
         self, session: Session, hints: Hints, priority: int, check_fit: Callable[[], None]
@@ -208,7 +250,8 @@ class StandBy:
             hints.follow_as(self._own.place)
             if priority:  # nodes with a better priority may be starting at this moment too
                 hints.update(session)
-                self._not_before_s = min(monotonic() + hints.turn_s, self._limit_s)
+                for news in self._seats:
+                    news.not_before_s = min(monotonic() + hints.turn_s, self._limit_s)
         ahead: list[Place] = []
         jitter = random.uniform(0.5, 1.0)  # keeps runs that were started together from asking together
         until_s = monotonic() + _SESSION_S
@@ -216,9 +259,10 @@ class StandBy:
             self._read_hints(session, hints, len(ahead))
             queue = hints.queue
             ahead = self._living(session, self._own.ahead_in(queue)) if queue else []
-            due_s = self._due_s(session, hints, ahead, jitter)
+            due_s, seat = self._opening(session, hints, ahead, jitter)
             if monotonic() >= due_s:
                 check_fit()
+                self.seat = seat
                 return True
             every_s = max(self._job.bounds.check_s, _ASK_QUORUM_S) * (1 + len(ahead))
             is_due = monotonic() >= self._asked_s + jitter * min(every_s, _LONGEST_PAUSE_S)
@@ -233,32 +277,21 @@ class StandBy:
         return False
 
     def _seems_given_here(self, session: Session) -> bool:
-        """Whether this node seems to hold the role without a run, and no quorum has confirmed that yet."""
-        is_here = self._tenure is not None and self._tenure.holder == session.node
-        return is_here and self._asked_s <= self._open_since_s < inf
+        """Whether this node seems to hold a seat without a run, and no quorum has confirmed that yet."""
+        return any(
+            it.is_held_by(session.node) and self._asked_s <= it.open_since_s < inf for it in self._seats
+        )
 
     def _renew(self, session: Session, own: OwnPlace, queue: RoleQueue | None) -> None:
         with self.admitted(session, Caller.OTHER):
             own.renew(session, len(queue.places) if queue else 0, Deadline(self.limited(QUERY_TIMEOUT_S)))
 
-    def _due_s(self, session: Session, hints: Hints, ahead: list[Place], jitter: float) -> float:
-        """When this waiter should stand, if nothing changes."""
-        job, tenure, now_s = self._job, self._tenure, monotonic()
-        if hints.queue is None or tenure is None:
-            return max(self._asked_s + jitter * max(job.bounds.check_s, _DOUBT_S), self._not_before_s)
-        if tenure.has_had(job.slot):
-            self._open_since_s = min(self._open_since_s, now_s)
-            return self._not_before_s  # the attempt reports that the slot is used
-        is_open = tenure.is_vacant
-        if tenure.holder == session.node:
-            if self._asked_s > self._open_since_s:  # else the hint may be older than the end of a run here
-                ahead = [place for place in ahead if place.node == session.node]
-            is_open = not has_runner(session.namespace, session.node, job.role, agent=own_address(session))
-        elif job.takes_over and tenure.is_of_a_run:
-            is_starting = hints.queue.lease_term < tenure.term and now_s < self._tenure_since_s + hints.turn_s
-            is_open = not hints.queue.lease_ms and not is_starting
-        self._open_since_s = min(self._open_since_s, now_s) if is_open else inf
-        return max(self._open_since_s + len(ahead) * hints.turn_s, self._not_before_s)
+    def _opening(self, session: Session, hints: Hints, ahead: list[Place], jitter: float) -> Opening:
+        job, first = self._job, self._seats[0]
+        if job.seats == 1 and (hints.queue is None or first.tenure is None):
+            due_s = self._asked_s + jitter * max(job.bounds.check_s, _DOUBT_S)
+            return Opening(max(due_s, first.not_before_s), 1)
+        return next_opening(session, job, hints, self._seats, ahead, self._asked_s)
 
     def _await_change(self, session: Session, hints: Hints) -> None:
         """Wait until another question may show whether the holder lives, for a run that does not queue."""
@@ -267,7 +300,7 @@ class StandBy:
         # The holder needs several round trips to use its slot, and each question delays them.
         busy_s = min(_ANSWERS_PER_START * session.voters.network.answer_s, FIRST_LEASE_S)
         until_s = max(until_s, started_s + busy_s)
-        while monotonic() < until_s and self._tenure == tenure and not self._frontend.should_stop():
+        while monotonic() < until_s and self._seats[0].tenure == tenure and not self._frontend.should_stop():
             self._sleep(hints, until_s)
             self._read_hints(session, hints)
             if hints.lease_until_s > lease_until_s + _DOUBT_S:  # the lease was renewed
@@ -306,33 +339,57 @@ class StandBy:
 
     def _read_hints(self, session: Session, hints: Hints, ahead: int = 0) -> None:
         hints.update(session, ahead=ahead)
-        if hints.queue is not None and hints.queue.tenure != self._hinted:
-            self._hinted = hints.queue.tenure
-            if self._tenure is None or self._hinted.term >= self._tenure.term:
-                self._note(self._hinted)
+        for seat in self._seats:
+            seat.note_hint(hints.of(seat.role))
 
     def _ask_quorum(self, session: Session) -> None:
         """Find out and report why this run still waits. Raises NoQuorum, SerfError."""
+        if self._job.seats == 1:
+            self._explain_wait(self._ask_who(session))
+        else:
+            self._explain_wait(self._refusal_in(session, self._read_seats(session)))
+
+    def _explain_wait(self, why: PolityError | None) -> None:
+        role = self._job.role
+        self._why = why or Busy(f"other runs wait for {role}, and come first", hint="see `polity who`")
+        if why is not None:
+            self._report(why)
+
+    def _refusal_in(self, session: Session, seating: Seating) -> PolityError | None:
+        if len(seating.held) < len(seating.seats):
+            return None
+        return all_held(session, seating, takes_over=self._job.takes_over)
+
+    def _ask_who(self, session: Session) -> PolityError | None:
+        """Ask a quorum about a role with one seat. Returns the error that its holder causes, if any."""
         role = self._job.role
         with self.admitted(session, Caller.OTHER):
             outcome = session.who(role, deadline=Deadline(self.limited(self._job.query_timeout_s)))
         tenure = answered(role, outcome, session.electorate())
         self._asked_s, self._failures = monotonic(), 0
-        self._note(tenure)
-        if tenure.holder is None:
-            self._why = Busy(f"other runs wait for {role}, and come first", hint="see `polity who`")
-            return
+        self._seats[0].note(tenure)
         if tenure.holder == session.node:
-            self._why = run_under_way(role, session.node)
-        else:
-            self._why = lost_to(session, self._job, outcome)
-        self._report(self._why)
+            return run_under_way(role, session.node)
+        return None if tenure.is_vacant else lost_to(session, self._job, outcome)
 
-    def _note(self, tenure: Tenure) -> None:
-        if tenure != self._tenure:
-            if self._tenure is not None:
-                self._not_before_s = 0.0
-            self._tenure, self._tenure_since_s, self._open_since_s = tenure, monotonic(), inf
+    def _read_seats(self, session: Session) -> Seating:
+        """Ask a quorum about all seats, and report once what a user of several seats should know."""
+        job = self._job
+        with self.admitted(session, Caller.OTHER):
+            seating = seats_to_stand_for(session, job.role, job.seats, Deadline(self.limited(job.timeout_s)))
+        self._asked_s, self._failures = monotonic(), 0
+        for news, seat in zip(self._seats, seating.seats, strict=True):
+            news.note(seat.tenure)
+        self._note_once("others", seating.note_on_others())
+        if "quorum" not in self._notes:
+            with suppress(NotFounded):
+                self._note_once("quorum", note_on_quorum(session, job.role, job.seats))
+        return seating
+
+    def _note_once(self, topic: str, text: str) -> None:
+        if text and topic not in self._notes:
+            self._notes.add(topic)
+            self._frontend.report(text)
 
     def _living(self, session: Session, places: list[Place]) -> list[Place]:
         return [place for place in places if place.node in self._alive_nodes(session)]

@@ -9,6 +9,7 @@ from enum import Enum
 from itertools import zip_longest
 from time import sleep
 
+from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import queue_of
 from polity_cli.consensus import messages as m
@@ -35,7 +36,7 @@ def standby_on(session: Session, role: str, tenure: Tenure, node: str, deadline:
     arrival = Deadline(min(_ARRIVAL_S, deadline.left_s() / 2))
     try:
         while queue := queue_of(session, role, deadline=_soon(deadline)):
-            if _has_place(queue, node):
+            if _has_place(queue, node) or _waits_for_a_seat(session, role, node, deadline):
                 return Standby.PRESENT
             if not arrival.left_s():
                 break
@@ -57,6 +58,13 @@ def standby_on(session: Session, role: str, tenure: Tenure, node: str, deadline:
 
 def _soon(deadline: Deadline) -> Deadline:
     return Deadline(min(_ANSWER_S, deadline.left_s()))
+
+
+def _waits_for_a_seat(session: Session, name: str, node: str, deadline: Deadline) -> bool:
+    """Whether `name` is a seat of a role, and a run on `node` is in that role's queue."""
+    role, number = split_seat(name)
+    queue = queue_of(session, role, deadline=_soon(deadline)) if number > 1 else None
+    return queue is not None and _has_place(queue, node)
 
 
 def _has_place(queue: RoleQueue, node: str) -> bool:

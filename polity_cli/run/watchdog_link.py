@@ -93,7 +93,12 @@ def duty_of(job: Job, node: str, lock: RunLock) -> watchdog.Duty:
     return watchdog.Duty(
         role=job.role,
         argv=job.argv,
-        environment={"POLITY_ROLE": job.role, "POLITY_NODE": node, "POLITY_SLOT": job.slot},
+        environment={
+            "POLITY_ROLE": job.role,
+            "POLITY_NODE": node,
+            "POLITY_SLOT": job.slot,
+            "POLITY_SEAT": str(job.seat),
+        },
         kill_grace_s=job.bounds.kill_grace_s,
         locks=lock.fds,
         resign=[*resign, "--released", "--reason", KILLED, "--timeout", "60", "--wait"],

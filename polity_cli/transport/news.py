@@ -7,7 +7,7 @@ first, because the others could not get the role anyway.
 
 import select
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from time import monotonic, sleep
 
@@ -57,12 +57,14 @@ class Subscribers:
 class Subscription:
     """A process's side. It works without an agent too, but then nothing ends a wait early.
 
-    A waiter passes its `place`.
+    A waiter passes its `place`, and the further `seats` of its role.
     """
 
-    def __init__(self, agent: AgentAddress | str, node: str, role: str, place: Place | None = None) -> None:
+    def __init__(
+        self, agent: AgentAddress | str, node: str, role: str, place: Place | None = None, seats: Sequence[str] = ()
+    ) -> None:
         rank = "" if place is None else f"{place.priority:08}{place.ticket:020}{place.number:08}"
-        self._request = SUBSCRIBE + (key_of(role) + rank).encode()
+        self._requests = [SUBSCRIBE + (key_of(name) + rank).encode() for name in (role, *seats)]
         self._agent = agent
         self._node = node
         self._link: AgentLink | None = None
@@ -76,7 +78,8 @@ class Subscription:
             self._retry_at_s = monotonic() + _RETRY_S
             with suppress(OSError):
                 self._link = AgentLink(self._agent)
-                self._link.ask(self._request, [self._node])
+                for request in self._requests:
+                    self._link.ask(request, [self._node])
         if self._link is None or not self._link.is_open:
             self.close()
             sleep(timeout_s)

@@ -9,7 +9,7 @@ import pytest
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.operation import Purpose
 from polity_cli.errors import Busy, LostElection, NoQuorum, OutcomeUnknown, SerfUnreachable, TwoPolities
-from polity_cli.run import candidacy, hints, lifecycle, queue, standby, takeover
+from polity_cli.run import candidacy, hints, lifecycle, openings, queue, standby, takeover
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.lifecycle import Run
@@ -24,7 +24,7 @@ JOB = Job("job", ("true",), Bounds(check_s=1.0, grace_s=4.0, kill_grace_s=1.0))
 @pytest.fixture
 def cluster(simulated, monkeypatch):
     made = simulated(3, 4)
-    made.keep_time_of(candidacy, hints, lifecycle, news, queue, standby, takeover)
+    made.keep_time_of(candidacy, hints, lifecycle, news, openings, queue, standby, takeover)
     monkeypatch.setattr(standby, "random", Random(1))
     return made
 

@@ -12,7 +12,7 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.places import Place
 from polity_cli.errors import Busy, LostElection, NoQuorum, NotFit, OutcomeUnknown, SlotTaken
-from polity_cli.run import candidacy, hints, lifecycle, queue, standby, takeover
+from polity_cli.run import candidacy, hints, lifecycle, openings, queue, standby, takeover
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.lifecycle import Run
@@ -27,7 +27,7 @@ WAITER = Job("job", ("true",), wait=True, wait_for_s=100)
 @pytest.fixture
 def cluster(simulated, monkeypatch):
     made = simulated(3, 4)
-    made.keep_time_of(candidacy, hints, lifecycle, news, queue, standby, takeover)
+    made.keep_time_of(candidacy, hints, lifecycle, news, openings, queue, standby, takeover)
     monkeypatch.setattr(standby, "random", Random(1))
     monkeypatch.setattr(queue, "time", made.clock)
     return made

@@ -23,9 +23,9 @@ class FakeSubscription(Subscription):
         self._subscribed = ExitStack()
         node, net = self._node, environment.net
         if net.agent(node) and not net.ledger(node).is_old and not environment.is_in_container():
-            self._subscribed.enter_context(
-                self._machines.subscribers[node].subscribed(self._request, self._hear)
-            )
+            subscribers = self._machines.subscribers[node]
+            for request in self._requests:
+                self._subscribed.enter_context(subscribers.subscribed(request, self._hear))
             self.is_served = True
 
     def wait(self, timeout_s: float) -> bool:

@@ -1,0 +1,138 @@
+"""The seats of a role that several nodes may hold at once.
+
+A seat is an ordinary role: seat 1 is ROLE itself, and the others are `ROLE#2`, `ROLE#3` and so on. Each
+caller uses only its first N seats. So callers need not agree on N, and the highest N limits them all.
+"""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from polity_cli.client import queries
+from polity_cli.client.explain import gone_word, recall_words
+from polity_cli.client.session import Session
+from polity_cli.consensus.names import composed
+from polity_cli.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, VACANT, Tenure, check_role
+from polity_cli.errors import BadInput, Busy, LostElection, NotFounded
+from polity_cli.system.clock import Deadline
+
+
+class Seat(NamedTuple):
+    """`role` is the seat's name as the voters know it."""
+
+    number: int
+    role: str
+    tenure: Tenure
+
+
+class Seating(NamedTuple):
+    """The first N seats of `role`, and the held seats above N, as far as the voters have listed them."""
+
+    role: str
+    seats: list[Seat]
+    above: Sequence[Seat] = ()
+
+    @property
+    def held(self) -> list[Seat]:
+        return [seat for seat in self.seats if not seat.tenure.is_vacant]
+
+    def note_on_others(self) -> str:
+        """A note if somebody uses a higher N; otherwise empty."""
+        if not self.above:
+            return ""
+        seat = self.above[-1]
+        return (
+            f"{seat.tenure.holder} holds {seat.role}, so somebody allows more than {len(self.seats)} holders "
+            f"of {self.role}; the highest number counts"
+        )
+
+
+def check_seats(role: str, seats: int, slot: str = "") -> None:
+    """Raise BadInput unless `role` can have this many seats, and be used with this slot."""
+    check_role(role)
+    if type(seats) is not int or not 1 <= seats <= MAX_SEATS:
+        raise BadInput(
+            f"a role cannot have {seats!r} holders at once", hint=f"give a whole number from 1 to {MAX_SEATS}"
+        )
+    if seats > 1 and slot:
+        raise BadInput(
+            "a slot is used once, so it cannot have several holders", hint="give either a slot or --max"
+        )
+    if (excess := len(seat_name(role, seats).encode()) - MAX_ROLE_BYTES) > 0:
+        raise BadInput(
+            f"the role name leaves no room for the suffix #{seats} of its last seat",
+            hint=f"shorten the name by {excess} byte{'s' * (excess > 1)}",
+        )
+
+
+def seat_name(role: str, number: int) -> str:
+    return role if number == 1 else f"{composed(role)}#{number}"
+
+
+def split_seat(name: str) -> tuple[str, int]:
+    """The role of which `name` is a seat, and the seat's number."""
+    role, _, suffix = name.rpartition("#")
+    if role and suffix in map(str, range(2, MAX_SEATS + 1)):
+        return role, int(suffix)
+    return name, 1
+
+
+def seat_names(session: Session, role: str, seats: int, deadline: Deadline) -> list[str]:
+    """The names under which the voters know the first seats of a role."""
+    return [session.names.name_of(seat_name(role, n), deadline=deadline) for n in range(1, seats + 1)]
+
+
+def read_seats(session: Session, role: str, seats: int, deadline: Deadline) -> Seating:
+    """Ask a quorum about all seats by one list. Raises the errors of a query."""
+    names = seat_names(session, role, seats, deadline)
+    electorate, stem = session.electorate(deadline=deadline), composed(role)
+    # In byte order, all seats come after the name without its last character, and before ROLE$.
+    listed = queries.list_holders(
+        session.voters, electorate, deadline=deadline, after=stem[:-1].rstrip(), until=f"{stem}$"
+    )
+    session.records.follow(electorate)
+    tenures, unsettled = listed or ({}, names)
+    found = []
+    for number, name in enumerate(names, 1):
+        is_listed = name not in unsettled and name == seat_name(stem, number)
+        tenure = tenures.get(name, VACANT) if is_listed else session.tenure_of(name, deadline=deadline)
+        found.append(Seat(number, name, tenure))
+    others = ((number, seat_name(role, number)) for number in range(seats + 1, MAX_SEATS + 1))
+    above = [Seat(n, name, tenures[name]) for n, name in others if not tenures.get(name, VACANT).is_vacant]
+    return Seating(role, found, above)
+
+
+def seats_to_stand_for(session: Session, role: str, seats: int, deadline: Deadline) -> Seating:
+    """Like `read_seats`, but all seats are vacant if the election has yet to found the polity."""
+    try:
+        return read_seats(session, role, seats, deadline)
+    except NotFounded:
+        return Seating(role, [Seat(n, seat_name(role, n), VACANT) for n in range(1, seats + 1)])
+
+
+def all_held(session: Session, seating: Seating, *, takes_over: bool = False) -> LostElection | Busy:
+    """The error of a candidate that finds no seat. With `takes_over`, a dead run needs no person's help."""
+    role, held = seating.role, seating.held
+    text = f"all {len(seating.seats)} seats of {role} are taken"
+    others = [seat for seat in held if seat.tenure.holder != session.node]
+    if not others:
+        return Busy(f"{text} by runs on {session.node}", hint="with --wait, a run waits for its turn")
+    members = session.last_members or session.members()
+    gone = [seat for seat in others if gone_word(seat.tenure, members)]
+    text += f": {', '.join(str(seat.tenure.holder) for seat in held)}"
+    text += "".join(f"; {it.tenure.holder} holds {it.role}{gone_word(it.tenure, members)}" for it in gone)
+    stuck = [seat for seat in gone if not (takes_over and seat.tenure.is_leased)]
+    _, name, tenure = (stuck or others)[0]
+    assert tenure.holder is not None
+    hint = f"if {tenure.holder} does not come back: `{recall_words(name, tenure)}`" if stuck else ""
+    return LostElection(text, holder=tenure.holder, term=tenure.term, is_gone=bool(stuck), hint=hint)
+
+
+def note_on_quorum(session: Session, role: str, seats: int) -> str:
+    """A note if the polity would not survive a reboot of all holders at once; otherwise empty."""
+    roll = session.electorate().current
+    if seats <= roll.n - roll.q:
+        return ""
+    return (
+        f"{seats} nodes may hold {role} at once, and {roll.n - roll.q} of {roll.n} voters may fail: "
+        "if the holders reboot, the quorum may be lost until they are back"
+    )
