@@ -20,13 +20,14 @@ from polity_cli.client.connect import connect_to_agent
 from polity_cli.client.explain import error_of
 from polity_cli.client.local import node_name
 from polity_cli.client.pool import SessionPool
+from polity_cli.client.seats import check_seats
 from polity_cli.client.session import DEFAULT_TIMEOUT_S, TENURES, Session
 from polity_cli.config import environment, settings
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.operation import Outcome, Purpose
 from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.consensus.slot import check_slot
-from polity_cli.consensus.tenure import Tenure, check_role
+from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import (
     BadInput,
     ElectionAborted,
@@ -230,8 +231,9 @@ class Polity:
         """
         if wait is not True and not wait >= 0:
             raise BadInput(f"wait must be True, False or a number of seconds, not {wait!r}")
+        check_seats(role, max, slot)
         job = Job(
-            check_role(role),
+            role,
             (),
             Bounds.of(lease_s, check_s, grace_s, kill_grace_s),
             slot and check_slot(slot),

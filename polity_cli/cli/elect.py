@@ -7,10 +7,11 @@ import click
 from polity_cli.cli.decision import decide
 from polity_cli.cli.electorate_text import founded
 from polity_cli.cli.invocation import open_invocation
-from polity_cli.cli.options import Command, Options, reason_option, with_options
+from polity_cli.cli.options import Command, Options, max_option, reason_option, with_options
 from polity_cli.cli.results import holder_and_term
+from polity_cli.cli.seats import OnSeats, as_json
+from polity_cli.client.seats import check_seats, note_on_quorum
 from polity_cli.consensus.operation import Purpose, Verdict
-from polity_cli.consensus.tenure import check_role
 from polity_cli.membership.fault_tolerance import advice
 from polity_cli.membership.first_election import elect_or_found
 
@@ -21,27 +22,34 @@ from polity_cli.membership.first_election import elect_or_found
     example="polity elect backup && run-backup",
 )
 @click.argument("role")
+@max_option
 @reason_option
 @with_options
-def elect(role: str, reason: str, options: Options) -> int:
+def elect(role: str, seats: int, reason: str, options: Options) -> int:
     """Stand for ROLE with this node as candidate.
 
     Exits with 0 if this node holds ROLE now, even if it held ROLE before, and with 3 if another node does.
     The printed term never decreases, so it works as a fencing token. The first election in a cluster founds
-    the polity.
+    the polity. With --max, this node stands for one seat, unless it holds one already.
     """
-    check_role(role)
+    check_seats(role, seats)
     with open_invocation("elect", options) as invocation:
         session = invocation.connect()
-        decision = decide(invocation, Purpose.ELECT, role, partial(elect_or_found, session, reason=reason))
-        tenure = decision.outcome.tenure
+        operation = partial(elect_or_found, session, reason=reason)
+        on_seats = OnSeats(invocation, role, seats, operation) if seats > 1 else None
+        decision = on_seats.elect() if on_seats else decide(invocation, Purpose.ELECT, role, operation)
+        tenure, name = decision.outcome.tenure, decision.role
         text = note = ""
         if decision.error is None and tenure is not None:
             has_won = decision.outcome.verdict is Verdict.WON
-            text = f"{session.node} {'holds' if has_won else 'already holds'} {role} (term {tenure.term})"
+            text = f"{session.node} {'holds' if has_won else 'already holds'} {name} (term {tenure.term})"
             if has_won:
-                note = session.names.note_on_case(role, tenure)
+                note = session.names.note_on_case(name, tenure)
         if session.founded is not None:
             note = f"{founded(session.founded)}. {advice(session.founded)}".strip()
-        data = {**holder_and_term(tenure), "candidate": session.node}
+        data = {**holder_and_term(tenure), "candidate": session.node, "seats": None}
+        if on_seats is not None:
+            data["seats"] = as_json(on_seats.changed)
+            on_quorum = note_on_quorum(session, role, seats) if text else ""
+            note = "\n".join(filter(None, (note, on_seats.seating.note_on_others(), on_quorum)))
         return invocation.report(decision.answer(data, text, note))

@@ -6,12 +6,15 @@ import click
 
 from polity_cli.cli.decision import decide
 from polity_cli.cli.invocation import open_invocation
-from polity_cli.cli.options import Command, Options, reason_option, with_options
+from polity_cli.cli.options import Command, Options, max_option, reason_option, with_options
 from polity_cli.cli.results import holder_and_term
+from polity_cli.cli.seats import OnSeats, as_json
 from polity_cli.cli.terminal import never_wait_for_stderr
+from polity_cli.client.explain import shell_word
+from polity_cli.client.seats import Seat, check_seats
 from polity_cli.consensus.operation import Purpose, Verdict
-from polity_cli.consensus.tenure import Tenure, check_role
-from polity_cli.errors import GuardFailed
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.errors import BadInput, GuardFailed
 
 
 @click.command(
@@ -28,30 +31,51 @@ from polity_cli.errors import GuardFailed
     is_flag=True,
     hidden=True,  # for the watchdog of `polity run`, which knows that the role's command has exited
 )
+@max_option
 @reason_option
 @with_options
-def resign(role: str, term: int | None, released: bool, reason: str, options: Options) -> int:
+def resign(role: str, term: int | None, released: bool, seats: int, reason: str, options: Options) -> int:
     """Give ROLE back, if this node holds it.
 
     Exits with 0 if this node held ROLE until now, with 4 if it was already vacant, and with 3 if another node
-    holds it or --term does not match.
+    holds it or --term does not match. With --max, this node gives back all its seats, and exits with 3 if
+    only other nodes hold seats.
     """
-    check_role(role)
+    check_seats(role, seats)
+    if seats > 1 and term is not None:
+        raise BadInput(
+            "--max and --term exclude each other",
+            hint="each seat has its own terms: name the seat, as ROLE#2",
+        )
     if released:
         # This process holds the role's run lock, so a blocked stderr would keep the next run waiting.
         never_wait_for_stderr()
     with open_invocation("resign", options) as invocation:
         session = invocation.connect()
         operation = partial(session.recall, holder=session.node, term=term, released=released, reason=reason)
-        decision = decide(invocation, Purpose.RECALL, role, operation, is_exact_name=released)
+        on_seats = OnSeats(invocation, role, seats, operation) if seats > 1 else None
+        if on_seats is None:
+            decision = decide(invocation, Purpose.RECALL, role, operation, is_exact_name=released)
+        else:
+            decision = on_seats.resign()
         tenure, verdict = decision.outcome.tenure, decision.outcome.verdict
-        data = holder_and_term(tenure)
+        data = {**holder_and_term(tenure), "seats": as_json(on_seats.changed) if on_seats else None}
         text = ""
         if tenure is not None and verdict is Verdict.GUARD:
-            decision = decision._replace(error=_refusal(role, tenure, session.node, term))
+            error = _refusal(role, tenure, session.node, term)
+            if on_seats is not None:
+                error = GuardFailed(
+                    f"{session.node} holds none of the first {seats} seats of {role}",
+                    hint=f"`polity who {shell_word(role)} --max {seats}` shows their holders",
+                )
+            decision = decision._replace(error=error)
         elif tenure is not None and verdict is Verdict.RECALLED:
             data["outcome"] = "resigned"
-            text = f"{role} is vacant (term {tenure.term}); {session.node} has resigned"
+            resigned = on_seats.changed if on_seats else [Seat(1, role, tenure)]
+            text = "\n".join(
+                f"{seat.role} is vacant (term {seat.tenure.term}); {session.node} has resigned"
+                for seat in resigned
+            )
         # The watchdog shares stdout with the command of `polity run`, so its text goes to stderr.
         return invocation.report(
             decision.answer(data, note=text) if released else decision.answer(data, text)

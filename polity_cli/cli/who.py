@@ -9,23 +9,28 @@ import click
 from polity_cli.cli.answer import Answer
 from polity_cli.cli.decision import decide
 from polity_cli.cli.invocation import Invocation, open_invocation
-from polity_cli.cli.options import Command, Options, cached_option, with_options
+from polity_cli.cli.options import Command, Options, cached_option, max_option, with_options
 from polity_cli.cli.results import FROM_LEDGER, holder_and_term, holder_status, sentence
+from polity_cli.cli.seats import as_json
 from polity_cli.cli.terminal import printable
 from polity_cli.client.addresses import contacts, no_contact
 from polity_cli.client.connect import connect_to_agent
 from polity_cli.client.explain import never_held, shell_word
+from polity_cli.client.gate import Caller
 from polity_cli.client.local import known_tenure, stored_name
+from polity_cli.client.seats import Seat, Seating, check_seats, read_seats, seat_name
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import queue_of, voting_ledger, waiting_nodes
 from polity_cli.consensus.operation import Purpose
-from polity_cli.consensus.tenure import Tenure, check_role
-from polity_cli.errors import PolityError, RoleUnfilled, SerfError, Unfit
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.errors import NoQuorum, PolityError, RoleUnfilled, SerfError, Unfit
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
+from polity_cli.voter.ledger import Ledger
 
 _MIN_QUEUE_S = 0.05
 _MAX_QUEUE_S = 1.0
+_UNKNOWN = {**holder_and_term(None), "source": "quorum", "slot": None, "holder_status": None, "waiting": None}
 
 
 @click.command(
@@ -35,23 +40,73 @@ _MAX_QUEUE_S = 1.0
     example='ssh "$(polity who -q primary)" uptime',
 )
 @click.argument("role")
+@max_option
 @cached_option
 @click.option("-q", "--quiet", is_flag=True, help="Print only the holder's name.")
 @click.option("--address", is_flag=True, help="Print only the holder's IP address in Serf.")
 @with_options
-def who(role: str, cached: bool, quiet: bool, address: bool, options: Options) -> int:
+def who(role: str, seats: int, cached: bool, quiet: bool, address: bool, options: Options) -> int:
     """Show the holder of ROLE, as decided by a quorum, and the nodes that stand by.
 
     Exits with 0 if a node holds ROLE. Exits with 4 if ROLE is vacant, and then prints nothing to stdout.
-    Unless stdout is a terminal, the nodes that stand by go to stderr; scripts find them in --json.
+    Unless stdout is a terminal, the nodes that stand by go to stderr; scripts find them in --json. With
+    --max, each held seat has a line, and the exit code is 4 if all seats are vacant.
     """
-    check_role(role)
+    check_seats(role, seats)
     quiet = quiet or address
     with open_invocation("who", options) as invocation:
+        if seats > 1:
+            return invocation.report(
+                _of_seats(invocation, role, seats, cached=cached, quiet=quiet, address=address)
+            )
         answer = _read_ledger(invocation, role, quiet) if cached else _ask_quorum(invocation, role, quiet)
         if address or options.as_json:
             answer = _with_contact(invocation, answer, cached=cached, is_required=address)
-        return invocation.report(answer)
+        return invocation.report(answer._replace(data={**answer.data, "seats": None}))
+
+
+def _of_seats(
+    invocation: Invocation, role: str, count: int, *, cached: bool, quiet: bool, address: bool
+) -> Answer:
+    """A line for each held seat. In JSON, the keys beside `seats` describe the first held seat."""
+    try:
+        seating, members, waiting = _read_seats(invocation, role, count, cached=cached)
+    except NoQuorum as failure:
+        data = {"role": role, "outcome": "no_quorum", **_UNKNOWN, **no_contact()._asdict(), "seats": None}
+        return Answer({**data, "seconds": invocation.seconds()}, error=failure)
+    shown = seating.held or seating.seats[:1]
+    answers = [_describe(seat.role, seat.tenure, members, quiet=quiet, cached=cached) for seat in shown]
+    if address or invocation.options.as_json:
+        answers = [_with_contact(invocation, it, cached=cached, is_required=address) for it in answers]
+    data = {"role": shown[0].role, **answers[0].data, "seats": as_json(seating.seats), "waiting": waiting}
+    error = next((it.error for it in answers if it.error), None)
+    if not seating.held:
+        error = RoleUnfilled(f"all {count} seats of {role} are vacant{FROM_LEDGER if cached else ''}")
+    text = "\n".join(it.text for it in answers if it.text)
+    answer = Answer({**data, "seconds": invocation.seconds()}, text, error)
+    if not quiet:
+        answer = _with_waiters(answer, waiting, separator="\n")
+    return answer._replace(note="\n".join(filter(None, (answer.note, seating.note_on_others()))))
+
+
+def _read_seats(
+    invocation: Invocation, role: str, count: int, *, cached: bool
+) -> tuple[Seating, Sequence[Node], list[str] | None]:
+    """Return the seats, Serf's members unless `cached`, and the nodes that stand by."""
+    if cached:
+        _, ledger = invocation.open_ledger()
+        names = [seat_name(role, number) for number in range(1, count + 1)]
+        seats = [Seat(number, name, known_tenure(ledger, name)) for number, name in enumerate(names, 1)]
+        return Seating(role, seats), (), _waiting_in(ledger, role)
+    session = invocation.connect()
+
+    def ask() -> Seating:
+        with invocation.admitted(Caller.OTHER):
+            return read_seats(session, role, count, invocation.deadline)
+
+    seating = invocation.with_retries(ask)
+    tenure = max((seat.tenure for seat in seating.seats), key=lambda tenure: tenure.is_leased)
+    return seating, session.members(), _waiting(session, role, tenure, Deadline(_MAX_QUEUE_S))
 
 
 def _with_contact(invocation: Invocation, answer: Answer, *, cached: bool, is_required: bool) -> Answer:
@@ -79,10 +134,14 @@ def _read_ledger(invocation: Invocation, role: str, quiet: bool) -> Answer:
     node, ledger = invocation.open_ledger()
     answer = _describe(role, known_tenure(ledger, role), (), quiet=quiet, cached=True)
     note = f"from the ledger of {node}, which may be out of date" if quiet and answer.text else ""
-    waiting = list(dict.fromkeys(place.node for place in ledger.queue(stored_name(ledger, role)).places))
+    waiting = _waiting_in(ledger, role)
     data = {"role": role, **answer.data, "waiting": waiting, "seconds": invocation.seconds()}
     answer = answer._replace(data=data, note=note)
     return answer if quiet else _with_waiters(answer, waiting)
+
+
+def _waiting_in(ledger: Ledger, role: str) -> list[str]:
+    return list(dict.fromkeys(place.node for place in ledger.queue(stored_name(ledger, role)).places))
 
 
 def _ask_quorum(invocation: Invocation, role: str, quiet: bool) -> Answer:
@@ -90,15 +149,7 @@ def _ask_quorum(invocation: Invocation, role: str, quiet: bool) -> Answer:
     decision = decide(invocation, Purpose.QUERY, role, session.who)
     tenure = decision.outcome.tenure
     if decision.error is not None or tenure is None:
-        return decision.answer(
-            {
-                **holder_and_term(None),
-                "source": "quorum",
-                "slot": None,
-                "holder_status": None,
-                "waiting": None,
-            }
-        )
+        return decision.answer(_UNKNOWN)
     answer = _describe(role, tenure, session.last_members, quiet=quiet, cached=False)
     waiting = None
     if invocation.options.as_json or not (quiet or tenure.is_unused):
@@ -123,13 +174,13 @@ def _waiting(session: Session, role: str, tenure: Tenure, deadline: Deadline) ->
     return None
 
 
-def _with_waiters(answer: Answer, waiting: Sequence[str] | None) -> Answer:
+def _with_waiters(answer: Answer, waiting: Sequence[str] | None, separator: str = "; ") -> Answer:
     """Add the nodes that stand by. A script may search stdout for a node's name, so a pipe gets none."""
     if not waiting:
         return answer
     text = f"waiting: {printable(', '.join(waiting))}"
     if answer.text and sys.stdout is not None and sys.stdout.isatty():
-        return answer._replace(text=f"{answer.text}; {text}")
+        return answer._replace(text=f"{answer.text}{separator}{text}")
     return answer._replace(note=text)
 
 

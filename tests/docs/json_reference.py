@@ -62,6 +62,13 @@ _CONTACT = (
     Key("tags", "texts by name", "the holder's tags in Serf, except that of its agent's port; may be empty"),
 )
 
+_SEATS = Key(
+    "seats",
+    "[seat]?",
+    "null without --max; else the seats that `elect` has got or `resign` has given back, and all seats for "
+    "`who`. The other keys then describe one seat",
+)
+
 _SINCE = Key("since", "text?", "when the holder last changed, by the voters' clocks; null if not known yet")
 
 _ROLE = (
@@ -116,6 +123,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("population", "count", "all voters; 0 if the electorate is unknown"),
     ),
     "role": (*_ROLE, _HOLDER_STATUS),
+    "seat": (Key("seat", "count", "the seat's number, from 1"), *_ROLE[:3]),
     "given up": _ROLE,
     "tenure": (
         Key("term", "count", _TERM),
@@ -210,6 +218,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         _HOLDER,
         Key("term", "count?", _TERM),
         Key("candidate", "text", "this node's name"),
+        _SEATS,
         *OPERATION,
     ),
     "recall": (
@@ -230,6 +239,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         ),
         _HOLDER,
         Key("term", "count?", _TERM),
+        _SEATS,
         *OPERATION,
     ),
     "transfer": (
@@ -266,6 +276,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         _HOLDER_STATUS,
         _WAITING,
         *_CONTACT,
+        _SEATS,
         _SECONDS,
     ),
     "forget": (

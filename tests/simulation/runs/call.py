@@ -55,7 +55,7 @@ class Call:
         )
         job = Job(plan.role, (name,), plan.bounds, plan.slot, connection_options=options.location.words())
         job = job._replace(timeout_s=plan.timeout_s, wait=plan.wait, keep=plan.keep)
-        job = job._replace(takes_over=plan.takes_over, wait_for_s=plan.wait_for_s)
+        job = job._replace(takes_over=plan.takes_over, wait_for_s=plan.wait_for_s, seats=plan.seats)
         self._stalls = list(plan.stalls)
         self._run = None
         self._signal = 0

@@ -72,6 +72,7 @@ class RunPlan(NamedTuple):
     wait_for_s: float = inf
     is_old: bool = False
     stalls: tuple[Stall, ...] = ()
+    seats: int = 1
 
 
 class Kind(Enum):
