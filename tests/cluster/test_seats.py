@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from polity_cli import LostElection, Polity
 from polity_cli.devcluster.children import Children
 from tests.cluster.commands import ask, founded
 from tests.cluster.waiters import waiting
@@ -19,6 +20,18 @@ def script_of(unit):
     """The commands of a sample unit, as a shell would chain them."""
     lines = (ROOT / "docs" / "samples" / unit).read_text().splitlines()
     return " && ".join(line.removeprefix("ExecStart=") for line in lines if line.startswith("ExecStart="))
+
+
+def test_blocks_take_seats(cluster):
+    nodes = founded(cluster(2, voters="agent"), "--min-votes", "2")
+    n1, n2 = (Polity.connect(it.rpc_addr, state_dir=str(it.state_dir), vote=False) for it in nodes.nodes)
+    with n1, n2, n1.hold("pool", max=2) as first:
+        with n1.hold("pool", max=2) as second:
+            assert [(it.role, it.seat) for it in (first, second)] == [("pool", 1), ("pool#2", 2)]
+            with pytest.raises(LostElection, match="all 2 seats of pool are taken"):
+                n2.hold("pool", max=2, wait=False, take_over=False).acquire()
+        with n2.hold("pool", max=2) as third:
+            assert (third.role, third.term) == ("pool#2", 3)
 
 
 def test_a_rolling_reboot_halts_at_nodes_that_stay_sick(cluster, tmp_path):

@@ -238,6 +238,18 @@ def test_a_node_that_is_not_fit_neither_runs_nor_queues(cluster, tmp_path):
     assert 12.0 < acquire(cluster, WAITER, **table).confirmed_s < 17.5
 
 
+def test_the_table_of_the_role_applies_to_each_seat(cluster, tmp_path):
+    (tmp_path / "fit").touch()
+    n2 = n2_holds(cluster)
+    n2.elect("job#2")
+    n2.renew("job#2", 1, 12, deadline=Deadline(5))
+    n2.recall("job#2")
+    cluster.at(3.0, (tmp_path / "fit").unlink)
+    with pytest.raises(NotFit):
+        acquire(cluster, Job("job", ("true",), seats=2), only_if=("test", "-e", str(tmp_path / "fit")))
+    assert n2.who("job#2").tenure[:2] == (4, None)
+
+
 def test_a_waiter_that_is_no_longer_fit_leaves_the_queue(cluster, tmp_path):
     (tmp_path / "fit").touch()
     n2 = n2_holds(cluster)

@@ -32,6 +32,13 @@ def test_only_a_place_of_the_node_itself_counts(cluster):
     assert [standby(cluster, node) for node in ("n2", "n3")] == [Standby.PRESENT, Standby.ABSENT]
 
 
+def test_a_place_in_the_queue_of_the_role_counts_for_each_seat(cluster):
+    enter(cluster, "n2")
+    session = cluster.session("n1")
+    tenure = session.elect("web#2", leased=True).tenure
+    assert standby_on(session, "web#2", tenure, "n2", Deadline(7)) is Standby.PRESENT
+
+
 def test_a_run_that_is_just_starting_is_awaited(cluster, monkeypatch):
     monkeypatch.setattr(transfer_target, "sleep", lambda _: enter(cluster, "n2"))
     assert standby(cluster, "n2") is Standby.PRESENT
