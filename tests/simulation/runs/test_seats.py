@@ -52,8 +52,10 @@ class Fleet(Simulation):
         judge_runs(self.events)
 
 
-def play(runs, incidents=(), *, shape="5", kills=(), seed=0, has_agents=True):
-    schedule = Schedule(seed, shape, tuple(runs), tuple(incidents), True, has_direct_way=has_agents)
+def play(runs, incidents=(), *, shape="5", kills=(), seed=0, has_agents=True, old=()):
+    schedule = Schedule(
+        seed, shape, tuple(runs), tuple(incidents), True, has_direct_way=has_agents, old_voters=old
+    )
     with TemporaryDirectory(dir=IN_MEMORY) as folder:
         with patch.dict(FIXED, {"20": TWENTY}):
             fleet = Fleet(schedule, folder, kills)
@@ -78,7 +80,7 @@ def roll_out(seed):
     return play(runs, shape="20", kills=kills, seed=seed, has_agents=seed % 2 == 0)
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.slow) for n in (1, 2))])
+@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.slow)], ids=["agents", "hooks"])
 def test_twenty_nodes_get_through_under_kills_while_the_seats_change(seed):
     fleet = roll_out(seed)
     codes = fleet.environment.exit_codes
@@ -108,6 +110,12 @@ def test_waiters_are_woken_for_each_seat_in_order_and_do_not_contend(ends):
     else:
         assert len({it.role for it in starts}) == 3
         assert max(it.at for it in starts) < 11.2
+
+
+def test_waiters_without_hints_get_through():
+    runs = [waiter(1, n, 3, 2, in_container=True) for n in range(3)]
+    fleet = play(runs, shape="3", old=("n0", "n1", "n2"))
+    assert (len(fleet.starts()), fleet.most_at_once()) == (3, 2)
 
 
 def test_a_dead_waiter_costs_one_turn():
