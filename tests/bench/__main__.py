@@ -35,6 +35,7 @@ from tests.bench.changes import measure_changes
 from tests.bench.etcd import measure_beside_etcd
 from tests.bench.failover import measure_successions
 from tests.bench.faults import measure_faults
+from tests.bench.hold import measure_holds
 from tests.bench.http import measure_checks, measure_monitoring
 from tests.bench.links import measure_links
 from tests.bench.jobs import measure_jobs
@@ -63,6 +64,7 @@ def main() -> None:
             "takeover",
             "busy",
             "queue",
+            "hold",
             "load",
             "links",
             "jobs",
@@ -72,6 +74,7 @@ def main() -> None:
         "elections beside etcd; under faults (needs root); what checks by HTTP cost an agent; "
         "how soon a service is back, beside keepalived (needs root); whether a busy machine ends a healthy "
         "service (needs root); how soon and in which order waiters are served, beside etcd; "
+        "the same for blocks of Python; "
         "operations a second with 1 to 64 clients, beside etcd; "
         "slow links, busy agents and cuts (needs root); "
         "many cron jobs at the same second; "
@@ -95,6 +98,8 @@ def main() -> None:
         measure_busy_machine(report, 30 if options.quick else 600)
     elif options.what == "queue":
         measure_queue(report, 6 if options.quick else 30)
+    elif options.what == "hold":
+        measure_holds(report, *((3, 4) if options.quick else (15, 15)))
     elif options.what == "load":
         measure_load(report, 3 if options.quick else 12)
     elif options.what == "links":

@@ -24,16 +24,16 @@ _ELECTION = "--> stand("
 
 def measure_queue(report, rounds):
     with etcd_servers() as etcd, DevCluster(3, voters="agent") as cluster:
-        ours, theirs = _hand_overs_s(rounds, _run_on(cluster), _lock_on(etcd))
+        ours, theirs = hand_overs_s(rounds, run_on(cluster), _lock_on(etcd))
     report.ratio("agents: hand-over, to etcdctl lock", ours, theirs, 5)
     with DevCluster(3, voters="hook") as cluster:
-        (ours,) = _hand_overs_s(rounds, _run_on(cluster))
+        (ours,) = hand_overs_s(rounds, run_on(cluster))
     detail = f"{median(ours):.2f} s, longest {max(ours):.2f} s"
     report.at_most("hooks: hand-over, in gossip ticks", median(ours) / _TICK_S, 6, "", detail)
     _measure_crowd(report)
 
 
-def _run_on(cluster):
+def run_on(cluster):
     founded(cluster, "--min-votes", "2")  # as etcd
 
     def add(waiters, number):
@@ -52,7 +52,7 @@ def _lock_on(etcd):
     return add
 
 
-def _hand_overs_s(rounds, *adders):
+def hand_overs_s(rounds, *adders):
     """For each way to add a waiter, the times of its hand-overs. The ways take turns."""
     with ExitStack() as stack:
         lines = [stack.enter_context(Waiters(stack.enter_context(TemporaryDirectory()))) for _ in adders]
