@@ -4,6 +4,7 @@
 """
 
 import asyncio
+import os
 import select
 import threading
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
@@ -121,6 +122,7 @@ class Polity:
         self.quorum_func = quorum_func
         self._namespace = environment.check_namespace(namespace)
         self._state_dir = state_dir or environment.load_for_voter()[0]
+        self._pid = os.getpid()
         self._closed = threading.Event()
         self._running: set[Election] = set()
         self._feeds: set[Feed] = set()
@@ -229,6 +231,11 @@ class Polity:
         `take_over` are the options of `polity run`. With `kill`, the kernel kills this process if the block
         still runs `kill_grace_s` after a loss. Raises BadInput.
         """
+        if os.getpid() != self._pid:
+            raise BadInput(
+                "this Polity was made before a fork, and shares its connections with the parent process",
+                hint="call Polity.connect() in the child",
+            )
         if wait is not True and not wait >= 0:
             raise BadInput(f"wait must be True, False or a number of seconds, not {wait!r}")
         check_seats(role, max, slot)

@@ -14,13 +14,22 @@ from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.errors import BadConfiguration, BadInput, Busy, ElectionAborted, PolityError, RoleLost
+from polity_cli.errors import (
+    BadConfiguration,
+    BadInput,
+    Busy,
+    ElectionAborted,
+    NoQuorum,
+    PolityError,
+    RoleLost,
+)
 from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Ended, Run, Work
 from polity_cli.run.validity import Validity
+from polity_cli.system.clock import boottime_s
 from polity_cli.system.kill_timer import KillTimer
 from polity_cli.system.log import logger
 from polity_cli.system.threads import run_in_thread
@@ -59,6 +68,8 @@ class Hold:
         self._thread: threading.Thread | None = None
         self._task: asyncio.Task[object] | None = None
         self._is_in_block = False
+        self._is_leaving = False
+        """Whether a thread of polity ends this hold, so that its task may wait for the role again."""
         self._has_cancelled = False
         self._earlier_cancellations = 0
 
@@ -137,7 +148,7 @@ class Hold:
         try:
             await asyncio.shield(_awaitable(entering))
         except asyncio.CancelledError:
-            self._frontend.is_aborted = True
+            self._frontend.is_aborted = self._is_leaving = True
             await asyncio.shield(_awaitable(run_in_thread("polity hold", lambda: self._undo(entering))))
             raise
         self._is_in_block, self._earlier_cancellations = True, task.cancelling()
@@ -148,7 +159,7 @@ class Hold:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         assert self._task is not None
-        self._is_in_block = False
+        self._is_in_block, self._is_leaving = False, True
         self._validity.finish()
         is_own = self._has_cancelled and self._task.uncancel() <= self._earlier_cancellations
         leaving = run_in_thread("polity hold", lambda: self._release(0 if kind is None else 1))
@@ -165,6 +176,7 @@ class Hold:
             hold
             for hold in list(_open_holds)
             if (hold._key, hold._thread) == (self._key, thread)
+            and not hold._is_leaving
             and (task is None or hold._task in (None, task))
         ]
         if len(own) >= self._job.seats:
@@ -179,7 +191,7 @@ class Hold:
         timer = None
         try:
             timer = _kill_timer() if self._kills else None
-            held = self._run.acquire()
+            held = self._win()
             self._validity.start(held, timer)
             timer = None
             self._confirmer = Confirmer(held, self._on_answer, _news_of(held))
@@ -187,7 +199,7 @@ class Hold:
             self._confirmer.start()
             self._held = held
         except BaseException as error:
-            self._validity.finish()
+            self._finish()
             if timer is not None:
                 timer.close()
             try:
@@ -203,6 +215,23 @@ class Hold:
             self._validity.lose(_CLOSED)
         return self
 
+    def _win(self) -> HeldRole:
+        """Acquire the role, with a confirmation that is still valid. Raises PolityError."""
+        grace_s = self._job.bounds.grace_s
+        limit_s = boottime_s() + (self._job.wait_for_s if self._job.wait else 0)
+        held = self._run.acquire()
+        # The lease may be over already, and a successor at work.
+        while (took_s := boottime_s() - held.confirmed_s) >= grace_s:
+            late = NoQuorum(
+                f"the voters took {took_s:.1f} s to confirm {self.role}, and the grace is {grace_s:g} s",
+                hint="if this repeats, give a longer lease_s",
+            )
+            if boottime_s() >= limit_s:
+                raise late
+            self._frontend.report(str(late), hint=late.hint, is_urgent=True)
+            held = self._run.acquire()
+        return held
+
     def _on_answer(self, asked_s: float, answer: Tenure | PolityError) -> None:
         assert self._run.held is not None
         if isinstance(answer, PolityError):
@@ -216,10 +245,8 @@ class Hold:
     def _release(self, code: int) -> None:
         if self._held is None or not self._releasing.acquire(blocking=False):
             return
-        self._validity.finish()
         try:
-            if self._confirmer is not None:
-                self._confirmer.stop()
+            self._finish()
             self._run.release(self._held, Ended(code, lost=self._validity.why))
         finally:
             self._close()
@@ -227,17 +254,22 @@ class Hold:
     def _undo(self, entering: Future[Self]) -> None:
         """Wait until an aborted entry has ended, and give back the role if it was won all the same."""
         if entering.exception() is None and self._releasing.acquire(blocking=False):
-            self._validity.finish()
-            assert self._confirmer is not None
-            self._confirmer.stop()
+            self._finish()
             try:
                 self._run.abandon()
             finally:
                 self._close()
 
+    def _finish(self) -> None:
+        self._validity.finish()
+        if self._confirmer is not None:
+            self._confirmer.stop()
+
     def _close(self) -> None:
-        _open_holds.discard(self)
-        self._run.close()
+        try:
+            self._run.close()
+        finally:
+            _open_holds.discard(self)  # last, so that a child forked before closes its copy of the lock
 
     def _cancel_soon(self, task: "asyncio.Task[object]") -> None:
         def cancel() -> None:
@@ -256,7 +288,8 @@ class Hold:
         self._releasing = threading.Lock()
         self._releasing.acquire()
         self._validity.lose_in_child()
-        self._run.close_inherited()
+        with suppress(OSError):  # another thread was closing a socket; the other holds must follow
+            self._run.close_inherited()
 
 
 _CLOSED = "its Polity was closed"

@@ -16,6 +16,8 @@ import pytest
 from polity_cli import Busy, ElectionAborted, LostElection, Polity, RoleLost, SlotTaken
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import BadInput
+from polity_cli.run.confirmer import Confirmer
+from polity_cli.run.held_role import HeldRole
 from tests.cluster.commands import founded
 
 
@@ -245,3 +247,90 @@ with polity.hold(role, lease_s=2, kill=True):
 def test_bad_arguments_are_refused_at_once(polities, options):
     with pytest.raises(BadInput):
         polities[0].hold("role", **options)
+
+
+@pytest.mark.parametrize("moment", ["lifecycle.lock_run", "lifecycle.RunLock.close_inherited"])
+def test_a_fork_while_another_thread_locks_or_unlocks_does_not_block_the_role(nodes, polities, role, moment):
+    body = f"""
+import threading
+from polity_cli.run import lifecycle
+real, reached, parent = {moment}, threading.Event(), os.getpid()
+def linger():
+    if os.getpid() == parent:
+        reached.set()
+        time.sleep(0.2)
+def slow(*args, **options):
+    if options:
+        lock = real(*args, **options)
+        linger()
+        return lock
+    linger()
+    real(*args)
+{moment} = slow
+thread = threading.Thread(target=lambda: polity.hold(role).acquire().release())
+thread.start()
+reached.wait()
+if child := os.fork():
+    thread.join()
+    print(child)
+time.sleep(60)
+"""
+    with program(nodes["n1"], role, body) as parent, ExitStack() as stack:
+        stack.callback(parent.kill)
+        stack.callback(os.kill, int(parent.stdout.readline()), signal.SIGKILL)
+        polities[0].hold(role, wait=False).acquire().release()
+
+
+def test_a_forked_child_cannot_hold_by_the_polity_of_its_parent(nodes, role):
+    body = """
+if not os.fork():
+    try:
+        polity.hold(role)
+    except Exception as error:
+        print(error)
+    os._exit(0)
+"""
+    with program(nodes["n1"], role, body) as parent:
+        assert "before a fork" in parent.stdout.read()
+
+
+def test_a_block_does_not_start_on_a_confirmation_that_came_too_late(polities, role, monkeypatch):
+    confirm, delays_s = HeldRole.confirm, [1.3]
+
+    def late(*args):
+        tenure = confirm(*args)
+        time.sleep(delays_s.pop() if delays_s else 0)
+        return tenure
+
+    monkeypatch.setattr(HeldRole, "confirm", late)
+    with polities[0].hold(role, lease_s=2) as held:
+        assert (held.valid, held.term) == (True, 1)
+
+
+def test_a_task_that_is_cancelled_while_it_leaves_may_ask_again_at_once(polities, role):
+    async def leave():
+        async with polities[0].hold(role):
+            asyncio.current_task().cancel()
+
+    async def check():
+        with pytest.raises(asyncio.CancelledError):
+            await leave()
+        async with polities[0].hold(role) as held:
+            assert held.valid
+
+    asyncio.run(check())
+
+
+def test_an_interrupt_at_the_start_of_a_block_ends_its_renewals(polities, role, monkeypatch):
+    start, started = Confirmer.start, []
+
+    def interrupted(confirmer):
+        start(confirmer)
+        started.append(confirmer)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(Confirmer, "start", interrupted)
+    with pytest.raises(KeyboardInterrupt):
+        polities[0].hold(role).acquire()
+    started[0].join(5)
+    assert (started[0].is_alive(), polities[1].query_role(role)) == (False, None)

@@ -79,7 +79,7 @@ def test_one_gunicorn_worker_schedules_through_a_kill_a_reload_and_a_stop(nodes,
     terms = [term for term, _ in ticks()]
     assert (terms, len(set(ticks()))) == (sorted(terms), len(set(terms)))
     assert "Traceback" not in log.read_text()
-    assert "vacant" in nodes["n1"].polity("who", "scheduler").stdout
+    assert "vacant" in nodes["n1"].polity("who", "scheduler").stderr
 
 
 def test_the_asyncio_service_stops_before_its_successor_starts(nodes, log, start):

@@ -1,0 +1,53 @@
+"""Delays forks while another thread opens or closes descriptors that a child must not keep.
+
+A child can close only the descriptors that their owner has recorded.
+"""
+
+import os
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+_LONGEST_DELAY_S = 2.0
+"""A disk may hang, and a signal handler may fork inside a section of its own thread."""
+
+
+class _Sections:
+    def __init__(self) -> None:
+        self.reset()
+
+    def reset(self) -> None:
+        self._changed = threading.Condition()
+        self._open = self._forks = 0
+
+    @contextmanager
+    def section(self) -> Iterator[None]:
+        """No thread forks meanwhile. Several threads may be in such sections at once."""
+        changed = self._changed
+        with changed:
+            changed.wait_for(lambda: not self._forks)
+            self._open += 1
+        try:
+            yield
+        finally:
+            if changed is self._changed:  # else this is a child, which has started counting anew
+                with changed:
+                    self._open -= 1
+                    changed.notify_all()
+
+    def before_fork(self) -> None:
+        self._changed.acquire()
+        self._forks += 1
+        self._changed.wait_for(lambda: not self._open, _LONGEST_DELAY_S)
+
+    def after_fork(self) -> None:
+        self._forks -= 1
+        self._changed.notify_all()
+        self._changed.release()
+
+
+_sections = _Sections()
+no_fork = _sections.section
+os.register_at_fork(
+    before=_sections.before_fork, after_in_parent=_sections.after_fork, after_in_child=_sections.reset
+)
