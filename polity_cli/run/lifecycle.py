@@ -43,6 +43,7 @@ from polity_cli.run.slots import NOT_STARTED, ended_with, not_run
 from polity_cli.run.standby import StandBy
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline, boottime_s
+from polity_cli.system.forks import no_fork
 from polity_cli.system.log import logger
 from polity_cli.voter.run_locks import RunLock, has_runner, lock_run
 
@@ -165,13 +166,14 @@ class Run:
     def close(self) -> None:
         """Unlock the role, in a process that lives on after the work."""
         if self.lock is not None:
-            self.lock.close()
+            with no_fork():
+                self.lock.close()
 
     def close_inherited(self) -> None:
         """Close a child's copies of the run's descriptors after a fork."""
-        self._standby.close()
         if self.lock is not None:
             self.lock.close_inherited()
+        self._standby.close()
 
     def _give_back_unused(self) -> None:
         if self.held is not None:
@@ -243,7 +245,7 @@ class Run:
         """Leave the lock to other runs on this node, unless this run has the role."""
         self._work.dismiss()  # it shares the lock, and would take memory for as long as this run stands by
         if self.held is None and self.lock is not None:
-            self.lock.close()
+            self.close()
             self.lock = None
 
     def _may_retry(self, error: PolityError) -> bool:
@@ -264,11 +266,13 @@ class Run:
         place = settings.namespace, session.node, role
         # An agent also holds the lock while it gives back the role of a killed run, for this long at most.
         deadline = Deadline(QUERY_TIMEOUT_S)
-        while (
-            lock := lock_run(
-                settings.state_dir, *place, agent=address, is_block=is_block, lender=session.run_files
-            )
-        ) is None:
+        while True:
+            with no_fork():
+                self.lock = lock = lock_run(
+                    settings.state_dir, *place, agent=address, is_block=is_block, lender=session.run_files
+                )
+            if lock is not None:
+                break
             if self._frontend.should_stop():
                 raise not_started()
             # The other run may be another job that is about to use this job's slot, which must be reported.
@@ -278,7 +282,6 @@ class Run:
                 raise run_under_way(role, session.node)
             self._frontend.show_progress(f"another `polity run` of {role} on {session.node}")
             sleep(_LOCK_POLL_S)
-        self.lock = lock
         self._work.prepare(self.job, session.node, lock)
         return lock
 
