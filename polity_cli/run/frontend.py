@@ -1,7 +1,7 @@
 """What connects a run to its user: the request to stop, and messages while the run waits."""
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 
 from polity_cli.client.connect import open_session
 from polity_cli.client.session import Session
@@ -27,6 +27,10 @@ class Frontend:
     def giving_back(self, held: HeldRole) -> Iterator[Callable[[], bool]]:
         """Surround giving the role back. Yields its own `should_stop`, since a stopped run gives back too."""
         yield lambda: False
+
+    def session_to_give_back(self, held: HeldRole) -> AbstractContextManager[Session] | None:
+        """Lend a session, if that is quicker than opening one and as likely to work."""
+        return None
 
     def show_progress(self, text: str) -> None:
         """Show what the run waits for at this moment."""

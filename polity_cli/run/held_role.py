@@ -135,15 +135,17 @@ class HeldRole(NamedTuple):
         reason: str,
         spares_slot: bool = False,
         should_stop: Callable[[], bool] = lambda: False,
+        borrowed: AbstractContextManager[Session] | None = None,
     ) -> bool:
         """Resign. Returns False if this node did not hold the role in this term any more.
 
         `released` records that the command has ended, as `note_end` does. `spares_slot` records that no
         command has started in this term or will start, so the slot stays free. Raises PolityError if the role
         could not be given back. The run file then still names the role, and this node's voter retries.
+        The lender of a `borrowed` session saves its serial numbers.
         """
         role, timeout_s = self.job.role, self.job.timeout_s
-        with self.session(min(timeout_s, QUERY_TIMEOUT_S), should_stop) as session:
+        with borrowed or self.session(min(timeout_s, QUERY_TIMEOUT_S), should_stop) as session:
             try:
                 # The lease must not run out meanwhile, or a take-over would log the command as cut off.
                 with self.admitted(session, timeout_s, self.job.bounds.spare_s / 2):
@@ -160,7 +162,7 @@ class HeldRole(NamedTuple):
                 if released:
                     session.note_end(*self._end)
             check_given_back(session, role, outcome)
-            if session.ledger is not None:
+            if session.ledger is not None and borrowed is None:
                 with suppress(PolityError):  # without the serial numbers, only some rollbacks go undetected
                     session.ledger.remember(session.voters.rollbacks.new_serials())
         with suppress(BadConfiguration):  # an agent will find nothing to give back, and clear the file

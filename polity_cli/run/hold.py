@@ -25,7 +25,7 @@ from polity_cli.errors import (
 )
 from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.held_role import HeldRole
+from polity_cli.run.held_role import HeldRole, in_one_polity
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Ended, Run, Work
 from polity_cli.run.validity import Validity
@@ -38,6 +38,7 @@ from polity_cli.transport.news import Subscription
 T = TypeVar("T")
 LendSession = Callable[[Callable[[], bool]], AbstractContextManager[Session]]
 
+_SHORT_BLOCK_S = 0.25
 _open_holds: "set[Hold]" = set()
 """The holds of this process that wait for their role or have it."""
 
@@ -316,6 +317,17 @@ class _ProgramFrontend(Frontend):
     @contextmanager
     def session(self, settings: Settings, timeout_s: float) -> Iterator[Session]:
         with self._lend(self.should_stop) as session:
+            yield session
+
+    def session_to_give_back(self, held: HeldRole) -> AbstractContextManager[Session] | None:
+        # The pool's sessions need Serf, which is known to work only just after the election.
+        is_short = boottime_s() < held.confirmed_s + _SHORT_BLOCK_S
+        return self._borrow(held) if is_short and not self.should_stop() else None
+
+    @contextmanager
+    def _borrow(self, held: HeldRole) -> Iterator[Session]:
+        with self._lend(lambda: False) as session, in_one_polity(session):
+            session.names.remember_name(held.job.role, held.job.role)
             yield session
 
 

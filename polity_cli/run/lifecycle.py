@@ -374,7 +374,11 @@ class Run:
         try:
             with self._frontend.giving_back(held) as should_stop:
                 self.given_back = held.give_back(
-                    released=released, spares_slot=spares_slot, reason=reason, should_stop=should_stop
+                    released=released,
+                    spares_slot=spares_slot,
+                    reason=reason,
+                    should_stop=should_stop,
+                    borrowed=self._frontend.session_to_give_back(held),
                 )
         except (PolityError, *_SHORTAGES) as error:
             if released:

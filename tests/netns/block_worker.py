@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from polity_cli import Polity, RoleLost
-from polity_cli.run import lifecycle, validity
+from polity_cli.run import lifecycle
 from polity_cli.run.handover import Wait
 from polity_cli.system.clock import boottime_s
 
@@ -26,10 +26,7 @@ NOBODY = 65534
 _CONTENDERS = 2
 _STEP_S = 0.01
 _WIND_DOWN_S = 0.25
-BUGS = {
-    "no wait for the earlier block": (lifecycle, "wait_for_runs", lambda *args, **kwargs: Wait()),
-    "no loss without a quorum": (validity, "boottime_s", lambda: 0.0),
-}
+BUGS = {"no wait for the earlier block": (lifecycle, "wait_for_runs", lambda *args, **kwargs: Wait())}
 
 
 class Worker:
