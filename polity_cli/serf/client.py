@@ -86,8 +86,8 @@ class SerfClient:
     ) -> Self:
         """Connect, handshake and authenticate within `connect_timeout_s`, and return the client.
 
-        Resolving a host name may take longer. `timeout_s` limits each later call, and `buffer_records` limits
-        the unread records of each stream.
+        Resolving a host name may take longer, and each answer gets half of that time at least. `timeout_s`
+        limits each later call, and `buffer_records` limits the unread records of each stream.
         """
         client = cls(
             addr,
@@ -112,9 +112,9 @@ class SerfClient:
                 steps.append(("auth", {"AuthKey": self._auth_key}))
             try:
                 for command, request in steps:
-                    self._conn.call(
-                        command, request, parse_nothing, timeout_s=max(0.0, deadline - monotonic())
-                    )
+                    # On a busy machine this process may have spent the time waiting for a processor.
+                    left_s = max(self._connect_timeout_s / 2, deadline - monotonic())
+                    self._conn.call(command, request, parse_nothing, timeout_s=left_s)
             except SerfTimeout:
                 self.close()
                 # Report the caller's whole time-out, not the remainder that this step had.

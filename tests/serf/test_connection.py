@@ -23,6 +23,7 @@ from polity_cli.errors import (
     SerfTimeout,
     SerfUnreachable,
 )
+from polity_cli.serf import client as client_module
 from polity_cli.serf import connection
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.codec import encode
@@ -192,6 +193,18 @@ def test_a_silent_server_is_a_time_out_that_names_the_command():
         pytest.raises(SerfTimeout, match=rf"{addr} .* \(asked for: handshake\)"),
     ):
         SerfClient.connect(addr, connect_timeout_s=0.1)
+
+
+def test_a_client_that_was_kept_from_running_still_waits_for_the_handshake(monkeypatch):
+    def script(peer):
+        seq = peer.expect("handshake")[0]
+        time.sleep(0.1)
+        peer.answer(seq)
+        peer.until_closed()
+
+    monkeypatch.setattr(client_module, "monotonic", iter([0, 2 * LIMIT_S]).__next__)
+    with server(script, handshakes=False) as addr:
+        SerfClient.connect(addr, connect_timeout_s=LIMIT_S).close()
 
 
 def test_slow_data_does_not_extend_the_deadline():
