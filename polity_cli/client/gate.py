@@ -2,11 +2,11 @@
 
 If all jobs of a crontab asked at once, the hooks would answer after the time limits (`backlog.py`). So the
 jobs wait at a gate, where waiting costs nothing. Holders have a gate of their own, so that no new job stands
-in line before a running one.
+in line before a running one. While they are behind, candidates leave the hooks to them.
 
 A gate is a file. The command that is inside locks byte 0, and each waiting command locks the byte whose
 position is its rank. The kernel releases the locks of a process that dies. The command inside keeps writing
-the time to the file; if that stops, the others replace the file, which lets one more command in.
+a `_Sign` to the file; if that stops, the others replace the file, which lets one more command in.
 
 A gate decides only when a message is sent. A command that cannot use the file goes on without it.
 """
@@ -19,19 +19,23 @@ from contextlib import contextmanager, suppress
 from enum import Enum
 from math import inf
 from time import monotonic, sleep
+from typing import NamedTuple
 
 from polity_cli.client.backlog import Backlog
 from polity_cli.client.session import DEFAULT_TIMEOUT_S, Session
 from polity_cli.config.paths import file_of
-from polity_cli.system.byte_locks import lock_byte, locked_byte
+from polity_cli.system.byte_locks import lock_byte, locked_byte, unlock_all
 
 _RANKS_PER_S = 1_000_000
 _POLL_FIRST_S, _POLL_S = 0.02, 0.1
 _STALLED_S = 5.0
-_SHUFFLE_S = 60.0
+_SHUFFLE_S = 10.0
 """Cron starts jobs in the same order on all nodes. In that order, all nodes would contend for each job."""
+_BEHIND_S = 2.5
+"""If a holder needs longer for its wait and its answers, the hooks have no room for another job."""
 _LONGEST_YIELD_S = 60.0
-"""How long a candidate leaves the hooks to the holders of its node. Services may keep them busy for ever."""
+"""How long after the last candidate the next one goes in, although the holders are still behind."""
+_SIGN = struct.Struct("dd?")
 
 
 class Caller(Enum):
@@ -65,23 +69,23 @@ def admitted(
         _Gate(file_of(state_dir, session.namespace, session.node, kind)) for kind in ("gate", "holders")
     )
     own = holders if caller is Caller.HOLDER else first
-    started_s = free_since_s = monotonic()
-    has_waited = False
-
-    def may_enter() -> bool:
-        nonlocal free_since_s
-        if own.is_occupied():
-            free_since_s = monotonic()
-        is_yielding = caller is Caller.CANDIDATE and monotonic() < free_since_s + _LONGEST_YIELD_S
-        return not (is_yielding and holders.has_others())
-
+    started_s = monotonic()
+    precedence = _Precedence(first, holders)
+    rank_s: float | None = None
     try:
         with suppress(OSError):
-            while caller is not Caller.HURRIED and not (may_enter() and own.enter()):
-                if not has_waited:
-                    has_waited = True
-                    delay_s = _SHUFFLE_S * voters.rng.jitter() if caller is Caller.CANDIDATE else 0.0
-                    own.line_up(started_s + delay_s)
+            while caller is not Caller.HURRIED:
+                is_yielding = caller is Caller.CANDIDATE and precedence.is_with_holders()
+                if not is_yielding and own.enter():
+                    break
+                if rank_s is None:
+                    rank_s = started_s + (
+                        _SHUFFLE_S * voters.rng.jitter() if caller is Caller.CANDIDATE else 0
+                    )
+                if is_yielding:
+                    own.step_aside()
+                else:
+                    own.line_up(rank_s)
                 if voters.should_stop() or (left_s := started_s + wait_s - monotonic()) <= 0:
                     break
                 on_wait(f"other commands on {session.node} ask the voters first")
@@ -91,16 +95,25 @@ def admitted(
             session.node,
             min(limit_s, DEFAULT_TIMEOUT_S),
             voters.clock,
-            has_company=lambda: has_waited or first.has_others() or holders.has_others(),
-            on_wait=own.show_life,
+            has_company=lambda: rank_s is not None or first.has_others() or holders.has_others(),
+            on_wait=lambda: own.show_life(is_candidate=caller is Caller.CANDIDATE),
             is_likely=expects_backlog,
             is_fixed=is_fixed,
         )
+        own.show_life(is_candidate=caller is Caller.CANDIDATE)
         yield
     finally:
         voters.backlog = None
         first.close()
         holders.close()
+
+
+class _Sign(NamedTuple):
+    """A sign of life: when it was written, how long its command had been at the gate, and what that is."""
+
+    at_s: float = 0.0
+    stay_s: float = 0.0
+    is_candidate: bool = False
 
 
 class _Gate:
@@ -112,67 +125,108 @@ class _Gate:
         self._fd: int | None = None
         self._rank = 0
         self._is_inside = False
-        self._sign, self._sign_seen_s = b"", monotonic()
+        self._sign = _Sign()
+        self._came_s = self._sign_seen_s = monotonic()
 
     def line_up(self, rank_s: float) -> None:
-        """Wait behind the commands with an earlier rank. Raises OSError."""
-        self._rank = _rank_of(rank_s)
-        while not lock_byte(self._file(), self._rank):
-            self._rank += 1
+        """Wait behind the commands with an earlier rank, unless in line already. Raises OSError."""
+        if not self._rank:
+            self._take_rank(2 + max(0, int(rank_s * _RANKS_PER_S)))
+
+    def step_aside(self) -> None:
+        """Leave the line, so that later commands can pass. Raises OSError."""
+        if self._rank:
+            lock_byte(self._file(), self._rank, fcntl.F_UNLCK)
+        self._rank, self.is_next = 0, False
 
     def enter(self) -> bool:
         """Go in if nobody is inside, and nobody waits before this command. Raises OSError."""
         fd = self._file()
         self.is_next = locked_byte(fd, 1, self._rank or None) is None
         self._is_inside = self.is_next and lock_byte(fd, 0)
-        if self._is_inside and self._rank:
-            lock_byte(fd, self._rank, fcntl.F_UNLCK)
-        self.show_life()
+        if self._is_inside:
+            self.step_aside()
         return self._is_inside
 
-    def show_life(self) -> None:
-        if self._is_inside:
+    def show_life(self, *, is_candidate: bool = False) -> None:
+        """A command that could wait no longer keeps its rank while it asks, so it shows life too."""
+        if self._is_inside or self._rank:
             with suppress(OSError):  # on a full disk, one more command gets in every few seconds
-                os.pwrite(self._file(), struct.pack("d", monotonic()), 0)
+                os.pwrite(self._file(), _SIGN.pack(monotonic(), monotonic() - self._came_s, is_candidate), 0)
+
+    def sign(self) -> _Sign:
+        """The latest sign of life. Raises OSError."""
+        return _Sign(*_SIGN.unpack(os.pread(self._file(), _SIGN.size, 0).ljust(_SIGN.size, b"\0")))
 
     def replace_if_stalled(self) -> None:
         """Leave a stopped command behind in the old file, and line up in the new one. Raises OSError."""
-        fd = self._file()
-        if (sign := os.pread(fd, 8, 0)) != self._sign:
+        if (sign := self.sign()) != self._sign or not self.has_others():
             self._sign, self._sign_seen_s = sign, monotonic()
+        fd = self._file()
         if os.fstat(fd).st_nlink and monotonic() > self._sign_seen_s + _STALLED_S:
             with suppress(FileNotFoundError):
                 os.unlink(self._path)
         if not os.fstat(fd).st_nlink:
             self.close()
-            self.line_up(self._rank / _RANKS_PER_S)
             self._sign_seen_s = monotonic()
-            sleep(_POLL_S)  # until the others have lined up again
-
-    def is_occupied(self) -> bool:
-        return self._has_lock(0, 1)
+            if self._rank:
+                self._take_rank(self._rank)
+                sleep(_POLL_S)  # until the others have lined up again
 
     def has_others(self) -> bool:
-        return self._has_lock(0, None)
-
-    def close(self) -> None:
-        if self._fd is not None:
-            os.close(self._fd)
-            self._fd = None
-
-    def _has_lock(self, start: int, end: int | None) -> bool:
         try:
             if self._fd is not None and not os.fstat(self._fd).st_nlink and not self._rank:
                 self.close()
-            return locked_byte(self._file(), start, end) is not None
+            return locked_byte(self._file(), 0) is not None
         except OSError:
             return False
 
+    def close(self) -> None:
+        if self._fd is not None:
+            with suppress(OSError):
+                unlock_all(self._fd)  # another thread may have forked, and its child shares the locks
+            os.close(self._fd)
+            self._fd = None
+
+    def _take_rank(self, rank: int) -> None:
+        while not lock_byte(self._file(), rank):
+            rank += 1
+        self._rank = rank
+
     def _file(self) -> int:
         if self._fd is None:
-            self._fd = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
+            flags = os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK
+            try:
+                self._fd = os.open(self._path, flags, 0o600)
+            except PermissionError:
+                if os.stat(os.path.dirname(self._path)).st_uid != os.geteuid():
+                    raise
+                os.unlink(self._path)  # root has made the file, in the directory of this user
+                self._fd = os.open(self._path, flags, 0o600)
         return self._fd
 
 
-def _rank_of(at_s: float) -> int:
-    return 2 + max(0, int(at_s * _RANKS_PER_S))
+class _Precedence:
+    """A candidate's watch over the holders of its node.
+
+    A few services can keep their gate occupied for ever while the hooks have room. So the candidate waits
+    only until it has seen no holder behind for a while.
+    """
+
+    def __init__(self, first: _Gate, holders: _Gate) -> None:
+        self._first, self._holders = first, holders
+        self._came_s = self._candidate_s = monotonic()
+        self._behind_s = -inf
+        self._first_sign = self._holders_sign = _Sign()
+
+    def is_with_holders(self) -> bool:
+        """Whether the candidate must let the holders go first. Call this at each poll. Raises OSError."""
+        now_s = monotonic()
+        if (sign := self._first.sign()) != self._first_sign and sign.is_candidate:
+            self._first_sign, self._candidate_s = sign, now_s
+        is_busy = self._holders.has_others()
+        if is_busy and (sign := self._holders.sign()) != self._holders_sign and sign.stay_s > _BEHIND_S:
+            self._holders_sign, self._behind_s = sign, now_s
+        # Between two slow renewals the gate is empty for a moment.
+        since_s = max(self._behind_s, self._came_s if is_busy else -inf)
+        return now_s < min(since_s + 2 * _BEHIND_S, self._candidate_s + _LONGEST_YIELD_S)

@@ -23,6 +23,11 @@ def lock_byte(fd: int, position: int, kind: int = fcntl.F_WRLCK) -> bool:
     return True
 
 
+def unlock_all(fd: int) -> None:
+    """Release all locks of the open file, even if other descriptors share it. Raises OSError."""
+    fcntl.fcntl(fd, fcntl.F_OFD_SETLK, struct.pack(_FLOCK, fcntl.F_UNLCK, os.SEEK_SET, 0, 0, 0))
+
+
 def locked_byte(fd: int, start: int, end: int | None = None) -> int | None:
     """The position of any byte from `start` to before `end` that another has locked. Raises OSError."""
     query = struct.pack(_FLOCK, fcntl.F_WRLCK, os.SEEK_SET, start, 0 if end is None else end - start, 0)

@@ -3,6 +3,7 @@
 A row is NODES,HOOK_MS,JOBS,JOB_S. Hooks of 0 ms mean agents, and jobs of `elect` seconds mean `polity elect`.
 """
 
+import os
 import sys
 from itertools import product
 
@@ -39,6 +40,7 @@ def measure_jobs(report, rows):
         kind = "elections" if job_s == "elect" else f"jobs of {job_s} s"
         what = f"{nodes} {voters}, {jobs} {kind}"
         detail = f"{burst.seconds:.0f} s, {burst.messages / jobs:.1f} hooks for each job and node"
+        detail += f", load {os.getloadavg()[0]:.0f}"
         wrong = sum(burst.ran[job] != 1 for job in range(1, jobs + 1))
         report.at_most(f"{what}: not run exactly once", wrong, 0, "", detail)
         failed = jobs * int(nodes) - burst.codes[0]

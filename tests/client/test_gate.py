@@ -1,7 +1,77 @@
 """The gate at which the commands of a node wait for each other."""
 
+import errno
+import os
+from contextlib import ExitStack, closing, contextmanager
+from types import SimpleNamespace
+
+import pytest
+
 from polity_cli.client import gate
-from polity_cli.client.gate import _Gate
+from polity_cli.client.gate import Caller, _Gate, admitted
+from polity_cli.config.paths import file_of
+
+
+class Node:
+    """The gates of a node, on a clock that only sleep moves. After each sleep the `others` act."""
+
+    def __init__(self, folder, stack):
+        self.folder, self._stack = str(folder), stack
+        self.now_s = 0.0
+        self.others = []
+
+    def sleep(self, seconds):
+        self.now_s += seconds
+        assert self.now_s < 200, "the command waits for ever"
+        for act in self.others:
+            act()
+
+    def gate(self, kind):
+        return self._stack.enter_context(closing(_Gate(file_of(self.folder, "polity", "n1", kind))))
+
+    def inside(self, kind):
+        other = self.gate(kind)
+        assert other.enter()
+        other.show_life()
+        return other
+
+    def keep_busy(self, kind, stay_s, until_s=1000, *, is_candidate=False):
+        """One command follows the other without a gap, and each stays for `stay_s`."""
+        other, came_s = self.inside(kind), self.now_s
+
+        def act():
+            nonlocal other, came_s
+            if self.now_s >= until_s:
+                other.close()
+                return
+            if self.now_s >= came_s + stay_s:
+                other.close()
+                other, came_s = self.inside(kind), self.now_s
+            other.show_life(is_candidate=is_candidate)
+
+        self.others.append(act)
+
+    @contextmanager
+    def admitted(self, caller, should_stop=lambda: False, **options):
+        rng = SimpleNamespace(jitter=lambda: 0.0)
+        voters = SimpleNamespace(backlog=None, rng=rng, should_stop=should_stop, clock=lambda: self.now_s)
+        session = SimpleNamespace(voters=voters, has_agent=False, namespace="polity", node="n1")
+        with admitted(session, self.folder, caller, 15, **options):
+            yield voters.backlog
+
+    def wait_of(self, caller, **options):
+        before_s = self.now_s
+        with self.admitted(caller, **options):
+            return round(self.now_s - before_s)
+
+
+@pytest.fixture
+def node(tmp_path, monkeypatch):
+    with ExitStack() as stack:
+        node = Node(tmp_path, stack)
+        monkeypatch.setattr(gate, "monotonic", lambda: node.now_s)
+        monkeypatch.setattr(gate, "sleep", node.sleep)
+        yield node
 
 
 def test_commands_enter_one_by_one_in_the_order_of_their_ranks(tmp_path):
@@ -31,3 +101,106 @@ def test_a_stopped_command_is_replaced_by_one_other(tmp_path, monkeypatch):
         assert [waiter.enter() for waiter in waiters] == [now_s > 5, False]
     for each in gates:
         each.close()
+
+
+def test_a_command_waits_as_long_as_the_one_inside_shows_life(node):
+    node.keep_busy("gate", 1000, until_s=100)
+    assert node.wait_of(Caller.HOLDER) == node.wait_of(Caller.HURRIED) == 0
+    assert node.wait_of(Caller.CANDIDATE) == 100
+
+
+def test_a_stop_request_and_a_time_limit_end_the_wait(node):
+    node.keep_busy("gate", 1000)
+    assert node.wait_of(Caller.CANDIDATE, should_stop=lambda: node.now_s > 2) == 2
+    assert node.wait_of(Caller.OTHER, wait_s=3) == 3
+
+
+@pytest.mark.parametrize(("stay_s", "wait_s"), [(1, 5), (4, 60)])
+def test_a_candidate_yields_to_busy_holders_only_while_they_are_behind(node, stay_s, wait_s):
+    node.keep_busy("holders", stay_s)
+    assert node.wait_of(Caller.CANDIDATE) == wait_s
+
+
+def test_a_candidate_goes_in_when_quick_holders_are_done_but_not_between_slow_ones(node):
+    node.keep_busy("holders", 1, until_s=2)
+    assert node.wait_of(Caller.CANDIDATE) == 2
+    node.keep_busy("holders", 100, until_s=12)
+    assert node.wait_of(Caller.CANDIDATE) == 15
+
+
+def test_a_candidate_does_not_wait_long_for_a_stopped_holder(node):
+    stopped = node.inside("holders")
+    node.sleep(4)
+    stopped.show_life()
+    assert node.wait_of(Caller.CANDIDATE) == 5
+
+
+def test_holders_that_are_behind_get_one_new_job_a_minute(node):
+    node.keep_busy("holders", 4)
+    node.keep_busy("gate", 1000, until_s=10, is_candidate=True)
+    assert node.wait_of(Caller.CANDIDATE) == 70
+
+
+def test_other_commands_pass_a_yielding_candidate_and_do_not_prolong_its_wait(node):
+    node.keep_busy("holders", 4)
+    node.others.append(lambda: node.inside("gate").close())
+    assert node.wait_of(Caller.CANDIDATE) == 60
+
+
+def test_a_candidate_leaves_the_line_when_holders_come(node):
+    inside = node.inside("gate")
+    has_waiter = {}
+
+    def act():
+        if len(node.others) == 1 and node.now_s > 1:
+            node.keep_busy("holders", 4)
+        inside.show_life()
+        has_waiter[int(node.now_s)] = inside.has_others()
+
+    node.others.append(act)
+    node.wait_of(Caller.CANDIDATE, wait_s=10)
+    assert (has_waiter[0], has_waiter[9]) == (True, False)
+
+
+def test_a_holder_that_could_wait_no_longer_shows_that_it_is_behind(node):
+    inside = node.inside("holders")
+    with node.admitted(Caller.HOLDER, wait_s=3):
+        assert inside.sign().stay_s == pytest.approx(3)
+
+
+@pytest.mark.parametrize(("call", "wait_s"), [("open", 0), ("pwrite", 5)])
+def test_a_full_disk_keeps_no_command_out(node, monkeypatch, call, wait_s):
+    def fail(*_):
+        raise OSError(errno.ENOSPC, "full")
+
+    node.keep_busy("gate", 1000)
+    with monkeypatch.context() as patch:
+        patch.setattr(os, call, fail)
+        assert node.wait_of(Caller.CANDIDATE) == wait_s
+
+
+@pytest.mark.parametrize("owns_folder", [True, False])
+def test_the_owner_of_the_directory_replaces_a_gate_that_root_has_made(node, monkeypatch, owns_folder):
+    node.inside("gate").close()
+    path, real_open = file_of(node.folder, "polity", "n1", "gate"), os.open
+
+    def refuse_old_file(name, *rest):
+        if name == path and os.path.exists(path) and os.path.getsize(path):
+            raise PermissionError
+        return real_open(name, *rest)
+
+    user = os.geteuid() + (not owns_folder)
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "open", refuse_old_file)
+        patch.setattr(os, "geteuid", lambda: user)
+        with node.admitted(Caller.OTHER):
+            patch.undo()
+            assert node.gate("gate").has_others() == owns_folder
+
+
+def test_a_forked_child_does_not_keep_the_gate_shut(node):
+    inside = node.inside("gate")
+    of_child = os.dup(inside._file())
+    inside.close()
+    assert node.wait_of(Caller.OTHER) == 0
+    os.close(of_child)

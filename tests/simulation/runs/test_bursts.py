@@ -7,7 +7,7 @@ import pytest
 from polity_cli.client import gate
 from polity_cli.run.job import Bounds
 from tests.simulation.runs.bursts import burst, crontab
-from tests.simulation.runs.plan import Incident, Kind, RunPlan
+from tests.simulation.runs.plan import Incident, Kind, RunPlan, Stall
 
 
 @pytest.mark.parametrize(
@@ -27,6 +27,36 @@ def test_a_late_loser_sends_no_message():
     alone, both = burst(3, 0.1, [first]), burst(3, 0.1, [first, first._replace(at_s=20.0, node="n1")])
     assert both.environment.exit_codes["run 2 on n1"] == 3
     assert both.hooks == alone.hooks
+
+
+def test_a_loser_that_missed_the_freeing_of_a_slot_runs_the_command():
+    first = RunPlan(1.0, "n0", slot="1", stalls=(Stall("use_slot", 5.0, is_after=True),))
+    incidents = [
+        Incident(4.0, "n1", Kind.PART, ("n1",)),
+        Incident(4.0, "n0", Kind.STOP),
+        Incident(15.0, "all", Kind.CLEAR),
+    ]
+    done = burst(3, 0.1, [first, RunPlan(20.0, "n1", slot="1")], incidents)
+    assert [event.node for event in done.events if event.kind == "start"] == ["n1"]
+
+
+def test_a_late_loser_asks_a_quorum_about_a_slot_that_was_cut_off():
+    first, recall = RunPlan(1.0, "n0", 60.0, slot="1"), [Incident(5.0, "n2", Kind.RECALL)]
+    alone = burst(3, 0.1, [first], recall)
+    both = burst(3, 0.1, [first, first._replace(at_s=30.0, node="n1")], recall)
+    assert "is lost: its command was cut off" in both.environment.said["run 2 on n1"][0]
+    assert both.hooks["n2"] > alone.hooks["n2"]
+    assert both.started.total() == 1
+
+
+@pytest.mark.slow
+def test_services_that_keep_the_holders_gate_busy_do_not_hold_up_jobs():
+    services = [run._replace(slot="", role=f"service-{run.role}") for run in crontab(1, 12, 70)]
+    jobs = [run._replace(at_s=run.at_s + 40) for run in crontab(1, 3, 0.2)]
+    done = burst(3, 0.1, [*services, *jobs])
+    first_end = next(i for i, e in enumerate(done.events) if e.kind == "end" and "service" in e.role)
+    assert sum(event.kind == "start" for event in done.events[:first_end]) == 15
+    assert not done.environment.said
 
 
 def test_runs_with_an_agent_do_not_wait(monkeypatch):
