@@ -369,8 +369,7 @@ class Polity:
             {} if since is None else since,
             every_s=every_s,
             lend=self._session,
-            state_dir=self._state_dir,
-            namespace=self._namespace,
+            settings=self._settings,
             node=self.node,
             log=self.log,
         )

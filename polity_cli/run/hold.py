@@ -9,8 +9,8 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from types import TracebackType
 from typing import Self, TypeVar
 
+from polity_cli.client.connect import agent_address
 from polity_cli.client.session import Session
-from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import Tenure
@@ -339,8 +339,7 @@ def _awaitable(future: Future[T]) -> "asyncio.Future[T]":
 
 
 def _news_of(held: HeldRole) -> Subscription:
-    path = file_of(held.settings.state_dir, held.settings.namespace, held.node, "socket")
-    return Subscription(path, held.node, held.job.role)
+    return Subscription(agent_address(held.settings, held.node), held.node, held.job.role)
 
 
 def _kill_timer() -> KillTimer:

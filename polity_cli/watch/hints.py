@@ -8,7 +8,8 @@ from collections.abc import Callable, Collection
 from contextlib import ExitStack, closing, suppress
 from time import monotonic, sleep
 
-from polity_cli.config.paths import file_of
+from polity_cli.client.connect import agent_address
+from polity_cli.config.settings import Settings
 from polity_cli.errors import LedgerError
 from polity_cli.transport.news import Subscription
 from polity_cli.voter.ledger import Ledger, ledger_path
@@ -24,10 +25,10 @@ class LocalHints:
     """Follows the roles given to `follow`, or with `all_roles` every role. Belongs to the poller's thread."""
 
     def __init__(
-        self, state_dir: str, namespace: str, node: str, *, all_roles: bool, should_stop: Callable[[], bool]
+        self, settings: Settings, node: str, *, all_roles: bool, should_stop: Callable[[], bool]
     ) -> None:
-        self._ledger_path = ledger_path(state_dir, namespace, node)
-        self._socket_path = file_of(state_dir, namespace, node, "socket")
+        self._ledger_path = ledger_path(settings.state_dir, settings.namespace, node)
+        self._agent = agent_address(settings, node)
         self._node = node
         self._all_roles = all_roles
         self._should_stop = should_stop
@@ -38,7 +39,7 @@ class LocalHints:
     def follow(self, role: str) -> None:
         """Follow a role by the name that the voters know."""
         if role not in self._roles and len(self._subscriptions) < _MAX_SUBSCRIPTIONS:
-            self._subscriptions[role] = Subscription(self._socket_path, self._node, role)
+            self._subscriptions[role] = Subscription(self._agent, self._node, role)
         self._roles.add(role)
 
     def wait(self, timeout_s: float, is_new: Callable[[str, int], bool]) -> frozenset[str] | None:

@@ -11,6 +11,7 @@ from functools import partial
 from typing import Self
 
 from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import MAX_TERM, check_role
 from polity_cli.errors import BadInput
@@ -39,8 +40,7 @@ class Feed:
         *,
         every_s: float,
         lend: LendSession,
-        state_dir: str,
-        namespace: str,
+        settings: Settings,
         node: str,
         log: logging.Logger,
     ) -> None:
@@ -51,9 +51,7 @@ class Feed:
         self._is_abandoned = False
         self._failure: Exception | None = None
         self._async_waiters: set[Callable[[], object]] = set()
-        self._hints = LocalHints(
-            state_dir, namespace, node, all_roles=not roles, should_stop=self._should_stop
-        )
+        self._hints = LocalHints(settings, node, all_roles=not roles, should_stop=self._should_stop)
         for role in roles:
             self._hints.follow(composed(role))  # a forgotten role has no reading
         poller = Poller(

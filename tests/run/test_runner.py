@@ -323,7 +323,9 @@ def test_the_grace_counts_from_the_question(tmp_path: Path, monkeypatch: pytest.
 def test_the_first_renewal_of_a_short_lease_comes_in_time(tmp_path: Path, monkeypatch) -> None:
     """The first confirmation may have taken much of the grace."""
     runner = make_runner(tmp_path, "sleep", "1", bounds=Bounds.of_lease(2), ago_s=0.7)
-    monkeypatch.setattr(HeldRole, "session", lambda *_: nullcontext(SimpleNamespace(has_agent=True)))
+    monkeypatch.setattr(
+        HeldRole, "session", lambda *_: nullcontext(SimpleNamespace(has_agent=True, voters=None))
+    )
     monkeypatch.setattr(HeldRole, "confirm", lambda held, *_: held.tenure)
     assert run(runner) == Ended(0)
 
