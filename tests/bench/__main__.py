@@ -37,8 +37,8 @@ from tests.bench.failover import measure_successions
 from tests.bench.faults import measure_faults
 from tests.bench.hold import measure_holds
 from tests.bench.http import measure_checks, measure_monitoring
-from tests.bench.links import measure_links
 from tests.bench.jobs import measure_jobs
+from tests.bench.links import measure_links
 from tests.bench.load import measure_load
 from tests.bench.queue import measure_queue
 from tests.bench.soak import measure_long_life
@@ -99,7 +99,7 @@ def main() -> None:
     elif options.what == "queue":
         measure_queue(report, 6 if options.quick else 30)
     elif options.what == "hold":
-        measure_holds(report, *((3, 4) if options.quick else (15, 15)))
+        measure_holds(report, *((3, 8) if options.quick else (15, 20)))
     elif options.what == "load":
         measure_load(report, 3 if options.quick else 12)
     elif options.what == "links":
