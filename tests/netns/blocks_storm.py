@@ -3,6 +3,7 @@
 After each fault another block must work, and in the end each program. `judge` reads their steps.
 """
 
+import os
 import signal
 import sys
 from collections import defaultdict
@@ -113,7 +114,7 @@ class BlocksStorm:
         """All programs fork, the waiting ones too. The victim's child outlives its parent."""
         for process in self._processes.values():
             if any(step.pid == process.pid for step in self.steps()):  # it has its handler
-                process.send_signal(signal.SIGUSR1)
+                os.kill(process.pid, signal.SIGUSR1)
         since_s = boottime_s() + 0.3
         self._wait_for_step("work after the forks", since_s, lambda step: True)
         with self._kill(victim):
@@ -137,7 +138,7 @@ class BlocksStorm:
             yield
 
     def _signal(self, victim, number):
-        self._processes[victim.worker].send_signal(number)
+        os.kill(self._processes[victim.worker].pid, number)
 
     @contextmanager
     def _told(self, what):
@@ -162,9 +163,10 @@ class BlocksStorm:
     def _restart(self):
         for name, flags in _WORKERS.items():
             if (process := self._processes.get(name)) is not None:
-                if process.poll() is None:
+                # Do not reap it: only then does `Children` end its forks too.
+                if (end := os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)) is None:
                     continue
-                assert process.returncode == -signal.SIGKILL, f"{name} has crashed"
+                assert (end.si_code, end.si_status) == (os.CLD_KILLED, signal.SIGKILL), f"{name} has crashed"
             node = self._cluster[_node_of(name)]
             argv = [sys.executable, "-m", "tests.netns.block_worker", name, str(self._folder)]
             with (self._folder / "log").open("a") as log:
