@@ -102,8 +102,10 @@ def own_tenure(order: Order, current: Tenure) -> Tenure | None:
     if not current.is_vacant and current.claim_before == order.claim:
         return current.vacancy_before()
     if order.purpose is Purpose.TRANSFER and current.after.endswith(order.claim):
-        terms_ago = 1 if current.is_vacant else 2
-        return Tenure(current.term - terms_ago, order.to, order.claim)
+        # The vacancy has kept the newest slot. It does not tell whether this tenure used that slot, nor the
+        # claim of the holder before the transfer.
+        vacancy = current if current.is_vacant else current.vacancy_before()
+        return Tenure(vacancy.term - 1, order.to, order.claim, order.claim, vacancy.slot, vacancy.slot)
     return None
 
 

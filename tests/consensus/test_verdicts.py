@@ -8,6 +8,7 @@ from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.messages import Accept, Read, Register, Stand
 from polity_cli.consensus.operation import Phase, Purpose, Verdict
 from polity_cli.consensus.tenure import VACANT, Tenure
+from polity_cli.consensus.verdicts import own_tenure
 from tests.consensus.candidates import (
     B1,
     B2,
@@ -74,6 +75,14 @@ def test_an_outbid_transfer_recognises_its_own_tenure(settled: Tenure, verdict: 
     assert c.verdict is verdict
     if verdict is Verdict.TRANSFERRED:
         assert (c.outcome.tenure[:3], c.outcome.previous_holder) == (GIVEN[:3], "n1")
+
+
+def test_an_overtaken_transfer_reports_its_slot() -> None:
+    given = OTHERS._replace(slot="7").transferred("n2", b"claim-t1")
+    order = giving().c.order._replace(to="n2", claim=given.claim)
+    vacancy = given.emptied(b"claim-r9")
+    for later in (vacancy, vacancy.filled_by("n3", b"claim-e9", "8"), given.transferred("n3", b"claim-t9")):
+        assert own_tenure(order, later) == given._replace(after=given.claim_before)
 
 
 def test_an_operation_that_ends_while_it_completes_another_cannot_take_effect() -> None:

@@ -19,6 +19,7 @@ from polity_cli.consensus.operation import Outcome, Phase, Proposer, Purpose
 from polity_cli.consensus.reconfiguration_state import Reconfiguration, ReconfigurationPhase
 from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.wire import codec
+from tests.judges.answers import judge_answer
 from tests.judges.history import Entry, judge
 from tests.judges.operation import Violation
 from tests.simulation.monitors import ElectorateMonitor, RoleMonitor
@@ -160,6 +161,10 @@ class Checker(Observer):
         """Raise Violation unless all answers so far are true, for each role."""
         for role in self.role_names():
             judge(self.history(role), self.monitor(role).chosen, self.monitor(role).voted)
+        stored = {role: {tenure for _, tenure in self.monitor(role).voted} for role in self.role_names()}
+        for each in self.operations:
+            if each.outcome is not None:
+                judge_answer(each.name, each.outcome, each.state.electorate, stored[each.order.role])
         for op in self.changes:
             verdict = None if op.outcome is None else op.outcome.verdict
             denies = verdict in (

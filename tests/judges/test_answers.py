@@ -1,0 +1,38 @@
+"""The judge of an outcome's fields."""
+
+import pytest
+
+from polity_cli.consensus.operation import Outcome, Verdict
+from polity_cli.consensus.tenure import VACANT, Tenure
+from tests.judges.answers import JUDGED_ELSEWHERE, fields_of, judge_answer
+from tests.judges.operation import Violation
+from tests.simulator.cluster import founded
+
+RECORD = founded(3)[1]
+YES = frozenset(entry.voter for entry in RECORD.voters)
+GIVEN = VACANT.filled_by("n1", b"claim-e1", "7").transferred("n2", b"claim-t1")
+TRUE = Outcome(Verdict.TRANSFERRED, GIVEN, "n1", YES, frozenset(), 3, 3, 2)
+OTHER = Tenure(5, "n3", b"claim-t2", b"claim-t2", "", "", released=True)
+
+
+def test_every_field_has_a_judge():
+    judge_answer("T", TRUE, RECORD, {GIVEN})
+    assert {*fields_of(TRUE, RECORD, {GIVEN}), *JUDGED_ELSEWHERE} == set(Outcome._fields)
+
+
+@pytest.mark.parametrize(
+    ("field", "value"),
+    [
+        *(("tenure", GIVEN._replace(**{name: getattr(OTHER, name)})) for name in Tenure._fields),
+        ("yes", frozenset({b"nobody"})),
+        ("no", YES),
+        ("required", 1),
+        ("population", 4),
+        ("round_trips", 0),
+        ("silent", ("n9",)),
+        ("may_take_effect", True),
+    ],
+)
+def test_a_wrong_field_is_found(field, value):
+    with pytest.raises(Violation, match=f"wrong {field}:"):
+        judge_answer("T", TRUE._replace(**{field: value}), RECORD, {GIVEN})
