@@ -28,14 +28,16 @@ _OLD_VERSION_S = 3.0
 """How long to wait for answers to a question that voters of earlier versions do not know."""
 
 
-def learn_electorate(voters: Broadcaster, *, deadline: Deadline) -> Electorate | None:
+def learn_electorate(
+    voters: Broadcaster, *, deadline: Deadline, unfounded: set[str] | None = None
+) -> Electorate | None:
     """Return the record that the voters have entered; None if no answering voter has entered one.
 
-    Raises NoQuorum if no voter answers.
+    Adds the nodes that answer without a record to `unfounded`. Raises NoQuorum if no voter answers.
     """
     voters.start()
     tagged = {node.name for node in voters.network.members() if node.votes and node.status == "alive"}
-    unfounded: set[str] = set()
+    unfounded = set() if unfounded is None else unfounded
     unreadable: set[str] = set()
 
     def is_over(asks: int) -> bool:

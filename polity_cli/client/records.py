@@ -11,7 +11,7 @@ from polity_cli.client.local import entered_record
 from polity_cli.consensus import epochs
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY
-from polity_cli.errors import LedgerError, NotFounded
+from polity_cli.errors import LedgerError, NoQuorum, NotFounded
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.handler import handle
 from polity_cli.voter.ledger import Ledger
@@ -33,6 +33,8 @@ class ElectorateRecords:
         self._is_pinned = pinned is not None
         self._is_fetched = False
         """The record came from other voters, and this node's voter has not been offered it yet."""
+        self._unfounded: set[str] = set()
+        """The nodes that have answered the latest `find` without a record."""
         self.current: Electorate | None = None
         if pinned is not None:
             self.reread(pinned)
@@ -46,21 +48,41 @@ class ElectorateRecords:
     def find(self, deadline: Deadline) -> Electorate | None:
         """Return the current record, from the voters if necessary; None if there is no polity."""
         if self.stored() is None:
-            fetched = queries.learn_electorate(self._voters, deadline=deadline)
+            self._unfounded = set()
+            fetched = queries.learn_electorate(self._voters, deadline=deadline, unfounded=self._unfounded)
             if fetched is not None:
                 self._check_for_other_polities(fetched)
                 self.current, self._is_fetched = fetched, True
         return self.current
 
     def require(self, deadline: Deadline) -> Electorate:
-        """Like `find`, but raise NotFounded if there is no polity."""
+        """Like `find`, but raise NotFounded if there is no polity, and NoQuorum if too few voters say so."""
         found = self.find(deadline)
         if found is None:
-            raise NotFounded(
-                "nobody has founded a polity here",
-                hint="found it with `polity found`; the first `polity elect ROLE` does so too",
-            )
+            raise self._no_record()
         return found
+
+    def _no_record(self) -> NotFounded | NoQuorum:
+        """A voter that has lost its ledger answers like a voter before the founding, so others must agree."""
+        members = self._voters.network.members()
+        tagged = {node.name for node in members if node.votes and node.status in ("alive", "failed")}
+        answered, silent = sorted(self._unfounded), sorted(tagged - self._unfounded)
+        if silent:
+            return (NoQuorum if len(silent) >= len(answered) else NotFounded)(
+                f"no polity is known to {', '.join(answered)}, and {', '.join(silent)} did not answer",
+                hint="try again when they answer (`polity doctor` there). A node that has lost its ledger "
+                "learns the polity from them; `polity found` is only for a new cluster",
+            )
+        if len(answered) == 1:
+            return NotFounded(
+                f"no polity is known to {answered[0]}, and Serf shows no other voter",
+                hint="if the cluster has a polity, wait until `serf members` shows its voters; otherwise "
+                "found it with `polity found`",
+            )
+        return NotFounded(
+            "nobody has founded a polity here",
+            hint="found it with `polity found`; the first `polity elect ROLE` does so too",
+        )
 
     def reread(self, known: Electorate) -> Electorate:
         """Continue with the ledger's record, unless `known` is newer or belongs to another polity."""

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from polity_cli.client.session import Session
-from polity_cli.errors import FoundingRefused, LedgerError, TwoPolities
+from polity_cli.errors import FoundingRefused, LedgerError, NoQuorum, NotFounded, TwoPolities
 from polity_cli.membership.founding import found
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import Ledger, ledger_path
@@ -43,6 +43,24 @@ def test_a_new_node_joins_neither_of_two_polities(simulated):
     cluster.found_another("n4")
     with pytest.raises(TwoPolities):
         cluster.session("n5").electorate()
+
+
+def test_a_node_without_a_record_does_not_speak_for_silent_voters(simulated):
+    """Its voter answers the same after the loss of its ledger."""
+    cluster = simulated(0, 3)
+    with pytest.raises(NotFounded, match="nobody has founded"):
+        cluster.session("n1").who("job")
+    cluster.kill("n3")
+    with pytest.raises(NotFounded, match="no polity is known to n1, n2, and n3 did not answer"):
+        cluster.session("n1").who("job")
+    cluster.kill("n2")
+    with pytest.raises(NoQuorum, match="no polity is known to n1, and n2, n3 did not answer"):
+        cluster.session("n1").who("job")
+
+
+def test_a_node_that_sees_only_itself_says_so(simulated):
+    with pytest.raises(NotFounded, match="Serf shows no other voter"):
+        simulated(0, 1).session("n1").who("job")
 
 
 def test_a_polity_of_two_voters_must_be_asked_for(simulated):
