@@ -50,7 +50,8 @@ class Metrics:
             return
         state_dir, namespace = self._settings.state_dir, self._settings.namespace
         path = ledger_path(state_dir, namespace, node)
-        if os.path.exists(path):
+        # Another user cannot check the ledger, which must not raise the alarm for a damaged ledger.
+        if os.access(path, os.R_OK) or (os.path.exists(path) and os.stat(path).st_uid == os.geteuid()):
             yield _gauge(
                 "ledger_healthy", "Whether this node's ledger is intact.", self._check_ledger(path, node)
             )

@@ -6,7 +6,8 @@
     server.stop()
 
 A route that ends with a slash receives the rest of the path, decoded: `/role/a%20b` calls `role("a b")`. Any
-other route matches only its own path, and receives "". Query strings and request headers are ignored.
+other route matches only its own path, and receives "". Query strings are ignored, and only `check` sees the
+headers: it gets the route's path and the head of each request, and may raise BadRequest.
 
 Routes run on the event loop, so they must not wait for the disk or the voters: other threads do that. The
 server sends a response as soon as its route returns, without yielding to the loop in between, and then closes
@@ -75,7 +76,14 @@ class BadRequest(Exception):
 class Server:
     """Call `run` in a dedicated thread, and `stop` from any other thread."""
 
-    def __init__(self, host: str, port: int, routes: Mapping[str, Route]) -> None:
+    def __init__(
+        self,
+        host: str,
+        port: int,
+        routes: Mapping[str, Route],
+        check: Callable[[str, bytes], None] = lambda route, head: None,
+    ) -> None:
+        self._check = check
         self._address = (host, port)
         self._routes = routes
         self._route_failures = count(1)
@@ -176,7 +184,7 @@ class Server:
                 raise BadRequest(431, f"the head of a request may have {_MAX_HEAD_BYTES} bytes")
             request = _parse(head.partition(b"\n")[0])
             method = request.method.decode()
-            route, name = self._find_route(request)
+            route, name = self._find_route(request, head)
             self._clients[client] = route
             response = await route(name)
         except BadRequest as error:
@@ -186,7 +194,7 @@ class Server:
             response = Response(500, body=b"polity has failed; its log says why\n")
         return _encode(response, method)
 
-    def _find_route(self, request: h11.Request) -> tuple[Route, str]:
+    def _find_route(self, request: h11.Request, head: bytes) -> tuple[Route, str]:
         """Return the route for a request, and the route's argument. Raises BadRequest."""
         method = request.method.decode()
         if method not in _METHODS:
@@ -199,6 +207,7 @@ class Server:
         route = self._routes.get(f"/{first}{slash}")
         if route is None:
             raise BadRequest(404, "there is nothing here")
+        self._check(f"/{first}{slash}", head)
         return route, name
 
 

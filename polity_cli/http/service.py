@@ -11,6 +11,7 @@ from polity_cli.http import web
 from polity_cli.http.durations import Durations
 from polity_cli.http.health import Health, Readiness
 from polity_cli.http.held_roles import HeldRolesFile
+from polity_cli.http.hosts import Hosts
 from polity_cli.http.ledger_view import LedgerView
 from polity_cli.http.quorum import Quorum
 from polity_cli.http.role_reader import RoleReader, Urgency
@@ -45,7 +46,8 @@ class HttpService:
             "/health": self._health.answer,
             "/ready": Readiness(self._reader, self._roles.started).answer,
         }
-        self._server = Server(settings.http.host, settings.http.port, routes)
+        self._hosts = Hosts(settings.http)
+        self._server = Server(settings.http.host, settings.http.port, routes, self._hosts.check)
 
     def run(self) -> None:
         self._server.run()
@@ -57,6 +59,7 @@ class HttpService:
 
     def start_answering(self, node: str, path: str) -> None:
         """Start to answer for `node`, whose ledger is at `path`. Call this again after each reconnection."""
+        self._hosts.add(node)
         self._health.set_ledger(path, node)
         if not self._is_started:
             self._is_started = True

@@ -43,3 +43,15 @@ def test_a_bad_table_is_refused_with_what_to_write(tmp_path, line, problem):
         load_text(tmp_path, f"[http]\n{line}\n")
     assert problem in str(refusal.value)
     assert 'listen = "127.0.0.1:7380"' in refusal.value.hint
+
+
+def test_hosts_are_a_list_of_names(tmp_path):
+    table = '[http]\nlisten = "0.0.0.0"\nhosts = '
+    assert load_text(tmp_path, table + '["a.example", "*.b.example", "*"]').hosts == (
+        "a.example",
+        "*.b.example",
+        "*",
+    )
+    for wrong in ('"a.example"', "[1]", '["http://a.example"]', '["a.example:80"]', '["a.*"]'):
+        with pytest.raises(BadConfiguration, match=r"line 3, http\.hosts must be a list of host names"):
+            load_text(tmp_path, table + wrong)

@@ -1,0 +1,60 @@
+"""Refuses requests for foreign host names, as a defence against DNS rebinding.
+
+A web site can point its own name at the agent's address, and then read the answers through a visitor's
+browser. Such a request has the site's name in its Host header. So the agent answers only for addresses, for
+names that the public DNS cannot have, for its own names, and for `hosts` of the table [http].
+"""
+
+import re
+import socket
+from fnmatch import fnmatchcase
+from itertools import count
+
+from polity_cli.config.http import HttpSettings
+from polity_cli.http.server import BadRequest
+from polity_cli.system.log import logger, occurrence
+
+_CHECKS = ("/role/", "/health", "/ready")
+"""Load balancers send any Host, such as their service's name, and a refusal would take the service down."""
+_PRIVATE_DOMAINS = ("*.localhost", "*.local", "*.internal", "*.home.arpa")
+_ADDRESS_OR_LABEL = re.compile(r"\[[^]]*\]|\d+(\.\d+){3}|[^.]*")
+_HOST = re.compile(rb"^host:(.*)", re.IGNORECASE | re.MULTILINE)
+_KEEP_ALIVE = re.compile(rb"^connection:.*keep-alive", re.IGNORECASE | re.MULTILINE)
+"""Browsers send this header, and scripts cannot remove it. Prometheus does not send it."""
+
+
+class Hosts:
+    """The host names under which the agent answers."""
+
+    def __init__(self, settings: HttpSettings) -> None:
+        self._patterns = (*_PRIVATE_DOMAINS, *map(_normal, settings.hosts))
+        self._own = {_normal(settings.host), _normal(socket.gethostname())}
+        self._refusals = count(1)
+
+    def add(self, name: str) -> None:
+        self._own.add(_normal(name))
+
+    def check(self, route: str, head: bytes) -> None:
+        """Raise BadRequest if the request with this head must not get the route's answer."""
+        if route in _CHECKS or (route == "/metrics" and not _KEEP_ALIVE.search(head)):
+            return
+        for value in _HOST.findall(head):
+            name = _normal(re.sub(r":\d*$", "", value.decode("latin-1").strip()))
+            if not self._allows(name):
+                reason = (
+                    f"the host name {name[:255]!a} is not known here. If it is yours, add it to `hosts` in "
+                    "the table [http] of polity.toml; or use the node's address"
+                )
+                logger.warning("refused %s: %s", route, reason, extra=occurrence(next(self._refusals)))
+                raise BadRequest(403, reason)
+
+    def _allows(self, name: str) -> bool:
+        return (
+            _ADDRESS_OR_LABEL.fullmatch(name) is not None
+            or name in self._own
+            or any(fnmatchcase(name, pattern) for pattern in self._patterns)
+        )
+
+
+def _normal(name: str) -> str:
+    return name.lower().removesuffix(".")
