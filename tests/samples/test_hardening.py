@@ -1,0 +1,67 @@
+"""The limits of the agent's unit hinder neither users' commands nor other users' access to the agent."""
+
+import re
+
+import pytest
+
+from tests.samples.hosts import node_json, wait_for
+from tests.samples.page import installation
+
+COMMAND = """#!/bin/sh -e
+# What a failover may do.
+mkdir -p /run/data; mount -t tmpfs tmpfs /run/data; touch /run/data/mounted /etc/promoted /tmp/promoted
+ip addr replace 10.0.0.99/24 dev eth0
+setpriv --reuid=65534 --regid=65534 --clear-groups true
+systemctl is-active serf
+touch "/run/$1"
+"""
+CONFIG = """
+[http]
+listen = "127.0.0.1:7380"
+[roles.web]
+candidate = true
+only_if = "promote only_if"
+[watch]
+exec = "promote exec"
+"""
+GUEST = """
+import os
+from polity_cli.client.local import find_agent
+from polity_cli.serf.client import SerfClient
+with SerfClient.connect("127.0.0.1:7373") as serf:
+    os.setgid(65534); os.setuid(65534)
+    sock, handshake = find_agent(serf, "/var/lib/polity", "polity", "db1").connect()
+    sock.settimeout(20)
+    handshake.finish(sock)
+"""
+
+
+def check(host, most_exposure):
+    assert host.run("systemd-analyze verify polity.service").stderr == ""
+    report = host.do("systemd-analyze security polity.service")
+    exposure = float(re.search(r"exposure level for polity.service: ([\d.]+)", report)[1])
+    assert exposure <= most_exposure
+    wait_for(
+        lambda: host.run("/opt/polity/bin/python /run/guest.py").returncode == 0, 30, "the agent's socket"
+    )
+
+
+@pytest.mark.slow
+def test_the_unit_is_confined_and_commands_and_other_users_still_work(new_site):
+    host = new_site()["db1"]
+    host.install("/etc/serf/node.json", node_json(host))
+    host.install("/etc/polity/polity.toml", CONFIG)
+    host.install("/usr/local/bin/promote", COMMAND, mode=0o755)
+    host.install("/run/guest.py", GUEST)
+    host.do("mkdir /var/lib/serf; polity serf-config --agent >/etc/serf/polity.json")
+    host.do("\n".join(installation("Agent service").splitlines()[:3]))
+    host.do("polity found --expect 1 --min-votes 1 --wait --timeout 50")
+    wait_for(lambda: host.run("ls /run/only_if /run/exec").returncode == 0, 60, "both commands to succeed")
+    host.do("ls /run/data/mounted /etc/promoted /tmp/promoted")
+    check(host, 8.3)
+
+    host.install("/etc/polity/polity.toml", CONFIG.partition("[roles")[0])
+    host.do("install -D -m 644 docs/samples/strict.conf /etc/systemd/system/polity.service.d/strict.conf")
+    host.do("systemctl daemon-reload; systemctl restart polity")
+    check(host, 3.5)
+    host.do("polity elect strict --wait --timeout 50; polity doctor")
