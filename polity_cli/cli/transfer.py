@@ -86,7 +86,7 @@ def _check_target(
     if not tenure.is_leased or not is_expected or to == tenure.holder or nodes.get(to) != "alive":
         return ""  # the transfer has its own answer
     standby = standby_on(session, name, tenure, to, deadline)
-    start = f"start `polity run {shell_word(role)} --wait` on {to}"
+    start = f"start `polity run --wait {shell_word(role)}` on {to}"
     if standby is Standby.ABSENT:
         raise BadInput(
             f"no run stands by for {role} on {to}, so a transfer would stop the command on {tenure.holder} "

@@ -34,7 +34,7 @@ from polity_cli.watch.webhook import read_secrets
         3: "another watcher uses FILE",
         130: "stopped by SIGINT (143 by SIGTERM), which is the normal way to stop",
     },
-    example="polity watch primary --state /var/lib/polity/primary.watch --exec 'logger $POLITY_HOLDER'",
+    example="polity watch primary --state ~/primary.watch --exec 'logger -- \"$POLITY_HOLDER\"'",
 )
 @click.argument("roles", metavar="[ROLE...]", nargs=-1)
 @click.option("--json", "as_json", is_flag=True, help="Print each change as one line of JSON.")

@@ -3,8 +3,9 @@
 from collections.abc import Collection
 
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.names import invisible_in
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.consensus.shell import shell_option
+from polity_cli.consensus.shell import shell_word as shell_word
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import (
     GuardFailed,
@@ -99,7 +100,7 @@ def gone_word(tenure: Tenure, members: Collection[Node]) -> str:
 def recall_words(role: str, tenure: Tenure) -> str:
     """The command that recalls a role only from this holder in this term."""
     assert tenure.holder is not None
-    return f"polity recall --holder {shell_word(tenure.holder)} --term {tenure.term} {shell_word(role)}"
+    return f"polity recall {shell_option('--holder', tenure.holder)} --term {tenure.term} {shell_word(role)}"
 
 
 def never_held(role: str, known: str = "", *, is_forgotten: bool = False) -> RoleUnfilled:
@@ -118,18 +119,3 @@ def slot_taken(role: str, tenure: Tenure) -> SlotTaken:
         hint="each slot is used once, and never after a later one: nothing to do, unless a clock or the slot "
         "is wrong",
     )
-
-
-def shell_word(role: str) -> str:
-    """The name of a role as an argument of a command, quoted for the shell if necessary."""
-    if all(c.isalnum() or c in "-_./" for c in role):
-        word = role
-    elif role.isprintable() and invisible_in(role) is None:
-        word = "'" + role.replace("'", "'\\''") + "'"
-    else:
-        visible = (
-            c if c.isprintable() and c not in "'\\" and invisible_in(c) is None else f"\\U{ord(c):08x}"
-            for c in role
-        )
-        word = f"$'{''.join(visible)}'"
-    return f"-- {word}" if role.startswith("-") else word

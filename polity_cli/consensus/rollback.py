@@ -34,6 +34,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from polity_cli.consensus import messages
 from polity_cli.consensus.messages import MAX_SERIAL, Refusal, Reply
+from polity_cli.consensus.shell import shell_word
 
 Source = tuple[str, bytes]
 """A node's name, and the id of the voter on it."""
@@ -131,6 +132,7 @@ def rollback_advice(nodes: Iterable[str]) -> str:
         what = "their ledgers were rolled back to older states: their votes are refused"
     return (
         f"{', '.join(names)}: {what}. Stop the voter there, move its ledger away and start it again: it "
-        f"comes back as another voter, which `polity voters add {' '.join(names)}` enrols; agents do so by "
+        f"comes back as another voter, which `polity voters add {shell_word(*names)}` enrols; "
+        "agents do so by "
         "themselves"
     )

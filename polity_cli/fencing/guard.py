@@ -27,6 +27,7 @@ from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.consensus.names import composed
+from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.tenure import MAX_TERM, check_role, check_visible
 from polity_cli.errors import BadInput, GuardBusy, GuardError, TermRefused
 from polity_cli.fencing import state_file
@@ -189,7 +190,7 @@ def _check(state: GuardState | None, path: str, term: int, role: str | None) -> 
             term=term,
             highest=state.term,
             hint=f"the holder of term {term} was replaced and must stop. To see the new holder: `polity who "
-            f"{'ROLE' if state.role is None else state.role}` on a node of the cluster",
+            f"{'ROLE' if state.role is None else shell_word(state.role)}` on a node of the cluster",
         )
 
 

@@ -257,7 +257,7 @@ def _record_absences(session: Session, voters: Collection[str], state_dir: str, 
     absences = known.updated(nodes.values(), now_s)
     if absences != known:
         with suppress(OSError):
-            files.replace(path, json.dumps(absences.seen).encode(), 0o666)
+            files.replace(path, json.dumps(absences.seen).encode(), 0o644)
     with suppress(OSError):
         os.utime(path, (now_s, now_s))
     return absences

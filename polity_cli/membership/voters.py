@@ -18,6 +18,7 @@ from polity_cli.consensus.names import known_as
 from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
 from polity_cli.consensus.rollback import rollback_advice
+from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.membership.change import blocked, change_electorate, change_in_doubt, error_of_change
 from polity_cli.system.clock import Deadline
@@ -186,7 +187,7 @@ def wish_to_replace(session: Session, old: str, new: str, found: VoterList) -> W
     if new != old and any(e.node == new for e in found.electorate.goal.voters):
         raise BadInput(
             f"{new} is a voter already, so it cannot replace {old}",
-            hint=f"to remove {old} only, use `polity voters remove {old}`",
+            hint=f"to remove {old} only, use `polity voters remove {shell_word(old)}`",
         )
     return wish_to_add(session, [new], found)._replace(strike=wish_to_remove([old], found).strike - {new})
 

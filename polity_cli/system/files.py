@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 
 def create(path: str, data: bytes) -> None:
     """Write a new file. Raises OSError; FileExistsError if the file exists."""
-    with _new_file(path, 0o666) as fd:
+    with _new_file(path, 0o644) as fd:
         _write_and_sync(fd, data)
     _sync_directory_of(path)
 
@@ -37,6 +37,18 @@ def sync(path: str) -> None:
     """Flush a file that another process has written to the disk. Raises OSError."""
     _sync(path)
     _sync_directory_of(path)
+
+
+def make_private_folder(path: str) -> None:
+    """Create a folder for this user alone, unless it exists. Raises OSError."""
+    _make_folder(os.path.abspath(path), 0o700)
+
+
+def _make_folder(path: str, mode: int) -> None:
+    # `os.makedirs` leaves the parents to the umask, and whoever may write a parent can replace the folder.
+    if not os.path.exists(parent := os.path.dirname(path)):
+        _make_folder(parent, 0o755)
+    os.makedirs(path, mode, exist_ok=True)
 
 
 @contextmanager

@@ -6,7 +6,9 @@ leaves no lock behind, and a child that inherits the descriptor keeps the lock a
 
 import fcntl
 import os
+import stat
 from collections.abc import Callable
+from contextlib import suppress
 from time import monotonic, sleep
 
 # The delay between attempts doubles from the first value up to the second.
@@ -86,6 +88,26 @@ def is_locked(path: str) -> bool:
 def is_writable(path: str) -> bool:
     """Return whether the path exists, and this process may write to it."""
     return os.access(path, os.W_OK, effective_ids=True)
+
+
+def restrict_to_writers(path: str) -> None:
+    """Take a file away from the group, and from other users, if they may not write it.
+
+    Whoever can read a file can lock it. Nothing happens to a link, or to a file that is missing or that this
+    user does not own.
+    """
+    with suppress(OSError):
+        # O_PATH: closing any other descriptor would release this process's POSIX locks, such as SQLite's.
+        fd = os.open(path, os.O_PATH | os.O_NOFOLLOW)
+        try:
+            mode = os.fstat(fd).st_mode
+            readers = (0 if mode & stat.S_IWGRP else stat.S_IRWXG) | (
+                0 if mode & stat.S_IWOTH else stat.S_IRWXO
+            )
+            if stat.S_ISREG(mode) and mode & readers:
+                os.chmod(f"/proc/self/fd/{fd}", stat.S_IMODE(mode) & ~readers)
+        finally:
+            os.close(fd)
 
 
 def _open(path: str, flags: int, mode: int) -> int:

@@ -40,7 +40,7 @@ class Departures:
         `members` are the lines that Serf passes to a handler: name, address, role and tags, separated by
         tabs.
         """
-        os.makedirs(self._state_dir, mode=0o700, exist_ok=True)
+        files.make_private_folder(self._state_dir)
         for line in members:
             fields = _text(line).split("\t")
             if event != "member-leave" or f"{self._namespace}=voter" in fields[-1].split(","):

@@ -19,6 +19,7 @@ from polity_cli.config.environment import load_for_voter
 from polity_cli.config.paths import file_of
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.rollback import NO_CHECK
+from polity_cli.system.files import make_private_folder
 from polity_cli.system.locks import is_locked
 from polity_cli.voter.departures import Departures, query_name
 from polity_cli.voter.handler import respond
@@ -136,7 +137,7 @@ def _has_orphaned_roles(state_dir: str, namespace: str, node: str) -> bool:
 def _start_failover(state_dir: str, namespace: str, event: str) -> None:
     """Start the process that takes roles over where that is due."""
     # Without a state directory the process would conclude that this node was removed, and exit.
-    os.makedirs(state_dir, mode=0o700, exist_ok=True)
+    make_private_folder(state_dir)
     command = [sys.executable, "-P", "-m", "polity_cli.failover.hook_process", state_dir, namespace, event]
     _spawn(command, os.devnull)  # the process opens the hook's log by itself
 

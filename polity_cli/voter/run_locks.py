@@ -23,6 +23,7 @@ from typing import NamedTuple, Protocol
 from polity_cli.config.paths import file_of
 from polity_cli.errors import BadConfiguration
 from polity_cli.system import locks
+from polity_cli.system.files import make_private_folder
 
 _RETRY_S = 30.0
 """The time between attempts to give back a role that was left behind."""
@@ -335,7 +336,7 @@ def _lock(path: str, *, create: bool) -> RunLock | None:
     """Lock a file; None if another process has it, or if it does not exist and `create` is false."""
     try:
         if create:
-            os.makedirs(os.path.dirname(path), mode=0o700, exist_ok=True)
+            make_private_folder(os.path.dirname(path))
             fd = locks.acquire(path, _LOCK_TIMEOUT_S)
         else:
             fd = locks.acquire(path, flags=os.O_RDWR)

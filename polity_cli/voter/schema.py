@@ -7,6 +7,7 @@ either no voter id or its final one. Nothing here repairs or replaces a damaged 
 import errno
 import os
 import sqlite3
+import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from time import monotonic, sleep
@@ -14,8 +15,10 @@ from time import monotonic, sleep
 from polity_cli.config.paths import escaped, file_of
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
 from polity_cli.errors import BadInput, LedgerError, Unfit
+from polity_cli.system.locks import restrict_to_writers
 from polity_cli.system.shortage import shortage
 
 SCHEMA_VERSION = 6
@@ -143,9 +146,16 @@ def open_file(path: str, node: str, *, busy_timeout_s: float, one_thread: bool =
     Commits on the connection are durable when they return. With `one_thread`, any use in another thread is an
     error. Raises LedgerError if anything is wrong with the file, and leaves such a file as it is.
     """
+    # SQLite would create a file that all can read. Unlike `open`, `mknod` leaves no descriptor whose closing
+    # would release the locks of other threads.
+    with suppress(OSError):
+        os.mknod(path, stat.S_IFREG | 0o600)
     with as_ledger_error(path):
         db = sqlite3.connect(path, timeout=busy_timeout_s, isolation_level=None, check_same_thread=one_thread)
         try:
+            # A read lock in the -shm stops every commit, and SQLite gives a new -shm the mode of the ledger.
+            for suffix in ("", "-shm", "-wal"):
+                restrict_to_writers(path + suffix)
             _prepare(db, path, node, busy_timeout_s)
         except BaseException:
             db.close()
@@ -173,6 +183,7 @@ def _size(path: str) -> int | None:
 def _prepare(db: sqlite3.Connection, path: str, node: str, busy_timeout_s: float) -> None:
     db.create_function(HORIZON_FUNCTION, 0, lambda: None)
     db.execute("PRAGMA synchronous=FULL")
+    db.execute("PRAGMA temp_store=MEMORY")  # or large statements would write into $TMPDIR
     db.execute("PRAGMA wal_autocheckpoint=0")  # see LedgerDb._shorten_log
     (version,) = db.execute("PRAGMA user_version").fetchone()
     if version > SCHEMA_VERSION:
@@ -192,7 +203,8 @@ def _prepare(db: sqlite3.Connection, path: str, node: str, busy_timeout_s: float
         raise LedgerError(
             f"the ledger {path} belongs to the node {owner!r}, not to {node!r}",
             hint=f"if the node was renamed, call the file {_former_name(path, node, owner)} again, its -wal "
-            f"and -shm too. Then name the node {owner} again, or run `polity voters replace {owner} {node}`. "
+            f"and -shm too. Then name the node {owner} again, or run "
+            f"`polity voters replace {shell_word(owner, node)}`. "
             f"If {owner} runs elsewhere, this is a copy, which must not vote: move it away",
         )
 
@@ -320,7 +332,8 @@ def ledger_error(error: Exception, path: str) -> LedgerError:
         )
     if name.startswith("SQLITE_BUSY"):
         return LedgerError(
-            f"{where} stays locked by another process", hint=f"see which one it is: fuser -v {path}"
+            f"{where} stays locked by another process",
+            hint=f"see which one it is: fuser -v {path} {path}-shm",
         )
     return LedgerError(f"{where} fails: {error}", hint="check the disk (dmesg) and run `polity doctor`")
 

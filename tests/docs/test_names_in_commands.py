@@ -1,0 +1,79 @@
+"""No sample, page, help text or hint lets the name of a role or a node become options or code."""
+
+import ast
+import re
+import subprocess
+
+import pytest
+
+from polity_cli.consensus.shell import shell_option, shell_word
+from tests.docs.command_lines import ROOT
+
+SOURCES = sorted((ROOT / "polity_cli").rglob("*.py"))
+TEXTS = [ROOT / "README.md", *(path for path in (ROOT / "docs").rglob("*") if path.is_file())]
+NAME = re.compile(r"\$\{?POLITY_(ROLE|HOLDER|NODE)|\$\(polity who")
+QUOTED_OPERAND = re.compile(r"""( -- |printf "[^"$]*" )("[^"]*" )*"[^"]*$""")
+COMMAND = re.compile(
+    r"(?:`|^|: )(polity (?:agent|elect|forget|log|recall|resign|run|slots|transfer|voters|who)\b[^`]*)"
+)
+NOT_A_NAME = re.compile(r"namespace_words\(.*|shell_option\(.*|words|seats|tenure\.term|roll\.n .*")
+NOT_YET = {
+    "polity_cli/cli/who.py",
+    "docs/cli.md",
+    "polity_cli/cli/resign.py",
+    "polity_cli/doctor/electorate.py",
+}
+SOURCES, TEXTS = ([p for p in paths if str(p.relative_to(ROOT)) not in NOT_YET] for paths in (SOURCES, TEXTS))
+
+
+def unsafe_uses(text):
+    """The lines that use a name outside of double quotes, or where an option may stand."""
+    lines = text.replace('\\"', '"').splitlines()
+    return [
+        line
+        for line in lines
+        for use in NAME.finditer(line)
+        if not QUOTED_OPERAND.search(line[: use.start()])
+    ]
+
+
+def unsafe_hints(source):
+    """The commands in f-strings that have a raw value, or options after a name, which may bring a `--`."""
+    strings = [node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.JoinedStr)]
+    commands = COMMAND.findall("`".join("`" + "".join(map(_shape, node.values)) + "`" for node in strings))
+    return [command for command in commands if re.search(r"<raw>|<name> (<name>|--\w)", command)]
+
+
+def _shape(part):
+    if isinstance(part, ast.Constant):
+        return part.value
+    code = ast.unparse(part.value)
+    return "<name>" if "shell_word(" in code else "" if NOT_A_NAME.fullmatch(code) else "<raw>"
+
+
+def test_the_checks_find_what_is_unsafe():
+    for line in (
+        "logger $POLITY_ROLE",
+        'logger "$POLITY_ROLE"',
+        "logger -- $POLITY_ROLE",
+        'ssh "$(polity who -q a)"',
+    ):
+        assert unsafe_uses(line)
+    assert unsafe_hints('f"use `polity voters add {node}`"')
+    assert unsafe_hints('f"use `polity run {shell_word(role)} --wait`"')
+
+
+def test_samples_pages_and_help_texts_quote_names():
+    assert [line for path in (*TEXTS, *SOURCES) for line in unsafe_uses(path.read_text())] == []
+
+
+def test_hints_quote_names():
+    assert [(path.name, hint) for path in SOURCES for hint in unsafe_hints(path.read_text())] == []
+
+
+@pytest.mark.parametrize("name", ["-n a", "a; echo b", "$(echo b)", "it's", "*", "a\u200bb"])
+def test_a_shell_passes_a_name_on_as_it_is(name):
+    line = f"printf '%s\\n' {shell_option('--to', name)} {shell_word('n1', name)}"
+    done = subprocess.run(["bash", "-c", line], capture_output=True, text=True, env={"LC_ALL": "C.UTF-8"})
+    words = [f"--to={name}", "--", "n1", name] if name.startswith("-") else ["--to", name, "n1", name]
+    assert done.stdout.splitlines() == words

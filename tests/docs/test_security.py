@@ -1,0 +1,60 @@
+"""Each row of the manual's table of who can do what has tests."""
+
+import re
+
+from tests.docs.command_lines import ROOT
+
+TESTS = {
+    "a member of the gossip": [
+        "cluster/test_voter_processes.py::test_valid_messages_of_other_polities_and_epochs_change_nothing",
+        "client/test_records.py::test_a_new_node_enters_the_polity_that_it_has_asked",
+    ],
+    "a user of Serf's RPC": [
+        "transport/test_access.py::test_the_token_is_enough_to_ask_and_to_subscribe",
+        "cluster/test_other_users.py::test_the_end_of_another_users_block_is_recorded",
+    ],
+    "whoever names a role": [
+        "docs/test_names_in_commands.py::test_samples_pages_and_help_texts_quote_names",
+        "docs/test_names_in_commands.py::test_hints_quote_names",
+    ],
+    "a local user without the `rpc_auth` key": [
+        "cluster/test_serf_client.py::test_every_command_requires_the_token",
+        "transport/test_access.py::test_a_wrong_proof_gets_no_byte",
+        "transport/test_access.py::test_an_impostor_learns_nothing_and_locks_nobody_out",
+        "transport/test_listener.py::test_only_its_own_user_reaches_the_agent",
+        "voter/test_permissions.py::test_a_new_ledger_is_private_from_the_start",
+    ],
+    "a group that may write the ledger": [
+        "voter/test_permissions.py::test_only_those_who_may_write_a_ledger_may_open_it",
+    ],
+    "the hook": [
+        "test_hook.py::test_the_answer_is_the_only_output_and_is_in_the_ledger",
+        "test_hook.py::test_an_invalid_message_is_logged_but_neither_answered_nor_recorded",
+    ],
+    "the commands of `only_if` and `exec`": [
+        "samples/test_hardening.py::test_the_unit_is_confined_and_commands_and_other_users_still_work",
+    ],
+    "a client of [HTTP]": [
+        "http/test_server.py::test_responses",
+        "http/test_server.py::test_a_flood_gets_a_third_of_the_time",
+    ],
+    "a foreign web site": [
+        "http/test_hosts.py::test_a_browser_gets_nothing_under_a_foreign_name",
+        "http/test_hosts.py::test_checks_and_prometheus_may_use_any_name",
+    ],
+    "a host that reaches the direct port": [
+        "transport/test_exchange.py::test_an_unauthenticated_peer_gets_no_data",
+        "transport/test_limits.py::test_silent_peers_neither_keep_an_agent_out_nor_displace_it",
+    ],
+}
+
+
+def test_each_row_has_tests_that_exist():
+    section = (ROOT / "docs/operations.md").read_text().partition("\n## Security and network\n")[2]
+    rows = re.findall(r"^\| (.*?) \|", section.partition("\n## ")[0], re.MULTILINE)[2:]
+    for row, (who, tests) in zip(rows, TESTS.items(), strict=True):
+        assert row.startswith(who)
+        assert tests
+        for test in tests:
+            path, name = test.split("::")
+            assert f"\ndef {name}(" in (ROOT / "tests" / path).read_text(), test
