@@ -1,8 +1,11 @@
-"""Lets the commands of a node without an agent talk to the voters one after the other.
+"""Lets the commands of a busy node talk to the voters one after the other.
 
 If all jobs of a crontab asked at once, the hooks would answer after the time limits (`backlog.py`). So the
 jobs wait at a gate, where waiting costs nothing. Holders have a gate of their own, so that no new job stands
 in line before a running one. While they are behind, candidates leave the hooks to them.
+
+With an agent there is no such backlog. But if hundreds of jobs start at once, they starve each other of the
+processor, and miss their time limits too. So on such a machine the candidates wait at the gate as well.
 
 A gate is a file. The command that is inside locks byte 0, and each waiting command locks the byte whose
 position is its rank. The kernel releases the locks of a process that dies. The command inside keeps writing
@@ -35,6 +38,7 @@ _BEHIND_S = 2.5
 """If a holder needs longer for its wait and its answers, the hooks have no room for another job."""
 _LONGEST_YIELD_S = 60.0
 """How long after the last candidate the next one goes in, although the holders are still behind."""
+_RUNNABLE_PER_CORE = 20
 _SIGN = struct.Struct("dd?")
 
 
@@ -62,9 +66,11 @@ def admitted(
     For `limit_s` and `is_fixed` see `Backlog`. `on_wait` shows progress. Do not sleep in the block.
     """
     voters = session.voters
-    if session.has_agent or voters.backlog is not None:
+    if voters.backlog is not None or (session.has_agent and not _is_starved(limit_s)):
         yield
         return
+    if session.has_agent and caller is not Caller.CANDIDATE:
+        caller = Caller.HURRIED
     first, holders = (
         _Gate(file_of(state_dir, session.namespace, session.node, kind)) for kind in ("gate", "holders")
     )
@@ -106,6 +112,18 @@ def admitted(
         voters.backlog = None
         first.close()
         holders.close()
+
+
+def _is_starved(limit_s: float) -> bool:
+    """Whether far more processes want to run than the machine has cores. A short limit is never stretched."""
+    if limit_s < _STALLED_S:
+        return False
+    try:
+        with open("/proc/loadavg", encoding="ascii") as file:
+            runnable = int(file.read().split()[3].partition("/")[0])
+    except (OSError, ValueError, IndexError):
+        return False
+    return runnable > _RUNNABLE_PER_CORE * (os.cpu_count() or 1)
 
 
 class _Sign(NamedTuple):

@@ -110,7 +110,7 @@ class StandBy:
         return admitted(
             session,
             self._load_settings().state_dir,
-            caller,
+            Caller.HURRIED if session.has_agent and self._job.wait else caller,  # a take-over must not wait
             self.limited(self._job.timeout_s),
             wait_s=self._limit_s - monotonic(),
             # The first job that cron starts cannot see the others yet.

@@ -218,7 +218,8 @@ class Connection:
             self._owners[owner.seq] = owner
         try:
             self._send(data, deadline, owner.command, timeout_s)
-            self.read_until(lambda: owner.answered, deadline)
+            # On a starved machine this process may not have run for most of the time limit.
+            self.read_until(lambda: owner.answered, max(deadline, monotonic() + timeout_s / 2))
             with self.lock:
                 answered = owner.answered
                 if not answered and self._lost is not None:

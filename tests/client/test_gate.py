@@ -1,6 +1,7 @@
 """The gate at which the commands of a node wait for each other."""
 
 import errno
+import io
 import os
 from contextlib import ExitStack, closing, contextmanager
 from types import SimpleNamespace
@@ -52,10 +53,10 @@ class Node:
         self.others.append(act)
 
     @contextmanager
-    def admitted(self, caller, should_stop=lambda: False, **options):
+    def admitted(self, caller, should_stop=lambda: False, has_agent=False, **options):
         rng = SimpleNamespace(jitter=lambda: 0.0)
         voters = SimpleNamespace(backlog=None, rng=rng, should_stop=should_stop, clock=lambda: self.now_s)
-        session = SimpleNamespace(voters=voters, has_agent=False, namespace="polity", node="n1")
+        session = SimpleNamespace(voters=voters, has_agent=has_agent, namespace="polity", node="n1")
         with admitted(session, self.folder, caller, 15, **options):
             yield voters.backlog
 
@@ -204,3 +205,14 @@ def test_a_forked_child_does_not_keep_the_gate_shut(node):
     inside.close()
     assert node.wait_of(Caller.OTHER) == 0
     os.close(of_child)
+
+
+@pytest.mark.parametrize(
+    ("runnable", "caller", "wait_s"),
+    [(3, Caller.CANDIDATE, 0), (100_000, Caller.CANDIDATE, 9), (100_000, Caller.HOLDER, 0)],
+)
+def test_with_an_agent_only_candidates_on_a_starved_machine_wait(node, monkeypatch, runnable, caller, wait_s):
+    load = f"0.1 0.1 0.1 {runnable}/200000 4711"
+    monkeypatch.setattr(gate, "open", lambda *_, **__: io.StringIO(load), raising=False)
+    node.keep_busy("holders" if caller is Caller.HOLDER else "gate", 100, until_s=9)
+    assert node.wait_of(caller, has_agent=True) == wait_s
