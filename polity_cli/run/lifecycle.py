@@ -17,6 +17,7 @@ the next run can give the role back if this process is killed.
 This module knows neither terminal nor signals: those belong to the `Frontend` and to the `Work`.
 """
 
+from collections import Counter
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
 from functools import partial
@@ -107,15 +108,15 @@ class Run:
         self._candidacy = Candidacy(frontend)
         self._standby = StandBy(job, load_settings, frontend)
         self._last_session: Session | None = None
-        self._ended_up_to = 0
-        """No command of this node runs in this term or in an earlier term."""
+        self._ended_up_to: Counter[str] = Counter()
+        """For each seat: no command of this node runs in this term or in an earlier term."""
         self._earlier_until_s = 0.0
         """When all commands of earlier terms must have ended, by `boottime_s`; 0 while that is unknown."""
 
     @property
     def is_free(self) -> bool:
         """Whether the role is won and all earlier commands are known to have ended."""
-        return self.held is not None and self.held.tenure.term <= self._ended_up_to
+        return self.held is not None and self.held.tenure.term <= self._ended_up_to[self.held.job.role]
 
     def execute(self) -> Ended:
         """Take all steps. Raises PolityError."""
@@ -290,7 +291,7 @@ class Run:
             raise not_started()
         job = self.job._replace(timeout_s=self._standby.limited(self.job.timeout_s))
         ended_up_to = left_over.clear(session, lock, Deadline(job.timeout_s))
-        self._ended_up_to = max(self._ended_up_to, ended_up_to)
+        self._ended_up_to[job.role] = max(self._ended_up_to[job.role], ended_up_to)
         tenure = self._candidacy.win(session, job, lock)
         if tenure is None:
             return None
@@ -337,15 +338,16 @@ class Run:
         """Ask whether an earlier command may still run, and report it if so."""
         if self._frontend.should_stop():
             raise not_started()
-        role, term, deadline = self.job.role, held.tenure.term, Deadline(self.job.query_timeout_s)
-        wait = wait_for_runs(session, role, held.tenure, ended_up_to=self._ended_up_to, deadline=deadline)
+        role, term, deadline = held.job.role, held.tenure.term, Deadline(self.job.query_timeout_s)
+        ended_up_to = self._ended_up_to[role]
+        wait = wait_for_runs(session, role, held.tenure, ended_up_to=ended_up_to, deadline=deadline)
         # Never extend the wait: an earlier holder that renews its lease from now on learns that it has lost
         # the role, and stops.
         until_s = boottime_s() + wait.left_s
         self._earlier_until_s = min(self._earlier_until_s or until_s, until_s)
         left_s = self._earlier_until_s - boottime_s()
         if left_s <= 0:
-            self._ended_up_to = term  # this term's command has not started yet
+            self._ended_up_to[role] = term  # this term's command has not started yet
             return False
         where = f" on {wait.node}" if wait.node else ""
         self._standby.report_once(

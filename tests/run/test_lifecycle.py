@@ -6,9 +6,18 @@ from unittest.mock import Mock
 
 import pytest
 
+from polity_cli.client.seats import seat_name
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.operation import Purpose
-from polity_cli.errors import Busy, LostElection, NoQuorum, OutcomeUnknown, SerfUnreachable, TwoPolities
+from polity_cli.errors import (
+    Busy,
+    LostElection,
+    NoQuorum,
+    OutcomeUnknown,
+    PolityError,
+    SerfUnreachable,
+    TwoPolities,
+)
 from polity_cli.run import candidacy, hints, lifecycle, openings, queue, standby, takeover
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
@@ -184,3 +193,23 @@ def test_a_run_that_stood_by_holds_the_form_of_the_name_that_it_has_won(cluster)
     cluster.at(0.7, n2.recall, decomposed, released=True)
     held = acquire(cluster, job=JOB._replace(role=composed, wait=True)).held
     assert held.is_held_in(n2.tenure_of(held.job.role))
+
+
+def test_the_end_of_a_command_on_one_seat_says_nothing_about_another_seat(cluster):
+    """Otherwise a run that is stopped gives the seat back as released, and its next holder does not wait."""
+    second, n2 = seat_name("job", 2), cluster.session("n2")
+    n2.elect(second)
+    n2.renew(second, 1, 30, deadline=Deadline(5))
+    n2.recall(second)
+    for _ in range(2):
+        n2.elect("job")
+        n2.recall("job", released=True)
+    cluster.before("renew", cluster.session("n3").transfer, "job", "n3")
+    frontend = Frontend()
+    frontend.should_stop = lambda: cluster.now_s > 10
+    run = Run(JOB._replace(seats=2), Mock(), lambda: cluster.settings("n1"), frontend)
+    with pytest.raises(PolityError, match="interrupted"):
+        run.acquire()
+    run.close()
+    assert (run.held.job.role, run.held.tenure.term) == (second, 3)
+    assert not run.is_free
