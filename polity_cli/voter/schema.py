@@ -20,6 +20,7 @@ from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
 from polity_cli.errors import BadInput, LedgerError, Unfit
 from polity_cli.system.locks import restrict_to_writers
 from polity_cli.system.shortage import shortage
+from polity_cli.voter.connection import Connection
 
 SCHEMA_VERSION = 6
 
@@ -151,7 +152,7 @@ def open_file(path: str, node: str, *, busy_timeout_s: float, one_thread: bool =
     with suppress(OSError):
         os.mknod(path, stat.S_IFREG | 0o600)
     with as_ledger_error(path):
-        db = sqlite3.connect(path, timeout=busy_timeout_s, isolation_level=None, check_same_thread=one_thread)
+        db = Connection(path, timeout_s=busy_timeout_s, one_thread=one_thread)
         try:
             # A read lock in the -shm stops every commit, and SQLite gives a new -shm the mode of the ledger.
             for suffix in ("", "-shm", "-wal"):

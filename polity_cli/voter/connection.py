@@ -1,0 +1,148 @@
+"""An SQLite connection that a forked child does not keep.
+
+A child inherits SQLite's memory of its locks, but not the locks. If the child closed such a connection later,
+it could delete a log with the votes of other processes. Its own connections would share that memory, and so
+use a log that others have deleted. So a fork waits until no connection is in use, and the child closes them
+all at once.
+"""
+
+import fcntl
+import os
+import sqlite3
+import struct
+import threading
+from _weakrefset import WeakSet  # `threading` has loaded this, and `weakref` would slow the hook down
+from collections.abc import Iterable
+from time import monotonic
+from typing import Any
+
+from polity_cli.errors import LedgerError
+
+_LONGEST_DELAY_S = 2.0
+"""A disk may hang, and a signal handler may fork within a transaction of its own thread."""
+_READ_LOCK = struct.pack("hhqqi4x", fcntl.F_RDLCK, os.SEEK_SET, 0x4000_0002, 510, 0)
+"""The bytes that SQLite's readers lock (sqlite.org/fileformat.html, "The Lock-Byte Page")."""
+
+
+class Rows(list[Any]):
+    """All rows of a statement. Unlike a cursor, they leave no statement unfinished."""
+
+    def fetchall(self) -> list[Any]:
+        return self
+
+    def fetchone(self) -> Any:
+        return self[0] if self else None
+
+
+class Connection(sqlite3.Connection):
+    """Holds `in_use` during each statement and each transaction. Only one thread at a time may use it."""
+
+    def __init__(self, path: str, *, timeout_s: float, one_thread: bool) -> None:
+        self.path = os.path.abspath(path)
+        if self.path in _forks.unusable:
+            raise LedgerError(
+                f"this process cannot use the ledger {path}: it was forked while its parent was using it",
+                hint="start this process again",
+            )
+        self.in_use = threading.RLock()
+        self._is_using = self.is_closed = False
+        self._thread = threading.get_ident() if one_thread else None
+        with _forks.opening:
+            # The child closes the connections of all threads, which sqlite3's own check would refuse.
+            super().__init__(path, timeout=timeout_s, isolation_level=None, check_same_thread=False)
+            _forks.connections.add(self)
+
+    def execute(self, sql: str, values: Any = (), /) -> Rows:  # type: ignore[override]
+        self._enter()
+        try:
+            return Rows(super().execute(sql, values))
+        finally:
+            self._leave()
+
+    def executemany(self, sql: str, rows: Iterable[Any], /) -> Rows:  # type: ignore[override]
+        self._enter()
+        try:
+            return Rows(super().executemany(sql, rows))
+        finally:
+            self._leave()
+
+    def close(self) -> None:
+        if not self.is_closed:
+            self._enter()
+            try:
+                super().close()
+                self.is_closed = True
+            finally:
+                self._leave()
+
+    def _enter(self) -> None:
+        if self._thread not in (None, threading.get_ident()):
+            raise sqlite3.ProgrammingError("the connection belongs to another thread")
+        if not self._is_using:
+            self._is_using = self.in_use.acquire()
+
+    def _leave(self) -> None:
+        if self.is_closed or not self.in_transaction:
+            self._is_using = False
+            self.in_use.release()
+
+    def close_inherited(self) -> None:
+        self._thread = None
+        self.close()
+
+
+class _Forks:
+    """The open connections of this process. `unusable` has the files whose connections it could not close."""
+
+    def __init__(self) -> None:
+        self.opening = threading.RLock()
+        self.connections: WeakSet[Connection] = WeakSet()
+        self.unusable: set[str] = set()
+        self._idle: list[Connection] = []
+
+    def before(self) -> None:
+        self.opening.acquire()
+        until_s = monotonic() + _LONGEST_DELAY_S
+        self._idle = [
+            connection
+            for connection in self.connections
+            if connection.in_use.acquire(timeout=max(0.0, until_s - monotonic()))
+        ]
+
+    def in_parent(self) -> None:
+        while self._idle:
+            self._idle.pop().in_use.release()
+        self.opening.release()
+
+    def in_child(self) -> None:
+        inherited = [connection for connection in self.connections if not connection.is_closed]
+        idle, self._idle = self._idle, []
+        self.opening, self.connections = threading.RLock(), WeakSet()
+        for connection in idle:
+            connection.in_use.release()
+        for path in {connection.path for connection in inherited}:
+            of_file = [connection for connection in inherited if connection.path == path]
+            try:
+                fd = _block_checkpoints(path)
+            except FileNotFoundError:
+                continue  # SQLite leaves the log of a deleted file alone
+            except OSError:
+                self.unusable.add(path)
+                continue
+            if all(connection in idle and not connection.in_transaction for connection in of_file):
+                for connection in of_file:
+                    connection.close_inherited()
+                os.close(fd)
+            else:
+                self.unusable.add(path)  # the lock stays, because these may yet be closed
+
+
+def _block_checkpoints(path: str) -> int:
+    """Lock the file as another process would, so that closing a connection leaves the log alone."""
+    fd = os.open(path, os.O_RDONLY)
+    fcntl.fcntl(fd, fcntl.F_OFD_SETLKW, _READ_LOCK)
+    return fd
+
+
+_forks = _Forks()
+os.register_at_fork(before=_forks.before, after_in_parent=_forks.in_parent, after_in_child=_forks.in_child)
