@@ -86,7 +86,11 @@ class Hints:
         self.queue = queue_of(session, self.role, deadline=deadline)
 
     def _due_s(self, ahead: int) -> float:
-        if self._is_local:
+        if self._is_local and self.has_agent and ahead:
+            every_s = min(
+                self.turn_s * ahead, _LONGEST_READ_S
+            )  # the agent wakes the first waiter on this node
+        elif self._is_local:
             every_s = _READ_LEDGER_RARELY_S if ahead or self.has_agent else _READ_LEDGER_S
         elif self.queue is None:
             every_s = _SILENT_VOTERS_S
