@@ -85,7 +85,9 @@ class Voter:
 
     def answer_all(self, messages: Sequence[bytes], reply_bytes: int) -> list[bytes | None]:
         """Like `answer` for each message, but with one commit for all."""
-        if len(messages) > 1 and not all(map(codec.is_read, messages)):
+        # Messages about many roles use caches that need a new serial number after each change.
+        may_group = not any(map(codec.is_about_many, messages))
+        if len(messages) > 1 and may_group and not all(map(codec.is_read, messages)):
             with suppress(
                 codec.Garbled, LedgerError
             ):  # one bad message must not cost the others their answers

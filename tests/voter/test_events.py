@@ -124,3 +124,9 @@ def test_a_group_stops_when_sqlite_has_rolled_it_back(ledger):
     with pytest.raises(LedgerError):
         write_after_a_roll_back()
     assert ledger.roles() == []
+
+
+def test_a_message_about_many_roles_sees_each_change_before_it(ledger):
+    many = codec.encode(m.PrepareMany(ATTEMPT, POLITY, 1, ballot(5), ("a",)))
+    answers = Voter(ledger, "polity").answer_all([many, prepare("a", 9), many], 650)
+    assert codec.decode_reply(answers[2]).registers[0][1].promised == ballot(9)
