@@ -5,15 +5,20 @@ runs what the configuration's tables [watch], [roles.NAME] and [http] ask for.
 
 Its voter keeps all state in the ledger, as the hook does. So an agent may run beside a hook, may be killed at
 any time, and survives any number of restarts of Serf. While the agent is down, its voter is merely silent.
+
+Every part is tied to the settings and to the node's name. When either changes, the agent stops in order and
+executes itself again, with the same process ID.
 """
 
 import os
 import random
+import signal
 import socket
 import sys
 import threading
 import time
-from contextlib import suppress
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
 from functools import partial
 
 from polity_cli.client.connect import connect_to_agent, open_session
@@ -21,13 +26,14 @@ from polity_cli.client.local import enrolled_nodes, node_name
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
-from polity_cli.errors import LedgerError, NotFounded, PolityError
+from polity_cli.errors import BadConfiguration, LedgerError, NotFounded, PolityError, SerfUnreachable
 from polity_cli.failover.service import FailoverService
 from polity_cli.http.service import HttpService
 from polity_cli.membership.reconcile import reconcile, take_charge
 from polity_cli.run.left_over import Orphans, give_back
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
+from polity_cli.serf.process import bound_host
 from polity_cli.serf.types import Event, MemberEvent, UserEvent
 from polity_cli.system.log import log_to_stderr, logger, occurrence
 from polity_cli.system.shortage import end_on_shortage
@@ -35,6 +41,7 @@ from polity_cli.system.signals import on_stop_signal
 from polity_cli.system.threads import start_thread
 from polity_cli.transport.endpoint import withdraw
 from polity_cli.transport.exchange import Exchange
+from polity_cli.transport.keyring import KeyWatch
 from polity_cli.transport.subscription import subscribe
 from polity_cli.voter.departures import Departures, query_name
 from polity_cli.voter.events import Voter
@@ -52,14 +59,24 @@ lock after each system call. Python's default of 5 ms is as long as a whole elec
 _EXCHANGE_BUSY_TIMEOUT_S = 1.0
 """The exchange waits this long at most for a locked ledger, because it answers no reads meanwhile."""
 _JOIN_TIMEOUT_S = 1.0
+_SIGNAL_DELAY_S = 0.01
+"""Enough for the thread that handles signals to take one that has just arrived."""
 _ORPHAN_DELAY_S = 15.0
 
 
 class Agent:
-    """The service. The thread that calls `run` only votes, so that voting never waits for other work."""
+    """The service. The thread that calls `run` only votes, so that voting never waits for other work.
 
-    def __init__(self, settings: Settings) -> None:
+    `load_settings` reads the configuration again.
+    """
+
+    def __init__(self, settings: Settings, load_settings: Callable[[], Settings]) -> None:
         self._settings = settings
+        self._load_settings = load_settings
+        self._node: str | None = None
+        self._is_renamed = False
+        self.is_terminated = False
+        """Whether SIGTERM or SIGINT has arrived."""
         self._started_s = time.monotonic()
         self._stopping = threading.Event()
         self._watcher = None if settings.watch is None else AgentWatcher(settings, self._stopping)
@@ -71,8 +88,12 @@ class Agent:
         self._exchange_thread: threading.Thread | None = None
 
     def run(self) -> None:
-        """Run until SIGTERM or SIGINT. Raises LedgerError, SerfAuthError, SerfRequestError, BadInput."""
-        on_stop_signal(lambda _: self._stopping.set())
+        """Run until SIGTERM or SIGINT, or until a restart is due.
+
+        Raises LedgerError, SerfAuthError, SerfRequestError, BadInput.
+        """
+        on_stop_signal(self._handle_signal, signal.SIGHUP)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGHUP])  # blocked by `serve` before a restart
         start_thread("reconcile", self._reconcile_electorate)
         failover = start_thread("failover", FailoverService(self._settings, wait=self._stopping.wait).run)
         if self._watcher is not None:
@@ -85,7 +106,35 @@ class Agent:
         failover.join(_JOIN_TIMEOUT_S)  # gives the thread time to kill its `only_if` commands
         if self._watcher is not None:
             self._watcher.join()
-        logger.info("stopped")
+
+    def _handle_signal(self, number: int) -> None:
+        if number == signal.SIGHUP:
+            start_thread("reload", self._reload)
+        else:
+            self.is_terminated = True
+            self._stopping.set()
+
+    def _reload(self) -> None:
+        """Restart, unless the agent could not go on voting with the new configuration."""
+        try:
+            _check_reload(self._settings, self._load_settings())
+        except PolityError as error:
+            hint = f". {error.hint}" if error.hint else ""
+            logger.error("keeping the old configuration: %s%s", error, hint)
+            return
+        logger.info("restarting to read the configuration again")
+        self._stopping.set()
+
+    def _check_name(self, serf: SerfClient) -> str:
+        """Return the node's name. If it has changed, stop voting with the old ledger, and restart."""
+        node = node_name(serf)
+        if self._node not in (None, node) and not self._is_renamed:
+            self._is_renamed = True
+            logger.warning("restarting as another voter, because Serf's node %s is now %s", self._node, node)
+            self._stopping.set()
+            if self._exchange is not None:
+                self._exchange.stop()
+        return node
 
     def _vote(self) -> None:
         """Answer the queries of the Serf agent until a stop signal arrives."""
@@ -100,7 +149,8 @@ class Agent:
                 tick_s=_TICK_S,
             )
         finally:
-            _notify_systemd("STOPPING=1")
+            is_restarting = self._stopping.is_set() and not self.is_terminated
+            _notify_systemd("RELOADING=1" if is_restarting else "STOPPING=1")
             if self._exchange is not None and self._exchange_thread is not None:
                 self._exchange.stop()
                 self._exchange_thread.join(_JOIN_TIMEOUT_S)
@@ -108,8 +158,10 @@ class Agent:
                 self._ledger.close()
 
     def _handle_event(self, client: SerfClient, event: Event | None) -> None:
-        if client is not self._client:
+        if client is not self._client and not self._is_renamed:
             self._start_voting(client)
+        if self._is_renamed:
+            return
         if event is not None and self._voter is not None:
             self._voter.take(event, client.respond)
             self._wake_readers(event)
@@ -124,8 +176,11 @@ class Agent:
 
     def _start_voting(self, client: SerfClient) -> None:
         """Open the ledger, if this is the first connection, and announce that the voter is ready."""
-        node = node_name(client)
+        node = self._check_name(client)
+        if self._is_renamed:
+            return
         if self._ledger is None:
+            self._node = node
             path = ledger_path(self._settings.state_dir, self._settings.namespace, node)
             self._ledger = Ledger.open(path, node)
             _check(self._ledger)
@@ -160,17 +215,28 @@ class Agent:
             ledger.let_log_grow()  # the main thread's voter truncates the log
             return Voter(ledger, namespace, on_change=self._wake_waiters)
 
+        def connect() -> SerfClient:
+            # The exchange may reach a restarted Serf first, and must not publish its tag under another name.
+            with ExitStack() as on_error:
+                serf = on_error.enter_context(self._connect())
+                if self._check_name(serf) != node:
+                    raise SerfUnreachable(f"Serf's node is no longer {node}")
+                on_error.pop_all()
+            return serf
+
         self._exchange = Exchange(
             node=node,
             namespace=namespace,
             path=file_of(state_dir, namespace, node, "socket"),
             open_voter=open_voter,
-            connect=self._connect,
+            connect=connect,
             listen_on=(direct.host, direct.port),
             enrolled=partial(enrolled_nodes, ledger_path(state_dir, namespace, node), node),
+            find_bound=partial(bound_host, self._settings.rpc_addr),
             on_announcement=lambda message: self._wake_readers(UserEvent(namespace, 0, message, False)),
             lender=Lender(state_dir, namespace, node),
         )
+        start_thread("keys", KeyWatch(self._connect, self._exchange.replace_token).run, self._stopping)
         self._exchange.run()
 
     def _wake_waiters(self, key: str) -> None:
@@ -244,12 +310,35 @@ class Agent:
         return connect_to_agent(self._settings)
 
 
-def serve(settings: Settings) -> None:
+def serve(load_settings: Callable[[], Settings]) -> None:
     """Set this process up as a service, and run an agent in it."""
+    settings = load_settings()
     log_to_stderr("polity agent")
     end_on_shortage()
     sys.setswitchinterval(_SWITCH_INTERVAL_S)
-    Agent(settings).run()
+    agent = Agent(settings, load_settings)
+    agent.run()
+    if not agent.is_terminated:
+        # From here on a stop signal ends the process, and a further HUP waits for the next agent.
+        for number in (signal.SIGINT, signal.SIGTERM):
+            signal.signal(number, signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGHUP])
+        time.sleep(_SIGNAL_DELAY_S)
+    if not agent.is_terminated:
+        os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
+    logger.info("stopped")
+
+
+def _check_reload(old: Settings, new: Settings) -> None:
+    """Raise a PolityError if the new settings would make another voter, or cannot reach Serf."""
+    for key in ("state_dir", "namespace"):
+        if getattr(old, key) != getattr(new, key):
+            raise BadConfiguration(
+                f"another {key} makes this node another voter", hint="if you want that, restart the agent"
+            )
+    if (old.rpc_addr, old.rpc_auth) != (new.rpc_addr, new.rpc_auth):
+        with connect_to_agent(new) as serf:
+            node_name(serf)
 
 
 def _check(ledger: Ledger) -> None:

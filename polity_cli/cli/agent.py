@@ -18,7 +18,8 @@ def agent(location: Location) -> int:
 
     The agent also keeps the electorate in line with the cluster, reports changes as configured in the [watch]
     table, and takes over the roles that have a [roles.NAME] table. It reconnects when the Serf agent
-    restarts, and notifies systemd when it is ready (Type=notify).
+    restarts, and notifies systemd when it is ready (Type=notify). SIGHUP makes it read its configuration
+    again; if that has an error, the agent logs the error and keeps the old configuration.
     """
-    serve(location.settings())
+    serve(location.settings)
     return 0

@@ -3,6 +3,7 @@
 import json
 import os
 import shlex
+from contextlib import suppress
 
 import click
 
@@ -10,6 +11,9 @@ from polity_cli.cli.answer import Answer, report
 from polity_cli.cli.options import Command, Location, with_location
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.serf_handler import handler_command
+from polity_cli.config.settings import Settings
+from polity_cli.config.voter_tag import tag_obstacle
+from polity_cli.errors import PolityError
 from polity_cli.voter.departures import query_name
 
 _MEMBER_EVENTS = "member-join,member-failed,member-leave,member-reap"
@@ -23,17 +27,34 @@ _MEMBER_EVENTS = "member-join,member-failed,member-leave,member-reap"
     example="polity serf-config > /etc/serf/polity.json",
 )
 @click.option("--agent", "for_agent", is_flag=True, help="For a node that runs `polity agent`: no handlers.")
+@click.option("--no-tag", is_flag=True, help="Leave out the tag, for a Serf that has a tags_file.")
 @with_location
-def serf_config(for_agent: bool, location: Location) -> int:
+def serf_config(for_agent: bool, no_tag: bool, location: Location) -> int:
     """Print the configuration that makes a node a voter, as JSON for `serf agent -config-file`.
 
     The output sets the tag that marks voters. Unless --agent is given, it also sets the event handler that
     votes and records which nodes leave. If polity's configuration has [roles.NAME] tables, the handler also
     runs when nodes fail, so that it can take over roles. Serf merges this file with its other configuration
     files. This command works without a running agent.
+
+    Serf does not start with tags beside a tags_file, or with more than 512 bytes of tags. If the running
+    Serf's configuration, or else /etc/serf, shows either case, the output has no tag, and a note says what to
+    do.
     """
-    settings = location.settings()
-    config: dict[str, object] = {"tags": {settings.namespace: "voter"}}
+    try:
+        answer = _configuration(location.settings(), for_agent, no_tag)
+    except PolityError:
+        # The shell has already emptied the file, and Serf does not start with an empty file.
+        with suppress(OSError):
+            if os.readlink("/proc/self/fd/1").endswith(".json"):
+                os.write(1, b"{}\n")
+        raise
+    return report(answer, as_json=False)
+
+
+def _configuration(settings: Settings, for_agent: bool, no_tag: bool) -> Answer:
+    obstacle = "" if no_tag else tag_obstacle(settings)
+    config: dict[str, object] = {} if no_tag or obstacle else {"tags": {settings.namespace: "voter"}}
     note = ""
     if for_agent:
         direct = settings.direct or DirectSettings()
@@ -60,4 +81,6 @@ def serf_config(for_agent: bool, location: Location) -> int:
             # Read no configuration file: the default file may list the roles of another namespace.
             handlers.append(f"member-join,member-leave,{left}=POLITY_CONFIG={os.devnull} {query_handler}")
         config["event_handlers"] = handlers
-    return report(Answer({}, json.dumps(config, indent=2), note=note), as_json=False)
+    if obstacle:
+        note = f"this output has no tag. {obstacle}" + (f". Also, {note}" if note else "")
+    return Answer({}, json.dumps(config, indent=2), note=note)

@@ -11,6 +11,7 @@ from polity_cli.client.connect import connect_to_agent
 from polity_cli.client.local import find_agent, known_roles, node_name, tenure_in
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings, namespace_words
+from polity_cli.config.voter_tag import tag_obstacle
 from polity_cli.doctor.direct import check_direct
 from polity_cli.doctor.electorate import check_electorate
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
@@ -63,7 +64,8 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
             "tag",
             WARN,
             f"{node} does not have the tag {settings.namespace}={VOTER_TAG}: it can hold roles but not vote",
-            "to make it a voter, save the output of "
+            tag_obstacle(settings)
+            or "to make it a voter, save the output of "
             f"`polity serf-config{namespace_words(settings.namespace)}`, give it to serf as a -config-file "
             "and restart serf",
         )

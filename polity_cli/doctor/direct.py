@@ -13,6 +13,7 @@ from polity_cli.consensus.messages import Fetch
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.doctor.node import has_handler
 from polity_cli.serf.client import SerfClient
+from polity_cli.serf.process import ALL_ADDRESSES, bound_host
 from polity_cli.serf.types import Member
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.connection import PEER_ERRORS, connect_to_peer
@@ -110,7 +111,7 @@ def _own_port_problem(serf: SerfClient, node: str, tag: str) -> str:
         endpoint = Endpoint.of(me.tags.get(tag, "")) if me else None
         if me is None or endpoint is None:
             problem = f"its agent has published no port in the tag {tag}"
-        elif any(_accepts(host, endpoint) for host in _own_hosts(me, endpoint)):
+        elif any(_accepts(host, endpoint) for host in _own_hosts(serf, me, endpoint)):
             return ""
         else:
             problem = f"its agent does not listen at {endpoint.host or me.addr}, TCP port {endpoint.port}"
@@ -119,9 +120,12 @@ def _own_port_problem(serf: SerfClient, node: str, tag: str) -> str:
         sleep(_RETRY_S)
 
 
-def _own_hosts(me: Member, endpoint: Endpoint) -> list[str]:
-    """Behind NAT the address in Serf may be out of reach, and the agent listens at all addresses."""
-    return [endpoint.host] if endpoint.host else ["127.0.0.1", me.addr]
+def _own_hosts(serf: SerfClient, me: Member, endpoint: Endpoint) -> list[str]:
+    """Behind NAT the address in Serf may be out of reach, and the agent listens where Serf binds."""
+    if endpoint.host:
+        return [endpoint.host]
+    bound = bound_host(serf.addr, me.port)
+    return ["127.0.0.1" if bound in ("", *ALL_ADDRESSES) else bound, me.addr]
 
 
 def _accepts(host: str, endpoint: Endpoint) -> bool:

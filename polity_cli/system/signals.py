@@ -11,8 +11,10 @@ STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 _SERVICE_STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 
-def on_stop_signal(stop: Callable[[int], object]) -> None:
-    """Call `stop(number)` in a background thread for each SIGINT and SIGTERM. `stop` must not block.
+def on_stop_signal(stop: Callable[[int], object], *more: int) -> None:
+    """Call `stop(number)` in a background thread for each SIGINT, SIGTERM and signal in `more`.
+
+    Later signals wait until `stop` returns.
 
     Python runs signal handlers in the main thread, between any two instructions. The main thread may be
     holding a lock just then, such as the lock of the `threading.Event` that it waits for, so a handler that
@@ -25,7 +27,7 @@ def on_stop_signal(stop: Callable[[int], object]) -> None:
             stop(received.get())
 
     threading.Thread(target=dispatch, name="stop-signals", daemon=True).start()
-    for number in _SERVICE_STOP_SIGNALS:
+    for number in (*_SERVICE_STOP_SIGNALS, *more):
         signal.signal(number, lambda number, _: received.put(number))
 
 

@@ -7,8 +7,8 @@ namespace. The name of that socket and the proofs of both sides are keyed hashes
 - The agent binds the name before it publishes the token, so nobody can take the name first.
 - The process sends its proof, and the agent answers a correct proof with its own. The process sends nothing
   else until then.
-- The proofs need no challenge. Another user can bind the name only after the agent has stopped, and each
-  agent has a new token. So the proof that an impostor collects opens nothing.
+- The proofs need no challenge. Another user can bind the name only after the agent has given up the
+  token, and no token returns. So the proof that an impostor collects opens nothing.
 
 The process's proof also says what the connection is for: MESSAGES to the voters, or one CALL (`lending.py`).
 """

@@ -5,13 +5,15 @@ The handshake has three steps. Certificate and token are those of the agent that
 1. The client sends the preamble, a hash of the token. The server checks it before the costly TLS handshake.
 2. Both sides start TLS, and the client compares the certificate with the fingerprint in the server's tag.
 3. The client sends the token itself as its first message.
+
+When the server publishes a new token, the client keeps its connection by sending NEW_TOKEN and that token.
 """
 
 import asyncio
 import hmac
 import socket
 import ssl
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import ExitStack, contextmanager
 from hashlib import sha256
 
@@ -22,6 +24,7 @@ from polity_cli.transport.limits import Client
 from polity_cli.transport.tls import SECRET_BYTES, fingerprint
 from polity_cli.wire.frames import HEAD, MAX_BYTES, frame
 
+NEW_TOKEN = b"new token "
 HANDSHAKE_TIMEOUT_S = 5.0
 IDLE_S = 600
 """A client closes a connection that has been unused for this long, and TCP starts to probe it."""
@@ -158,15 +161,18 @@ async def connect_to_peer(host: str, endpoint: Endpoint, context: ssl.SSLContext
     return connection
 
 
-async def check_preamble(sock: socket.socket, token: str) -> None:
-    """The server's first step of the handshake. Closes the socket if it raises one of PEER_ERRORS."""
+async def check_preamble(sock: socket.socket, tokens: Collection[str]) -> str:
+    """The server's first step. Returns the token, or closes the socket and raises one of PEER_ERRORS."""
     with ExitStack() as on_error:
         on_error.enter_context(sock)
         _configure(sock)
         async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
-            if not hmac.compare_digest(await read_exactly(sock, SECRET_BYTES), preamble(token)):
-                raise PermissionError("wrong preamble")
-        on_error.pop_all()
+            presented = await read_exactly(sock, SECRET_BYTES)
+        for token in tokens:
+            if hmac.compare_digest(presented, preamble(token)):
+                on_error.pop_all()
+                return token
+        raise PermissionError("wrong preamble")
 
 
 async def authenticate_peer(

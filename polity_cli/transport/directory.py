@@ -4,10 +4,12 @@ Serf drops the tag when it restarts or reloads its configuration, so every poll 
 """
 
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from typing import NamedTuple, TypeVar
 
 from polity_cli.errors import SerfError, SerfRequestError
 from polity_cli.serf.client import SerfClient
+from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
 from polity_cli.system.log import logger, occurrence
 from polity_cli.transport.endpoint import Endpoint, Peer, tag_name
 from polity_cli.transport.serf_queries import VOTER_TAG
@@ -37,13 +39,15 @@ class ClusterView(NamedTuple):
 
     They get only messages that are addressed to them, and their connections are closed soon after use.
     """
+    bound: str = ""
+    """The address that this node's Serf binds; empty if unknown."""
 
 
 class Directory:
     """Makes the exchange's calls to Serf, and reconnects after an error. Not thread-safe.
 
-    `enrolled` returns the nodes of the electorate, or None if this node does not know them. Every method may
-    raise SerfError.
+    `enrolled` returns the nodes of the electorate, or None if this node does not know them. `find_bound` gets
+    Serf's advertised port, and returns `ClusterView.bound`. Every method may raise SerfError.
     """
 
     def __init__(
@@ -52,7 +56,10 @@ class Directory:
         namespace: str,
         node: str,
         enrolled: Callable[[], Collection[str] | None] = lambda: None,
+        find_bound: Callable[[int], str] = lambda port: "",
     ) -> None:
+        self._find_bound = find_bound
+        self._bound: str | None = None
         self._connect = connect
         self._namespace = namespace
         self._node = node
@@ -63,12 +70,13 @@ class Directory:
     def close(self) -> None:
         if self._serf is not None:
             self._serf.close()
-        self._serf = None
+        self._serf = self._bound = None
 
-    def poll(self, own: Endpoint | None) -> ClusterView | None:
+    def poll(self, own: Endpoint | None, outdated: Collection[Endpoint] = ()) -> ClusterView | None:
         """Find the other agents, and publish `own` in this node's tag if it is missing there.
 
-        Returns None if this node is not among Serf's members.
+        An agent with an `outdated` endpoint counts only while its node is alive. Returns None if this node is
+        not among Serf's members.
         """
         members = self._call(lambda serf: serf.members())
         me = next((member for member in members if member.name == self._node), None)
@@ -76,7 +84,7 @@ class Directory:
             return None
         tag = tag_name(self._namespace)
         if own is not None and me.tags.get(tag) != str(own):
-            self._set_tag(tag, str(own))
+            self._set_tag(tag, str(own), me.tags)
         tagged = {member.name for member in members if member.tags.get(self._namespace) == VOTER_TAG}
         peers = {}
         unlinked = set()
@@ -84,12 +92,15 @@ class Directory:
             endpoint = Endpoint.of(member.tags.get(tag, ""))
             if member is me or member.status not in ("alive", "failed"):
                 continue
-            if endpoint is not None:
+            if endpoint is not None and (member.status == "alive" or endpoint not in outdated):
                 # Serf may be down on a node whose agent still answers.
                 peers[member.name] = Peer(endpoint.host or member.addr, endpoint)
             elif member.status == "alive" and member.name in tagged:
                 unlinked.add(member.name)
-        return ClusterView(me.addr, peers, frozenset(unlinked), self._non_voters({me.name, *peers} - tagged))
+        if self._bound is None:
+            self._bound = self._find_bound(me.port)
+        non_voters = self._non_voters({me.name, *peers} - tagged)
+        return ClusterView(me.addr, peers, frozenset(unlinked), non_voters, self._bound)
 
     def _non_voters(self, untagged: set[str]) -> frozenset[str]:
         if len(untagged) <= _MAX_LINKED_NON_VOTERS:
@@ -111,17 +122,28 @@ class Directory:
         """Send a user event, which also reaches hooks, watchers and nodes without a voter."""
         self._call(lambda serf: serf.event(self._namespace, message))
 
-    def _set_tag(self, name: str, value: str) -> None:
-        try:
-            self._call(lambda serf: serf.tags({name: value}))
-        except SerfRequestError as error:  # for example if other tags leave no room for it
-            self._refusals += 1
-            logger.warning(
-                "other agents cannot find this agent, because Serf refuses its tag %s: %s",
-                name,
-                error,
-                extra=occurrence(self._refusals),
-            )
+    def _set_tag(self, name: str, value: str, present: Mapping[str, str]) -> None:
+        if excess := excess_bytes({**present, name: value}):
+            reason = f"the tags would exceed {MAX_TAG_BYTES} bytes; shorten the others by {excess} bytes"
+            may_be_saved = not self._refusals or name in present  # by an earlier agent
+        else:
+            try:
+                self._call(lambda serf: serf.tags({name: value}))
+                return
+            except SerfRequestError as error:
+                reason = str(error)
+                may_be_saved = "exceeds limit" in reason  # another client has just added a tag
+        self._refusals += 1
+        logger.warning(
+            "other agents cannot find this agent, because Serf refuses its tag %s: %s",
+            name,
+            reason,
+            extra=occurrence(self._refusals),
+        )
+        if may_be_saved:
+            # Serf would not start with the refused tag in its `tags_file`. Any change rewrites that file.
+            with suppress(SerfRequestError):
+                self._call(lambda serf: serf.tags(delete=[name]))
 
     def _call(self, request: Callable[[SerfClient], T]) -> T:
         self._serf = serf = self._serf or self._connect()

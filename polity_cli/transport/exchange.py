@@ -6,17 +6,21 @@
 Each agent publishes a Serf tag with its port, the fingerprint of its certificate and a token. Certificate and
 token are new at each start, and the handshake in `connection.py` checks both. So a node can talk to the
 voters only if it can read the tags of Serf's members. Those are the nodes that can send Serf queries too.
+When Serf gives up a key (`keyring.py`), the agent replaces its token, so that this remains true.
 
 Messages may get lost here, as in Serf: they are dropped if a connection fails or its reader is too slow. The
 process that sent a message then sends it by Serf as well (see `direct.py`).
 """
 
 import asyncio
+import secrets
+import socket
 from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from functools import partial
 from io import FileIO
+from math import inf
 from time import monotonic
 from typing import Any, Protocol, TypeVar
 
@@ -25,12 +29,14 @@ import msgpack
 from polity_cli.consensus.messages import Announce
 from polity_cli.errors import SerfError, Unfit
 from polity_cli.serf.client import SerfClient
+from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.shortage import shortage
 from polity_cli.transport.answering import Voter, VoterThread
 from polity_cli.transport.connection import Connection, contain_errors
 from polity_cli.transport.direct import NOTICE, is_served
 from polity_cli.transport.directory import ASK_STATUS, ClusterView, Directory
+from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.gossip import Gossip
 from polity_cli.transport.lending import OPEN_RUN_FILE, SAVE_END
 from polity_cli.transport.link import Link
@@ -39,7 +45,7 @@ from polity_cli.transport.local_port import LocalPort
 from polity_cli.transport.news import SUBSCRIBE, Subscribers
 from polity_cli.transport.peer_port import PeerPort
 from polity_cli.transport.silence import Notices, Silence, WaitingProcess
-from polity_cli.transport.tls import client_context
+from polity_cli.transport.tls import SECRET_BYTES, client_context
 from polity_cli.wire.codec import decode_message, is_about_many, is_announcement
 from polity_cli.wire.fields import pack
 
@@ -49,6 +55,10 @@ _Forward = Callable[[str, bytes | None], None]
 _POLL_EVERY_S = 5.0
 _POLL_PAUSE_S = 0.1
 """Polls are at least this far apart, however many members change."""
+_OLD_TOKEN_S = 5.0
+"""How long a replaced token stays valid, so that gossip can bring the new token to the other agents."""
+_SHUT_OUT_FAILS_S = 120.0
+"""A node that Serf shows alive this long after a change of the key has the new key."""
 _NON_VOTER_IDLE_S = 2.0
 """A link is closed after this time without use if either end of a link is in `ClusterView.non_voters`."""
 _UNLISTED_KEPT_S = 300.0
@@ -72,8 +82,8 @@ class Exchange:
 
     `path` is the unix socket for those processes. `open_voter` is called once by each thread that answers
     messages. `listen_on` is a host and a port; an empty host means this node's address in Serf. For
-    `enrolled` see `Directory`. `on_announcement` gets each announcement that arrives directly, and must not
-    block. `lender` handles the calls of `lending.py`.
+    `enrolled` and `find_bound` see `Directory`. `on_announcement` gets each announcement that arrives
+    directly, and must not block. `lender` handles the calls of `lending.py`.
     """
 
     def __init__(
@@ -86,6 +96,7 @@ class Exchange:
         connect: Callable[[], SerfClient],
         listen_on: tuple[str, int],
         enrolled: Callable[[], Collection[str] | None] = lambda: None,
+        find_bound: Callable[[int], str] = lambda port: "",
         on_announcement: Callable[[bytes], None] = lambda message: None,
         lender: Lender | None = None,
     ) -> None:
@@ -102,7 +113,7 @@ class Exchange:
         self._bulk_voter = VoterThread(
             "exchange-many-roles", open_voter, per_commit=1, most_queued=_MAX_QUEUED
         )
-        self._directory = Directory(connect, namespace, node, enrolled)
+        self._directory = Directory(connect, namespace, node, enrolled, find_bound)
         self._directory_thread = _BackgroundThread("exchange-directory")
         self._client_context = client_context()
         self._links: dict[str, Link] = {}
@@ -115,6 +126,9 @@ class Exchange:
         self._notices = Notices(self._is_overdue)
         self._gossip = Gossip(self._send_event, lambda: 1 + len(self._links))
         self._poll_now = asyncio.Event()
+        self._key_removed = asyncio.Event()
+        self._outdated: dict[Endpoint, float] = {}
+        """The endpoints that a change of Serf's key may have shut out, and the time of that change."""
         self._tasks = asyncio.TaskGroup()
         self._loop = asyncio.new_event_loop()
         self._main = self._loop.create_task(self._serve())
@@ -134,6 +148,11 @@ class Exchange:
         """Read Serf's members again, because they have changed. May be called from any thread."""
         with suppress(RuntimeError):  # the loop is closed
             self._loop.call_soon_threadsafe(self._poll_now.set)
+
+    def replace_token(self) -> None:
+        """Shut out the nodes that can no longer read Serf's tags. May be called from any thread."""
+        with suppress(RuntimeError):  # the loop is closed
+            self._loop.call_soon_threadsafe(self._key_removed.set)
 
     def run(self) -> None:
         """Serve until another thread calls `stop`. After a failure the agent works on with Serf alone."""
@@ -160,19 +179,48 @@ class Exchange:
             self._directory_thread.stop(then=self._directory.close)
 
     async def _serve(self) -> None:
-        port = PeerPort(self._listen_on, self._answer, self._tasks)
+        token = secrets.token_urlsafe(SECRET_BYTES)
+        port = PeerPort(self._listen_on, self._answer, self._tasks, token)
         while is_served(self._path):  # by another agent of this node; take over when that agent stops
             await asyncio.sleep(_POLL_EVERY_S)
         try:
-            with listen_locally(self._path) as listener, listen_shared(port.token) as shared:
+            with listen_locally(self._path) as listener, listen_shared(token) as shared:
                 local = LocalPort(self._serve_process, self._answer_call, self._tasks)
                 async with self._tasks:
-                    self._tasks.create_task(local.accept(shared, port.token))
+                    self._tasks.create_task(self._replace_tokens(port, local, shared, token))
                     self._tasks.create_task(self._follow_cluster(port))
                     self._tasks.create_task(self._gossip.run())
                     await local.accept(listener)
         except ExceptionGroup as group:
             raise group.exceptions[0] from None
+
+    async def _replace_tokens(
+        self, port: PeerPort, local: LocalPort, shared: socket.socket, token: str
+    ) -> None:
+        """Serve the shared socket of the present token, and replace both whenever Serf gives up a key."""
+
+        async def serve(listener: socket.socket, token: str) -> None:
+            with listener:
+                await local.accept(listener, token)
+
+        serving = self._tasks.create_task(serve(shared, token))
+        while True:
+            await self._key_removed.wait()
+            self._key_removed.clear()
+            logger.info("Serf has given up a key, so the direct port gets a new token")
+            old_token, old_serving = token, serving
+            token = secrets.token_urlsafe(SECRET_BYTES)
+            serving = self._tasks.create_task(serve(listen_shared(token), token))
+            port.add_token(token)
+            outdated = {link.peer.endpoint: monotonic() for link in self._links.values()}
+            grace = Deadline(_OLD_TOKEN_S)
+            while grace.left_s():
+                self._poll_now.set()  # Serf holds the events about the others' new tokens back for seconds
+                await asyncio.sleep(2 * _POLL_PAUSE_S)
+            port.revoke(old_token)
+            old_serving.cancel()
+            self._outdated |= outdated
+            self._poll_now.set()
 
     # Other agents
 
@@ -180,10 +228,12 @@ class Exchange:
         """Poll Serf: keep the links up to date, listen at this node's address, and publish the endpoint."""
         while True:
             self._poll_now.clear()
-            view = await self._directory_thread.run(partial(self._directory.poll, port.endpoint))
+            view = await self._directory_thread.run(
+                partial(self._directory.poll, port.endpoint, set(self._outdated))
+            )
             if view is not None:
                 self._update_links(view)
-                if await port.follow(view.address):
+                if await port.follow(view.address, view.bound):
                     continue  # the next poll publishes the endpoint
             with suppress(TimeoutError):
                 async with asyncio.timeout(_POLL_EVERY_S):
@@ -194,13 +244,15 @@ class Exchange:
         unlisted = self._links.keys() - view.peers.keys()
         self._unlisted_s = {node: self._unlisted_s.get(node, monotonic()) for node in unlisted}
         for node, link in list(self._links.items()):
-            if view.peers.get(node) == link.peer or (node in unlisted and self._keeps_unlisted(node)):
+            if self._keeps_unlisted(node) if node in unlisted else link.follow(view.peers[node]):
                 if node in view.non_voters or self._node in view.non_voters:
                     link.close_if_idle(_NON_VOTER_IDLE_S)
             else:
                 link.close()
                 del self._links[node]
         for node, peer in view.peers.items():
+            if monotonic() > self._outdated.get(peer.endpoint, inf) + _SHUT_OUT_FAILS_S:
+                del self._outdated[peer.endpoint]
             if node not in self._links:
                 self._links[node] = Link(peer, self._client_context, self._tasks)
         self._unlinked = view.unlinked.difference(self._links)
@@ -224,7 +276,9 @@ class Exchange:
         tag. That is when the link is needed most: it alone carries the renewals of a lease.
         """
         is_recent = monotonic() < self._unlisted_s[node] + _UNLISTED_KEPT_S
-        return is_recent and node not in self._non_voters and not self._links[node].has_failed
+        link = self._links[node]
+        is_usable = not link.has_failed and link.peer.endpoint not in self._outdated
+        return is_recent and is_usable and node not in self._non_voters
 
     # Processes of this node
 

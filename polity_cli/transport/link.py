@@ -10,6 +10,7 @@ from time import monotonic
 from polity_cli.transport.connection import (
     IDLE_S,
     MAX_UNSENT_BYTES,
+    NEW_TOKEN,
     PEER_ERRORS,
     Connection,
     connect_to_peer,
@@ -72,6 +73,17 @@ class Link:
         if self._task is not None:
             self._task.cancel()
             self._reset()
+
+    def follow(self, peer: Peer) -> bool:
+        """Return whether `peer` is this link's agent. If its token is new, show it on the open connection."""
+        token = peer.endpoint.token
+        if peer != Peer(self.peer.host, self.peer.endpoint._replace(token=token)):
+            return False
+        if peer != self.peer:
+            self.peer, self._retry_at_s = peer, 0.0
+            if self._task is not None:
+                self.ask(NEW_TOKEN + token.encode(), lambda answer: None, is_timed=False)
+        return True
 
     def close_if_idle(self, idle_s: float) -> None:
         """Close the connection after `idle_s` without a request, or after IDLE_S while an answer is due."""

@@ -8,28 +8,35 @@ from contextlib import ExitStack
 from typing import Any
 
 from polity_cli.errors import Unfit
+from polity_cli.serf.process import ALL_ADDRESSES
 from polity_cli.transport.access import shared_name
 from polity_cli.transport.endpoint import socket_address
 
 _ACCEPT_RETRY_S = 0.1
-ALL_ADDRESSES = ("::", "0.0.0.0")
 
 
-def listen(host: str, port: int, address: str) -> socket.socket:
+def listen(host: str, port: int, address: str, bound: str = "") -> socket.socket:
     """Listen at `host` or, if that is empty, at `address`, this node's address in Serf. Raises Unfit.
 
-    If the port is taken, any free port is used. If `address` does not belong to this machine (it may belong
-    to a router in front of it), the socket listens at all addresses.
+    If the port is taken, any free port is used. `address` may belong to a router in front of this machine.
+    The socket never listens at more addresses than Serf, which binds `bound` ("" if that is unknown).
     """
+    if host:
+        candidates = [host]
+    elif bound in ALL_ADDRESSES:
+        candidates = [address, bound]
+    else:
+        candidates = [bound or address]
     reason = ""
-    for candidate in [host] if host else [address, *ALL_ADDRESSES]:
+    for candidate in candidates:
         for number in (port, 0):
             try:
                 return _listen(candidate, number)
             except OSError as error:
                 reason = reason or f"{error.strerror}"
     raise Unfit(
-        f"cannot listen at {host or address}: {reason}", hint="correct `listen` in the table [direct]"
+        f"cannot listen at {candidates[0]}: {reason}",
+        hint="set `listen` in the table [direct] to an address of this machine",
     )
 
 

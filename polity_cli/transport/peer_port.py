@@ -1,7 +1,7 @@
 """The TCP port at which an agent answers other agents."""
 
 import asyncio
-import secrets
+import hmac
 import socket
 from collections.abc import Callable
 from contextlib import closing
@@ -9,8 +9,10 @@ from functools import partial
 from weakref import WeakValueDictionary
 
 from polity_cli.errors import Unfit
+from polity_cli.serf.process import ALL_ADDRESSES
 from polity_cli.system.log import logger, occurrence
 from polity_cli.transport.connection import (
+    NEW_TOKEN,
     PEER_ERRORS,
     Connection,
     authenticate_peer,
@@ -19,8 +21,8 @@ from polity_cli.transport.connection import (
 )
 from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.limits import PortLimit, claim_descriptors
-from polity_cli.transport.listener import ALL_ADDRESSES, accept, listen
-from polity_cli.transport.tls import SECRET_BYTES, server_context
+from polity_cli.transport.listener import accept, listen
+from polity_cli.transport.tls import server_context
 
 _MAX_UNAUTHENTICATED = 128
 """How many connections may have yet to send the preamble. They cannot displace those that have sent it."""
@@ -43,14 +45,18 @@ class PeerPort:
         listen_on: tuple[str, int],
         answer: Callable[[bytes, Callable[[bytes], object]], None],
         tasks: asyncio.TaskGroup,
+        token: str,
     ) -> None:
         self.endpoint: Endpoint | None = None
         self._listen_on = listen_on
         self._answer = answer
         self._tasks = tasks
-        self.token = secrets.token_urlsafe(SECRET_BYTES)
+        self._tokens = [token]
+        """The tokens that open the port. The last one is published."""
+        self._shown: dict[asyncio.Task[object], str] = {}
+        """For the task of each connection: the latest token that its peer has shown."""
         self._context, self._fingerprint = server_context()
-        self._address: str | None = None
+        self._address: tuple[str, str] | None = None
         self._accepting: asyncio.Task[None] | None = None
         self._failures = 0
         self._unauthenticated = PortLimit(
@@ -59,19 +65,32 @@ class PeerPort:
         self._peers = PortLimit("connections of other agents", claim_descriptors(_MAX_PEERS, 1 / 8))
         self._host_windows: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
 
-    async def follow(self, address: str) -> bool:
-        """Listen as befits this address in Serf. Returns True if there is a new `endpoint`.
+    def add_token(self, token: str) -> None:
+        """Publish a new token. Earlier tokens stay valid until they are revoked."""
+        self._tokens.append(token)
+        if self.endpoint is not None:
+            self.endpoint = self.endpoint._replace(token=token)
+
+    def revoke(self, token: str) -> None:
+        """Refuse an earlier token, and close the connections that have shown no newer one."""
+        self._tokens.remove(token)
+        for task, shown in self._shown.items():
+            if shown == token:
+                task.cancel()
+
+    async def follow(self, address: str, bound: str) -> bool:
+        """Listen as befits the addresses that Serf announces and binds. True means a new `endpoint`.
 
         After a failure the next call tries again: at a boot, an address may appear after the agent's start.
         """
-        if address == self._address:
+        if (address, bound) == self._address:
             return False
         if self._accepting is not None:
             self._accepting.cancel()
             await asyncio.wait([self._accepting])  # frees the port
         self.endpoint = self._address = self._accepting = None
         try:
-            listener = listen(*self._listen_on, address)
+            listener = listen(*self._listen_on, address, bound)
         except Unfit as error:
             self._failures += 1
             logger.warning(
@@ -81,12 +100,14 @@ class PeerPort:
                 extra=occurrence(self._failures),
             )
             return False
-        self._address, self._failures = address, 0
+        self._address, self._failures = (address, bound), 0
         host, port = listener.getsockname()[:2]
         instead = "" if port == self._listen_on[1] else f" instead of {self._listen_on[1]}"
         logger.info("listening for other agents at %s, TCP port %d%s", host, port, instead)
-        is_at_serf_address = host in (*ALL_ADDRESSES, address)
-        self.endpoint = Endpoint(port, self.token, self._fingerprint, "" if is_at_serf_address else host)
+        is_at_serf_address = not self._listen_on[0] or host in (*ALL_ADDRESSES, address)
+        self.endpoint = Endpoint(
+            port, self._tokens[-1], self._fingerprint, "" if is_at_serf_address else host
+        )
         self._accepting = self._tasks.create_task(self._accept_agents(listener))
         return True
 
@@ -100,14 +121,18 @@ class PeerPort:
         """Authenticate another agent, and answer its messages."""
         with contain_errors(*PEER_ERRORS):
             with self._unauthenticated.admit(host):
-                await check_preamble(sock, self.token)
+                token = await check_preamble(sock, self._tokens)
+            task = asyncio.current_task()
+            assert task is not None
+            self._shown[task] = token
+            task.add_done_callback(self._shown.pop)
             with (
                 self._peers.admit(host) as client,
-                closing(await authenticate_peer(sock, self.token, self._context, client)) as connection,
+                closing(await authenticate_peer(sock, token, self._context, client)) as connection,
             ):
-                await self._answer_all(connection, host)
+                await self._answer_all(connection, host, task)
 
-    async def _answer_all(self, connection: Connection, host: str) -> None:
+    async def _answer_all(self, connection: Connection, host: str, task: asyncio.Task[object]) -> None:
         window = asyncio.Semaphore(_MAX_UNANSWERED)
         host_window = self._host_windows.setdefault(host, asyncio.Semaphore(_MAX_UNANSWERED_PER_HOST))
 
@@ -120,5 +145,11 @@ class PeerPort:
             await window.acquire()
             number, message = await connection.receive()
             await host_window.acquire()
-            self._answer(message, partial(reply, number))
+            if message.startswith(NEW_TOKEN):
+                for token in self._tokens:
+                    if hmac.compare_digest(message, NEW_TOKEN + token.encode()):
+                        self._shown[task] = token
+                reply(number, b"")
+            else:
+                self._answer(message, partial(reply, number))
             await connection.drain()

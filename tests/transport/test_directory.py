@@ -15,6 +15,7 @@ class Serf:
     def __init__(self, *members):
         self.members_now = members
         self.set = []
+        self.deleted = []
         self.refusal = None
         self.connected = 0
 
@@ -30,7 +31,8 @@ class Serf:
             raise self.members_now
         return self.members_now
 
-    def tags(self, tags):
+    def tags(self, tags=None, delete=()):
+        self.deleted += delete
         if self.refusal is not None:
             raise self.refusal
         self.set.append(tags)
@@ -86,6 +88,15 @@ def test_a_refused_tag_is_logged_sparingly_and_does_not_hide_the_others(caplog):
         assert directory.poll(OWN).peers == {"n2": ("10.0.0.2", OTHER)}
     assert len(caplog.records) == 2, "the 1st and the 2nd time, not the 3rd"
     assert "exceeds limit of 512 bytes" in caplog.text
+    assert TAG in serf.deleted, "Serf has saved the refused tag in its tags_file"
+
+
+def test_a_tag_that_does_not_fit_never_reaches_serf(caplog):
+    me = member("n1")
+    serf = Serf(me._replace(tags={"many": "x" * 490}))
+    poll(serf)
+    assert not any(serf.set)
+    assert "shorten the others by 19 bytes" in caplog.text
 
 
 def test_many_agents_without_the_tag_are_non_voters_unless_they_may_be_enrolled():

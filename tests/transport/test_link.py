@@ -28,7 +28,7 @@ class EchoAgent:
         self.accepted = self.authenticated = 0
 
     async def authenticate(self, sock, admitted):
-        await check_preamble(sock, TOKEN)
+        await check_preamble(sock, [TOKEN])
         return await authenticate_peer(sock, TOKEN, self.context, admitted)
 
     async def serve(self, listener):

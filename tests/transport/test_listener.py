@@ -31,8 +31,15 @@ def test_an_ipv6_address():
         socket.create_connection(("::1", port)).close()
 
 
-def test_behind_a_router_an_agent_listens_at_all_addresses():
-    with listen("", 7374, FOREIGN) as listener:
+def test_behind_a_router_an_agent_listens_only_where_serf_does():
+    with listen("", 0, FOREIGN, "127.0.0.2") as listener:
+        assert listener.getsockname()[0] == "127.0.0.2"
+    with pytest.raises(Unfit, match=f"cannot listen at {FOREIGN}: "):
+        listen("", 0, FOREIGN, "")
+
+
+def test_behind_a_router_an_agent_listens_at_all_addresses_if_serf_does():
+    with listen("", 7374, FOREIGN, "::") as listener:
         port = listener.getsockname()[1]
         for address in ("127.0.0.1", "::1"):
             socket.create_connection((address, port)).close()

@@ -1,0 +1,31 @@
+"""Whether the voters' tag may go into a configuration file of Serf, which must still start afterwards."""
+
+import json
+import shlex
+from contextlib import suppress
+from pathlib import Path
+
+from polity_cli.config.settings import Settings
+from polity_cli.serf.process import tag_config
+from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
+
+
+def tag_obstacle(settings: Settings) -> str:
+    """Return why Serf would not start with the tag in its configuration, and what to do instead; or ""."""
+    tags, tags_file = tag_config(settings.rpc_addr)
+    if tags_file:
+        with suppress(OSError, ValueError, TypeError):
+            tags = dict(json.loads(Path(tags_file).read_bytes()))
+    if excess := excess_bytes(tags | {settings.namespace: "voter"}):
+        where = f"its tags_file {tags_file}" if tags_file else "its configuration"
+        return (
+            f"Serf's tags would exceed their limit of {MAX_TAG_BYTES} bytes: shorten the tags in {where} by "
+            f"{excess} bytes, and run this command again"
+        )
+    if tags_file:
+        return (
+            f"Serf keeps its tags in the tags_file {tags_file}, and does not start with tags in its "
+            f"configuration: run `serf tags -set {shlex.quote(settings.namespace)}=voter`. Restart that Serf "
+            "instead of reloading it, because HUP empties the file"
+        )
+    return ""

@@ -1,0 +1,68 @@
+"""Notices when Serf gives up an encryption key, which may shut out a node that knows the agent's token.
+
+Serf sends no event for that, and listing the keys is a query to all nodes. So the agent follows Serf's log,
+which has a line for each removal at any `log_level`. It lists the keys only on connecting, because Serf may
+have restarted with another key.
+"""
+
+import random
+import threading
+from collections.abc import Callable
+from math import inf
+from time import monotonic
+
+from polity_cli.errors import SerfError
+from polity_cli.serf.client import SerfClient
+from polity_cli.serf.types import SerfKeyError
+
+_REMOVAL = "serf: Received remove-key query"
+_NO_ENCRYPTION = frozenset({""})
+_TICK_S = 1.0
+_LIST_TIMEOUT_S = 60.0
+"""Longer than Serf waits for a silent node."""
+_LIST_WITHIN_S = 30.0
+"""After a removal all agents list the keys again, spread over this time."""
+
+
+class KeyWatch:
+    """Calls `on_removal` whenever Serf stops accepting a key, or starts to encrypt."""
+
+    def __init__(self, connect: Callable[[], SerfClient], on_removal: Callable[[], None]) -> None:
+        self._connect = connect
+        self._on_removal = on_removal
+        self._keys: frozenset[str] = frozenset()
+
+    def run(self, stop: threading.Event) -> None:
+        while not stop.is_set():
+            try:
+                with self._connect() as serf:
+                    self._follow(serf, stop)
+            except SerfError:  # the voter logs that Serf is away
+                stop.wait(_TICK_S)
+
+    def _follow(self, serf: SerfClient, stop: threading.Event) -> None:
+        known, self._keys = self._keys, _list_keys(serf)
+        if known - self._keys:
+            self._on_removal()
+        # Without encryption the stream only has to notice Serf's restart.
+        log = serf.monitor("ERR" if self._keys == _NO_ENCRYPTION else "INFO")
+        list_at_s = inf
+        while not stop.is_set():
+            if (log.next(_TICK_S) or "").rstrip().endswith(_REMOVAL):
+                self._on_removal()
+                list_at_s = monotonic() + random.uniform(_TICK_S, _LIST_WITHIN_S)
+            if monotonic() >= list_at_s:
+                self._keys, list_at_s = _list_keys(serf), inf
+
+
+def _list_keys(serf: SerfClient) -> frozenset[str]:
+    """Return the keys that all answering nodes have."""
+    if serf.stats().get("serf", {}).get("encrypted") != "true":
+        return _NO_ENCRYPTION
+    try:
+        answer = serf.list_keys(timeout_s=_LIST_TIMEOUT_S)
+    except SerfKeyError as error:
+        if not error.answer.num_resp:
+            raise
+        answer = error.answer
+    return frozenset(key for key, count in answer.keys.items() if count >= answer.num_resp - answer.num_err)
