@@ -82,5 +82,7 @@ def _configuration(settings: Settings, for_agent: bool, no_tag: bool) -> Answer:
             handlers.append(f"member-join,member-leave,{left}=POLITY_CONFIG={os.devnull} {query_handler}")
         config["event_handlers"] = handlers
     if obstacle:
-        note = f"this output has no tag. {obstacle}" + (f". Also, {note}" if note else "")
+        note = f"{note}\nthis output has no tag. {obstacle}".lstrip()
+    elif for_agent and not no_tag:  # the setting may be in a file that this process cannot find or read
+        note = f"{note}\nif Serf has a tags_file, it does not start with this output: use --no-tag".lstrip()
     return Answer({}, json.dumps(config, indent=2), note=note)

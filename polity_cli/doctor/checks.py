@@ -67,7 +67,7 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
             tag_obstacle(settings)
             or "to make it a voter, save the output of "
             f"`polity serf-config{namespace_words(settings.namespace)}`, give it to serf as a -config-file "
-            "and restart serf",
+            "and restart serf. If serf has a tags_file, add --no-tag and set the tag with `serf tags -set`",
         )
     ledger_findings = list(check_ledger(settings, node, votes))
     yield from ledger_findings

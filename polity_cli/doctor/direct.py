@@ -65,7 +65,7 @@ def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Fi
             f"{', '.join(sorted(closed))} only by Serf, which takes longer, because no agent answers there"
         )
         advice.append(f"check that `polity agent` runs there, and open TCP port {ports} between the voters")
-    if problem := _own_port_problem(serf, node, tag):
+    if problem := _own_port_problem(serf, settings.rpc_addr, node, tag):
         parts.append(f"other agents reach {node} only by Serf, because {problem}")
         advice.append(
             f"check `listen` in the table [direct]; the agent of {node} names the cause in {_AGENT_LOG}"
@@ -103,7 +103,7 @@ def _member(serf: SerfClient, node: str) -> Member | None:
     return next((member for member in serf.members() if member.name == node), None)
 
 
-def _own_port_problem(serf: SerfClient, node: str, tag: str) -> str:
+def _own_port_problem(serf: SerfClient, rpc_addr: str, node: str, tag: str) -> str:
     """Why other agents cannot connect to this node's agent; empty if they can, as far as this node sees."""
     deadline = Deadline(_TIMEOUT_S)  # an agent that has just started has yet to set its tag
     while True:
@@ -111,7 +111,7 @@ def _own_port_problem(serf: SerfClient, node: str, tag: str) -> str:
         endpoint = Endpoint.of(me.tags.get(tag, "")) if me else None
         if me is None or endpoint is None:
             problem = f"its agent has published no port in the tag {tag}"
-        elif any(_accepts(host, endpoint) for host in _own_hosts(serf, me, endpoint)):
+        elif any(_accepts(host, endpoint) for host in _own_hosts(rpc_addr, me, endpoint)):
             return ""
         else:
             problem = f"its agent does not listen at {endpoint.host or me.addr}, TCP port {endpoint.port}"
@@ -120,11 +120,11 @@ def _own_port_problem(serf: SerfClient, node: str, tag: str) -> str:
         sleep(_RETRY_S)
 
 
-def _own_hosts(serf: SerfClient, me: Member, endpoint: Endpoint) -> list[str]:
+def _own_hosts(rpc_addr: str, me: Member, endpoint: Endpoint) -> list[str]:
     """Behind NAT the address in Serf may be out of reach, and the agent listens where Serf binds."""
     if endpoint.host:
         return [endpoint.host]
-    bound = bound_host(serf.addr, me.port)
+    bound = bound_host(rpc_addr, me.port)
     return ["127.0.0.1" if bound in ("", *ALL_ADDRESSES) else bound, me.addr]
 
 

@@ -40,6 +40,7 @@ def token(node):
     return read()
 
 
+@pytest.mark.slow
 def test_serf_starts_again_with_a_full_tags_file(cluster):
     (node,) = cluster(1, voters="agent").nodes
     file = node.folder / "tags.json"
@@ -87,6 +88,7 @@ def test_a_corrected_name_gets_its_own_ledger_at_once(cluster):
     assert node.voter_pid == pid
 
 
+@pytest.mark.slow
 def test_with_advertise_the_direct_port_opens_where_serf_binds(cluster):
     (node,) = cluster(1, voters="agent").nodes
     host = node.bind_addr.rpartition(":")[0]

@@ -77,6 +77,7 @@ def test_a_port_behind_nat_without_hairpin_is_open(check, tmp_path, monkeypatch)
     )
     serf = FakeSerf("n1")
     serf.address = FOREIGN
+    serf.bound = "0.0.0.0"
     with agents(serf, tmp_path, "n1", listen_on=("", 0)):
         wait_for(lambda: check(serf).level == OK, 5, "the port to be found")
 

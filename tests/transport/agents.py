@@ -29,6 +29,7 @@ class FakeSerf:
         self.tags_of = {node: {"polity": "voter"} for node in nodes}
         self.events = []
         self.address = "127.0.0.1"
+        self.bound = ""
 
     def connect(self, node):
         class Client:
@@ -78,6 +79,7 @@ def agents(serf, tmp_path, *nodes, has_tag=True, listen_on=("127.0.0.1", 0), len
             connect=lambda node=node: serf.connect(node),
             listen_on=listen_on,
             enrolled=tuple,
+            find_bound=lambda port: serf.bound,
             lender=lender,
         )
         started[exchange] = threading.Thread(target=exchange.run)

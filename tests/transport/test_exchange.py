@@ -295,7 +295,7 @@ def test_an_agent_polls_again_after_a_bug(fast, tmp_path, monkeypatch, caplog):
     serf = FakeSerf("n1")
     with agents(serf, tmp_path, "n1") as (agent,):
         with monkeypatch.context() as patch:
-            patch.setattr(agent._directory, "poll", lambda own: 1 // 0)
+            patch.setattr(agent._directory, "poll", lambda *_: 1 // 0)
             assert wait_for(lambda: logged_bugs(caplog), 20, "the log line")[0] is ZeroDivisionError
         serf.tags_of["n1"].pop(TAG)
         wait_for(lambda: TAG in serf.tags_of["n1"], 20, "the tag to come back")
