@@ -46,6 +46,10 @@ TESTS = {
         "transport/test_exchange.py::test_an_unauthenticated_peer_gets_no_data",
         "transport/test_limits.py::test_silent_peers_neither_keep_an_agent_out_nor_displace_it",
     ],
+    "a node that [a new key]": [
+        "transport/test_tokens.py::test_an_old_token_loses_its_connection_and_a_healthy_peer_keeps_its_own",
+        "cluster/test_agent_guards.py::test_a_short_lease_outlasts_a_new_key_and_a_reload",
+    ],
 }
 
 
