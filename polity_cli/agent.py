@@ -42,6 +42,7 @@ from polity_cli.system.threads import start_thread
 from polity_cli.transport.endpoint import withdraw
 from polity_cli.transport.exchange import Exchange
 from polity_cli.transport.keyring import KeyWatch
+from polity_cli.transport.serf_queries import leave_no_lock_file
 from polity_cli.transport.subscription import subscribe
 from polity_cli.voter.departures import Departures, query_name
 from polity_cli.voter.events import Voter
@@ -315,6 +316,7 @@ def serve(load_settings: Callable[[], Settings]) -> None:
     settings = load_settings()
     log_to_stderr("polity agent")
     end_on_shortage()
+    leave_no_lock_file()
     sys.setswitchinterval(_SWITCH_INTERVAL_S)
     agent = Agent(settings, load_settings)
     agent.run()

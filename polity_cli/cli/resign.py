@@ -66,7 +66,7 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
             if on_seats is not None:
                 error = GuardFailed(
                     f"{session.node} holds none of the first {seats} seats of {role}",
-                    hint=f"`polity who {shell_word(role)} --max {seats}` shows their holders",
+                    hint=f"`polity who --max {seats} {shell_word(role)}` shows their holders",
                 )
             decision = decision._replace(error=error)
         elif tenure is not None and verdict is Verdict.RECALLED:

@@ -37,7 +37,7 @@ _UNKNOWN = {**holder_and_term(None), "source": "quorum", "slot": None, "holder_s
     short_help="Show the holder of ROLE, and who stands by.",
     cls=Command,
     exits=(2, 4, 5, 7, 8, 130),
-    example='ssh "$(polity who -q primary)" uptime',
+    example='ssh -- "$(polity who -q primary)" uptime',
 )
 @click.argument("role")
 @max_option

@@ -7,6 +7,7 @@ from polity_cli.client.broadcast import Broadcaster, two_polities
 from polity_cli.client.queries import NOBODY_ANSWERED
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY, Page
+from polity_cli.consensus.shell import shell_word
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
 from polity_cli.errors import PolityError
 from polity_cli.membership.fault_tolerance import way_to_spare
@@ -63,7 +64,7 @@ def check_electorate(
         yield Finding("alone", FAIL, f"the Serf agent of {node} sees no other node alive", _JOIN)
     elif forgotten:
         text = f"Serf does not know {', '.join(forgotten)} any more, but the electorate does"
-        advice = f"if the node is gone for good, `polity voters remove {forgotten[0]}`"
+        advice = f"if the node is gone for good, `polity voters remove {shell_word(forgotten[0])}`"
         yield Finding("forgotten voters", WARN, text, advice)
     if has_quorum:
         yield from _check_changed_nodes(electorate, node, present, status)
@@ -148,12 +149,14 @@ def _check_enrolment(
             text = (
                 f"{former[0]} is still a voter, but its ledger is on this node: it seems to be a former name"
             )
-            yield Finding("former name", WARN, text, f"if it is, `polity voters remove {former[0]}`")
+            yield Finding(
+                "former name", WARN, text, f"if it is, `polity voters remove {shell_word(former[0])}`"
+            )
     if home is not None:
         return
-    advice = f"`polity voters add {node}` enrols it; agents do so automatically"
+    advice = f"`polity voters add {shell_word(node)}` enrols it; agents do so automatically"
     if node in {e.node for e in electorate.voters}:
-        remedy = f"`polity voters add {node}` enrols the node again"
+        remedy = f"`polity voters add {shell_word(node)}` enrols the node again"
         if not has_quorum:
             remedy = "and so many are lost that there is no quorum, see `polity voters rescue --help`"
         advice = (
@@ -163,7 +166,7 @@ def _check_enrolment(
     elif former:
         advice = f"the ledger of {former[0]} is here. If this node had that name before, name it so again"
         if has_quorum:
-            advice += f", or run `polity voters replace {former[0]} {node}`"
+            advice += f", or run `polity voters replace {shell_word(former[0], node)}`"
     text = f"the voter of {node} is not enrolled, so its votes do not count"
     yield Finding("enrolment", FAIL, text, advice)
 

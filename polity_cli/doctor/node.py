@@ -87,6 +87,11 @@ def check_hook() -> Finding:
 def check_ledger(settings: Settings, node: str, votes: bool) -> Iterator[Finding]:
     """Whether the ledger is there and intact, and whether its polity came from a rescue."""
     path = ledger_path(settings.state_dir, settings.namespace, node)
+    if os.path.exists(path) and os.stat(path).st_uid != os.geteuid() and not os.access(path, os.R_OK):
+        yield Finding(
+            "ledger", WARN, f"this user may not read {path}", "to check it, run doctor as its owner"
+        )
+        return
     try:
         ledger = Ledger.open_existing(path, node)
         if ledger is None:

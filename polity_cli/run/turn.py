@@ -12,6 +12,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.consensus.names import composed
 from polity_cli.run.cron import slot_at, time_of
 from polity_cli.system.byte_locks import lock_byte, locked_byte
+from polity_cli.system.files import make_private_folder
 from polity_cli.voter.run_locks import file_of_role
 
 
@@ -20,7 +21,7 @@ class Turn:
 
     def __init__(self, path: str, slot: str) -> None:
         self._minute = int(time_of(slot).timestamp()) // 60
-        os.makedirs(os.path.dirname(path), mode=0o700, exist_ok=True)
+        make_private_folder(os.path.dirname(path))
         self._fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
 
     def other(self) -> str:

@@ -6,8 +6,9 @@ for a command.
 """
 
 import os
+import threading
 from collections.abc import Callable, Collection, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from time import monotonic
 
 from polity_cli.consensus.messages import Announce, AskEnd, Query, Stand
@@ -37,6 +38,8 @@ _GOSSIP_TICK_S = 0.2
 
 # An operation listens several times a second. After a longer pause the arrival time of answers is unknown.
 _PAUSE_S = 1.0
+_leaves_no_file = threading.Event()
+_own_threads = threading.Lock()
 
 
 class SerfNetwork:
@@ -206,12 +209,18 @@ def _one_query_at_a_time(addr: str) -> Iterator[None]:
     """
     name = "".join(c if c.isalnum() else "-" for c in addr)
     path = os.path.join(os.environ.get("TMPDIR") or "/tmp", f"polity-query-{name}.lock")
-    fd = None
-    with suppress(OSError):
+    with ExitStack() as stack:
         # Open read-only, which is enough for the lock, because the file may belong to another user.
-        fd = locks.acquire(path, _LOCK_TIMEOUT_S, flags=os.O_RDONLY | os.O_CREAT, mode=0o644)
-    try:
+        flags = os.O_RDONLY | (0 if _leaves_no_file.is_set() else os.O_CREAT)
+        try:
+            if (fd := locks.acquire(path, _LOCK_TIMEOUT_S, flags=flags, mode=0o644)) is not None:
+                stack.callback(locks.release, fd)
+        except OSError:
+            if _leaves_no_file.is_set() and _own_threads.acquire(timeout=_LOCK_TIMEOUT_S):
+                stack.callback(_own_threads.release)
         yield
-    finally:
-        if fd is not None:
-            locks.release(fd)
+
+
+def leave_no_lock_file() -> None:
+    """Keep this process from creating the lock in $TMPDIR. Until it exists, only threads compete."""
+    _leaves_no_file.set()

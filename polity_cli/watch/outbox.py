@@ -24,6 +24,7 @@ from polity_cli.client.addresses import Contact, no_contact
 from polity_cli.consensus.names import as_seen, composed
 from polity_cli.errors import BadConfiguration, Busy
 from polity_cli.system import files, locks
+from polity_cli.system.files import make_private_folder
 
 MAX_PENDING = 1000
 """Beyond this, a sink's oldest changes are dropped if a newer change of the same role is pending."""
@@ -106,7 +107,7 @@ class Outbox:
         if path is not None:
             try:
                 self._path = os.path.realpath(path)
-                os.makedirs(os.path.dirname(self._path), mode=0o700, exist_ok=True)
+                make_private_folder(os.path.dirname(self._path))
                 self._lock = _lock(self._path)
                 self._read(self._path)
             except OSError as error:

@@ -17,13 +17,6 @@ COMMAND = re.compile(
     r"(?:`|^|: )(polity (?:agent|elect|forget|log|recall|resign|run|slots|transfer|voters|who)\b[^`]*)"
 )
 NOT_A_NAME = re.compile(r"namespace_words\(.*|shell_option\(.*|words|seats|tenure\.term|roll\.n .*")
-NOT_YET = {
-    "polity_cli/cli/who.py",
-    "docs/cli.md",
-    "polity_cli/cli/resign.py",
-    "polity_cli/doctor/electorate.py",
-}
-SOURCES, TEXTS = ([p for p in paths if str(p.relative_to(ROOT)) not in NOT_YET] for paths in (SOURCES, TEXTS))
 
 
 def unsafe_uses(text):

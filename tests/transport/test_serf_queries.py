@@ -1,5 +1,6 @@
 """The transport by Serf queries, with an agent that the tests control."""
 
+import threading
 from typing import Any
 
 import pytest
@@ -9,6 +10,8 @@ from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.rollback import SERIAL_ENTRY_BYTES
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.serf.types import Done
+from polity_cli.system.locks import is_locked
+from polity_cli.transport import serf_queries
 from polity_cli.transport.port import Received
 from polity_cli.transport.serf_queries import RELAY_FACTOR, SerfNetwork
 from polity_cli.wire import codec
@@ -157,3 +160,14 @@ def test_answers_to_a_query_that_has_ended_are_ignored() -> None:
     assert network.listen(0) is None
     agent.asked[0].answer("n2")
     assert network.listen(0) is None
+
+
+def test_the_agent_creates_no_lock_file_but_uses_one_that_exists(tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    monkeypatch.setattr(serf_queries, "_leaves_no_file", threading.Event())
+    serf_queries.leave_no_lock_file()
+    with serf_queries._one_query_at_a_time("a"):
+        assert (list(tmp_path.iterdir()), serf_queries._own_threads.locked()) == ([], True)
+    (tmp_path / "polity-query-a.lock").touch()
+    with serf_queries._one_query_at_a_time("a"):
+        assert is_locked(str(tmp_path / "polity-query-a.lock"))
