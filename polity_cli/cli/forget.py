@@ -24,8 +24,10 @@ from polity_cli.consensus.tenure import check_role
 def forget(role: str, reason: str, options: Options) -> int:
     """Remove a vacant ROLE from the lists, for example a mistyped name.
 
-    If a node is elected into ROLE later, its terms continue from the last one. Exits with 3 if a node holds
-    ROLE, and with 4 if there is no such role.
+    If a node is elected into ROLE later, its terms, slots and log continue, also after a change of the
+    voters. Exits with 3 if a node holds ROLE, and with 4 if there is no such role.
+
+    The voters keep a tombstone, which takes as much space as a role, and as much time when they change.
     """
     check_role(role)
     with open_invocation("forget", options) as invocation:

@@ -25,8 +25,9 @@ from itertools import chain
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import tally
 from polity_cli.consensus.ballot import Ballot
+from polity_cli.consensus.inventory import Waiting
 from polity_cli.consensus.machine import Randomness, Step
-from polity_cli.consensus.reconfiguration_state import Carry, Reconfiguration, Registers, Waiting
+from polity_cli.consensus.reconfiguration_state import Carry, Reconfiguration, Registers
 from polity_cli.consensus.tenure import Tenure
 
 AT_ONCE = 1
@@ -47,18 +48,20 @@ _REGISTER_BYTES = 90
 
 def start(change: Reconfiguration, now_s: float, rng: Randomness) -> Step[Reconfiguration]:
     """Start the next batches, unless enough are in flight."""
-    if not change.roles and not change.carries:
-        change = change._replace(roles=change.apart, apart=(), message_bytes=0)
+    if not change.roles.waiting and not change.carries:
+        change = _one_by_one(change, change.roles.apart)
     send: list[m.Query] = []
-    while change.roles and len(change.carries) < AT_ONCE:
-        batch = change.roles[: _batch_size(change.roles, change.message_bytes)]
+    while change.roles.waiting and len(change.carries) < AT_ONCE:
+        batch = change.roles.waiting[: _batch_size(change.roles.waiting, change.message_bytes)]
         carry = Carry(tuple(role for _, role in batch), max(number for number, _ in batch))
-        if now_s < change.paused_until_s:
-            carry = carry._replace(wake_at_s=change.paused_until_s)
+        if now_s < change.roles.paused_until_s:
+            carry = carry._replace(wake_at_s=change.roles.paused_until_s)
         else:
             carry = _prepare(change, carry, now_s, rng)
             send += messages(change, carry)
-        change = change._replace(roles=change.roles[len(batch) :], carries=(*change.carries, carry))
+        change = change.with_roles(
+            waiting=change.roles.waiting[len(batch) :], carries=(*change.carries, carry)
+        )
     return Step(_with_wake_time(change), tuple(send))
 
 
@@ -110,11 +113,7 @@ def wake(change: Reconfiguration, now_s: float, rng: Randomness) -> Step[Reconfi
             and change.deciding.is_quorum(change.alive)
         ):
             left = [(batch.highest_round, role) for batch in change.carries for role in batch.roles]
-            return Step(
-                change._replace(
-                    roles=(*left, *change.roles, *change.apart), carries=(), apart=(), message_bytes=0
-                )
-            )
+            return Step(_one_by_one(change, (*left, *change.roles.waiting, *change.roles.apart)))
         if carry.asks >= ASKS and change.message_bytes and have_answered:
             # Some registers probably do not fit into the replies.
             step = _advance(change, carry, _decided(change, carry), now_s, rng)
@@ -184,13 +183,16 @@ def _advance(
         return Step(_with_wake_time(_replace_carry(change, carry, later)))
     roles = tuple(role for role in carry.roles if role in decided)
     deferred = tuple((carry.highest_round, role) for role in carry.roles if role not in decided)
-    change = change._replace(apart=(*change.apart, *deferred))
+    change = change.with_roles(apart=(*change.roles.apart, *deferred))
     if change.has_room:
-        change = change._replace(paused_until_s=now_s + _PAUSE_SHARE * (now_s - carry.started_at_s))
+        change = change.with_roles(paused_until_s=now_s + _PAUSE_SHARE * (now_s - carry.started_at_s))
     if carry.tenures or not roles:
-        return Step(
-            _with_wake_time(_replace_carry(change._replace(carried=(*change.carried, *roles)), carry))
+        sent = zip(carry.roles, carry.tenures, strict=False)  # no tenures if no role got its promises
+        forgotten = [role for role, tenure in sent if tenure.is_forgotten and role in decided]
+        change = change.with_roles(
+            carried=(*change.roles.carried, *roles), forgotten=(*change.roles.forgotten, *forgotten)
         )
+        return Step(_with_wake_time(_replace_carry(change, carry)))
     tenures = []
     for role in roles:
         promises = {voter: agreed[role] for voter, agreed in carry.agreed if role in agreed}
@@ -204,14 +206,19 @@ def _advance(
     return Step(_with_wake_time(_replace_carry(change, carry, accept)), messages(change, accept))
 
 
+def _one_by_one(change: Reconfiguration, roles: Waiting) -> Reconfiguration:
+    """Carry over only these roles from now on, each in messages of its own."""
+    return change._replace(message_bytes=0).with_roles(waiting=roles, carries=(), apart=())
+
+
 def _replace_carry(change: Reconfiguration, carry: Carry, *new: Carry) -> Reconfiguration:
     """Replace a batch by the `new` batches, or remove it if there are none."""
     carries = (new if old is carry else (old,) for old in change.carries)
-    return change._replace(carries=tuple(chain.from_iterable(carries)))
+    return change.with_roles(carries=tuple(chain.from_iterable(carries)))
 
 
 def _with_wake_time(change: Reconfiguration) -> Reconfiguration:
-    return change._replace(
+    return change.with_asking(
         wake_at_s=min((carry.wake_at_s for carry in change.carries), default=change.wake_at_s)
     )
 

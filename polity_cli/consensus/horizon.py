@@ -1,50 +1,45 @@
-"""The horizon: one ballot that represents all forgotten roles, so that voters need not store each of them.
+"""Old horizons: all rules that polity has only because commit 290e780 deleted forgotten roles.
 
-Forgetting a role leaves a vacancy that is marked as forgotten (`Tenure.forgotten`), and lists omit such
-roles. The next change of the electorate does not carry these vacancies over. Instead it raises the *horizon*,
-a ballot. For two kinds of roles, a voter acts as if it had accepted one common vacancy at the horizon:
+A forgotten role is a *tombstone*: a vacancy that lists omit (`Tenure.forgotten`), and that changes of the
+electorate carry over. A coordinator of 290e780 leaves tombstones behind instead, and raises the *horizon*: a
+ballot that it sends with the last record of its change, in the `after` field of that record's tenure. The
+horizon stands for one common vacancy, in a term above the terms of all those roles. A voter that enters the
+record deletes the registers below the horizon.
 
-- Roles that the voter does not know. The term of the vacancy is above the terms of all forgotten roles, so no
-  term is issued twice if a name is used again.
-- Roles for which the voter has promised only ballots below the horizon. When the change is complete, the
-  voter deletes their registers.
+Today's coordinators never raise a horizon. But they cannot rule one out: an old coordinator may have died
+when only one voter had accepted its horizon, and that voter may be absent. So for every horizon that was ever
+*sent*, this must stay true:
 
-Raising the horizon is therefore an accept for all these roles at once, and it obeys the rules for an accept:
+    Each role in use is decided above the horizon, and a quorum of each later electorate has promised at
+    least the horizon for each unused role.
 
-- *Nothing can be decided below the horizon any more.* A voter's promise for the electorate also holds for
-  every unused role. When quorums of the old and of the new voters listed the roles, they had promised a
-  ballot above the horizon, and the horizon is above all their promises for the forgotten roles. A role counts
-  as forgotten only if none of these voters lists it as in use, because such a voter would not apply the
-  electorate's promise to the role.
-- *The horizon overwrites no decision.* The old and the new voters have first decided every other role at a
-  ballot above the horizon.
-- *No voter breaks a promise.* A voter refuses a horizon that lies between its accepted and its promised
-  ballot for any role.
+The old coordinator made that true before it sent the horizon. Voters and readers keep it true:
 
-Quorums of the old and of the new voters accept the horizon together with the record that completes the
-change, in the `after` field of that record's tenure. So every later quorum has a voter that knows the
-horizon, and the horizon outbids whatever an absent voter still stores of forgotten roles. Once the record is
-entered, the electorate's register shows the horizon as its confirmed ballot. Voters of earlier versions show
-no horizon, and do not count as having accepted it.
+- A role that a voter lacks, or for which it has promised less than its horizon, reads as the horizon's
+  vacancy (`applied`). That also outbids an old holder that a returning voter remembers.
+- For an unused role a voter promises what it has promised for the electorate, also when a late announcement
+  names a holder (`acceptor.py`). The electorate's ballots only grow from one roll to the next.
+- A voter refuses a last record with a lower horizon than its own, or with a horizon between its accepted and
+  its promised ballot for any role. It accepts any other: it cannot tell a raised horizon from an inherited.
+- A horizon confirms nothing about a single role, because the record may have been chosen without it. Readers
+  take its vacancy for settled only if a quorum shows it (`tally.confirmed`), and lists do not count a voter
+  with a horizon for a role that it lacks (`listing.py`).
 
-A coordinator may die when only one voter has accepted its horizon, and a rival may then complete the change
-with a lower horizon, or with none. That one voter keeps the higher horizon, and deletes the roles below it.
-So for every horizon that was ever sent, every role and every later electorate, a quorum must have promised at
-least that horizon for the role. Therefore:
+And so do coordinators:
 
-- The new voters also list and promise, and voters keep their promises after the change.
-- A later coordinator learns the horizon of each old voter whose list it uses. That horizon may be the only
-  trace of a forgotten role that these voters still have.
-- A later change that does not drop a forgotten role carries the role over, even if the role is settled. That
-  passes the promise on to the next voters.
-
-A horizon confirms nothing about a single role: a voter may have accepted a higher ballot for the role before
-it accepted the horizon, and the record may have been chosen without this horizon. So a reader treats the
-vacancy at a horizon as settled only if a quorum shows that vacancy as accepted (`tally.confirmed`).
+- A voter that missed the forgetting still shows a holder, and so makes no promise for the role. Therefore a
+  tombstone is settled only if every new voter has listed (`may_skip_tombstones`). Otherwise it is decided
+  again, above all horizons. Without this rule two nodes can win one term.
+- Of a deleted role nothing may be left but the horizon of the voter that deleted it. So a change hands the
+  horizon on to a quorum of the new voters (`Inherited`), and the role's terms continue above it.
 """
 
+from collections.abc import Collection
+from typing import NamedTuple
+
 from polity_cli.consensus.ballot import ID_BYTES, ZERO, Ballot
-from polity_cli.consensus.messages import Register
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.messages import Register, State
 from polity_cli.consensus.tenure import VACANT, Tenure
 
 NO_CLAIM = bytes(ID_BYTES)
@@ -99,3 +94,52 @@ def packed(horizon: Ballot) -> bytes:
 def unpacked(after: bytes) -> Ballot:
     """The inverse of `packed`. Voters refuse an `after` field of any other length."""
     return Ballot(int.from_bytes(after[:ID_BYTES], "big"), after[ID_BYTES:]) if after else ZERO
+
+
+def may_skip_tombstones(joint: Electorate, listing: Collection[bytes]) -> bool:
+    """True if these voters' lists are enough to show that a tombstone is settled, in the joint epoch."""
+    return joint.goal.count(listing) == joint.goal.n
+
+
+class Inherited(NamedTuple):
+    """The horizon that a change of the electorate hands on.
+
+    `ballot` covers the horizons of all voters that replied to a prepare. `unheard` are the old voters whose
+    lists were used, and that have not shown their horizons since: they do not list what they have deleted.
+    """
+
+    ballot: Ballot = ZERO
+    unheard: frozenset[bytes] = frozenset()
+
+    @property
+    def exists(self) -> bool:
+        return self.ballot != ZERO
+
+    def before_lists(self) -> "Inherited":
+        return self._replace(unheard=frozenset())
+
+    def after_lists(self, electorate: Electorate, listing: Collection[bytes]) -> "Inherited":
+        """Wait for the horizons of the old voters among those whose lists are used."""
+        if not electorate.is_joint or electorate.epoch == 2:  # before the first change nothing was deleted
+            return self
+        return self._replace(unheard=self.unheard | {v for v in listing if electorate.current.node_of(v)})
+
+    def after_prepare(self, state: State) -> "Inherited":
+        """Merge the horizon in a reply to a prepare, whether or not the voter has promised."""
+        return Inherited(merged(self.ballot, state.confirmed_ballot), self.unheard - {state.voter})
+
+    def sent_in(self, electorate: Electorate) -> Ballot:
+        """The horizon that goes with the successor of this record. Only a last record carries one."""
+        return self.ballot if electorate.is_joint else ZERO
+
+    def is_shown_by(self, state: State, electorate: Electorate) -> bool:
+        """True if this voter's acceptance counts. Voters that are older than horizons show none."""
+        return state.confirmed_ballot >= self.sent_in(electorate)
+
+    def needs_new_lists(self, electorate: Electorate) -> bool:
+        """True if another prepare may not be enough after a back-off.
+
+        A voter refuses the horizon until the roles for which it has a bare promise are carried over. And the
+        list of a voter that does not show its horizon is useless.
+        """
+        return electorate.is_joint and (self.exists or bool(self.unheard))

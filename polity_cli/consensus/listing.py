@@ -39,7 +39,7 @@ def read(
     cut = min((answer.registers[-1][0] for answer in answers if answer.more), key=str.encode, default=None)
     lists = {answer.voter: dict(answer.registers) for answer in answers}
     found = Listing({}, [], cut)
-    # Only a change of the electorate raises a horizon.
+    # Only a change of the electorate brings a horizon.
     blank = {voter: _UNKNOWN for voter in lists if electorate.epoch == 1 or voter in without_horizon}
     is_quorum = cache(electorate.is_quorum)  # most roles have the same voters
     for role in sorted(set().union(*lists.values()), key=str.encode):

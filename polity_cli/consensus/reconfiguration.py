@@ -2,9 +2,9 @@
 
     stable record ──► joint record ──► stable record of the new voters
        PREPARE          LIST              PREPARE
-       LEARN            PROMISE           LEARN
-       OFFER            CARRY             OFFER
-       ACCEPT           LEASE             ACCEPT
+       LEARN            CARRY             LEARN
+       OFFER            LEASE             OFFER
+       ACCEPT                             ACCEPT
        ENTER                              ENTER
 
     READ     no change is wanted: checks that a quorum knows of no newer electorate and no unfinished change
@@ -13,12 +13,12 @@
     OFFER    sends the proposed record to the voters
     ACCEPT   asks the voters to accept the record as the next record; a quorum of acceptances chooses it
     ENTER    sends the record as chosen to all voters, until a quorum has entered it
-    LIST     in the joint epoch: collects the roles of which a quorum of the old voters has any trace
-    PROMISE  if roles were forgotten: asks the new voters too to promise the horizon, then LISTs again
+    LIST     in the joint epoch: collects the roles of which quorums of old and new voters have any trace
     CARRY    decides the current tenure of each role once more, by quorums of the old and of the new voters
-             (`carry_over.py`), unless the role is settled (`inventory.py`) or forgotten (`horizon.py`)
+             (`carry_over.py`), unless the role is settled (`inventory.py`); forgotten roles too
     LEASE    if commands may still run on leases (`run/handover.py`): records with both quorums for how long
     YIELD    another node is changing the electorate: backs off for a random time, then PREPAREs
+             (or LISTs again, for the sake of an old horizon: `horizon.py`)
     DONE     has an outcome
 
 The phases READ to ACCEPT are in `next_record.py`. Where agents connect directly, LIST and CARRY also run once
@@ -49,7 +49,6 @@ from collections.abc import Collection
 
 from polity_cli.consensus import carry_over, inventory, next_record
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Electorate, Roll
 from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.reconfiguration_state import Reconfiguration
@@ -93,13 +92,13 @@ def start(
     """
     everyone = frozenset(e.voter for e in electorate.voters)
     alive = everyone if alive is None else frozenset(alive)
-    change = Reconfiguration(electorate, target, rng.id(), node, alive, retry, message_bytes=message_bytes)
+    change = Reconfiguration(electorate, target, rng.id(), node, alive, retry, message_bytes)
     if electorate.is_joint:
         return _list(change, now_s, rng, codec)
     if change.is_as_wanted:
         # This node may have missed a change, so ask the voters.
-        return enter(change._replace(attempt=rng.id()), Phase.READ, now_s, codec)
-    ahead = change._replace(is_ahead=True)
+        return enter(change.with_asking(attempt=rng.id()), Phase.READ, now_s, codec)
+    ahead = change.with_roles(is_ahead=True)
     if change.has_room and ahead.deciding.is_quorum(alive & everyone):
         return _list(ahead, now_s, rng, codec)
     return next_record.prepare(change, now_s, rng, codec)
@@ -114,11 +113,11 @@ def on_reply(
     """
     step = _dispatch(change, node, reply, now_s, rng, codec)
     is_waiting = step.state.phase is change.phase and change.phase not in (Phase.YIELD, Phase.DONE)
-    is_paused = now_s < step.state.paused_until_s
+    is_paused = now_s < step.state.roles.paused_until_s
     if not is_waiting or is_paused or not change.counts(node, reply):
         return step
     wake_at_s = max(step.state.wake_at_s, now_s + change.wait_s)
-    return step._replace(state=step.state._replace(wake_at_s=wake_at_s))
+    return step._replace(state=step.state.with_asking(wake_at_s=wake_at_s))
 
 
 def _dispatch(
@@ -142,10 +141,6 @@ def _dispatch(
             return offer_missing(change, reply, codec)
         case m.State() | m.RegisterList() if is_enrolled and change.phase is Phase.CARRY:
             return _after_carry(carry_over.on_reply(change, reply, now_s, rng), now_s, rng, codec)
-        case m.State() if is_enrolled and change.phase is Phase.PROMISE:
-            change = change._replace(done_by=change.done_by | {reply.voter})
-            is_promised = change.electorate.is_quorum(change.done_by)
-            return _list(change, now_s, rng, codec) if is_promised else Step(change)
         case m.State() if is_enrolled:
             return next_record.on_state(change, reply, now_s, rng, codec)
         case m.Holding() if is_enrolled and change.phase is Phase.OFFER:
@@ -157,8 +152,8 @@ def _dispatch(
         case m.RoleList() | m.BallotList() if is_enrolled and change.phase is Phase.LIST:
             return _on_list(change, reply, now_s, rng, codec)
         case m.Lease() if is_enrolled and change.phase is Phase.LEASE:
-            change = change._replace(done_by=change.done_by | {reply.voter})
-            is_known = change.electorate.is_quorum(change.done_by)
+            change = change.with_done(reply.voter)
+            is_known = change.electorate.is_quorum(change.asking.done_by)
             return next_record.prepare(change, now_s, rng, codec) if is_known else Step(change)
     return Step(change)
 
@@ -169,47 +164,43 @@ def wake(
     """Resend the request, continue with the replies so far, or start a new attempt."""
     if change.phase is Phase.DONE:
         return Step(change)
-    change = change._replace(has_offered=False, alive=change.alive if alive is None else frozenset(alive))
+    change = change._replace(alive=change.alive if alive is None else frozenset(alive))
+    change = change.with_asking(has_offered=False)
     if change.phase is Phase.YIELD:
-        # List again in two cases. Voters refuse a higher horizon if an operation has touched a forgotten role
-        # since the list. And a voter's list is useless as long as that voter has not shown its horizon.
-        lists_again = change.raises_horizon or change.unheard
+        lists_again = change.inherited.needs_new_lists(change.electorate)
         return (_list if lists_again else next_record.prepare)(change, now_s, rng, codec)
-    if not change.retry and change.asks >= ENTER_ASKS and not change.electorate.is_quorum(change.alive):
+    asks, done_by = change.asking.asks, change.asking.done_by
+    if not change.retry and asks >= ENTER_ASKS and not change.electorate.is_quorum(change.alive):
         return give_up(change)
     if (
-        change.is_ahead
-        and max([change.asks] if change.phase is Phase.LIST else [carry.asks for carry in change.carries])
+        change.roles.is_ahead
+        and max([asks] if change.phase is Phase.LIST else [carry.asks for carry in change.carries])
         >= LIST_ASKS
     ):
         return _stop_early_pass(change, now_s, rng, codec)  # some of the needed voters do not reply
     if change.phase is Phase.LIST and change.has_room and (page := _page(change)) is not None:
         return _after_page(change, page, now_s, rng, codec)
     if change.phase is Phase.CARRY:
-        step = carry_over.wake(change._replace(asks=change.asks + 1), now_s, rng)
+        step = carry_over.wake(change.with_asking(asks=asks + 1), now_s, rng)
         return _after_carry(step, now_s, rng, codec)
     if (
         change.phase is Phase.LIST
         and change.message_bytes
-        and change.asks >= LIST_ASKS
+        and asks >= LIST_ASKS
         and change.electorate.is_quorum(change.alive)
     ):
         # Too few voters know `ListBallots`: the other voters run an earlier version.
         return _list(change._replace(message_bytes=0), now_s, rng, codec)
-    if (
-        change.phase is Phase.ENTER
-        and change.asks >= ENTER_ASKS
-        and change.successor.is_quorum(change.done_by)
-    ):
+    if change.phase is Phase.ENTER and asks >= ENTER_ASKS and change.successor.is_quorum(done_by):
         return _entered(change, now_s, rng, codec)
-    if change.phase in (Phase.PREPARE, Phase.LEARN, Phase.ACCEPT) and change.asks >= ASKS:
+    if change.phase in (Phase.PREPARE, Phase.LEARN, Phase.ACCEPT) and asks >= ASKS:
         return back_off(change, now_s, rng)
-    change = change._replace(asks=change.asks + 1)
+    change = change.with_asking(asks=asks + 1)
     # Wait longer each time, because more requests only make slow voters slower. Do not wait longer for the
     # last voters to enter a record: they are probably dead.
-    is_waiting_for_the_last = change.phase is Phase.ENTER and change.successor.is_quorum(change.done_by)
-    wait_s = change.wait_s * (1 if is_waiting_for_the_last else min(change.asks, LONGEST_WAIT))
-    return Step(change._replace(wake_at_s=now_s + wait_s), messages(change, codec), again=True)
+    is_waiting_for_the_last = change.phase is Phase.ENTER and change.successor.is_quorum(done_by)
+    wait_s = change.wait_s * (1 if is_waiting_for_the_last else min(asks + 1, LONGEST_WAIT))
+    return Step(change.with_asking(wake_at_s=now_s + wait_s), messages(change, codec), again=True)
 
 
 def give_up(change: Reconfiguration) -> Next:
@@ -218,11 +209,11 @@ def give_up(change: Reconfiguration) -> Next:
         return Step(change)
     if change.phase is Phase.ENTER:
         change = change._replace(electorate=change.successor)
-        is_in_force = not change.electorate.is_joint and change.electorate.is_quorum(change.done_by)
+        is_in_force = not change.electorate.is_joint and change.electorate.is_quorum(change.asking.done_by)
         return finish(change, Verdict.CHANGED if is_in_force else Verdict.UNFINISHED)
     if change.electorate.is_joint:
         return finish(change, Verdict.UNFINISHED)
-    return finish(change, Verdict.UNKNOWN if change.proposed else Verdict.NO_QUORUM)
+    return finish(change, Verdict.UNKNOWN if change.proposal.is_sent else Verdict.NO_QUORUM)
 
 
 def _count_if_entered(
@@ -235,15 +226,15 @@ def _count_if_entered(
     has_entered = (reply.polity, reply.epoch) == (record.polity, record.epoch)
     if not has_entered or record.node_of(reply.voter) != node:
         return Step(change)
-    change = change._replace(done_by=change.done_by | {reply.voter})
-    everybody = all(e.voter in change.done_by for e in record.voters)
-    enough = record.is_quorum(change.done_by) if record.is_joint else everybody
+    change = change.with_done(reply.voter)
+    everybody = all(e.voter in change.asking.done_by for e in record.voters)
+    enough = record.is_quorum(change.asking.done_by) if record.is_joint else everybody
     return _entered(change, now_s, rng, codec) if enough else Step(change)
 
 
 def _entered(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
     alive = frozenset(e.voter for e in change.successor.voters)  # until `wake` gets Serf's view
-    change = change._replace(electorate=change.successor, record=None, attempts=0, alive=alive)
+    change = change._replace(electorate=change.successor, alive=alive).with_proposal(record=None, attempts=0)
     return _list(change, now_s, rng, codec) if change.electorate.is_joint else finish(change, Verdict.CHANGED)
 
 
@@ -252,76 +243,62 @@ def _entered(change: Reconfiguration, now_s: float, rng: Randomness, codec: Code
 
 def _list(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec, after: str = "") -> Next:
     if not after:
-        change = change._replace(listed=inventory.EMPTY, leased_s=0, unheard=frozenset())
-    return enter(change._replace(attempt=rng.id(), after=after, lists=()), Phase.LIST, now_s, codec)
+        change = change._replace(inherited=change.inherited.before_lists()).with_roles(waiting=(), leased_s=0)
+    change = change.with_asking(attempt=rng.id()).with_roles(after=after, lists=())
+    return enter(change, Phase.LIST, now_s, codec)
 
 
 def _on_list(
     change: Reconfiguration, answer: m.RoleList | m.BallotList, now_s: float, rng: Randomness, codec: Codec
 ) -> Next:
-    lists = dict(change.lists) | {answer.voter: answer}
-    change = change._replace(lists=tuple(sorted(lists.items())), done_by=frozenset(lists))
+    lists = dict(change.roles.lists) | {answer.voter: answer}
+    change = change.with_roles(lists=tuple(sorted(lists.items()))).with_done(answer.voter)
     # Wait for all live voters: without their lists, thousands of settled roles might look unsettled.
-    is_complete = change.alive <= change.done_by or not change.has_room
+    is_complete = change.alive <= change.asking.done_by or not change.has_room
     page = _page(change) if is_complete else None
     return Step(change) if page is None else _after_page(change, page, now_s, rng, codec)
 
 
 def _page(change: Reconfiguration) -> inventory.Page | None:
-    return inventory.read(dict(change.lists), change.deciding)
+    return inventory.read(dict(change.roles.lists), change.deciding, change.roles.is_ahead)
 
 
 def _after_page(
     change: Reconfiguration, page: inventory.Page, now_s: float, rng: Randomness, codec: Codec
 ) -> Next:
     """Ask for the next page of the lists, or start to carry over the listed roles."""
-    lists = dict(change.lists)
-    leased_s = max(change.leased_s, *(answer.leased_s for answer in lists.values()))
-    # New voters apply their promise for the electorate to all roles that they do not know.
+    lists = dict(change.roles.lists)
+    leased_s = max(change.roles.leased_s, *(answer.leased_s for answer in lists.values()))
+    # Voters apply their promise for the electorate to all unused roles.
     rounds = [answer.promised.round for answer in lists.values() if isinstance(answer, m.BallotList)]
     change = change._replace(
-        listed=inventory.joined(change.listed, page),
-        leased_s=leased_s,
         highest_round=max([change.highest_round, *rounds]),
-    )
-    if change.electorate.is_joint and change.electorate.epoch > 2:  # else no earlier change left a horizon
-        old = {voter for voter in lists if change.electorate.current.node_of(voter)}
-        change = change._replace(unheard=change.unheard | old)
+        inherited=change.inherited.after_lists(change.electorate, lists),
+    ).with_roles(waiting=(*change.roles.waiting, *page.roles), leased_s=leased_s)
     if page.cut is not None:
         return _list(change, now_s, rng, codec, page.cut)
-    listed, above = change.listed, change.horizon
-    if change.is_ahead:
-        listed = listed._replace(roles=tuple(entry for entry in listed.roles if not entry.forgotten))
-    else:
-        above, wanted = inventory.raised(listed, above), inventory.wanted(listed, above)
-        # Ask once for each horizon, and never above the rounds in use: a clock may have been far ahead.
-        if above < wanted and change.promise.round < wanted.round <= change.highest_round:
-            attempt = rng.id()
-            change = change._replace(attempt=attempt, promise=Ballot(wanted.round, attempt))
-            return enter(change, Phase.PROMISE, now_s, codec)
-    roles = inventory.to_carry(listed, above, change.highest_round)
-    change = change._replace(roles=roles, listed=inventory.EMPTY, horizon=above)
+    # A role whose round is far ahead comes last, because the roles of a batch share a ballot.
+    waiting = sorted((max(number, change.highest_round), role) for number, role in change.roles.waiting)
+    change = change.with_roles(waiting=tuple(waiting))
     return _carry_next(change, now_s, rng, codec)
 
 
 def _carry_next(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
     """Carry over more roles. When all roles are done, propose the next record."""
-    if change.is_ahead and not (change.has_room and (change.roles or change.carries)):
+    if change.roles.is_ahead and not (change.has_room and (change.roles.waiting or change.carries)):
         return _stop_early_pass(change, now_s, rng, codec)
-    if not change.roles and not change.carries and not change.apart:
-        if change.leased_s:
-            return enter(change._replace(attempt=rng.id()), Phase.LEASE, now_s, codec)
+    if not change.roles.waiting and not change.carries and not change.roles.apart:
+        if change.roles.leased_s:
+            return enter(change.with_asking(attempt=rng.id()), Phase.LEASE, now_s, codec)
         return next_record.prepare(change, now_s, rng, codec)
     if change.phase is not Phase.CARRY:
-        change = change._replace(
-            phase=Phase.CARRY, round_trips=change.round_trips + 1, asks=1, has_offered=False
-        )
+        change = change._replace(phase=Phase.CARRY).with_asking(asks=1, has_offered=False)
     return carry_over.start(change, now_s, rng)
 
 
 def _stop_early_pass(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
     """Stop the early pass and propose the joint record. The joint epoch carries over the remaining roles."""
-    change = change._replace(is_ahead=False, roles=(), carries=(), apart=())
+    change = change.with_roles(is_ahead=False, waiting=(), carries=(), apart=())
     return next_record.prepare(change, now_s, rng, codec)
 
 

@@ -1,19 +1,18 @@
 """A change of the electorate: its phases, its state while it runs, and its outcome."""
 
 from enum import Enum
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from polity_cli.consensus import epochs, inventory
+from polity_cli.consensus import epochs, horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
+from polity_cli.consensus.inventory import Waiting
 from polity_cli.consensus.machine import Progress
 from polity_cli.consensus.operation import Pace
 from polity_cli.consensus.tenure import Tenure
 
 Registers = dict[str, m.Register]
-Waiting = tuple[tuple[int, str], ...]
-"""Roles that are not carried over yet, as pairs of the role's highest known round and its name."""
 
 _ASK_AGAIN_S = 0.5
 _MANY = 50
@@ -37,7 +36,6 @@ class ReconfigurationPhase(Enum):
     ACCEPT = "acceptance of the new record"
     ENTER = "voters that enter it"
     LIST = "lists of roles"
-    PROMISE = "promises for forgotten roles"
     CARRY = "roles carried over"
     LEASE = "voters that know how long something may run"
     YIELD = "another change"
@@ -62,8 +60,9 @@ class ReconfigurationOutcome(NamedTuple):
     """The result of a change of the electorate.
 
     `electorate` is the newest record known to be chosen. `may_take_effect` means that a proposed record is or
-    may be chosen, but is not known to be in force. `carried` are the roles that were decided again. `silent`
-    are the nodes whose voters did not reply to the last message.
+    may be chosen, but is not known to be in force. `carried` are the roles that were decided again, without
+    the forgotten ones, which `tombstones` counts. `silent` are the nodes whose voters did not reply to the
+    last message.
     """
 
     verdict: ReconfigurationVerdict
@@ -71,6 +70,7 @@ class ReconfigurationOutcome(NamedTuple):
     may_take_effect: bool = False
     carried: tuple[str, ...] = ()
     silent: tuple[str, ...] = ()
+    tombstones: int = 0
 
 
 class Carry(NamedTuple):
@@ -94,33 +94,69 @@ class Carry(NamedTuple):
     wake_at_s: float = 0.0
 
 
+class Asking(NamedTuple):
+    """The request of the current phase (`reconfiguration_steps.py`).
+
+    `done_by` are the voters that have completed the phase, and `asks` counts how often the request was sent.
+    `has_offered` means that a voter that lacks a record was offered that record during this wait.
+    """
+
+    attempt: bytes = b""
+    done_by: frozenset[bytes] = frozenset()
+    asks: int = 0
+    has_offered: bool = False
+    wake_at_s: float = 0.0
+
+
+class Proposal(NamedTuple):
+    """The decision about the next record (`next_record.py`).
+
+    `ballot` is the latest of `attempts` ballots in this epoch, and `states` are the replies of the current
+    phase. `record` is the next record, proposed or chosen, and `digest` is its digest. `found` has the
+    records that were proposed or fetched, by digest. `is_sent` means that an accept for a joint record was
+    sent.
+    """
+
+    ballot: Ballot = ZERO
+    attempts: int = 0
+    states: tuple[tuple[bytes, m.State], ...] = ()
+    learning: epochs.Learning | None = None
+    found: tuple[tuple[bytes, Electorate], ...] = ()
+    record: Electorate | None = None
+    digest: bytes = b""
+    is_sent: bool = False
+
+
+class Roles(NamedTuple):
+    """The roles that are listed (`inventory.py`) and carried over (`carry_over.py`).
+
+    - `is_ahead` marks the early pass, which carries roles over before the joint record is proposed.
+    - `lists` are the voters' replies for the page that starts after the name `after`.
+    - `leased_s` is the longest time for which commands may still run on leases that these voters know of.
+    - Of the unsettled roles, `waiting` are next, `carries` are in flight, `apart` will be carried over later
+      and one by one, and `carried` are done. `forgotten` are the tombstones among `carried`.
+    - `paused_until_s` is the earliest start of the next batch.
+    """
+
+    is_ahead: bool = False
+    after: str = ""
+    lists: tuple[tuple[bytes, m.RoleList | m.BallotList], ...] = ()
+    leased_s: int = 0
+    waiting: Waiting = ()
+    carries: tuple[Carry, ...] = ()
+    apart: Waiting = ()
+    carried: tuple[str, ...] = ()
+    forgotten: tuple[str, ...] = ()
+    paused_until_s: float = 0.0
+
+
 class Reconfiguration(NamedTuple):
     """The state of a change of the electorate; see `reconfiguration.py`.
 
-    The records:
-
-    - `electorate` is the record of the current epoch.
-    - `target` is the wanted roll. Without a target the operation only completes a change in progress.
-    - `record` is the next record, proposed or chosen, and `digest` is its digest.
-    - `found` has the records that were proposed or fetched, by digest.
-    - `proposed` means that an accept for a joint record was sent.
-    - `done_by` are the voters that have completed the current phase.
-
-    The roles:
-
-    - `is_ahead` marks the early pass, which carries roles over before the joint record is proposed.
-    - `listed` are the roles that the voters list. Of these, `roles` wait to be carried over, `carries` are in
-      flight, `apart` will be carried over later and one by one, and `carried` are done.
-    - `paused_until_s` is the earliest start of the next batch.
-    - `message_bytes` limits the size of a message about several roles; 0 means one message for each role.
-    - `leased_s` is the longest time for which commands may still run on leases that the old voters know of.
-
-    The horizon:
-
-    - `horizon` represents the forgotten roles, and `raises_horizon` means that no voter knows this horizon
-      yet.
-    - `promise` is the ballot that the voters were asked to promise for the horizon.
-    - `unheard` are the old voters whose lists were used, and that have not shown their horizons since.
+    `electorate` is the record of the current epoch. `target` is the wanted roll; without a target the
+    operation only completes a change in progress. `message_bytes` limits the size of a message about several
+    roles; 0 means one message for each role. `highest_round` is the highest round that is known to be
+    promised for the electorate.
     """
 
     electorate: Electorate
@@ -129,50 +165,51 @@ class Reconfiguration(NamedTuple):
     node: str
     alive: frozenset[bytes]
     retry: bool = False
-    phase: ReconfigurationPhase = ReconfigurationPhase.PREPARE
-    attempt: bytes = b""
-    ballot: Ballot = ZERO
-    states: tuple[tuple[bytes, m.State], ...] = ()
-    done_by: frozenset[bytes] = frozenset()
-    has_offered: bool = False
-    learning: epochs.Learning | None = None
-    found: tuple[tuple[bytes, Electorate], ...] = ()
-    record: Electorate | None = None
-    digest: bytes = b""
-    proposed: bool = False
-    lists: tuple[tuple[bytes, m.RoleList | m.BallotList], ...] = ()
-    after: str = ""
-    is_ahead: bool = False
-    listed: inventory.Page = inventory.EMPTY
-    horizon: Ballot = ZERO
-    raises_horizon: bool = False
-    promise: Ballot = ZERO
-    unheard: frozenset[bytes] = frozenset()
-    roles: Waiting = ()
-    carries: tuple[Carry, ...] = ()
-    apart: Waiting = ()
-    paused_until_s: float = 0.0
-    carried: tuple[str, ...] = ()
     message_bytes: int = 0
     pace: Pace = Pace()
-    leased_s: int = 0
+    phase: ReconfigurationPhase = ReconfigurationPhase.PREPARE
     highest_round: int = 0
-    attempts: int = 0
-    asks: int = 0
-    round_trips: int = 0
-    wake_at_s: float = 0.0
+    asking: Asking = Asking()
+    proposal: Proposal = Proposal()
+    roles: Roles = Roles()
+    inherited: horizon.Inherited = horizon.Inherited()
     outcome: ReconfigurationOutcome | None = None
+
+    def with_asking(self, **fields: Any) -> "Reconfiguration":
+        return self._replace(asking=self.asking._replace(**fields))
+
+    def with_proposal(self, **fields: Any) -> "Reconfiguration":
+        return self._replace(proposal=self.proposal._replace(**fields))
+
+    def with_roles(self, **fields: Any) -> "Reconfiguration":
+        return self._replace(roles=self.roles._replace(**fields))
+
+    def with_done(self, voter: bytes) -> "Reconfiguration":
+        """The state after this voter has completed the current phase."""
+        return self.with_asking(done_by=self.asking.done_by | {voter})
+
+    @property
+    def attempt(self) -> bytes:
+        return self.asking.attempt
+
+    @property
+    def wake_at_s(self) -> float:
+        return self.asking.wake_at_s
+
+    @property
+    def carries(self) -> tuple[Carry, ...]:
+        return self.roles.carries
 
     @property
     def successor(self) -> Electorate:
         """The record that is proposed, or known to be chosen."""
-        assert self.record is not None
-        return self.record
+        assert self.proposal.record is not None
+        return self.proposal.record
 
     @property
     def deciding(self) -> Electorate:
         """The record whose quorums carry roles over: the joint record, even before it is proposed."""
-        if not self.is_ahead:
+        if not self.roles.is_ahead:
             return self.electorate
         assert self.target is not None
         return self.electorate.joint_with(self.target)
@@ -196,7 +233,7 @@ class Reconfiguration(NamedTuple):
         """The voters that have completed the current phase."""
         if self.phase is ReconfigurationPhase.CARRY:
             return frozenset.intersection(*(frozenset(dict(carry.agreed)) for carry in self.carries))
-        return self.done_by
+        return self.asking.done_by
 
     @property
     def wait_s(self) -> float:

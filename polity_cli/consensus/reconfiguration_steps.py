@@ -3,7 +3,7 @@
 from polity_cli.consensus import carry_over, epochs, horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.machine import Codec, Randomness, Step
-from polity_cli.consensus.reconfiguration_state import Reconfiguration, ReconfigurationOutcome
+from polity_cli.consensus.reconfiguration_state import Asking, Reconfiguration, ReconfigurationOutcome
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
@@ -20,31 +20,27 @@ def messages(change: Reconfiguration, codec: Codec) -> tuple[m.Query, ...]:
         case Phase.READ:
             return (m.Read(*head, ELECTORATE),)
         case Phase.PREPARE:
-            return (m.Prepare(*head, ELECTORATE, change.ballot),)
+            return (m.Prepare(*head, ELECTORATE, change.proposal.ballot),)
         case Phase.LEARN:
-            assert change.learning is not None
-            return (change.learning.message,)
+            assert change.proposal.learning is not None
+            return (change.proposal.learning.message,)
         case Phase.OFFER | Phase.ENTER:
-            delta = _delta(change, codec) if change.asks == 1 else None
+            delta = _delta(change, codec) if change.asking.asks == 1 else None
             return _pages(change, codec) if delta is None else (delta,)
         case Phase.ACCEPT:
-            known = horizon.packed(change.horizon) if change.electorate.is_joint else b""
-            value = Tenure(change.electorate.epoch + 1, change.digest.hex(), change.claim, known)
-            return (m.Accept(*head, ELECTORATE, change.ballot, value),)
+            known = horizon.packed(change.inherited.sent_in(change.electorate))
+            value = Tenure(change.electorate.epoch + 1, change.proposal.digest.hex(), change.claim, known)
+            return (m.Accept(*head, ELECTORATE, change.proposal.ballot, value),)
         case Phase.LIST:
-            return (
-                m.ListBallots(*head, change.after)
-                if change.message_bytes
-                else m.ListRoles(*head, change.after),
-            )
-        case Phase.PROMISE:
-            return (m.Prepare(*head, ELECTORATE, change.promise),)
+            # Only lists with ballots are awaited from new voters, whose bare promises block a horizon.
+            kind = m.ListBallots if change.message_bytes or change.inherited.exists else m.ListRoles
+            return (kind(*head, change.roles.after),)
         case Phase.CARRY:
             return tuple(
                 message for carry in change.carries for message in carry_over.messages(change, carry)
             )
         case Phase.LEASE:
-            return (m.Renew(*head, ELECTORATE, change.node, 0, change.leased_s),)
+            return (m.Renew(*head, ELECTORATE, change.node, 0, change.roles.leased_s),)
     raise AssertionError(f"nothing is asked while {change.phase.value}")
 
 
@@ -61,15 +57,8 @@ def _delta(change: Reconfiguration, codec: Codec) -> m.Delta | None:
 
 def enter(change: Reconfiguration, phase: Phase, now_s: float, codec: Codec) -> Step[Reconfiguration]:
     """Start a phase: send its messages, and reset the count of replies."""
-    change = change._replace(
-        phase=phase,
-        states=(),
-        done_by=frozenset(),
-        has_offered=False,
-        asks=1,
-        round_trips=change.round_trips + 1,
-        wake_at_s=now_s + change.wait_s,
-    )
+    asking = Asking(change.attempt, asks=1, wake_at_s=now_s + change.wait_s)
+    change = change._replace(phase=phase, asking=asking).with_proposal(states=())
     return Step(change, messages(change, codec))
 
 
@@ -86,38 +75,40 @@ def offer_missing(change: Reconfiguration, refusal: m.Refusal, codec: Codec) -> 
 
 def offer_pages(change: Reconfiguration, codec: Codec) -> Step[Reconfiguration]:
     """Offer the whole record to a voter that could not use the delta, because it lacks the current record."""
-    if change.asks > 1 or _delta(change, codec) is None:
+    if change.asking.asks > 1 or _delta(change, codec) is None:
         return Step(change)
     return _offer_once(change, _pages(change, codec))
 
 
 def _offer_once(change: Reconfiguration, send: tuple[m.Query, ...]) -> Step[Reconfiguration]:
     """Send at most one offer per wait. An offer goes to all voters, so it serves every voter that asks."""
-    if change.has_offered:
+    if change.asking.has_offered:
         return Step(change)
-    return Step(change._replace(has_offered=True), send, again=True)
+    return Step(change.with_asking(has_offered=True), send, again=True)
 
 
 def back_off(change: Reconfiguration, now_s: float, rng: Randomness) -> Step[Reconfiguration]:
     """Wait for another node that is changing the electorate."""
     low, high = _YIELD_S
     # Each PREPARE outbids the other nodes. A growing back-off lets one coordinator finish.
-    wait_s = (low + (high - low) * rng.jitter()) * min(2 ** (change.attempts - 1), _LONGEST_YIELD)
-    return Step(change._replace(phase=Phase.YIELD, wake_at_s=now_s + wait_s))
+    wait_s = (low + (high - low) * rng.jitter()) * min(2 ** (change.proposal.attempts - 1), _LONGEST_YIELD)
+    return Step(change._replace(phase=Phase.YIELD).with_asking(wake_at_s=now_s + wait_s))
 
 
 def finish(change: Reconfiguration, verdict: Verdict) -> Step[Reconfiguration]:
     """Finish the operation with this verdict."""
     silent = tuple(e.node for e in change.electorate.voters if e.voter not in change.answered)
-    if change.asks <= 1 or change.phase is Phase.YIELD:
+    if change.asking.asks <= 1 or change.phase is Phase.YIELD:
         silent = ()  # the voters had no time to reply
     is_in_doubt = verdict in (Verdict.UNFINISHED, Verdict.UNKNOWN)
     is_undecided = is_in_doubt or verdict is Verdict.NO_QUORUM
+    forgotten = set(change.roles.forgotten)
     outcome = ReconfigurationOutcome(
         verdict,
         change.electorate,
-        may_take_effect=is_in_doubt or (verdict is Verdict.OVERTAKEN and change.proposed),
-        carried=tuple(dict.fromkeys(change.carried)),
+        may_take_effect=is_in_doubt or (verdict is Verdict.OVERTAKEN and change.proposal.is_sent),
+        carried=tuple(role for role in dict.fromkeys(change.roles.carried) if role not in forgotten),
         silent=silent if is_undecided else (),
+        tombstones=len(forgotten),
     )
     return Step(change._replace(phase=Phase.DONE, outcome=outcome))

@@ -75,10 +75,11 @@ def error_of_change(outcome: ReconfigurationOutcome, *, in_doubt: bool) -> Polit
     """
     roll = outcome.electorate.current
     silent = f"; no answer from {', '.join(outcome.silent)}" if outcome.silent else ""
+    prepared = len(outcome.carried) + outcome.tombstones
     match outcome.verdict:
-        case ReconfigurationVerdict.NO_QUORUM if outcome.carried and not in_doubt:
+        case ReconfigurationVerdict.NO_QUORUM if prepared and not in_doubt:
             return NoQuorum(
-                f"the time was too short for the change of the electorate; {len(outcome.carried)} roles are "
+                f"the time was too short for the change of the electorate; {prepared} roles are "
                 f"prepared for it{silent}",
                 hint="run the same command again: it continues from there",
             )
@@ -91,8 +92,8 @@ def error_of_change(outcome: ReconfigurationOutcome, *, in_doubt: bool) -> Polit
             return OutcomeUnknown(
                 f"the change of the electorate is not complete{silent}",
                 hint="until it is, each decision needs a quorum of the old and one of the new voters. Run "
-                "`polity voters sync` on any node to complete it. If a role was forgotten, this needs voters "
-                "that know `polity forget`: upgrade polity on all nodes",
+                "`polity voters sync` on any node to complete it. If that fails although the voters answer, "
+                "upgrade polity on all nodes",
             )
     return change_in_doubt(silent)
 

@@ -28,5 +28,7 @@ def test_a_forgotten_role_is_in_no_list_or_change_and_its_terms_continue(cluster
     assert ok(ask(n2, "voters", "rule", "--min-votes", "3")).data["carried"] == []
     assert ok(ask(n1, "roles")).data["roles"] == []
     again = ok(ask(n1, "elect", "bakcup")).data
-    assert (again["term"], again["round_trips"]) == (7, 2)
+    assert (again["term"], again["round_trips"]) == (5, 2)
     assert [row["role"] for row in ok(ask(n1, "roles")).data["roles"]] == ["bakcup"]
+    assert [row["term"] for row in ok(ask(n2, "log", "bakcup")).data["tenures"]].count(1) == 1
+    assert ok(ask(n1, "elect", "backup")).data["term"] == 1

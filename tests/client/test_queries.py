@@ -15,11 +15,10 @@ from polity_cli.consensus.enrolment import Wish
 from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.tenure import VACANT, forgetting_claim
 from polity_cli.errors import NoQuorum
-from polity_cli.membership.change import change_electorate
 from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
 from polity_cli.wire import codec, electorate_codec
-from tests.simulator.calls import TIMEOUT_S, elect, holds, operations, recall, run
+from tests.simulator.calls import TIMEOUT_S, alter_raising, elect, holds, operations, recall, run
 from tests.simulator.cluster import Cluster, founded, node_names, unreliable
 from tests.simulator.electorates import POLITY, ROLE, voter_id
 
@@ -307,9 +306,7 @@ def test_a_voter_that_was_away_brings_back_no_holder_of_a_forgotten_role(forgott
     run(Purpose.RECALL, *forgotten)
     run(Purpose.FORGET, *forgotten)
     fewer = Wish(strike=frozenset({"n5"})).applied_to(record.current)
-    record = change_electorate(
-        runner, record, fewer, node="n2", deadline=Deadline(60, cluster.clock)
-    ).electorate
+    record = alter_raising(cluster, record, fewer, node="n2").electorate
     cluster.heal()
     cluster.enter(record, "n1")
     assert cluster.ledger("n2").roles() == ["web"]

@@ -1,4 +1,4 @@
-"""Forgotten roles, through changes of the electorate, on the simulated network."""
+"""Tombstones and old horizons, through changes of the electorate, on the simulated network."""
 
 from __future__ import annotations
 
@@ -7,15 +7,17 @@ from itertools import count
 import pytest
 
 from polity_cli.client.operations import run_operation
+from polity_cli.consensus import horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
-from polity_cli.consensus.tenure import forgetting_claim
+from polity_cli.consensus.tenure import ELECTORATE, forgetting_claim
+from polity_cli.membership.change import error_of_change
 from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
-from tests.simulator.calls import alter, ask, holds
+from tests.simulator.calls import alter, alter_raising, ask, holds
 from tests.simulator.cluster import founded, roll
 from tests.simulator.network import Seeded
 
@@ -42,6 +44,10 @@ def used(cluster, record, role=ROLE):
     assert ask(cluster, record, Purpose.RECALL, "n1", role).verdict is Verdict.RECALLED
 
 
+def horizons(cluster):
+    return {horizon.accepted(ledger.register(ELECTORATE)) for ledger in cluster.ledgers()}
+
+
 def test_only_a_vacant_role_can_be_forgotten():
     cluster, record = founded(3)
     assert forget(cluster, record).verdict is Verdict.VACANT
@@ -57,16 +63,53 @@ def test_only_a_vacant_role_can_be_forgotten():
     assert holds(ask(cluster, record, Purpose.ELECT, "n3", ROLE)) == ("n3", 5)
 
 
+@pytest.mark.parametrize("message_bytes", [codec.QUERY_BYTES, 65_000], ids=["serf", "direct"])
 @pytest.mark.parametrize("after", [(1, 2, 3, 4), (4, 5, 6), (2, 3, 4)])
-def test_a_change_leaves_forgotten_roles_behind_and_no_term_comes_again(after):
+def test_a_change_carries_a_tombstone_over_with_its_slot_and_raises_no_horizon(after, message_bytes):
     cluster, record = founded(3, 6)
-    used(cluster, record)
+    cluster.message_bytes = message_bytes
+    ask(cluster, record, Purpose.ELECT, "n1", ROLE, slot="monday")
+    ask(cluster, record, Purpose.RECALL, "n1", ROLE)
     ask(cluster, record, Purpose.ELECT, "n2", "kept")
     forget(cluster, record)
     changed = alter(cluster, record, roll(*after))
-    assert (changed.verdict, changed.carried) == (ReconfigurationVerdict.CHANGED, ("kept",))
+    assert changed.verdict is ReconfigurationVerdict.CHANGED
+    assert ROLE not in changed.carried
+    assert horizons(cluster) == {ZERO}
     rest = [f"n{number}" for number in after]
-    assert all("kept" in cluster.ledger(node).roles() for node in rest[:2])
+    cluster.kill(*({*cluster.voters()} - {*rest}))
+    record = changed.electorate
+    assert ask(cluster, record, Purpose.ELECT, rest[0], ROLE, slot="monday").verdict is Verdict.TAKEN
+    assert holds(ask(cluster, record, Purpose.ELECT, rest[0], ROLE)) == (rest[0], 5)
+    assert holds(ask(cluster, record, Purpose.ELECT, rest[0], "new")) == (rest[0], 1)
+
+
+def test_a_change_that_had_time_only_for_tombstones_says_that_it_continues():
+    cluster, record = founded(5)
+    cluster.message_bytes = 65_000
+    used(cluster, record)
+    with cluster.without("n3"):
+        forget(cluster, record)
+    cluster.on_ask = lambda message: isinstance(message, m.Prepare) and cluster.down.update(cluster.voters())
+    outcome = alter(cluster, record, roll(1, 2, 3, 4))
+    assert (outcome.carried, outcome.tombstones) == ((), 1)
+    assert "it continues" in error_of_change(outcome, in_doubt=False).hint
+
+
+@pytest.mark.parametrize("after", [(1, 2, 3, 4), (4, 5, 6), (2, 3, 4)])
+def test_a_change_hands_an_old_horizon_on_and_no_term_comes_again(after):
+    cluster, record = founded(4, 6)
+    used(cluster, record)
+    ask(cluster, record, Purpose.ELECT, "n2", "kept")
+    forget(cluster, record)
+    record = alter_raising(cluster, record, roll(1, 2, 3)).electorate
+    (old,) = horizons(cluster) - {ZERO}
+    used(cluster, record, "forgotten later")
+    forget(cluster, record, "forgotten later")
+    changed = alter(cluster, record, roll(*after))
+    assert changed.verdict is ReconfigurationVerdict.CHANGED
+    rest = [f"n{number}" for number in after]
+    assert horizons(cluster) == {old}
     assert all(ROLE not in cluster.ledger(node).roles() for node in rest)
     cluster.kill(*({*cluster.voters()} - {*rest}))
 
@@ -74,8 +117,8 @@ def test_a_change_leaves_forgotten_roles_behind_and_no_term_comes_again(after):
     unknown = ask(cluster, changed.electorate, Purpose.QUERY, rest[0], "typo")
     assert unknown.tenure.is_forgotten
     assert {type(message) for message in cluster.sent} == {m.Read}, "a read writes nothing"
-    back = ask(cluster, changed.electorate, Purpose.ELECT, rest[0], ROLE)
-    assert holds(back) == (rest[0], 7)
+    assert holds(ask(cluster, changed.electorate, Purpose.ELECT, rest[0], ROLE)) == (rest[0], 7)
+    assert holds(ask(cluster, changed.electorate, Purpose.ELECT, rest[0], "forgotten later")) == (rest[0], 11)
     assert holds(ask(cluster, changed.electorate, Purpose.QUERY, rest[1], "kept")) == ("n2", 1)
 
 
@@ -93,47 +136,48 @@ def test_the_first_election_of_a_new_name_after_a_change_takes_two_round_trips()
         local=cluster.ledger("n1").register("new"),
         deadline=Deadline(20.0, cluster.clock),
     )
-    assert (won.verdict, won.round_trips, holds(won)) == (Verdict.WON, 2, ("n1", 7))
+    assert (won.verdict, won.round_trips, holds(won)) == (Verdict.WON, 2, ("n1", 1))
 
 
-def test_a_voter_that_returns_does_not_bring_an_old_holder_back():
+@pytest.mark.parametrize(("change", "term"), [(alter, 5), (alter_raising, 7)])
+def test_a_voter_that_returns_does_not_bring_an_old_holder_back(change, term):
     cluster, record = founded(4)
     ask(cluster, record, Purpose.ELECT, "n4", ROLE)
     cluster.down.add("n4")
     record = alter(cluster, record, roll(1, 2, 3)).electorate
     ask(cluster, record, Purpose.RECALL, "n1", ROLE)
     forget(cluster, record)
-    record = alter(cluster, record, roll(1, 2, 3, rule=QuorumPercentage(0.5, 2))).electorate
+    record = change(cluster, record, roll(1, 2, 3, rule=QuorumPercentage(0.5, 2))).electorate
     cluster.down.clear()
     assert cluster.ledger("n4").register(ROLE).tenure.holder == "n4"
     record = alter(cluster, record, roll(1, 2, 4, rule=QuorumPercentage(0.5, 2))).electorate
     assert holds(ask(cluster, record, Purpose.QUERY, "n4", ROLE))[0] is None
-    assert holds(ask(cluster, record, Purpose.ELECT, "n1", ROLE)) == ("n1", 7)
+    assert holds(ask(cluster, record, Purpose.ELECT, "n1", ROLE)) == ("n1", term)
 
 
 def test_a_change_ends_only_if_enough_voters_know_the_horizon():
     """Voters of earlier versions accept the record, and show no horizon."""
-    cluster, record = founded(3, 6)
+    cluster, record = founded(4, 6)
     used(cluster, record)
     forget(cluster, record)
+    record = alter_raising(cluster, record, roll(1, 2, 3)).electorate
 
     def tamper(node, data):
         reply = codec.decode_reply(data)
-        if isinstance(reply, m.State) and node in ("n4", "n5") and reply.epoch == 2:
+        if isinstance(reply, m.State) and node in ("n4", "n5") and reply.epoch == 4:
             data = codec.encode(reply._replace(confirmed_ballot=ZERO))
         return [(node, data)]
 
     cluster.tamper = tamper
     stuck = alter(cluster, record, roll(4, 5, 6), timeout_s=30.0)
-    assert (stuck.verdict, stuck.electorate.epoch) == (ReconfigurationVerdict.UNFINISHED, 2)
+    assert (stuck.verdict, stuck.electorate.epoch) == (ReconfigurationVerdict.UNFINISHED, 4)
     cluster.tamper = lambda node, data: [(node, data)]
     assert alter(cluster, stuck.electorate, None).verdict is ReconfigurationVerdict.CHANGED
 
 
-def test_agents_carry_no_forgotten_role_ahead():
-    cluster, record = founded(3, 4)
-    cluster.message_bytes = 65_000
-    used(cluster, record)
-    forget(cluster, record)
-    changed = alter(cluster, record, roll(1, 2, 3, 4))
-    assert (changed.verdict, changed.carried) == (ReconfigurationVerdict.CHANGED, ())
+def test_the_horizons_of_two_old_rivals_are_merged_by_round_and_by_term():
+    inherited = horizon.Inherited(unheard=frozenset({b"a", b"b", b"c"}))
+    for voter, known in ((b"a", horizon.at(9, 6)), (b"b", horizon.at(4, 14))):
+        state = m.State(b"attempt!", voter, b"polity", 4, *m.Register(confirmed_ballot=known))
+        inherited = inherited.after_prepare(state)
+    assert inherited == (horizon.at(9, 14), {b"c"})

@@ -18,7 +18,7 @@ JOINT = GROWING.electorate.joint_with(GROWING.target)
 
 def test_roles_that_are_carried_over_ahead_need_the_quorums_of_the_joint_record():
     assert GROWING.deciding == GROWING.electorate
-    assert GROWING._replace(is_ahead=True).deciding == JOINT
+    assert GROWING.with_roles(is_ahead=True).deciding == JOINT
 
 
 def test_the_record_that_began_this_epoch_is_not_its_successor():
@@ -29,8 +29,10 @@ def test_the_record_that_began_this_epoch_is_not_its_successor():
 
 def test_while_roles_are_carried_over_the_progress_shows_who_has_answered_for_them():
     carry = Carry(("a",), 0, agreed=((voter_id(0), {}), (voter_id(4), {})))
-    change = GROWING._replace(
-        electorate=JOINT, phase=Phase.CARRY, carries=(carry,), done_by=frozenset({voter_id(1)})
+    change = (
+        GROWING._replace(electorate=JOINT, phase=Phase.CARRY)
+        .with_roles(carries=(carry,))
+        .with_done(voter_id(1))
     )
     assert change.progress == Progress("roles carried over", 2, 3, ("n1", "n2", "n3"))
 

@@ -43,21 +43,23 @@ def test_voters_that_cannot_use_a_delta_get_the_pages_once() -> None:
 
 def test_the_wait_for_a_rival_doubles_up_to_a_limit():
     rng = SimpleNamespace(jitter=lambda: 1.0)
-    waits = [back_off(GROWING._replace(attempts=count), 100.0, rng).state.wake_at_s for count in range(1, 5)]
+    waits = [
+        back_off(GROWING.with_proposal(attempts=count), 100.0, rng).state.wake_at_s for count in range(1, 5)
+    ]
     assert waits == [102.0, 104.0, 108.0, 108.0]
 
 
 @pytest.mark.parametrize("proposed", [False, True])
 def test_an_overtaken_change_may_take_effect_only_if_it_has_proposed_its_record(proposed):
     assert (
-        finish(GROWING._replace(proposed=proposed), Verdict.OVERTAKEN).state.outcome.may_take_effect
+        finish(GROWING.with_proposal(is_sent=proposed), Verdict.OVERTAKEN).state.outcome.may_take_effect
         is proposed
     )
 
 
 def test_voters_are_named_as_silent_only_if_they_had_time_and_their_silence_matters():
-    def silent(verdict, **state):
-        return finish(GROWING._replace(**state), verdict).state.outcome.silent
+    def silent(verdict, asks, **state):
+        return finish(GROWING._replace(**state).with_asking(asks=asks), verdict).state.outcome.silent
 
     assert silent(Verdict.NO_QUORUM, asks=2) == ("n0", "n1", "n2")
     assert silent(Verdict.NO_QUORUM, asks=1) == ()

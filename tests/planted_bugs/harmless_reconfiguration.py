@@ -33,9 +33,9 @@ def a_last_record_that_somebody_accepted_is_not_prepared_for_again(patch: Patch)
     shipped = next_record._recover
 
     def recover(c: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Step[Reconfiguration]:
-        promised = [state for voter, state in c.states if voter in c.done_by]
+        promised = [state for voter, state in c.proposal.states if voter in c.asking.done_by]
         is_known = any(state.tenure.term == c.electorate.epoch + 1 for state in promised)
-        has_listed = c.after or c.lists
+        has_listed = c.roles.after or c.roles.lists
         if c.electorate.is_joint and not is_known and not has_listed:
             return reconfiguration._list(c, now_s, rng, codec)
         return shipped(c, now_s, rng, codec)

@@ -1,17 +1,17 @@
-"""Bugs in the horizon of forgotten roles."""
+"""Bugs in the rules for old horizons. Those horizons come from `tests/simulator/raising/`."""
 
 from __future__ import annotations
 
-from polity_cli.consensus import acceptor, horizon, inventory, listing, next_record, tally
-from polity_cli.consensus.ballot import MAX_ROUND, ZERO, Ballot
-from polity_cli.consensus.messages import Announce, BallotList
+from polity_cli.consensus import acceptor, horizon, listing, tally
+from polity_cli.consensus.ballot import ZERO
+from polity_cli.consensus.messages import Announce
 from polity_cli.consensus.tenure import VACANT, Tenure, is_joint_epoch
 from polity_cli.voter import handler
-from tests.model.reconfiguration.cases import COMES_BACK, FORGOTTEN, NEW_NAME, OVERLOOKED
+from tests.model.reconfiguration.cases import COMES_BACK, DELETED, FORGOTTEN, MISSED, NEW_NAME
 from tests.model.ways import BOTH
 from tests.planted_bugs.checks import Directed, ModelCheck, RandomScripts
 from tests.planted_bugs.registry import bug
-from tests.simulation import reconfiguration_scenarios
+from tests.simulation import horizon_scenarios
 from tests.simulator.memory_ledger import MemoryLedger
 
 
@@ -26,7 +26,7 @@ def a_forgotten_role_may_be_filled_below_the_horizon(patch):
     )
 
 
-@bug(Directed(reconfiguration_scenarios.a_dead_coordinator_leaves_a_horizon_with_one_voter))
+@bug(Directed(horizon_scenarios.a_dead_coordinator_leaves_a_horizon_with_one_voter))
 def promises_for_unused_roles_end_with_the_joint_epoch(patch):
     shipped = acceptor.receive
 
@@ -36,7 +36,7 @@ def promises_for_unused_roles_end_with_the_joint_epoch(patch):
     patch.setattr(acceptor, "receive", receive)
 
 
-@bug(Directed(reconfiguration_scenarios.a_late_announcement_reaches_a_voter_that_has_listed))
+@bug(Directed(horizon_scenarios.a_late_announcement_reaches_a_voter_that_has_listed))
 def an_announcement_ends_the_promise_for_an_unused_role(patch):
     shipped = acceptor.receive
 
@@ -46,34 +46,26 @@ def an_announcement_ends_the_promise_for_an_unused_role(patch):
     patch.setattr(acceptor, "receive", receive)
 
 
-def _change_lists_of_new_voters(patch, changed):
-    shipped = inventory.read
-
-    def read(answers, electorate):
-        new = {v: it for v, it in answers.items() if not electorate.current.node_of(v)}
-        lists = {v: changed(it) for v, it in new.items() if isinstance(it, BallotList)}
-        return shipped(answers | lists, electorate)
-
-    patch.setattr(inventory, "read", read)
+@bug(
+    ModelCheck(MISSED, "S2"),
+    Directed(horizon_scenarios.a_forgotten_role_stays_above_a_rivals_horizon_through_the_next_change),
+)
+def a_tombstone_is_settled_like_any_role(patch):
+    """A new voter that has not listed may still show a holder, and so promise nothing for the role."""
+    patch.setattr(horizon, "may_skip_tombstones", lambda joint, listing: True)
 
 
-@bug(Directed(reconfiguration_scenarios.only_new_voters_know_that_a_forgotten_role_came_back))
-def only_old_voters_say_that_a_role_is_forgotten(patch):
-    _change_lists_of_new_voters(patch, lambda answer: answer._replace(roles=()))
-
-
-@bug(Directed(reconfiguration_scenarios.no_new_voter_has_both_forgotten_a_role_and_promised_the_horizon))
-def only_old_voters_promise_the_horizon_before_they_list(patch):
-    high = Ballot(MAX_ROUND, b"")
-    _change_lists_of_new_voters(patch, lambda answer: answer._replace(promised=high))
-
-
-@bug(Directed(reconfiguration_scenarios.a_voter_lists_after_it_deleted_a_role_below_a_horizon_of_its_own))
+@bug(
+    ModelCheck(DELETED, "S3"),
+    Directed(horizon_scenarios.a_voter_lists_after_it_deleted_a_role_below_a_horizon_of_its_own),
+)
 def a_coordinator_learns_only_the_horizons_of_those_that_promise(patch):
-    shipped = next_record.on_state
-    patch.setattr(
-        next_record, "on_state", lambda change, *rest: shipped(change._replace(unheard=frozenset()), *rest)
-    )
+    patch.setattr(horizon.Inherited, "after_lists", lambda self, electorate, listing: self)
+
+
+@bug(ModelCheck(DELETED, "S3"))
+def a_horizon_is_not_handed_on(patch):
+    patch.setattr(horizon.Inherited, "sent_in", lambda self, electorate: ZERO)
 
 
 @bug(ModelCheck(FORGOTTEN, "S2"), RandomScripts())
@@ -90,26 +82,19 @@ def terms_begin_anew_after_a_role_was_forgotten(patch):
     patch.setattr(horizon, "vacancy", vacancy)
 
 
-@bug(ModelCheck(OVERLOOKED, "S2"))
-def a_settled_role_below_the_horizon_is_not_carried_over(patch):
-    shipped = inventory.to_carry
-
-    def to_carry(pages, above, least):
-        high = Ballot(MAX_ROUND, b"")
-        roles = [it if it.settled is None else it._replace(settled=high) for it in pages.roles]
-        return shipped(pages._replace(roles=tuple(roles)), above, least)
-
-    patch.setattr(inventory, "to_carry", to_carry)
+@bug(ModelCheck(FORGOTTEN, "S"))
+def a_horizon_is_only_a_lowest_term(patch):
+    """It applies to roles that a voter lacks, and outbids nothing that the voter still stores."""
+    shipped = horizon.applied
+    patch.setattr(horizon, "applied", lambda register, *horizons: register or shipped(None, *horizons))
 
 
-@bug(
-    ModelCheck(NEW_NAME, "S3"), Directed(reconfiguration_scenarios.an_election_in_doubt_is_above_the_horizon)
-)
+@bug(ModelCheck(NEW_NAME, "S3"), Directed(horizon_scenarios.an_election_in_doubt_is_above_the_horizon))
 def a_horizon_is_confirmed_for_every_role(patch):
     patch.setattr(tally, "NO_CLAIM", None)
 
 
-@bug(Directed(reconfiguration_scenarios.a_list_meets_a_horizon_that_is_not_entered_yet))
+@bug(Directed(horizon_scenarios.a_list_meets_a_horizon_that_is_not_entered_yet))
 def lists_show_registers_as_they_are_stored(patch):
     patch.setattr(handler, "_with_horizon", lambda registers, _: tuple(registers))
 

@@ -35,7 +35,7 @@ from tests.model.reconfiguration.cases import (
     STAND_IN_JOINT_EPOCH,
     STANDS,
     THREE_RIVALS,
-    TRAVELLING_VOTES,
+    UNLISTED_VOTES,
 )
 from tests.planted_bugs.checks import Directed, ModelCheck, RandomSchedules
 from tests.planted_bugs.registry import bug
@@ -47,7 +47,7 @@ Patch = pytest.MonkeyPatch
 
 
 @bug(
-    ModelCheck(TRAVELLING_VOTES, "S1"),
+    ModelCheck(UNLISTED_VOTES, "S1"),
     Directed(reconfiguration_scenarios.those_that_list_nothing_are_a_fast_quorum_later),
 )
 def fast_votes_are_not_taken_back(patch: Patch) -> None:
@@ -77,9 +77,9 @@ def the_first_accepted_record_is_taken_and_not_the_highest(patch: Patch) -> None
     shipped = next_record._recover
 
     def recover(c: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Step[Reconfiguration]:
-        _, *others = [voter for voter, state in c.states if c.has_successor(state)] or [b""]
-        states = tuple((voter, state) for voter, state in c.states if voter not in others)
-        return shipped(c._replace(states=states), now_s, rng, codec)
+        _, *others = [voter for voter, state in c.proposal.states if c.has_successor(state)] or [b""]
+        states = tuple((voter, state) for voter, state in c.proposal.states if voter not in others)
+        return shipped(c.with_proposal(states=states), now_s, rng, codec)
 
     patch.setattr(next_record, "_recover", recover)
 
@@ -125,7 +125,7 @@ def roles_are_listed_before_the_joint_epoch_is_entered(patch: Patch) -> None:
     def enter(c: Reconfiguration, phase: Phase, now_s: float, codec: Codec) -> Step[Reconfiguration]:
         if phase is Phase.ENTER and c.successor.is_joint:
             return reconfiguration._list(
-                c._replace(electorate=c.successor, record=None), now_s, _Ids(c.attempt), codec
+                c._replace(electorate=c.successor).with_proposal(record=None), now_s, _Ids(c.attempt), codec
             )
         return shipped(c, phase, now_s, codec)
 
@@ -249,7 +249,7 @@ def nothing_is_carried_over(patch: Patch) -> None:
     shipped = reconfiguration._carry_next
 
     def carry_next(c: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Step[Reconfiguration]:
-        return shipped(c._replace(roles=()), now_s, rng, codec)
+        return shipped(c.with_roles(waiting=()), now_s, rng, codec)
 
     patch.setattr(reconfiguration, "_carry_next", carry_next)
 
@@ -304,12 +304,12 @@ def what_a_quorum_of_the_old_voters_accepted_is_not_carried_over(patch):
     """The new voters may not know it."""
     shipped = inventory.read
 
-    def read(answers, electorate):
-        found = shipped(answers, electorate)
+    def read(answers, electorate, is_ahead):
+        found = shipped(answers, electorate, is_ahead)
         if found is None:
             return None
         alone = electorate._replace(rolls=(electorate.current,) * 2)
-        return shipped({v: it for v, it in answers.items() if electorate.current.node_of(v)}, alone)
+        return shipped({v: it for v, it in answers.items() if electorate.current.node_of(v)}, alone, is_ahead)
 
     patch.setattr(inventory, "read", read)
 

@@ -55,8 +55,8 @@ def a_role_that_was_carried_ahead_is_not_carried_again(patch):
     shipped = reconfiguration._carry_next
 
     def carry_next(change, *rest):
-        roles = tuple(it for it in change.roles if it[1] not in change.carried)
-        return shipped(change._replace(roles=roles), *rest)
+        roles = tuple(it for it in change.roles.waiting if it[1] not in change.roles.carried)
+        return shipped(change.with_roles(waiting=roles), *rest)
 
     patch.setattr(reconfiguration, "_carry_next", carry_next)
 
@@ -65,7 +65,9 @@ def a_role_that_was_carried_ahead_is_not_carried_again(patch):
 def the_voters_that_stay_carry_roles_ahead_alone(patch):
     def deciding(change):
         return (
-            change.electorate._replace(rolls=(change.target,) * 2) if change.is_ahead else change.electorate
+            change.electorate._replace(rolls=(change.target,) * 2)
+            if change.roles.is_ahead
+            else change.electorate
         )
 
     patch.setattr(Reconfiguration, "deciding", property(deciding))
@@ -84,8 +86,8 @@ def a_coordinator_stops_at_the_first_complete_list(patch):
     """Another voter may have answered by Serf, with the first page of a longer list."""
     shipped = inventory.read
 
-    def read(answers, electorate):
-        return shipped(dict(zip(answers, _as_if_complete([*answers.values()]), strict=True)), electorate)
+    def read(answers, *rest):
+        return shipped(dict(zip(answers, _as_if_complete([*answers.values()]), strict=True)), *rest)
 
     patch.setattr(inventory, "read", read)
 
@@ -102,7 +104,9 @@ def a_second_answer_only_says_whether_a_list_goes_on(patch):
     shipped = reconfiguration._on_list
 
     def on_list(change, answer, *rest):
-        return shipped(change, dict(change.lists).get(answer.voter, answer)._replace(more=answer.more), *rest)
+        return shipped(
+            change, dict(change.roles.lists).get(answer.voter, answer)._replace(more=answer.more), *rest
+        )
 
     patch.setattr(reconfiguration, "_on_list", on_list)
 

@@ -77,10 +77,14 @@ class MixedLedgers(MemoryLedgers):
 
 
 def mixed_schedule(seed: int, shape: str) -> RandomSchedule:
-    """A schedule in which some voters are of the first version. All are upgraded before its quiet phase."""
+    """A schedule in which some voters are of the first version. All are upgraded before its quiet phase.
+
+    Until then most coordinators are those of commit 290e780.
+    """
     rng = Random(seed)
     earlier = [number for number in range(node_count(shape)) if rng.random() < 0.3]
     schedule = RandomSchedule(seed, shape, MixedLedgers(*earlier), answer)
+    schedule.raises = lambda: schedule.net.now_s < FAULTS_WITH_CHANGES_S and rng.random() < 0.7
     for number in earlier:
         at_s = FAULTS_WITH_CHANGES_S * rng.random()
         schedule.net.call_at(at_s, lambda node: upgrade(schedule.checker, node), f"n{number}")

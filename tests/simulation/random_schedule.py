@@ -216,10 +216,15 @@ class RandomSchedule:
             limit_s=planned.limit_s,
             dies_after=planned.dies_after,
             on_step=self.checker.change_moved,
+            raises=self.raises(),
         )
         self.checker.change_began(op)
         op.begin(retry=True)
         return op
+
+    def raises(self) -> bool:
+        """True if the next coordinator is that of commit 290e780. See `earlier_version.mixed_schedule`."""
+        return False
 
     def _randomness(self, number: int, home: int) -> Seeded:
         return Seeded(self.plan.seed * 64 + number, self._clock_of(home))

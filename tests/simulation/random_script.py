@@ -45,7 +45,10 @@ def run_script(seed: int, *, verbose: bool = False) -> RandomScript:
 
 
 class RandomScript(Script):
-    """In a quarter of the scripts one voter is of the first version, until it is upgraded."""
+    """In a quarter of the scripts one voter is of the first version, until it is upgraded.
+
+    The version of each coordinator is random: that of commit 290e780, which raises horizons, or today's.
+    """
 
     def __init__(self, seed: int) -> None:
         self._chance = chance = Random(seed)
@@ -62,6 +65,9 @@ class RandomScript(Script):
         # Each script prefers other troubles: a rare fault needs much of one, and none of another.
         self._weights = [most * chance.choice((0.1, 1, 1)) for most in (6, 3, 5, 2, 1)]
         self._calm = chance.choice((0.6, 0.75, 0.9))
+        self._raising = chance.choice((0, 0.5, 1, 1, 1, 1, 1))
+        """The share of old coordinators. It may fall after each change, as nodes are upgraded."""
+        self.had_different_horizons = False
 
     def play(self) -> None:
         self._run(self.begin(Purpose.ELECT, 0), stop=())
@@ -70,6 +76,8 @@ class RandomScript(Script):
                 for purpose in (Purpose.RECALL, Purpose.FORGET):
                     self._operate(purpose, is_sure=True)
             self._change()
+            self.had_different_horizons |= len(set(self.horizons())) > 1
+            self._raising *= self._chance.choice((0, 0.5, 1))
             self._away = self._chance.choice(self._nodes)
             self._list()
             self._trouble()
@@ -106,7 +114,8 @@ class RandomScript(Script):
                     return
                 floor = self._now() if chance.random() < 0.75 else self._clock()
                 known = newest if newest.is_joint else None
-                change = self.change(chance.choice(self._nodes), known=known, target=target, floor=floor)
+                home, raises = chance.choice(self._nodes), chance.random() < min(self._raising, 0.9)
+                change = self.change(home, known=known, target=target, floor=floor, raises=raises)
                 self._floors[change] = floor
             self._step(change)
             if change.state.electorate.is_joint or chance.random() < 0.1:

@@ -19,10 +19,12 @@ from collections.abc import Callable, Collection, Sequence
 from random import Random
 from typing import NamedTuple
 
+from polity_cli.consensus import horizon
 from polity_cli.consensus import messages as m
+from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Order, Pace, Phase, Purpose, Verdict
-from polity_cli.consensus.tenure import FORGOTTEN
+from polity_cli.consensus.tenure import ELECTORATE, FORGOTTEN
 from polity_cli.voter import handler
 from polity_cli.wire import codec
 from tests.judges.operation import Violation
@@ -164,10 +166,17 @@ class Script:
         return op
 
     def change(
-        self, home: int, *, known: Electorate | None = None, target: int = 1, floor: int = 0
+        self,
+        home: int,
+        *,
+        known: Electorate | None = None,
+        target: int = 1,
+        floor: int = 0,
+        raises: bool = False,
     ) -> SimChange:
         """Begin to change the voters to the second electorate or another one, or finish the change under way
-        in `known`. All ballots have a round of `floor` at least from then on."""
+        in `known`. All ballots have a round of `floor` at least from then on. With `raises` the
+        coordinator is that of commit 290e780."""
         self._rng.floor = floor
         op = SimChange(
             self.net,
@@ -177,6 +186,7 @@ class Script:
             home=f"n{home}",
             rng=self._rng,
             on_step=self.checker.change_moved,
+            raises=raises,
         )
         self.checker.change_began(op)
         op.begin(retry=True)
@@ -273,6 +283,11 @@ class Script:
 
     def register(self, voter: int) -> m.Register:
         return self.net.ledger(f"n{voter}").view(ROLE)[1]
+
+    def horizons(self) -> list[Ballot]:
+        """The horizon that each voter has accepted."""
+        ledgers = [self.net.ledger(f"n{voter}") for voter in range(self._node_count)]
+        return [horizon.accepted(ledger.register(ELECTORATE)) for ledger in ledgers]
 
     def judge(self) -> None:
         """Raise Violation unless all answers so far are true."""

@@ -36,7 +36,7 @@ def script(monkeypatch):
     script = Script("1-3-others", MixedLedgers(2), answer)
     for purpose in (Purpose.ELECT, Purpose.RECALL, Purpose.FORGET):
         script.talk(script.begin(purpose, 0), (0,))
-    script.talk(script.change(0, floor=50), (0, 1, 2))
+    script.talk(script.change(0, floor=50, raises=True), (0, 1, 2))
     assert _horizon(script, 2) == _horizon(script, 0) != ZERO
     return script
 
@@ -83,7 +83,7 @@ def test_a_late_prepare_does_not_make_an_upgraded_voter_count_for_a_horizon():
     script = Script("1-3", MixedLedgers(2), answer)
     for purpose in (Purpose.ELECT, Purpose.RECALL, Purpose.FORGET):
         script.talk(script.begin(purpose, 0), (0,))
-    change = script.change(0, floor=50)
+    change = script.change(0, floor=50, raises=True)
     script.talk(
         change, (0, 1), until=lambda: change.state.phase is Phase.PREPARE and change.state.electorate.is_joint
     )

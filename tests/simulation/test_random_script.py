@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from polity_cli.consensus import horizon
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.operation import Phase, Purpose, Verdict
-from polity_cli.consensus.tenure import ELECTORATE
 from tests.simulation.random_script import run_script
 from tests.simulation.scripted import Script
 from tests.simulator.electorates import entered_record
@@ -15,11 +13,16 @@ from tests.simulator.electorates import entered_record
 
 @pytest.mark.parametrize("seeds", [range(40), pytest.param(range(40, 300), marks=pytest.mark.slow)])
 def test_no_promise_is_broken_while_voters_know_different_horizons(seeds):
-    different = 0
+    different = handed_on = only_new = 0
     for script in map(run_script, seeds):
-        known = {horizon.accepted(script.net.ledger(n).register(ELECTORATE)) for n in script.net.voters()}
-        different += len(known) > 1 and max(known) != ZERO
-    assert different > len(seeds) / 4
+        known, changes = set(script.horizons()), script.checker.changes
+        different += script.had_different_horizons
+        handed_on += any(not op.raises and op.state.inherited.exists for op in changes)
+        if not any(op.raises for op in changes):
+            only_new += 1
+            assert known == {ZERO}
+    assert different > (len(seeds) - only_new) / 4
+    assert min(handed_on, only_new) > len(seeds) / 20
 
 
 def test_one_seed_makes_one_script():
@@ -30,7 +33,7 @@ def test_the_judge_accepts_a_term_above_the_horizon_that_only_its_recall_has_cho
     script = Script("3-4")
     for purpose in (Purpose.ELECT, Purpose.RECALL, Purpose.FORGET):
         script.talk(script.begin(purpose, 0), (0, 1, 2))
-    change = script.change(0, floor=50)
+    change = script.change(0, floor=50, raises=True)
     script.talk(
         change, range(4), lambda: change.state.electorate.is_joint and change.state.phase.name == "ACCEPT"
     )

@@ -9,40 +9,43 @@ from collections import Counter
 
 import pytest
 
+from polity_cli.consensus import horizon
 from polity_cli.consensus import messages as m
+from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.operation import Phase, Purpose, Verdict
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as ChangePhase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as ChangeVerdict
-from polity_cli.consensus.tenure import is_joint_epoch
+from polity_cli.consensus.tenure import ELECTORATE, is_joint_epoch
 from polity_cli.voter import handler
 from polity_cli.wire import codec
 from tests.planted_bugs.registry import all_bugs
 from tests.simulation.campaign import CHANGES, Totals, shape_of
 from tests.simulation.random_schedule import run_schedule
 from tests.simulation.reconfiguration_scenarios import (
-    a_rival_leaves_a_horizon,
     an_election_goes_on_while_the_electorate_changes,
 )
 from tests.simulation.scripted import Script
 from tests.simulation.sqlite_ledgers import SqliteLedgers
-from tests.simulator.electorates import CHANGING, FIVE, FOUR, ONE, enter, majority_of
+from tests.simulator.electorates import CHANGING, FOUR, ONE, enter
 from tests.simulator.memory_ledger import MemoryLedger
 
 
 @pytest.mark.slow
 def test_schedules_with_changes_reach_every_verdict_and_phase():
     totals = Totals()
-    died, epochs, went_on, promised = set(), set(), 0, 0
+    died, epochs, went_on, tombstones = set(), set(), 0, 0
     for seed in range(10_000, 10_160):  # not those of `test_simulation.py`
         schedule = run_schedule(seed, shape_of(seed, CHANGES))
         totals.count(schedule)
         died |= {op.state.phase for op in schedule.changes if op.stopped}
         epochs |= {op.state.electorate.epoch for op in schedule.operations if op.outcome is not None}
         went_on += sum(op.state.electorate.epoch > op.electorate.epoch for op in schedule.operations)
-        promised += sum(op.state.promise.round > 0 for op in schedule.changes)
-    assert promised, "some coordinators ask for a promise of their horizon"
+        tombstones += sum(len(op.state.roles.forgotten) for op in schedule.changes)
+        ledgers = map(schedule.net.ledger, schedule.net.voters())
+        assert {horizon.accepted(ledger.register(ELECTORATE)) for ledger in ledgers} == {ZERO}
+    assert tombstones >= 20
     assert set(totals.changes) == {*ChangeVerdict, None}
-    seldom = {ChangePhase.READ, ChangePhase.LEARN, ChangePhase.PROMISE, ChangePhase.YIELD}
+    seldom = {ChangePhase.READ, ChangePhase.LEARN, ChangePhase.YIELD}
     with_leases = {ChangePhase.LEASE}  # see the next test
     assert died >= {*ChangePhase} - seldom - with_leases - {ChangePhase.DONE}
     assert epochs >= {1, 2, 3, 5}, "operations end in stable and in joint epochs"
@@ -56,7 +59,7 @@ def test_changes_that_pass_leases_on_break_no_promise(monkeypatch):
     passed_on = 0
     for seed in range(120):
         schedule = run_schedule(seed, shape_of(seed, CHANGES))
-        passed_on += sum(op.state.leased_s == 41 for op in schedule.changes)
+        passed_on += sum(op.state.roles.leased_s == 41 for op in schedule.changes)
     assert passed_on >= 100
 
 
@@ -121,7 +124,7 @@ def test_records_of_many_pages_travel_as_deltas_and_break_no_promise(shape, monk
 
     monkeypatch.setattr(codec, "PAGE_BYTES", 48)
     monkeypatch.setattr(handler, "handle", handle)
-    for seed in range(30):
+    for seed in range(32):
         run_schedule(seed, shape)
     assert kinds[m.Delta] > 500
     assert kinds[m.Offer] > 500
@@ -187,7 +190,7 @@ def test_a_change_begins_with_a_quorum_in_which_one_voter_has_missed_the_horizon
     script = Script("4-3")
     for purpose in (Purpose.ELECT, Purpose.RECALL, Purpose.FORGET):
         script.talk(script.begin(purpose, 0), (0, 1, 2))
-    first = script.change(0, floor=50)
+    first = script.change(0, floor=50, raises=True)
     script.talk(first, (0, 1, 2))
     script.first = first.outcome.electorate
     second = script.change(2, target=2)
@@ -205,33 +208,3 @@ def test_an_operation_goes_on_waiting_when_nobody_answers():
     script.talk(op, ())
     assert op.is_active
     assert len(op.sent) > 1
-
-
-def test_a_forgotten_role_stays_above_a_rivals_horizon_through_the_next_change(monkeypatch):
-    """n3 and n4 have missed that the role was forgotten, and n6 and n7 miss the ballots of the change.
-
-    Together they could fill the role below the horizon that only n5 has.
-    """
-    monkeypatch.setitem(CHANGING, "5-3-7", (FIVE, majority_of(0, 1, 5), majority_of(*range(1, 8))))
-    script = Script("5-3-7")
-    script.talk(script.elect(0), (0, 3, 4))
-    a_rival_leaves_a_horizon(script, (0, 1, 2, 5), (0, 1, 2, 5))
-    query = script.query(0)
-    script.talk(query, (0, 1))
-    for node in (6, 7):
-        enter(script.net.ledger(f"n{node}"), script.first)
-        script.announce(query, node)
-    for purpose in (Purpose.ELECT, Purpose.RECALL, Purpose.FORGET):  # too far ahead for a new horizon
-        script.talk(script.begin(purpose, 0, role="typo", floor=500), (0, 1))
-    change = script.change(0, target=2, floor=90)
-    script.talk(change, (0, 1), until=lambda: change.state.phase is ChangePhase.ENTER)
-    script.lose(change)
-    script.talk(change, (0, 1, 2, 6, 7), until=lambda: change.state.phase is ChangePhase.PREPARE)
-    script.talk(change, range(5), until=lambda: change.state.phase is ChangePhase.ENTER)
-    script.lose(change)
-    script.talk(change, range(8))
-    for purpose in (Purpose.ELECT, Purpose.RECALL, Purpose.ELECT):
-        script.talk(script.begin(purpose, 6), (3, 4, 6, 7))
-    late = script.elect(5)
-    script.talk(late, (4, 5, 6, 7))
-    script.expect(late, Verdict.LOST, 7)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from functools import partial
+from unittest import mock
 
 from polity_cli.client.operations import run_operation
 from polity_cli.consensus.operation import Order, Purpose
 from polity_cli.membership.change import change_electorate
 from polity_cli.system.clock import Deadline
 from tests.simulator.electorates import ROLE
+from tests.simulator.raising import reconfiguration as raising
 
 TIMEOUT_S = 15.0
 PATIENT_S = 60.0
@@ -58,6 +60,12 @@ def alter(cluster, record, target, *, node="n1", timeout_s=PATIENT_S):
         deadline=Deadline(timeout_s, cluster.clock),
         retry=True,
     )
+
+
+def alter_raising(*arguments, **options):
+    """`alter`, by the coordinator of commit 290e780, which raises the horizon."""
+    with mock.patch("polity_cli.membership.change.reconfiguration", raising):
+        return alter(*arguments, **options)
 
 
 def holds(outcome):

@@ -94,10 +94,15 @@ WANDERING: dict[str, tuple[Voters, ...]] = {
 }
 """Likewise, of random scripts."""
 
+SCRIPTED: dict[str, tuple[Voters, ...]] = {
+    "5-3-7": (FIVE, majority_of(0, 1, 5), majority_of(*range(1, 8))),
+}
+"""Likewise, of written scripts only."""
+
 
 def electorates_of(shape: str) -> tuple[Voters, ...]:
     """All electorates of a schedule of this shape, the first one first."""
-    return (FIXED[shape],) if shape in FIXED else (CHANGING | WANDERING)[shape]
+    return (FIXED[shape],) if shape in FIXED else (CHANGING | WANDERING | SCRIPTED)[shape]
 
 
 def node_count(shape: str) -> int:

@@ -21,6 +21,7 @@ from polity_cli.wire import electorate_codec
 from tests.simulator.faults import Parcel
 from tests.simulator.network import SimNet
 from tests.simulator.ports import EventPort, Later
+from tests.simulator.raising import reconfiguration as raising
 
 
 class SimProcess:
@@ -205,22 +206,32 @@ class SimOperation(SimProcess):
 
 
 class SimChange(SimProcess):
-    """A change of the electorate to `target`; without a target it finishes the change under way."""
+    """A change of the electorate to `target`; without a target it finishes the change under way.
 
-    machine = reconfiguration
+    With `raises` the coordinator is that of commit 290e780, which raises the horizon.
+    """
+
     state: Reconfiguration
 
     def __init__(
-        self, net: SimNet, electorate: Electorate, target: Roll | None, *, home: str, **rest: Any
+        self,
+        net: SimNet,
+        electorate: Electorate,
+        target: Roll | None,
+        *,
+        home: str,
+        raises: bool = False,
+        **rest: Any,
     ) -> None:
-        state = Reconfiguration(electorate, target, b"", home, frozenset())
+        self.raises, self.machine = raises, raising if raises else reconfiguration
+        state = self.machine.Reconfiguration(electorate, target, b"", home, frozenset())
         super().__init__(net, electorate, state, home=home, **rest)
         self.target = target
 
     def begin(self, *, alive: Collection[bytes] | None = None, retry: bool = False) -> None:
         """Start it now; see `reconfiguration.start`."""
         self._start()
-        begun = reconfiguration.start(
+        begun = self.machine.start(
             self.electorate,
             self.target,
             node=self.home,

@@ -11,6 +11,8 @@ ROOT = Path(__file__).parents[2]
 RELEASES = ("691cdb0", "290e780", "8834521")
 BEFORE_TAKE_OVER = "290e780"
 """A release whose runs neither mark their tenures nor queue."""
+WITH_HORIZONS = "290e780"
+"""A release whose changes of the electorate delete forgotten roles, and raise the horizon."""
 
 
 def export(commit, folder):

@@ -29,7 +29,8 @@ order; a proposer that dies takes no further action, a voter that crashes no fur
 - *Two answers of one voter* to one attempt are heard only about a crowd. Other answers have the whole role,
   so one of the two alone has the same effect.
 - *The last decision* has one possible value, and any joint quorum can make it, since nothing keeps a voter
-  from entering the joint epoch. So it is made as soon as a coordinator proposes it.
+  from entering the joint epoch. So it is made as soon as a coordinator proposes it. That does not hold where
+  a horizon may go with it: its accept is explored, and with an old horizon its prepare too.
 - *Pages and offers* of a record that is not chosen are only stored by voters: here, voters store all records.
 - *Reads* decide nothing. A read at one instant is judged in every state; an operation that goes on after one
   does so at once. It may learn of a newer epoch as soon as the record is chosen, so it may act a little
@@ -37,6 +38,7 @@ order; a proposer that dies takes no further action, a voter that crashes no fur
 - *Each proposer has one ballot in each of its epochs.* A case is explored for each order of the ballots. That
   is a bound, and it is printed. A coordinator with several groups of roles has one round for all of them.
 - *Voters are interchangeable* within three kinds: old only, new only, both. The rules only compare their ids.
+  With an old horizon each old voter is a kind of its own, as the coordinator waits for those that listed.
 """
 
 from tests.model.reconfiguration import cases as cases

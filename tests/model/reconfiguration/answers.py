@@ -30,7 +30,7 @@ Key = tuple[tuple[int, int], ...]
 class Answers:
     def __init__(self, space: ReconfigurationSpace) -> None:
         self._space = space
-        self._kinds = space.kinds
+        self._kinds = space.groups
         self._actions: dict[tuple[int, int, Key], tuple[Action | None, bool]] = {}
         self._waits: dict[tuple[int, int, Key], Action | None] = {}
         self._replies: Interner[tuple[int, ...]] = Interner()

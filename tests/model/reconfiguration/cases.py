@@ -1,8 +1,9 @@
 """What is explored: who votes before and after, which operations in which epochs, which coordinators.
 
-Epoch 1 is that of the old voters, 2 the joint one, 3 that of the new voters. An operation makes one attempt
-in each of its epochs, in this order, and may end or die in any of them. It begins with a stand, on any
-vacancy that some ledger shows, if it `stands`; otherwise, and whenever it comes from an older epoch, it
+Epoch 1 is that of the old voters, 2 the joint one, 3 that of the new voters; in a case with an old
+horizon these are the epochs 3 to 5, because only an earlier change can have left one. An operation makes one
+attempt in each of its epochs, in this order, and may end or die in any of them. It begins with a stand, on
+any vacancy that some ledger shows, if it `stands`; otherwise, and whenever it comes from an older epoch, it
 prepares. Ballots may have any order, except that those of one operation rise.
 """
 
@@ -33,15 +34,19 @@ class Coordinator(NamedTuple):
     """A process that finishes the reconfiguration from the joint epoch on; with a `target`, it begins one.
 
     One that is `ahead` makes the whole change of the case, and first carries roles over in the old epoch.
+    One that `raises` is the coordinator of commit 290e780. `first_epoch` is that of the old voters.
     """
 
     name: str
     target: Numbers = ()
     ahead: bool = False
+    raises: bool = False
+    first_epoch: int = 1
 
     @property
     def epochs(self) -> tuple[int, ...]:
-        return (1, 2) if self.ahead else (1,) if self.target else (2,)
+        old, joint = self.first_epoch, self.first_epoch + 1
+        return (old, joint) if self.ahead else (old,) if self.target else (joint,)
 
 
 class Case(NamedTuple):
@@ -61,6 +66,8 @@ class Case(NamedTuple):
     """Only another role was forgotten before; all voters know who holds this one."""
     unknown: bool = False
     """With `other_forgotten`: no voter has heard of this role."""
+    ledgers: str = ""
+    """What each voter has of a forgotten role, by the letters of `past.py`."""
     limit: int | None = None
     """Explore only so many states of each order, those of the fewest actions."""
     ways: Ways = SERF
@@ -78,8 +85,12 @@ class Case(NamedTuple):
         return (*self.ops, *self.coordinators)
 
     @property
+    def first_epoch(self) -> int:
+        return self.coordinators[0].first_epoch
+
+    @property
     def has_past(self) -> bool:
-        return self.forgotten or self.other_forgotten
+        return self.forgotten or self.other_forgotten or bool(self.ledgers)
 
     @property
     def promises(self) -> str:
@@ -172,10 +183,15 @@ SETTLED = across("3-4", "settled", elect("A", 0, 1), elect("B", 5, 3, stands=Tru
 ANNOUNCED = across("1-3", "announced", elect("A", 0, 1), recall("R", 3), news=True)
 """Voters know a tenure as confirmed, accept it again in the change, and may miss that it is over."""
 
-FORGOTTEN = across("1-3", "forgotten", elect("A", 0, 2), elect("B", 5, 3, stands=True), forgotten=True)
-"""The change leaves a forgotten role behind, while its name comes back."""
+_RAISES = (Coordinator("C", raises=True),)
+FORGOTTEN = across(
+    "1-3", "forgotten", elect("A", 0, 2), elect("B", 5, 3, stands=True), forgotten=True, coordinators=_RAISES
+)
+"""A change by an old coordinator leaves a forgotten role behind, while its name comes back."""
 
-OVERLOOKED = across("1-3", "overlooked", elect("B", 5, 3, stands=True), other_forgotten=True)
+OVERLOOKED = across(
+    "1-3", "overlooked", elect("B", 5, 3, stands=True), other_forgotten=True, coordinators=_RAISES
+)
 """The change forgets another role, at a ballot above that of this one."""
 
 ONE_ACCEPTS = across("1-3", "one-accepts", elect("A", 0, 1), elect("B", 5, 3, stands=True))
@@ -191,16 +207,21 @@ THREE_RIVALS = RIVALS._replace(
 TRAVELLING_VOTES = across("1-4", "votes-travel", elect("A", 0, 1, stands=True), elect("B", 5, 2, 3))
 """Nodes that are not enrolled yet vote before the change: a fast quorum of the new voters."""
 
+UNLISTED_VOTES = TRAVELLING_VOTES._replace(name="1-4/votes-unlisted", long_waits=True)
+"""The same, and the coordinator may use lists without ballots, which only the old voters make."""
+
 BEGUN = Case("3-4/begun", THREE, FOUR, (), (Coordinator("C", FOUR),))
 """One coordinator begins a change."""
 
 STAND_IN_JOINT_EPOCH = across("1-3", "joint-stand", elect("A", 0, 2, stands=True), elect("B", 5, 2, 3))
 LATE_ACCEPT = Case("3-2-others/late-accept", THREE, (0, 3, 4), (elect("A", 0, 1, 3), elect("B", 5, 3)))
 
-NEW_NAME = across("1-3", "new-name", elect("A", 0, 2), other_forgotten=True, unknown=True)
+NEW_NAME = across(
+    "1-3", "new-name", elect("A", 0, 2), other_forgotten=True, unknown=True, coordinators=_RAISES
+)
 """The first election for a role meets a change that forgets another role."""
 
-COMES_BACK = across("3-4", "comes-back", elect("A", 0, 2), forgotten=True)
+COMES_BACK = across("3-4", "comes-back", elect("A", 0, 2), forgotten=True, coordinators=_RAISES)
 """One of the old voters has missed that the role was forgotten, and may be asked for a list."""
 
 AHEAD = across("3-1", "ahead", elect("A", 0, 1), coordinators=(Coordinator("C", ahead=True),))
@@ -215,6 +236,31 @@ ROLE_BY_ROLE = across("1-other", "role-by-role", elect("A", 0, 2), crowded=True,
 LONG_WAITS = across("1-3", "long-waits", elect("A", 0, 1), long_waits=True)
 """Some voters do not answer messages about several roles, as those of earlier versions."""
 
+TOMBSTONE = across("1-3", "tombstone", elect("A", 0, 2), elect("B", 5, 3, stands=True), ledgers="T-U")
+"""A tombstone is carried over while its name comes back, and a new voter remembers its last holder."""
+
+TOMBSTONE_SETTLED = across("3-4", "tombstone-settled", elect("B", 5, 3, stands=True), ledgers="TTT-")
+"""The tombstone is skipped if all new voters list, and carried over if one does not."""
+
+TOMBSTONE_AHEAD = AHEAD._replace(name="3-1/tombstone-ahead", ledgers="UTT")
+"""The only voter that stays has missed the forgetting, and the name comes back before the joint epoch."""
+
+
+def _with_horizon(what: str, ledgers: str, *ops: Op) -> Case:
+    """n0 and n1 leave, n3 and n4 come. Only n0 has the horizon of an old coordinator that died."""
+    coordinators = (Coordinator("C", first_epoch=3),)
+    return Case(f"3-3/{what}", THREE, (2, 3, 4), ops, coordinators, ledgers=ledgers)
+
+
+MISSED = _with_horizon("missed", "HTTTU", elect("B", 5, 5))
+"""The tombstone looks settled without n4, which has missed the forgetting."""
+
+SKIPPED = _with_horizon("skipped", "HTTT-", elect("B", 5, 5))
+"""If all new voters list, the tombstone stays below the horizon, and their promises have to protect it."""
+
+DELETED = _with_horizon("deleted", "HT---", elect("B", 5, 5))
+"""The horizon is all that the quorum of n0 and n2 has left of the role."""
+
 CI = (
     TRAVELLING_VOTES,
     *(STANDS[shape] for shape in ("1-3", "3-1", "3-4", "3-others")),
@@ -226,6 +272,12 @@ CI = (
     HANDED_ON,
     RIVALS,
     NEW_NAME,
+    TOMBSTONE,
+    TOMBSTONE_SETTLED,
+    TOMBSTONE_AHEAD.by(DIRECT),
+    MISSED,
+    SKIPPED,
+    DELETED,
     ROLE_BY_ROLE,
     *(case.by(DIRECT) for case in (STANDS["1-3"], AHEAD, CROWD)),
     *(case.by(BOTH) for case in (STANDS["1-3"], COMES_BACK, CROWD, LONG_WAITS)),
@@ -246,6 +298,12 @@ FULL = (
 )
 """These take minutes."""
 FLOORS = {
+    "1-3/tombstone": 5_100,
+    "3-4/tombstone-settled": 130,
+    "3-1/tombstone-ahead@direct": 5_800,
+    "3-3/missed": 7_100,
+    "3-3/skipped": 7_200,
+    "3-3/deleted": 3_600,
     "1-3/new-name": 560,
     "1-other/role-by-role": 840,
     "1-3/stands@direct": 920,
@@ -253,7 +311,7 @@ FLOORS = {
     "1-other/crowd@direct": 70,
     "1-3/stands@both-ways": 1_000,
     "3-4/comes-back@both-ways": 380,
-    "1-other/crowd@both-ways": 170,
+    "1-other/crowd@both-ways": 160,
     "1-3/long-waits@both-ways": 1_500,
     "3-1/ahead-outbid@both-ways": 1_300,
     "3-4/stands@both-ways": 7_100,
@@ -268,7 +326,7 @@ FLOORS = {
     "1-4/votes-travel": 21_900,
     "1-3/stands": 700,
     "3-1/stands": 1_100,
-    "3-4/stands": 3_900,
+    "3-4/stands": 3_800,
     "3-5/stands": 21_800,
     "5-3/stands": 23_100,
     "3-others/stands": 22_400,

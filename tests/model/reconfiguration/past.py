@@ -3,13 +3,25 @@
 The node n7 held it in term 1, a recall made it vacant, and it was forgotten in term 4. The old voters know
 that, and the new ones know nothing of it. Only voter 2, old or new, still knows n7 as the holder.
 
-Another role was forgotten later. Then the old voters accepted the joint record, and the new ones promised the
-horizon. The first ballot of the case is below all that, so that it is below the horizon too. The second is
-between the two, and further ones are above them.
+Cases with `ledgers` say instead what each voter has, by a letter for each:
+
+    T  the tombstone
+    U  the holder n7
+    H  a horizon that no other voter has accepted, below which it has deleted the role
+    -  nothing
+
+The old voters have promised more than that horizon for the electorate, and the new ones nothing. The first
+ballot of such a case is below the horizon, and the others are above all promises.
+
+In the other cases, where an old coordinator raises the horizon, another role was forgotten later. Then the
+old voters accepted the joint record, and the new ones promised the horizon. The first ballot of the case is
+below all that, so that it is below the horizon too. The second is between the two, and further ones are above
+them.
 """
 
 from __future__ import annotations
 
+from polity_cli.consensus import horizon
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import Register
@@ -21,6 +33,9 @@ BETWEEN = 10
 """The rounds of the case are this and its multiples."""
 ABOVE = 30
 """The same for a role that no voter knows: they would promise no lower ballot for it."""
+BELOW_HORIZON = 20
+"""The same for cases with `ledgers`."""
+HORIZON = horizon.at(22, 6)
 JOINT = Ballot(25, b"the past")
 
 HELD = VACANT.filled_by("n7", b"elected!")
@@ -40,7 +55,19 @@ def register_of(number: int, *, is_gone: bool, is_new: bool) -> Register:
     return Register(ballot, ballot, tenure)
 
 
-def accepted(joint: Electorate) -> Register:
+def by_letter(letter: str, joint: Electorate, *, is_new: bool) -> tuple[Register, Register]:
+    """The registers of the electorate and of the role that a voter of a case with `ledgers` stores."""
+    # `Voters` gives another forgotten role to each voter whose promise is JOINT.
+    electorate = Register() if is_new else accepted(joint, JOINT._replace(proposer=b"a change"))
+    if letter == "H":
+        electorate = electorate._replace(confirmed_ballot=HORIZON, confirmed=horizon.vacancy(HORIZON))
+    if letter not in "TU":
+        return electorate, Register()
+    ballot, tenure = CHOSEN[-1 if letter == "T" else 0]
+    return electorate, Register(ballot, ballot, tenure)
+
+
+def accepted(joint: Electorate, ballot: Ballot = JOINT) -> Register:
     """The register of the electorate in which the joint record was accepted."""
     digest = electorate_codec.digest(electorate_codec.encode_record(joint))
-    return Register(JOINT, JOINT, Tenure(joint.epoch, digest.hex(), b"a change"))
+    return Register(ballot, ballot, Tenure(joint.epoch, digest.hex(), b"a change"))

@@ -12,16 +12,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import count
+from types import ModuleType
 from typing import NamedTuple
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import proposer as proposer_rules
-from polity_cli.consensus import reconfiguration, reconfiguration_steps
+from polity_cli.consensus import reconfiguration
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.operation import Order, Outcome, Pace, Phase, Proposer, Verdict
-from polity_cli.consensus.reconfiguration_state import Reconfiguration
+from polity_cli.consensus.reconfiguration_state import Asking, Proposal, Reconfiguration
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as ChangePhase
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import VACANT
@@ -35,8 +36,10 @@ from tests.model.reconfiguration.cases import Case, Coordinator
 from tests.model.reconfiguration.voters import FIRST_ID, Asked, Entry, Message
 from tests.simulator.electorates import POLITY, ROLE, founding_record, majority_of, voter_id
 from tests.simulator.faults import Route
+from tests.simulator.raising import reconfiguration as raising
 
-Machine = Proposer | Reconfiguration
+Change = Reconfiguration | raising.Reconfiguration
+Machine = Proposer | Change
 _LISTED = ((b"", m.BallotList(b"", b"", b"", 0, (), False)),)
 """All that a coordinator needs to remember of lists of roles: that there were some."""
 Received = tuple[tuple[int, m.Reply], ...]
@@ -69,6 +72,8 @@ class Proposers:
     def __init__(self, case: Case, order: BallotOrder) -> None:
         self.case = case
         step = past.ABOVE if case.unknown else past.BETWEEN if case.has_past else 1
+        if case.ledgers:
+            step = past.BELOW_HORIZON
         self._ranks = {attempt: step * rank for rank, attempt in enumerate(order, start=1)}
         self._after_hearing: dict[tuple[int, int, m.Reply], tuple[Machine, Machine]] = {}
         both = [v for v in case.old if v in case.new]
@@ -78,7 +83,7 @@ class Proposers:
             [v for v in case.new if v not in case.old],
         )
         self.voters = [voter_id(v) for kind in self.numbers for v in kind]
-        self.first = founding_record(majority_of(*case.old))
+        self.first = founding_record(majority_of(*case.old))._replace(epoch=case.first_epoch)
         joint = self.first.joint_with(majority_of(*case.new).roll)
         self.records = [self.first, joint, joint.completed()]
         for each in case.coordinators:
@@ -95,7 +100,7 @@ class Proposers:
         if isinstance(spec, Coordinator):
             wanted = self.case.new if spec.ahead else spec.target
             target = majority_of(*wanted).roll if wanted else None
-            step = reconfiguration.start(
+            step = (raising if spec.raises else reconfiguration).start(
                 record,
                 target,
                 node="n0",
@@ -140,14 +145,14 @@ class Proposers:
             if before is not None:
                 after = self._hear_one(proposer, before, *heard[last])
                 if _phases(after) != _phases(machine):
-                    if isinstance(after, Reconfiguration):
+                    if isinstance(after, Change):
                         return self._after_change(proposer, after)
                     return self._after(proposer, after)
         return None
 
     def wait(self, proposer: int, c: Machine, heard: Received) -> Action | None:
         """What a proposer does that heard these answers, and waited for more in vain."""
-        if isinstance(c, Reconfiguration):
+        if isinstance(c, Change):
             return self._wake(proposer, c, heard)
         if c.phase is not Phase.STAND:
             return None
@@ -158,15 +163,14 @@ class Proposers:
         waited = proposer_rules.wake(before._replace(asks=99), 0.0, rng).state
         return None if waited.phase is Phase.YIELD else self._after(proposer, waited)
 
-    def _wake(self, proposer: int, c: Reconfiguration, heard: Received) -> Action | None:
+    def _wake(self, proposer: int, c: Change, heard: Received) -> Action | None:
         """What a coordinator does after one wait, or else after many if the case has that."""
         before = self.listen(proposer, c, heard)
-        if not isinstance(before, Reconfiguration) or c.phase not in (ChangePhase.LIST, ChangePhase.CARRY):
+        if not isinstance(before, Change) or c.phase not in (ChangePhase.LIST, ChangePhase.CARRY):
             return None
         for asks in (1, 99) if self.case.long_waits else (1,):
-            late = before._replace(asks=asks, carries=tuple(it._replace(asks=asks) for it in before.carries))
             rng = self._randomness(proposer, c.electorate.epoch, 12 + _stage(c), _turn(c))
-            woken = reconfiguration.wake(late, 0.0, rng, None, electorate_codec).state
+            woken = _rules(c).wake(_after_asks(before, asks), 0.0, rng, None, electorate_codec).state
             if _phases(woken) != _phases(c):
                 return self._after_change(proposer, woken)
         return None
@@ -195,7 +199,7 @@ class Proposers:
             assert isinstance(reply, m.State)
             return proposer_rules.on_state(machine, reply, 0.0, rng).state
         node = machine.electorate.node_of(reply.voter)
-        return reconfiguration.on_reply(machine, node or "", reply, 0.0, rng, electorate_codec).state
+        return _rules(machine).on_reply(machine, node or "", reply, 0.0, rng, electorate_codec).state
 
     # What the shipped code's new state comes to.
 
@@ -229,22 +233,22 @@ class Proposers:
         asked = [Asked(it, route) for it in questions for route in self.case.ways if ways.carries(route, it)]
         return Progress(_adjusted(machine, self.case.ways[0]), tuple(dict.fromkeys(asked)))
 
-    def _after_change(self, proposer: int, c: Reconfiguration) -> Action | None:
+    def _after_change(self, proposer: int, c: Change) -> Action | None:
         news: list[Message] = []
         spec = self.case.proposers[proposer]
         assert isinstance(spec, Coordinator)
-        while not _is_waiting(c, begins=bool(spec.target)):
+        while not _is_waiting(c, decides=bool(spec.target) or "H" in self.case.ledgers):
             if c.phase is ChangePhase.ENTER:
-                assert c.record is not None
-                news.append(Entry(c.record))
+                news.append(Entry(c.successor))
                 if spec.target:
                     # Another coordinator, of the joint epoch, goes on from here.
                     return Action(Progress(over=True), tuple(news))
             before = c
             for reply in self._agreements(c):
                 rng = self._randomness(proposer, c.electorate.epoch, 4 + _stage(c))
-                node = c.electorate.node_of(reply.voter) or (c.record and c.record.node_of(reply.voter)) or ""
-                c = reconfiguration.on_reply(c, node, reply, 0.0, rng, electorate_codec).state
+                record = _proposal(c).record
+                node = c.electorate.node_of(reply.voter) or (record and record.node_of(reply.voter)) or ""
+                c = _rules(c).on_reply(c, node, reply, 0.0, rng, electorate_codec).state
                 if c.phase is not before.phase:
                     break
             else:
@@ -256,27 +260,31 @@ class Proposers:
         if c.phase is ChangePhase.CARRY:
             if not self._fits(proposer, c.carries[0].ballot, c.electorate.epoch):
                 return None
-        elif c.phase is ChangePhase.PREPARE and c.ballot.round != self._ranks[proposer, 1]:
+        elif (
+            spec.target
+            and c.phase is ChangePhase.PREPARE
+            and c.proposal.ballot.round != self._ranks[proposer, 1]
+        ):
             return None
         return Action(self._asking(_reduced_change(c)), tuple(news))
 
-    def _agreements(self, c: Reconfiguration) -> Iterator[m.Reply]:
+    def _agreements(self, c: Change) -> Iterator[m.Reply]:
         """The answers of all voters in a phase in which nothing is decided here."""
-        epoch, digest = c.electorate.epoch, b""
+        epoch, digest, proposal = c.electorate.epoch, b"", _proposal(c)
         if c.phase is ChangePhase.ENTER:
-            epoch, digest = c.successor.epoch, c.digest
+            epoch, digest = c.successor.epoch, proposal.digest
         for voter in self.voters:
             head = (c.attempt, voter, POLITY, epoch)
             match c.phase:
                 case ChangePhase.OFFER | ChangePhase.ENTER:
                     yield m.Holding(*head, digest, True)
                 case ChangePhase.PREPARE:
-                    yield m.State(*head, c.ballot, ZERO, VACANT, ZERO, VACANT)
+                    yield m.State(*head, proposal.ballot, ZERO, VACANT, ZERO, VACANT)
                 case ChangePhase.ACCEPT:
-                    yield m.State(*head, c.ballot, c.ballot, VACANT, ZERO, VACANT)
+                    yield m.State(*head, proposal.ballot, proposal.ballot, VACANT, ZERO, VACANT)
                 case ChangePhase.LEARN:
-                    assert c.learning is not None
-                    yield self._page(c.learning.message, head)
+                    assert proposal.learning is not None
+                    yield self._page(proposal.learning.message, head)
 
     def _page(self, fetch: m.Fetch, head: tuple[bytes, bytes, bytes, int]) -> m.Page:
         for record in self.records:
@@ -289,6 +297,22 @@ class Proposers:
         raise AssertionError("a record that no coordinator wants")
 
 
+def _rules(c: Change) -> ModuleType:
+    return reconfiguration if isinstance(c, Reconfiguration) else raising
+
+
+def _proposal(c: Change) -> Proposal | raising.Reconfiguration:
+    """The state of the old coordinator has no parts, but the same names for their fields."""
+    return c.proposal if isinstance(c, Reconfiguration) else c
+
+
+def _after_asks(c: Change, asks: int) -> Change:
+    carries = tuple(it._replace(asks=asks) for it in c.carries)
+    if isinstance(c, Reconfiguration):
+        return c.with_asking(asks=asks).with_roles(carries=carries)
+    return c._replace(asks=asks, carries=carries)
+
+
 def _phases(machine: Machine) -> object:
     """This changes when the proposer sends something new."""
     if isinstance(machine, Proposer):
@@ -299,13 +323,13 @@ def _phases(machine: Machine) -> object:
 def _messages(machine: Machine) -> tuple[m.Query, ...]:
     if isinstance(machine, Proposer):
         return (machine.message,)
-    return reconfiguration_steps.messages(machine, electorate_codec)
+    return _rules(machine).messages(machine, electorate_codec)
 
 
 def _adjusted(machine: Machine, route: Route) -> Machine:
     """What `Broadcaster` tells a proposer before each step, if it reaches the voters this way."""
     machine = machine._replace(pace=ways.paced(Pace(), route))
-    if isinstance(machine, Reconfiguration) and machine.message_bytes:
+    if isinstance(machine, Change) and machine.message_bytes:
         return machine._replace(message_bytes=ways.MESSAGE_BYTES[route])
     return machine
 
@@ -314,7 +338,8 @@ def _turn(machine: Machine) -> int:
     """A number that grows when a coordinator goes through its stages again, for more pages or more roles."""
     if isinstance(machine, Proposer):
         return 0
-    return 128 * (not machine.message_bytes) + 8 * len(machine.carried) + bool(machine.after)
+    roles = machine.roles if isinstance(machine, Reconfiguration) else machine
+    return 128 * (not machine.message_bytes) + 8 * len(roles.carried) + bool(roles.after)
 
 
 def _stage(machine: Machine) -> int:
@@ -329,16 +354,17 @@ def _stage(machine: Machine) -> int:
     return 0 if machine.phase is ChangePhase.LIST else 7
 
 
-def _is_waiting(c: Reconfiguration, *, begins: bool) -> bool:
+def _is_waiting(c: Change, *, decides: bool) -> bool:
     """True if the next answers decide something here, or nothing follows.
 
-    The first record is decided here only if the coordinator `begins` a change of its own.
+    The next record is decided here only if the coordinator `decides`: it begins a change of its own, or
+    may have to hand a horizon on.
     """
     if c.phase in (ChangePhase.LIST, ChangePhase.CARRY, ChangePhase.DONE, ChangePhase.YIELD):
         return True
-    if c.phase is ChangePhase.ACCEPT and c.horizon != ZERO:
+    if c.phase is ChangePhase.ACCEPT and isinstance(c, raising.Reconfiguration) and c.horizon != ZERO:
         return True  # this changes the registers of roles
-    return c.phase in (ChangePhase.PREPARE, ChangePhase.ACCEPT) and begins
+    return c.phase in (ChangePhase.PREPARE, ChangePhase.ACCEPT) and decides
 
 
 def _reduced(c: Proposer) -> Proposer:
@@ -350,18 +376,19 @@ def _reduced(c: Proposer) -> Proposer:
     return c if c.phase is Phase.STAND else c._replace(base=Chosen(ZERO, VACANT))
 
 
-def _reduced_change(c: Reconfiguration) -> Reconfiguration:
-    return c._replace(
-        states=(),
-        done_by=frozenset(),
-        has_offered=False,
-        lists=_LISTED if c.lists or c.roles or c.carries else (),
-        highest_round=c.highest_round if c.electorate.is_joint else 0,
-        asks=0,
-        round_trips=0,
-        wake_at_s=0.0,
-        carries=tuple(
-            carry._replace(agreed=(), outbid=frozenset(), highest_round=0, asks=0, wake_at_s=0.0)
-            for carry in c.carries
-        ),
+def _reduced_change(c: Change) -> Change:
+    carries = tuple(
+        carry._replace(agreed=(), outbid=frozenset(), highest_round=0, asks=0, wake_at_s=0.0)
+        for carry in c.carries
     )
+    c = c._replace(highest_round=c.highest_round if c.electorate.is_joint else 0)
+    if isinstance(c, Reconfiguration):
+        lists = _LISTED if c.roles.lists or c.roles.waiting or carries else ()
+        return (
+            c._replace(asking=Asking(c.attempt))
+            .with_proposal(states=())
+            .with_roles(lists=lists, carries=carries)
+        )
+    lists = _LISTED if c.lists or c.roles or carries else ()
+    c = c._replace(states=(), done_by=frozenset(), has_offered=False, lists=lists, carries=carries)
+    return c._replace(asks=0, round_trips=0, wake_at_s=0.0)

@@ -5,6 +5,7 @@ voters take messages without anybody's help. So a state is refused if, without a
 proposer,
 
     S1, S2   two tenures may be chosen that do not belong to one chain
+    S2       the role may be filled below a horizon that a voter has, which would outbid that decision
     S3       a tenure may be chosen whose operation has ended without effect
     S5       two records may be chosen for one epoch, or a voter may enter one that is not chosen
 
@@ -29,6 +30,7 @@ from polity_cli.consensus.tenure import ELECTORATE, VACANT
 from tests.judges.invariants import conflict
 from tests.judges.operation import Violation
 from tests.model.ids import operation_of
+from tests.model.reconfiguration import past
 from tests.model.reconfiguration.lists import Lists
 from tests.model.reconfiguration.voters import Vote
 from tests.model.reconfiguration.votes import bits
@@ -153,6 +155,9 @@ class Judge:
             if by is not None and by in denied:
                 name = self._space.case.proposers[by].name
                 raise Violation(f"S3: {name} has ended without effect, and {vote.tenure} may be chosen")
+            is_refilled = vote.role != ELECTORATE and vote.tenure.term > past.GONE.term
+            if is_refilled and vote.ballot < past.HORIZON and "H" in self._space.case.ledgers:
+                raise Violation(f"S2: {vote.tenure} may be chosen at {vote.ballot}, below a voter's horizon")
         for one, other in combinations(possible, 2):
             broken = self._conflict(one, other)
             is_certain = certain >> one & 1 or certain >> other & 1

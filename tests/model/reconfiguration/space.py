@@ -64,8 +64,12 @@ class ReconfigurationSpace:
         self.all_progress: Interner[tuple[int, ...]] = Interner()
         sizes = [len(kind) for kind in self.proposers.numbers]
         self.kinds = [kind for kind, size in enumerate(sizes) for _ in range(size)]
-        self.spans = [(sum(sizes[:k]), sum(sizes[: k + 1])) for k in range(3)]
-        self.votes = Votes(self.voters, self.kinds, forgets=self.prunes)
+        if "H" in case.ledgers:  # the coordinator remembers which old voters have listed
+            sizes = [*[1] * len(case.old), sizes[2]]
+        self.groups = [group for group, size in enumerate(sizes) for _ in range(size)]
+        """Voters of one group are interchangeable; `spans` has the positions of each group."""
+        self.spans = [(sum(sizes[:k]), sum(sizes[: k + 1])) for k in range(len(sizes))]
+        self.votes = Votes(self.voters, self.kinds, case.first_epoch, forgets=self.prunes)
         self._answers = self.answers_of(self)
         self._judge = Judge(self)
         self._effects: dict[tuple[int, int], tuple[Action, int, int]] = {}
@@ -84,15 +88,17 @@ class ReconfigurationSpace:
         numbers = [number for kind in self.proposers.numbers for number in kind]
         for kind, number in zip(self.kinds, numbers, strict=True):
             role = electorate = Register()
-            if self.case.has_past:
+            if self.case.ledgers:
+                joint = self.proposers.records[1]
+                electorate, role = past.by_letter(self.case.ledgers[number], joint, is_new=kind == 2)
+            elif self.case.has_past:
                 if not self.case.unknown:
                     role = past.register_of(number, is_gone=self.case.forgotten, is_new=kind == 2)
                 electorate = past.accepted(self.proposers.records[1]) if kind < 2 else past.PROMISED
             first = None if kind == 2 else self.proposers.first
             voters.append(self.voters.begin(first, many, electorate, role))
-        for vote in past.CHOSEN[
-            : 3 if self.case.forgotten else self.case.other_forgotten and not self.case.unknown
-        ]:
+        is_gone = self.case.forgotten or self.case.ledgers
+        for vote in past.CHOSEN[: 3 if is_gone else self.case.other_forgotten and not self.case.unknown]:
             chosen |= 1 << self.voters.votes(Vote(1, ROLE, *vote))
         sent = 1 << self.message(Entry(self.proposers.first))
         if not any(c.target for c in self.case.coordinators):
@@ -190,7 +196,7 @@ class ReconfigurationSpace:
         for position, voter in enumerate(state[3:]):
             for after, ways in self.voters.reachable(voter, state[0], asked).items():
                 it = self.voters.voters.items[after]
-                mark = (self.kinds[position], voter, it.role)
+                mark = (self.groups[position], voter, it.role)
                 if it.epoch != record.epoch or mark in tried:
                     continue
                 if any(self._register_in(before, record.epoch) == it.role for before, _ in ways):

@@ -10,7 +10,7 @@ from __future__ import annotations
 from itertools import product
 from typing import NamedTuple
 
-from polity_cli.consensus import epochs
+from polity_cli.consensus import epochs, horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import ZERO, Ballot
@@ -119,6 +119,7 @@ class Voters:
         """A voter with these registers that has entered this record, or none."""
         answers: tuple[frozenset[m.Reply], ...] = (frozenset(),) * proposers
         stored = None if role == Register() else role
+        role = horizon.applied(stored, electorate.confirmed_ballot, horizon.accepted(electorate))
         if record is None:
             return self.voters(Voter(NO_POLITY, 0, b"", electorate, role, stored, answers))
         digest = electorate_codec.digest(electorate_codec.encode_record(record))

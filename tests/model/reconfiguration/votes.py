@@ -3,7 +3,7 @@
 A tenure is chosen once, in one epoch, every roll of voters has a quorum of votes for it at one ballot; at a
 fast ballot a fast quorum, and only where there is a single roll. After that its votes need not be remembered.
 Neither need votes that can never be completed: nothing sent later brings them back, as every vote is asked
-for before the first one is cast.
+for before the first one is cast. The exception is a vote for an old horizon, which a coordinator may hand on.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from tests.model.interning import Interner
+from tests.model.reconfiguration import past
 from tests.model.reconfiguration.voters import Vote, Voters
 from tests.simulator.electorates import QUORUMS
 
@@ -21,11 +22,13 @@ Masks = tuple[tuple[int, ...], ...]
 class Votes:
     """Counts the votes of voters of these kinds: 0 only old, 1 old and new, 2 only new."""
 
-    def __init__(self, voters: Voters, kinds: Sequence[int], *, forgets: bool = True) -> None:
+    def __init__(
+        self, voters: Voters, kinds: Sequence[int], first_epoch: int, *, forgets: bool = True
+    ) -> None:
         self._voters, self._forgets = voters, forgets
         old = frozenset(i for i, kind in enumerate(kinds) if kind < 2)
         new = frozenset(i for i, kind in enumerate(kinds) if kind > 0)
-        self._rolls = {1: (old,), 2: (old, new), 3: (new,)}
+        self._rolls = dict(enumerate([(old,), (old, new), (new,)], start=first_epoch))
         self.chosen: Interner[int] = Interner()
         """What is chosen, as a set of votes."""
         self._masks_of: dict[tuple[int, int, int], tuple[int, ...]] = {}
@@ -65,7 +68,8 @@ class Votes:
             chosen = self.chosen(self.chosen.items[chosen] | known[1])
         if not self._forgets:
             return chosen, voters
-        kept = self.possible(voters, sent, asked) & ~self.chosen.items[chosen]
+        inherited = sum(1 << i for i in bits(known[0]) if self._voters.votes.items[i].ballot == past.HORIZON)
+        kept = (self.possible(voters, sent, asked) | inherited) & ~self.chosen.items[chosen]
         if not known[0] & ~kept:
             return chosen, voters
         return chosen, tuple([self._trim(voter, kept) for voter in voters])
