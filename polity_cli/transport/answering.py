@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from queue import Empty, SimpleQueue
-from time import monotonic
+from time import monotonic, sleep
 from typing import Protocol
 
 from polity_cli.errors import LedgerError
@@ -20,6 +20,8 @@ from polity_cli.wire.frames import REPLY_BYTES
 _NEWS_DELAY_S = 0.01
 """Nobody waits for an announcement, so it may wait this long to share the commit of a later message."""
 
+_LINGER_S, _LONGEST_LINGER_S = 0.0007, 0.015
+"""After several messages at once more will follow. A pause lets them share a commit and a packet."""
 _MAX_QUEUED_BYTES = 32 << 20
 
 _Reply = Callable[[bytes], object]
@@ -83,6 +85,8 @@ class VoterThread:
                 answers = self._answer([message for message, _ in requests])
                 with suppress(RuntimeError):  # the loop is closed
                     loop.call_soon_threadsafe(_deliver, requests, answers)
+                if (callers := sum(reply is not None for _, reply in requests)) > 1:
+                    sleep(min(_LINGER_S * callers, _LONGEST_LINGER_S))
 
     def _take(self, timeout_s: float | None) -> list[_Request] | None:
         """Wait for a request, and return all that have arrived. Returns None after `stop`."""

@@ -101,7 +101,7 @@ def main() -> None:
     elif options.what == "hold":
         measure_holds(report, *((3, 8) if options.quick else (15, 20)))
     elif options.what == "load":
-        measure_load(report, 3 if options.quick else 12)
+        measure_load(report, 3 if options.quick else 8)
     elif options.what == "links":
         measure_links(report, 15 if options.quick else 60)
     elif options.what == "jobs":
