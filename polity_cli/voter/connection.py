@@ -11,10 +11,10 @@ import os
 import sqlite3
 import struct
 import threading
-from _weakrefset import WeakSet  # `threading` has loaded this, and `weakref` would slow the hook down
 from collections.abc import Iterable
 from time import monotonic
 from typing import Any
+from weakref import WeakSet
 
 from polity_cli.errors import LedgerError
 

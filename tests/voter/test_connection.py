@@ -77,7 +77,13 @@ def test_a_child_leaves_the_log_alone_if_its_parent_closes_the_ledger_first(path
     ledger.remember({SOURCE: 1})
     read, write = os.pipe()
     shipped = connection._block_checkpoints
-    monkeypatch.setattr(connection, "_block_checkpoints", lambda path: os.read(read, 1) and shipped(path))
+
+    def block_late(inherited):
+        if inherited == path:  # earlier tests may have left other ledgers open
+            os.read(read, 1)
+        return shipped(inherited)
+
+    monkeypatch.setattr(connection, "_block_checkpoints", block_late)
     with forked(lambda: None):
         monkeypatch.undo()
         ledger.close()
