@@ -277,14 +277,15 @@ def _error_of(runs: Sequence[SlotRun], job: Job, node: str) -> SlotTaken | None:
     if not runs or is_after(slot, runs[0].slot):
         return None
     run = next((run for run in runs if run.slot == slot), None)
-    if run is not None and _is_another_job(run, job, node):
+    why = why_lost(runs, slot)
+    if run is not None and not why and _is_another_job(run, job, node):
         return SlotTaken(
             f"nothing was started: the slot {slot} of {role} was used on {run.node} for another command"
             + (f", by {run.user}" if run.user and run.user.line else ""),
             is_news=True,
             hint=SHARED_ROLE_HINT,
         )
-    if why := why_lost(runs, slot):
+    if why:
         return SlotTaken(
             f"the slot {slot} of {role} is lost: {why}",
             is_news=True,

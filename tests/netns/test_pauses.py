@@ -75,7 +75,8 @@ def test_no_command_of_a_paused_node_runs_beside_another(networks: None, tmp_pat
 
         assert beats("machine", "n1")[-1].at < woken_s + BUSY_S, "the grace must be over"
         assert beats("runner", "n3")[-1].at < asleep_s + GRACE_S + KILL_GRACE_S + BUSY_S
-        assert beats("serf", "n5")[-1].at < asleep_s + GRACE_S + KILL_GRACE_S + BUSY_S
+        # The polity agent carries the renewals, until the failover table recalls the role.
+        assert asleep_s + TAKEOVER_S < beats("serf", "n5")[-1].at < beats("serf", "n2")[0].at
         assert beats("watchdog", "n4")[-1].at < recalled_s + HEARD_S + OBEYED_S + KILL_GRACE_S + BUSY_S
         assert not Path(f"/proc/{watchdog}").exists(), (
             "the watchdog must be killed with the command that it did not end"

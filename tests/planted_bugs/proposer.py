@@ -223,7 +223,8 @@ def the_lowest_pending_term_is_ones_own_whatever_its_claim_is(patch: Patch) -> N
 
     def judge(c: Proposer, current: Tenure) -> Verdict | None:
         is_own = c.pending is not None and current.term == c.pending[0]
-        return shipped(c, current._replace(claim=c.order.claim) if is_own else current)
+        taken = current._replace(claim=c.order.claim, holder=current.holder and c.order.node)
+        return shipped(c, taken if is_own else current)
 
     patch.setattr(verdicts, "verdict", judge)
 
