@@ -42,7 +42,8 @@ def learn_electorate(
 
     def is_over(asks: int) -> bool:
         # Voters that Serf shows alive may only be slow.
-        return asks >= 3 and (bool(unfounded) or not tagged)
+        has_most = 2 * len(unfounded) > len(tagged) or not tagged
+        return (asks >= 3 and has_most) or (asks >= _MOST_ASKS and bool(unfounded))
 
     for first in voters.answers(m.Fetch(voters.rng.id(), b"", 0), deadline, is_over):
         match first.reply:

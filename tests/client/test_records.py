@@ -18,6 +18,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.schema import ledger_error
 from tests.simulator.electorates import MAJORITY
+from tests.simulator.faults import Slow
 
 SERF: Any = SimpleNamespace(members=tuple, addr="127.0.0.1:1", stats=lambda: {"agent": {"name": "n1"}})
 
@@ -112,3 +113,10 @@ def test_a_node_with_a_full_disk_can_ask_the_others(tmp_path: Path, monkeypatch:
     monkeypatch.setattr(Ledger, "open_existing", full)
     with Session(SERF, namespace="polity", state_dir=str(tmp_path)) as node:
         assert node.ledger is None
+
+
+def test_slow_voters_of_a_new_cluster_are_waited_for(simulated):
+    cluster = simulated(0, 3)
+    cluster.faults = [Slow("n2", 1.0), Slow("n3", 1.0)]
+    with pytest.raises(NotFounded):
+        cluster.session("n1").who("job")
