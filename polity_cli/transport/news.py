@@ -61,7 +61,12 @@ class Subscription:
     """
 
     def __init__(
-        self, agent: AgentAddress | str, node: str, role: str, place: Place | None = None, seats: Sequence[str] = ()
+        self,
+        agent: AgentAddress | str,
+        node: str,
+        role: str,
+        place: Place | None = None,
+        seats: Sequence[str] = (),
     ) -> None:
         rank = "" if place is None else f"{place.priority:08}{place.ticket:020}{place.number:08}"
         self._requests = [SUBSCRIBE + (key_of(name) + rank).encode() for name in (role, *seats)]

@@ -39,10 +39,15 @@ def measure_holds(report, rounds, seconds):
             role = f"turns-{clients}"
             ours = _take_turns(partial(_holds, cluster, role), clients, seconds)
             theirs = _take_turns(partial(_locks, etcd, role), clients, seconds)
-            what, detail = f"{clients} clients", f"{sum(theirs) / seconds:.0f} / {sum(ours) / seconds:.0f} a second"
+            what, detail = (
+                f"{clients} clients",
+                f"{sum(theirs) / seconds:.0f} / {sum(ours) / seconds:.0f} a second",
+            )
             report.at_most(f"{what}: etcd's tenures, to polity's", sum(theirs) / sum(ours), 3, "x", detail)
             detail = f"{min(ours)} to {max(ours)} tenures each; etcd {min(theirs)} to {max(theirs)}"
-            report.at_most(f"{what}: mean share, to the least", mean(ours) / max(min(ours), 0.1), 2, "x", detail)
+            report.at_most(
+                f"{what}: mean share, to the least", mean(ours) / max(min(ours), 0.1), 2, "x", detail
+            )
 
 
 def _connect(node):

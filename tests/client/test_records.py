@@ -117,6 +117,6 @@ def test_a_node_with_a_full_disk_can_ask_the_others(tmp_path: Path, monkeypatch:
 
 def test_slow_voters_of_a_new_cluster_are_waited_for(simulated):
     cluster = simulated(0, 3)
-    cluster.faults = [Slow("n2", 1.0), Slow("n3", 1.0)]
+    cluster.faults = [Slow("n2", 2.0), Slow("n3", 2.0)]
     with pytest.raises(NotFounded):
         cluster.session("n1").who("job")

@@ -10,7 +10,10 @@ from polity_cli.consensus.shell import shell_option, shell_word
 from tests.docs.command_lines import ROOT
 
 SOURCES = sorted((ROOT / "polity_cli").rglob("*.py"))
-TEXTS = [ROOT / "README.md", *(path for path in (ROOT / "docs").rglob("*") if path.is_file())]
+TEXTS = [
+    ROOT / "README.md",
+    *(path for path in (ROOT / "docs").rglob("*") if path.is_file() and path.suffix != ".pyc"),
+]
 NAME = re.compile(r"\$\{?POLITY_(ROLE|HOLDER|NODE)|\$\(polity who")
 QUOTED_OPERAND = re.compile(r"""( -- |printf "[^"$]*" )("[^"]*" )*"[^"]*$""")
 COMMAND = re.compile(

@@ -22,7 +22,9 @@ from polity_cli.run.cron import slot_of
 from tests.docs.command_lines import ROOT, parse
 
 SAMPLES = ROOT / "docs" / "samples"
-_FILES = sorted(str(path.relative_to(SAMPLES)) for path in SAMPLES.rglob("*") if path.is_file())
+_FILES = sorted(
+    str(path.relative_to(SAMPLES)) for path in SAMPLES.rglob("*") if path.is_file() and path.suffix != ".pyc"
+)
 PAGE = ROOT / "docs" / "samples.md"
 
 

@@ -324,7 +324,9 @@ def test_the_first_renewal_of_a_short_lease_comes_in_time(tmp_path: Path, monkey
     """The first confirmation may have taken much of the grace."""
     runner = make_runner(tmp_path, "sleep", "1", bounds=Bounds.of_lease(2), ago_s=0.7)
     monkeypatch.setattr(
-        HeldRole, "session", lambda *_: nullcontext(SimpleNamespace(has_agent=True, voters=SimpleNamespace(backlog=None)))
+        HeldRole,
+        "session",
+        lambda *_: nullcontext(SimpleNamespace(has_agent=True, voters=SimpleNamespace(backlog=None))),
     )
     monkeypatch.setattr(HeldRole, "confirm", lambda held, *_: held.tenure)
     assert run(runner) == Ended(0)
