@@ -1,4 +1,4 @@
-"""`scripts/bench hold`: how soon a block follows another, and how many clients take turns, beside etcd's lock.
+"""`scripts/bench hold`: how soon a block follows another, and how many clients take turns, beside etcd.
 
 Needs Debian's package etcd-server.
 """
