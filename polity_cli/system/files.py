@@ -45,7 +45,7 @@ def make_private_folder(path: str) -> None:
 
 
 def _make_folder(path: str, mode: int) -> None:
-    # `os.makedirs` leaves the parents to the umask, and whoever may write a parent can replace the folder.
+    # `os.makedirs` leaves the parents to the umask, and a parent's writers can replace the folder.
     if not os.path.exists(parent := os.path.dirname(path)):
         _make_folder(parent, 0o755)
     os.makedirs(path, mode, exist_ok=True)

@@ -93,7 +93,7 @@ def is_writable(path: str) -> bool:
 def restrict_to_writers(path: str) -> None:
     """Take a file away from the group, and from other users, if they may not write it.
 
-    Whoever can read a file can lock it. Nothing happens to a link, or to a file that is missing or that this
+    Any reader of a file can lock it. Nothing happens to a link, or to a file that is missing or that this
     user does not own.
     """
     with suppress(OSError):

@@ -1,4 +1,4 @@
-"""How a process reaches the agent of its node: whoever may use the node's Serf may use its agent.
+"""How a process reaches the agent of its node: every user of the node's Serf may use its agent.
 
 Root and the agent's user connect to the socket in the state directory. Every other process reads the token in
 the agent's Serf tag, and connects to the agent's *shared socket*, an abstract socket (unix(7)) of its network

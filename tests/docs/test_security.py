@@ -13,7 +13,7 @@ TESTS = {
         "transport/test_access.py::test_the_token_is_enough_to_ask_and_to_subscribe",
         "cluster/test_other_users.py::test_the_end_of_another_users_block_is_recorded",
     ],
-    "whoever names a role": [
+    "a user who names a role": [
         "docs/test_names_in_commands.py::test_samples_pages_and_help_texts_quote_names",
         "docs/test_names_in_commands.py::test_hints_quote_names",
     ],
