@@ -1,6 +1,6 @@
 """Limits on the connections that an agent accepts, and on the memory that their buffers take.
 
-A full port never refuses a new connection, because whoever filled the port would then lock everybody else
+A full port never refuses a new connection, because a peer that filled it would then lock everybody else
 out. It closes a connection of the origin that has the most instead. An origin is a host, or a user and a
 process.
 """

@@ -1,4 +1,4 @@
-"""What other local users can open in the state directory. Whoever can read a file can lock it."""
+"""What other local users can open in the state directory. Any reader of a file can lock it."""
 
 import os
 import sqlite3
