@@ -50,3 +50,16 @@ def wait_until_together(site: Site) -> None:
         return all(host.run("serf members").stdout.count(" alive ") == len(site.hosts) for host in site.hosts)
 
     wait_for(together, 45, "all to see each other", seen=lambda: "\n".join(host.log() for host in site.hosts))
+
+
+def set_up(site: Site, *options: str) -> None:
+    """Makes the hosts a founded polity of agents. With the option `--http` the agents answer HTTP."""
+    for host in site.hosts:
+        host.do("install -d /etc/serf /var/lib/serf")
+        host.install("/etc/serf/node.json", node_json(host))
+        host.install("/etc/systemd/system/polity.service", (SAMPLES / "polity.service").read_text())
+        if "--http" in options:
+            host.install("/etc/polity/polity.toml", f'[http]\nlisten = "10.0.0.{host.name[2:]}:7380"\n')
+    on_all(site, "polity serf-config --agent >/etc/serf/polity.json; systemctl enable --now serf polity")
+    wait_until_together(site)
+    site.hosts[0].do("polity found --expect 3 --min-votes 2 --wait")
