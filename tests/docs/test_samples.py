@@ -25,12 +25,11 @@ SAMPLES = ROOT / "docs" / "samples"
 _FILES = sorted(
     str(path.relative_to(SAMPLES)) for path in SAMPLES.rglob("*") if path.is_file() and path.suffix != ".pyc"
 )
-PAGE = ROOT / "docs" / "samples.md"
 
 
-def test_the_page_links_each_sample_and_installs_what_exists() -> None:
-    text = PAGE.read_text(encoding="utf-8")
-    assert sorted(set(re.findall(r"\]\(samples/([^)]+)\)", text))) == _FILES
+def test_the_manual_links_each_sample_and_installs_what_exists() -> None:
+    text = "\n".join(page.read_text(encoding="utf-8") for page in (ROOT / "docs").rglob("*.md"))
+    assert sorted(set(re.findall(r"\]\((?:\.\./)?samples/([^)]+)\)", text))) == _FILES
     assert [name for name in re.findall(r" (docs/samples/\S+)", text) if not (ROOT / name).is_file()] == []
 
 
