@@ -29,12 +29,15 @@ from polity_cli.config.settings import Settings
 from polity_cli.errors import BadConfiguration, LedgerError, NotFounded, PolityError, SerfUnreachable
 from polity_cli.failover.service import FailoverService
 from polity_cli.http.service import HttpService
+from polity_cli.membership.founding import found_if_planned
 from polity_cli.membership.reconcile import reconcile, take_charge
+from polity_cli.membership.rejoin import rejoin_if_alone
 from polity_cli.run.left_over import Orphans, give_back
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
 from polity_cli.serf.process import bound_host
 from polity_cli.serf.types import Event, MemberEvent, UserEvent
+from polity_cli.system.clock import Deadline
 from polity_cli.system.log import log_to_stderr, logger, occurrence
 from polity_cli.system.shortage import end_on_shortage
 from polity_cli.system.signals import on_stop_signal
@@ -63,6 +66,7 @@ _JOIN_TIMEOUT_S = 1.0
 _SIGNAL_DELAY_S = 0.01
 """Enough for the thread that handles signals to take one that has just arrived."""
 _ORPHAN_DELAY_S = 15.0
+_FOUNDING_S = 15.0
 
 
 class Agent:
@@ -267,17 +271,19 @@ class Agent:
                 with open_session(self._settings, should_stop=self._stopping.is_set) as session:
                     lock = lock or take_charge(session, self._settings.state_dir)
                     try:
+                        rejoin_if_alone(session.serf)
                         reconcile(
                             session,
                             self._settings.reconcile,
                             state_dir=self._settings.state_dir,
                             wait=self._stopping.wait,
                         )
+                    except NotFounded:
+                        if electorate := found_if_planned(session, deadline=Deadline(_FOUNDING_S)):
+                            logger.info("founded the polity with %d voters", len(electorate.voters))
                     finally:
                         session.save_serials()
                 failures = 0
-            except NotFounded:
-                continue
             except PolityError as error:
                 failures += 1
                 times = "" if failures == 1 else f" ({failures} failures in a row)"

@@ -49,8 +49,9 @@ def found(
 ) -> int:
     """Found the polity: decide which nodes vote, and how many votes are a quorum.
 
-    Every member with the voters' tag becomes a voter, and all of them must answer. If the polity already
-    exists, the command changes nothing, and exits with 8 if that polity does not match the given options.
+    After `polity init` this happens by itself. Every member with the voters' tag becomes a voter, and all of
+    them must answer. If the polity already exists, the command changes nothing, and exits with 8 if that
+    polity does not match the given options.
 
     With 3 voters, the default rule needs all three votes, so none may fail; `--min-votes 2` lets one fail. A
     polity of one node needs `--expect 1 --min-votes 1`.
@@ -68,7 +69,7 @@ def found(
         session = invocation.connect()
         session.suppress_hook_checks()
         electorate, is_new = invocation.with_retries(
-            lambda: founding.found(session, expect=expect, rule=rule, deadline=invocation.deadline)
+            lambda: founding.found(session, expect=expect, rule=given_rule, deadline=invocation.deadline)
         )
         if not is_new:
             _check_match(electorate, expect, given_rule)

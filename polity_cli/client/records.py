@@ -81,7 +81,7 @@ class ElectorateRecords:
             )
         return NotFounded(
             "nobody has founded a polity here",
-            hint="found it with `polity found`; the first `polity elect ROLE` does so too",
+            hint="run `polity join ADDRESS` on the missing voters, or `polity found` after a set-up by hand",
         )
 
     def reread(self, known: Electorate) -> Electorate:

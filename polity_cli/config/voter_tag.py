@@ -1,21 +1,16 @@
 """Whether the voters' tag may go into a configuration file of Serf, which must still start afterwards."""
 
-import json
 import shlex
-from contextlib import suppress
-from pathlib import Path
 
 from polity_cli.config.settings import Settings
-from polity_cli.serf.process import tag_config
+from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
 
 
 def tag_obstacle(settings: Settings) -> str:
     """Return why Serf would not start with the tag in its configuration, and what to do instead; or ""."""
-    tags, tags_file = tag_config(settings.rpc_addr)
-    if tags_file:
-        with suppress(OSError, ValueError, TypeError):
-            tags = dict(json.loads(Path(tags_file).read_bytes()))
+    config = read_serf_config(settings.rpc_addr)
+    tags, tags_file = config.tags(), config.text("tags_file")
     if excess := excess_bytes(tags | {settings.namespace: "voter"}):
         where = f"its tags_file {tags_file}" if tags_file else "its configuration"
         return (

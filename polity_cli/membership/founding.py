@@ -17,6 +17,7 @@ from polity_cli.errors import (
     PolityError,
 )
 from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import Node
 from polity_cli.wire import codec, electorate_codec
 
 _MIN_VOTERS = 3
@@ -26,21 +27,26 @@ def found(
     session: Session,
     *,
     expect: int | None = None,
-    rule: QuorumRule = SimpleMajority,
+    rule: QuorumRule | None = None,
     deadline: Deadline,
 ) -> tuple[Electorate, bool]:
     """Found the polity with all members that have the voters' tag.
 
     Returns its record, and whether this call founded it. There must be at least `expect` voters; the
-    default is the minimum of the rule, but at least 3. Raises FoundingRefused, which names the nodes that
-    do not answer or are in the way, and OutcomeUnknown if the polity may be founded later.
+    default is the minimum of the rule, but at least 3. Without `expect` and `rule`, the plan of `polity init`
+    applies. Raises FoundingRefused, which names the nodes that do not answer or are in the way, and
+    OutcomeUnknown if the polity may be founded later.
     """
     known = session.records.stored()
     if known is not None:
         return known, False
     members = session.members()
-    candidates = [node for node in members if node.votes and node.status in ("alive", "failed", "leaving")]
-    # With one or two voters, none may ever fail. Such a polity must be asked for explicitly.
+    candidates = future_voters(members)
+    # A polity of one or two voters must be asked for explicitly. None of them may ever fail, and a node that
+    # has lost its ledger and sees no others must not found a second polity.
+    if expect is None and rule is None and (planned := expected_voters(members)):
+        expect, rule = max(planned, _MIN_VOTERS), rule_for(planned)
+    rule = rule or SimpleMajority
     expected = max(rule.min_votes, _MIN_VOTERS) if expect is None else expect
     if len(candidates) < max(1, expected):
         names = ", ".join(node.name for node in candidates) or "none"
@@ -71,6 +77,30 @@ def found(
             "a voter of a founded polity answered, but its record could not be fetched", hint="try again"
         )
     return known, False
+
+
+def found_if_planned(session: Session, *, deadline: Deadline) -> Electorate | None:
+    """Found the polity if the voters that `polity init` expects are there. Returns a new polity's record."""
+    members = session.members()
+    planned = expected_voters(members)
+    if not planned or len(future_voters(members)) < max(planned, _MIN_VOTERS):
+        return None
+    electorate, is_new = found(session, deadline=deadline)
+    return electorate if is_new else None
+
+
+def future_voters(members: Iterable[Node]) -> list[Node]:
+    return [node for node in members if node.votes and node.status in ("alive", "failed", "leaving")]
+
+
+def expected_voters(members: Iterable[Node]) -> int:
+    """Return the number of voters that `polity init` has planned; 0 if no node has run that command."""
+    return max((node.expects for node in members), default=0)
+
+
+def rule_for(voters: int) -> QuorumRule:
+    """Return the default rule, with a minimum that a bare majority of `voters` can meet."""
+    return SimpleMajority._replace(min_votes=min(SimpleMajority.min_votes, voters // 2 + 1))
 
 
 def run_founding(

@@ -1,22 +1,18 @@
-"""What /proc shows of the local Serf agent and its RPC does not: where it binds, and its configuration."""
+"""What /proc shows of the local Serf agent and its RPC does not: its process, and where it binds."""
 
-import glob
 import ipaddress
-import json
 import os
 import socket
 import struct
 from collections.abc import Iterator
 from contextlib import suppress
-from itertools import pairwise
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from polity_cli.errors import BadInput
 from polity_cli.serf.connection import parse_address
 
 ALL_ADDRESSES = ("::", "0.0.0.0")
-_CONFIG_DIR = "/etc/serf"
 _LISTENING = {"tcp": "0A", "udp": "07"}
 """The state of a socket that waits for peers, in /proc/net."""
 
@@ -27,13 +23,6 @@ class _Socket(NamedTuple):
     uid: int
     link: str
     """The target of its descriptor in /proc/PID/fd."""
-
-
-class TagConfig(NamedTuple):
-    """Where a Serf agent gets its tags from. Serf refuses to start if it has both."""
-
-    tags: dict[str, str]
-    tags_file: str
 
 
 def bound_host(rpc_addr: str, advertised_port: int) -> str:
@@ -51,40 +40,10 @@ def bound_host(rpc_addr: str, advertised_port: int) -> str:
     return hosts.pop() if len(hosts) == 1 else ""
 
 
-def tag_config(rpc_addr: str) -> TagConfig:
-    """Read the options and files of the running Serf agent, or else /etc/serf. Skips unreadable files."""
-    configs = _read_configs(_CONFIG_DIR)
-    if (rpc := _rpc_socket(rpc_addr)) and (process := _process_of(rpc)):
-        with suppress(OSError):
-            configs = list(_configs_of(process))
-    tags: dict[str, str] = {}
-    tags_file = ""
-    for config in configs:
-        if isinstance(more := config.get("tags"), dict):
-            tags |= {name: str(value) for name, value in more.items()}
-        tags_file = str(config.get("tags_file") or tags_file)
-    return TagConfig(tags, tags_file)
-
-
-def _configs_of(process: Path) -> Iterator[dict[str, Any]]:
-    words = os.fsdecode((process / "cmdline").read_bytes()).split("\0")
-    for word, following in pairwise(words):
-        option, _, value = word.replace("--", "-", word.startswith("--")).partition("=")
-        value = value or following
-        if option in ("-config-file", "-config-dir"):
-            yield from _read_configs(os.path.join(process, "cwd", value))
-        elif option == "-tags-file":
-            yield {"tags_file": value}
-        elif option == "-tag":
-            yield {"tags": dict([value.partition("=")[::2]])}
-
-
-def _read_configs(path: str) -> list[dict[str, Any]]:
-    configs = []
-    for file in sorted(glob.glob(f"{glob.escape(path)}/*.json")) if os.path.isdir(path) else [path]:
-        with suppress(OSError, ValueError, TypeError):
-            configs.append(dict(json.loads(Path(file).read_bytes())))
-    return configs
+def process_at(rpc_addr: str) -> Path | None:
+    """Return the agent's folder in /proc. Only root and the agent's user can find it."""
+    rpc = _rpc_socket(rpc_addr)
+    return None if rpc is None else _process_of(rpc)
 
 
 def _rpc_socket(rpc_addr: str) -> _Socket | None:

@@ -21,13 +21,15 @@ class Node(NamedTuple):
     """A node as the failure detector knows it.
 
     `status` is Serf's word: alive, leaving, left or failed. `votes` is True if the node has the voters' tag.
-    `address` is the node's gossip address, or empty if unknown.
+    `address` is the node's gossip address, or empty if unknown. `expects` is the number of voters that
+    `polity init` on that node has planned for the founding, or 0.
     """
 
     name: str
     status: str
     votes: bool
     address: str = ""
+    expects: int = 0
 
 
 class Network(Protocol):

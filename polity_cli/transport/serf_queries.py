@@ -193,10 +193,20 @@ class SerfNetwork:
                 member.status,
                 member.tags.get(self._namespace) == VOTER_TAG,
                 f"{member.addr}:{member.port}",
+                _count(member.tags.get(expect_tag(self._namespace), "")),
             )
             for member in self._serf.members()
         )
         return self._nodes
+
+
+def expect_tag(namespace: str) -> str:
+    """Return the name of the tag in which `polity init` says with how many voters the polity is founded."""
+    return f"{namespace}-expect"
+
+
+def _count(tag: str) -> int:
+    return int(tag) if tag.isdecimal() else 0
 
 
 @contextmanager

@@ -1,0 +1,38 @@
+"""The founding that `polity init` plans."""
+
+import pytest
+
+from polity_cli.client.session import Session
+from polity_cli.errors import FoundingRefused
+from polity_cli.membership.first_election import elect_or_found
+from polity_cli.membership.founding import found_if_planned, rule_for
+from polity_cli.system.clock import Deadline
+
+
+@pytest.mark.parametrize("voters", range(1, 10))
+def test_a_minority_of_the_expected_voters_may_fail(voters):
+    assert rule_for(voters)(voters) == voters // 2 + 1
+
+
+def test_an_election_founds_the_polity_only_as_planned(cluster):
+    nodes = cluster(3, voters="agent").nodes
+    with (
+        nodes[0].serf() as serf,
+        Session(serf, namespace="polity", state_dir=str(nodes[0].state_dir)) as session,
+    ):
+        serf.tags({"polity-expect": "4"})
+        assert found_if_planned(session, deadline=Deadline(15)) is None
+        with pytest.raises(FoundingRefused, match="at least 4 voters"):
+            elect_or_found(session, "a", deadline=Deadline(15))
+        serf.tags({"polity-expect": "3"})
+        elect_or_found(session, "a", deadline=Deadline(15))
+        assert session.founded.current.q == 2
+
+
+def test_a_node_that_is_alone_founds_no_polity_by_itself(cluster):
+    (node,) = cluster(1, voters="agent").nodes
+    with node.serf() as serf, Session(serf, namespace="polity", state_dir=str(node.state_dir)) as session:
+        serf.tags({"polity-expect": "1"})
+        assert found_if_planned(session, deadline=Deadline(15)) is None
+        with pytest.raises(FoundingRefused, match="at least 3 voters"):
+            elect_or_found(session, "a", deadline=Deadline(15))
