@@ -10,7 +10,7 @@ from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.connect import connect_to_agent
 from polity_cli.client.local import find_agent, known_roles, node_name, tenure_in
 from polity_cli.client.session import Session
-from polity_cli.config.settings import Settings, namespace_words
+from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings, namespace_words
 from polity_cli.config.voter_tag import tag_obstacle
 from polity_cli.doctor.direct import check_direct
 from polity_cli.doctor.electorate import check_electorate
@@ -25,9 +25,11 @@ from polity_cli.doctor.node import (
     other_voters,
     own_ledger,
 )
+from polity_cli.doctor.serf_unit import serf_failure
 from polity_cli.doctor.tables import check_roles, check_tables, check_voters_table
-from polity_cli.errors import BadConfiguration, BadInput, LedgerError, SerfError
+from polity_cli.errors import BadConfiguration, BadInput, LedgerError, SerfError, SerfUnreachable
 from polity_cli.serf.client import SerfClient
+from polity_cli.serf.config import read_serf_config
 from polity_cli.transport.direct import connect
 from polity_cli.transport.serf_queries import VOTER_TAG
 
@@ -45,8 +47,17 @@ def run_checks(load: Callable[[], Settings]) -> list[Finding]:
             findings += _check_cluster(settings, serf)
             findings += check_keys(serf)
     except SerfError as error:
-        findings.append(Finding("serf", FAIL, str(error), error.hint))
+        findings.append(_serf_finding(settings, error))
     return [*findings, check_hook()]
+
+
+def _serf_finding(settings: Settings, error: SerfError) -> Finding:
+    """Add why Serf's unit is down, if the settings name the address that the unit's Serf would have."""
+    if isinstance(error, SerfUnreachable):
+        unit_addr = read_serf_config(settings.rpc_addr).text("rpc_addr") or DEFAULT_RPC_ADDR
+        if unit_addr == settings.rpc_addr and (failure := serf_failure()):
+            return Finding("serf", FAIL, f"{error}. {failure}", failure.hint)
+    return Finding("serf", FAIL, str(error), error.hint)
 
 
 def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
@@ -65,9 +76,9 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
             WARN,
             f"{node} does not have the tag {settings.namespace}={VOTER_TAG}: it can hold roles but not vote",
             tag_obstacle(settings)
-            or "to make it a voter, save the output of "
-            f"`polity serf-config{namespace_words(settings.namespace)}`, give it to serf as a -config-file "
-            "and restart serf. If serf has a tags_file, add --no-tag and set the tag with `serf tags -set`",
+            or "to make it a voter, run `polity join ADDRESS --vote`, or give serf the output of "
+            f"`polity serf-config{namespace_words(settings.namespace)}` as a -config-file and restart serf. "
+            "If serf has a tags_file, add --no-tag and set the tag with `serf tags -set`",
         )
     ledger_findings = list(check_ledger(settings, node, votes))
     yield from ledger_findings

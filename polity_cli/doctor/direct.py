@@ -68,7 +68,8 @@ def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Fi
     if problem := _own_port_problem(serf, settings.rpc_addr, node, tag):
         parts.append(f"other agents reach {node} only by Serf, because {problem}")
         advice.append(
-            f"check `listen` in the table [direct]; the agent of {node} names the cause in {_AGENT_LOG}"
+            f"check the firewall of {node}, and `listen` in the table [direct]; the agent names its own "
+            f"errors in {_AGENT_LOG}"
         )
     yield Finding("direct", WARN if advice else OK, "; ".join(parts), "; ".join(advice))
 

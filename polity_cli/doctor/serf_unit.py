@@ -1,0 +1,50 @@
+"""Why Serf's unit is not running, in Serf's own words."""
+
+from collections.abc import Iterable
+
+from polity_cli.errors import SerfUnreachable
+from polity_cli.system import systemd
+
+SERF_UNIT = "serf.service"
+_PROGRESS = ("Starting", "Log data", "Joining", "Caught signal", "Gracefully", "Reloading")
+"""Serf begins errors and progress alike with `==>`."""
+_HINTS = {
+    "address already in use": "another program has that port: `ss -lntup` names the program",
+    "cannot assign requested address": "this machine lacks that address: correct `bind` in /etc/serf, "
+    "or give `polity join` another --address",
+    "encryption key": "the key must be the output of `serf keygen`, the same on all nodes",
+    "name conflict": "another node of the cluster has this name: give this node another one",
+    "Tags config not allowed": "remove `tags` from Serf's files, and set the tags with `serf tags -set`",
+    "no such file or directory": "create that file or its folder, then run `systemctl restart serf`",
+}
+_DEFAULT_HINT = "correct that in Serf's configuration, then run `systemctl restart serf`"
+
+
+def serf_failure() -> SerfUnreachable | None:
+    """Return why Serf's unit is down; None if the unit runs, or there is no such unit."""
+    unit = systemd.find_unit(SERF_UNIT)
+    if unit is None or unit.pid or unit.state.startswith("start"):
+        return None
+    if error := last_error(systemd.journal(SERF_UNIT)):
+        hint = next((hint for words, hint in _HINTS.items() if words in error), _DEFAULT_HINT)
+        return SerfUnreachable(f'Serf does not start, and says: "{error}"', hint=hint)
+    if unit.state == "dead":
+        return SerfUnreachable(
+            "Serf is not started",
+            hint="run `systemctl start serf`; on a new node, `polity init` or `polity join ADDRESS`",
+        )
+    return SerfUnreachable("Serf does not start", hint="as root, `journalctl -u serf` shows Serf's error")
+
+
+def last_error(log: Iterable[str]) -> str:
+    """Return the error with which Serf last ended; "" if Serf has started since."""
+    error = ""
+    for line in map(str.strip, log):
+        text = line.removeprefix("==> ")
+        if text.startswith("Serf agent running"):
+            error = ""
+        elif (text != line and not text.startswith(_PROGRESS)) or "minority in name conflict" in line:
+            error = text
+        elif error and line.startswith("* "):
+            error += line[1:]
+    return error
