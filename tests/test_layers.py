@@ -14,6 +14,7 @@ PACKAGE = Path(__file__).parents[1] / "polity_cli"
 LAYERS = [
     ["cli"],
     ["__init__", "agent", "hook", "devcluster", "edges", "runner", "successor", "caretaker", "settings"],
+    ["setup"],
     ["api", "doctor", "http"],
     ["failover", "fencing", "run", "watch"],
     ["membership"],

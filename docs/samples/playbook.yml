@@ -1,70 +1,45 @@
-# Makes nodes voters of a polity, and runs each release's migration on one of them. `inventory.yml` shows what
-# the inventory gives every node. `-e release=2026.48` names the release.
+# Makes hosts that have the package the voters of a polity, and runs each release's migration on one of them.
+# `inventory.yml` shows what the inventory gives every node. `-e release=2026.48` names the release.
 - name: A polity, and a migration on one of its nodes
   hosts: polity
   gather_facts: false
   any_errors_fatal: true
   vars:
-    voters: [db1, db2, db3]
-    min_votes: 2
+    first: "{{ groups.polity[0] }}"
+    node: "{{ ['--name', inventory_hostname, '--address', address, '--json'] }}"
     slot: "{{ release }}" # used once; a second try for a release needs another, such as 2026.48-2
     migrate: /usr/local/bin/run-migration
     longest_migration_s: 300
   tasks:
-    - name: Folders
-      ansible.builtin.file:
-        path: "{{ item }}"
-        state: directory
-        mode: "0755"
-      loop: [/etc/polity, /var/lib/serf]
-
-    - name: The configuration of polity
-      ansible.builtin.copy:
-        dest: /etc/polity/polity.toml
-        mode: "0644"
-        content: |
-          state_dir = "/var/lib/polity"
-
-    - name: The node in Serf
-      ansible.builtin.copy:
-        dest: /etc/serf/node.json
-        mode: "0600"
-        content: "{{ node | to_nice_json }}\n"
-      vars:
-        node:
-          node_name: "{{ node_name }}"
-          bind: "{{ address }}:7946"
-          encrypt_key: "{{ encrypt_key }}"
-          # Without the node itself: Serf stops trying as soon as it has reached one address.
-          retry_join: "{{ seeds | reject('equalto', address ~ ':7946') | list }}"
-          retry_interval: 2s
-          rejoin_after_leave: true
-          snapshot_path: /var/lib/serf/snapshot
-          log_level: warn
-      notify: Restart Serf
-
-    - name: The voter's configuration for Serf
-      ansible.builtin.command: polity serf-config
-      register: voter
-      changed_when: false
-      check_mode: false
-
-    - name: The hook in Serf
-      ansible.builtin.copy:
-        dest: /etc/serf/polity.json
-        mode: "0644"
-        content: "{{ voter.stdout }}\n"
-      notify: Restart Serf
-
-    - name: Serf is restarted where it has to be
-      ansible.builtin.meta: flush_handlers
-
-    - name: The polity is founded, by the first of its voters
+    - name: The first node
       ansible.builtin.command:
-        polity found --expect {{ voters | length }} --min-votes {{ min_votes }} --wait --timeout 60 --json
-      when: node_name == voters[0]
-      register: founding
-      changed_when: "'\"outcome\": \"founded\"' in founding.stdout"
+        argv: "{{ ['polity', 'init', '--expect', groups.polity | length | string] + node }}"
+      when: inventory_hostname == first
+      register: init
+      changed_when: init.rc == 0 and (init.stdout | from_json).files | length > 0
+
+    - name: The key of the cluster
+      ansible.builtin.slurp:
+        src: /var/lib/serf/keyring
+      delegate_to: "{{ first }}"
+      run_once: true
+      register: keyring
+      no_log: true
+
+    - name: The other nodes
+      ansible.builtin.command:
+        argv: "{{ ['polity', 'join', hostvars[first].address] + node }}"
+        stdin: "{{ keyring.content | b64decode | from_json | first }}"
+      when: inventory_hostname != first
+      register: join
+      changed_when: join.rc == 0 and (join.stdout | from_json).files | length > 0
+      no_log: true # the key; on a failure, the next task shows the message
+      failed_when: false
+
+    - name: The other nodes have joined
+      ansible.builtin.fail:
+        msg: "{{ join.stderr | default(join.msg) }}"
+      when: inventory_hostname != first and join.rc != 0
 
     - name: The polity is there
       ansible.builtin.command: polity voters
@@ -89,10 +64,3 @@
       retries: "{{ longest_migration_s // 5 }}"
       delay: 5
       changed_when: false
-
-  handlers:
-    - name: Restart Serf
-      ansible.builtin.systemd_service:
-        name: serf
-        state: restarted
-        enabled: true

@@ -8,6 +8,8 @@ from polity_cli.cli.terminal import write_answer
 from polity_cli.version import __version__
 
 COMMANDS = (
+    "init",
+    "join",
     "found",
     "elect",
     "recall",

@@ -208,7 +208,7 @@ def with_location(function: Function | None = None, *, needs_agent: bool = True)
         location = _pop_location(given)
         return function(location=location, **given)
 
-    return _add(wrapped, *(_AGENT_OPTIONS if needs_agent else ()), *_LEDGER_OPTIONS)
+    return add_options(wrapped, *(_AGENT_OPTIONS if needs_agent else ()), *_LEDGER_OPTIONS)
 
 
 def with_options(
@@ -232,7 +232,7 @@ def with_options(
         options = Options(timeout, wait, as_json, verbose, _pop_location(given), has_timeout)
         return function(options=options, **given)
 
-    return _add(
+    return add_options(
         wrapped,
         click.option(
             "--timeout",
@@ -255,7 +255,7 @@ def _pop_location(given: dict[str, Any]) -> Location:
     return Location(**{name: given.pop(name, None) for name in Location._fields})
 
 
-def _add(function: Function, *options: Callable[[Function], Function]) -> Function:
+def add_options(function: Function, *options: Callable[[Function], Function]) -> Function:
     """Add options in the order in which the help page lists them."""
     for option in reversed(options):
         function = option(function)

@@ -2,7 +2,6 @@
 
 import json
 import os
-import shlex
 from contextlib import suppress
 
 import click
@@ -10,13 +9,10 @@ import click
 from polity_cli.cli.answer import Answer, report
 from polity_cli.cli.options import Command, Location, with_location
 from polity_cli.config.direct import DirectSettings
-from polity_cli.config.serf_handler import handler_command
 from polity_cli.config.settings import Settings
 from polity_cli.config.voter_tag import tag_obstacle
 from polity_cli.errors import PolityError
-from polity_cli.voter.departures import query_name
-
-_MEMBER_EVENTS = "member-join,member-failed,member-leave,member-reap"
+from polity_cli.voter.serf_handlers import event_handlers
 
 
 @click.command(
@@ -66,21 +62,7 @@ def _configuration(settings: Settings, for_agent: bool, no_tag: bool) -> Answer:
                 "the token in SERF_RPC_AUTH is not part of this output: set that variable for serf too, or "
                 "name a file that has the token with --rpc-auth-file"
             )
-        query_handler = event_handler = handler_command(settings)
-        if settings.roles and settings.config:
-            # Only the event handler reads the [roles.NAME] tables.
-            event_handler = f"POLITY_CONFIG={shlex.quote(os.path.abspath(settings.config))} {query_handler}"
-        handlers = [
-            f"query:{settings.namespace}={query_handler}",
-            f"user:{settings.namespace}={event_handler}",
-        ]
-        left = f"query:{query_name(settings.namespace)}"
-        if settings.roles:
-            handlers.append(f"{_MEMBER_EVENTS},{left}={event_handler}")
-        else:
-            # Read no configuration file: the default file may list the roles of another namespace.
-            handlers.append(f"member-join,member-leave,{left}=POLITY_CONFIG={os.devnull} {query_handler}")
-        config["event_handlers"] = handlers
+        config["event_handlers"] = event_handlers(settings)
     if obstacle:
         note = f"{note}\nthis output has no tag. {obstacle}".lstrip()
     elif for_agent and not no_tag:  # the setting may be in a file that this process cannot find or read

@@ -42,6 +42,8 @@ _EXITS = re.compile(r"\bExits with [^.]+\.")
 
 # The page that describes a command.
 _PAGES = {
+    "init": "operations.md#setting-up-nodes",
+    "join": "operations.md#setting-up-nodes",
     "found": "operations.md#founding",
     "transfer": "operations.md#moving-a-role",
     "run": "running.md",

@@ -43,6 +43,18 @@ _HINT = _more("hint", "text", "what to improve, and how; empty if there is nothi
 
 _WAITING = _more("waiting", "[text]?", "the nodes that stand by, the next one first; null if unknown")
 
+_SETUP = (
+    Key(
+        "outcome", "ready|waiting|not_started|dry_run", "`waiting`: the node works, and more voters must join"
+    ),
+    Key("node", "text", "the node's name"),
+    Key("address", "text", "the node's address and port"),
+    Key("files", "[text]", "the files that changed"),
+    _more("commands", "[text]", "the calls of `systemctl`"),
+    _more("by_hand", "[text]", "what you must start"),
+    _HINT,
+)
+
 _ROLE_NAME = Key("role", "text", "the role's name")
 _HOLDER = Key(
     "holder",
@@ -332,6 +344,8 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("kept", "text?", "the copy of the ledger before the rescue; null with --show"),
         Key("record", "text?", "the record of the rescue; null with --show"),
     ),
+    "init": _SETUP,
+    "join": _SETUP,
     "found": (
         Key("outcome", "founded|already_founded", ""),
         Key("polity", "text", "the polity's id"),

@@ -52,14 +52,16 @@ def wait_until_together(site: Site) -> None:
     wait_for(together, 45, "all to see each other", seen=lambda: "\n".join(host.log() for host in site.hosts))
 
 
+def install_unit(site: Site) -> None:
+    """Installs the agent's unit, which the package would bring."""
+    on_all(site, "install -m 644 docs/samples/polity.service /etc/systemd/system/; systemctl daemon-reload")
+
+
 def set_up(site: Site, *options: str) -> None:
-    """Makes the hosts a founded polity of agents. With the option `--http` the agents answer HTTP."""
-    for host in site.hosts:
-        host.do("install -d /etc/serf /var/lib/serf")
-        host.install("/etc/serf/node.json", node_json(host))
-        host.install("/etc/systemd/system/polity.service", (SAMPLES / "polity.service").read_text())
-        if "--http" in options:
-            host.install("/etc/polity/polity.toml", f'[http]\nlisten = "10.0.0.{host.name[2:]}:7380"\n')
-    on_all(site, "polity serf-config --agent >/etc/serf/polity.json; systemctl enable --now serf polity")
-    wait_until_together(site)
-    site.hosts[0].do("polity found --expect 3 --min-votes 2 --wait")
+    """Makes the hosts a founded polity, by `polity init` and `polity join` with these options."""
+    install_unit(site)
+    first, *others = site.hosts
+    words = " ".join(options)
+    first.do(f"polity init {words}; cp /var/lib/serf/keyring /run/shared/keyring", timeout_s=90)
+    for host in others:
+        host.do(f"polity join 10.0.0.1 {words} </run/shared/keyring", timeout_s=90)

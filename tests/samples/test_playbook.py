@@ -13,6 +13,7 @@ import pytest
 
 from tests.netns.namespace import ENV
 from tests.samples.conftest import Sites
+from tests.samples.hosts import install_unit
 from tests.samples.machine import SAMPLES, Site
 from tests.support.needs import demand
 
@@ -71,6 +72,7 @@ def site(new_site: Sites) -> Site:
     if not _ANSIBLE.exists():
         demand("there is no ansible-playbook here; `scripts/setup --all` installs it")
     made = new_site()
+    install_unit(made)
     hosts = {}
     for host in made.hosts:
         host.install("/usr/local/bin/run-migration", MIGRATION, mode=0o755)
@@ -82,11 +84,9 @@ def site(new_site: Sites) -> Site:
         hosts[host.name] = {
             "ansible_connection": "local",
             "ansible_python_interpreter": str(python),
-            "node_name": host.name,
             "address": f"10.0.0.{host.name[2:]}",
         }
-    common = {"seeds": ["10.0.0.1:7946", "10.0.0.2:7946"], "encrypt_key": "cG9saXR5LCB0ZXN0ZWQuLg=="}
-    (made.shared / "inventory.json").write_text(json.dumps({"polity": {"hosts": hosts, "vars": common}}))
+    (made.shared / "inventory.json").write_text(json.dumps({"polity": {"hosts": hosts}}))
     return made
 
 
@@ -104,14 +104,16 @@ def first(site: Site) -> Play:
 def test_the_playbook_founds_a_polity_migrates_once_and_is_idempotent(site: Site, first: Play) -> None:
     assert first.code == 0, first.said
     assert [line.split()[1:] for line in ran(site)] == [["2026.9"]], first.said
-    tasks = {"The hook": 3, "Restart Serf": 3, "The polity is founded": 1, "The migration, on": 1}
+    tasks = {"The first node": 1, r"The other nodes\]": 2, "The migration, on": 1}
     for task, hosts in tasks.items():
         assert first.changed(task) == hosts, first.said
     voters = json.loads(site["db1"].do("polity voters --json"))
     assert (len(voters["voters"]), voters["quorum"]) == (3, 2)
-    again = Play(site, "--limit=db1", release="2026.9")
+    (key,) = json.loads(site["db3"].read("/var/lib/serf/keyring"))
+    again = Play(site, "--limit=db1,db2", "-vvv", release="2026.9")
     assert again.code == 0, again.said
-    assert again.count("changed") == [0], again.said
+    assert again.count("changed") == [0, 0], again.said
+    assert key not in again.said
     assert len(ran(site)) == 1
 
 

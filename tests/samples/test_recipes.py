@@ -8,9 +8,9 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from tests.samples.conftest import Sites
-from tests.samples.hosts import node_json, on_all, wait_until_together
+from tests.samples.hosts import on_all, set_up, wait_until_together
 from tests.samples.machine import Site
-from tests.samples.page import installation, recipe
+from tests.samples.page import recipe
 
 
 def follow(site: Site, block: list[tuple[str, str]]) -> None:
@@ -44,19 +44,11 @@ def wait_for_voters(site: Site, *names: str) -> dict[str, tuple[str, bool]]:
 def test_the_recipes_for_changing_nodes(new_site: Sites) -> None:
     site = new_site()
     db1, _, db3 = site.hosts
-    for host in site.hosts:
-        host.do("install -d /etc/serf /var/lib/serf")
-        host.install("/etc/serf/node.json", node_json(host))
-        host.do("polity serf-config --agent >/etc/serf/polity.json; systemctl restart serf")
-    on_all(site, installation("Agent service").partition("polity serf-config")[0])
-    wait_until_together(site)
-    db1.do("polity found --expect 3 --min-votes 2 --wait")
+    set_up(site)
     first = wait_for_voters(site, "db1", "db2", "db3")
 
-    keep, rotate = recipe("Another key for Serf")
-    before = json.loads(db1.read("/etc/serf/node.json"))["encrypt_key"]
-    follow(site, keep)
-    wait_until_together(site)
+    (rotate,) = recipe("Another key for Serf")
+    (before,) = json.loads(db1.read("/var/lib/serf/keyring"))
     follow(site, rotate)
     (key,) = json.loads(db3.read("/var/lib/serf/keyring"))
     assert key != before
@@ -69,10 +61,10 @@ def test_the_recipes_for_changing_nodes(new_site: Sites) -> None:
     assert "10.0.0.13:7946" in db1.do("serf members")
     assert wait_for_voters(site, "db1", "db2", "db3") == first
 
-    stop, start = recipe("Another disk")
-    follow(site, stop)
-    db3.do("rm -rf /var/lib/polity")
-    follow(site, start)
+    ((join,),) = recipe("Another disk")
+    db3.do("systemctl stop polity serf; mv /var/lib/serf/keyring /run/key")
+    db3.do("rm -rf /var/lib/polity /var/lib/serf /etc/serf/*")
+    db3.do(f"{join[1]} </run/key")
     second = wait_for_voters(site, "db1", "db2", "db3")
     assert [name for name in first if first[name] != second[name]] == ["db3"]
 
@@ -86,6 +78,6 @@ def test_the_recipes_for_changing_nodes(new_site: Sites) -> None:
 
     _, remove = recipe("Removing polity")  # test_debian.py removes the package
     follow(site, remove)
-    for host in site.hosts[:2]:
+    for host in site.hosts:
         assert host.run("command -v polity || ls /var/lib/polity /etc/serf/polity.json").stdout == ""
-        assert host.property("serf", "ActiveState") == "active"
+        assert host.property("serf", "MainPID") == "0"

@@ -1,0 +1,90 @@
+"""`polity join`."""
+
+import getpass
+import sys
+from pathlib import Path
+
+import click
+
+from polity_cli.cli.invocation import open_invocation
+from polity_cli.cli.node_setup import SetupOptions, set_up, this_machine, with_setup_options
+from polity_cli.cli.options import Command, Options, from_home
+from polity_cli.errors import BadInput
+from polity_cli.setup import addresses
+from polity_cli.setup.addresses import Address
+from polity_cli.setup.admission import Admission, admit, current_keys
+from polity_cli.setup.files import plan_changes
+from polity_cli.setup.keys import new_key, parse_keys
+from polity_cli.setup.node import decide_node
+
+_SEEDS = 3
+
+
+@click.command(
+    cls=Command,
+    short_help="Make this machine a node of an existing cluster.",
+    exits=(2, 5, 6, 7, 8, 130),
+    example="ssh db1 cat /var/lib/serf/keyring | polity join 10.0.0.1",
+)
+@click.argument("seed", metavar="ADDRESS")
+@click.option("--key-file", metavar="FILE", callback=from_home, help="Read the cluster's key from FILE.")
+@click.option("--no-key", is_flag=True, help="Join a Serf that does not encrypt.")
+@with_setup_options
+def join(seed: str, key_file: str | None, no_key: bool, options: SetupOptions) -> int:
+    """Make this machine a node of the cluster of the node at ADDRESS, as `polity init` does for the first.
+
+    Asks for the cluster's key, or reads it from stdin. Checks the port, the key and the name before it writes
+    anything; the cluster sees a node polity-join-IP for that second.
+    """
+    with open_invocation("join", Options(as_json=options.as_json)) as invocation:
+        if key_file and no_key:
+            raise BadInput("--key-file and --no-key exclude each other", hint="leave one of them out")
+        typed = addresses.parse(seed)
+        given = [] if no_key else _read_key_file(key_file) if key_file else None
+        machine = this_machine()
+        target = addresses.resolve(typed)
+        node = decide_node(machine, options.request, target)
+        if options.dry_run:
+            needs_key = not no_key and not machine.is_foreign
+            # The output hides every key, so any key stands in for the one that a real run asks for.
+            admission = Admission(current_keys(machine) or given or [new_key()] * needs_key, ())
+        else:
+            admission = admit(machine, node, target, given, _ask_for_key)
+        # Further seeds let the node return while the first seed is down. Serf stops trying as soon as it has
+        # reached one seed, so the node itself must not be among them.
+        others = [
+            Address(member.addr, member.port)
+            for member in admission.members
+            if member.status == "alive" and machine.settings.namespace in member.tags
+        ]
+        more = [
+            other
+            for other in others
+            if other not in (target, node.address) and not addresses.is_local(other.host)
+        ]
+        seeds = [str(address) for address in (typed, *sorted(more))][:_SEEDS]
+        changes = plan_changes(machine, node, admission.keys, seeds=seeds)
+        return invocation.report(set_up(machine, node, changes, options, target))
+
+
+def _read_key_file(path: str) -> list[str]:
+    try:
+        return parse_keys(sys.stdin.buffer.read() if path == "-" else Path(path).read_bytes())
+    except OSError as error:
+        # The path may be the key itself.
+        raise BadInput(
+            f"cannot read the --key-file: {error.strerror}", hint="name a file that has the key"
+        ) from None
+
+
+def _ask_for_key() -> list[str]:
+    if sys.stdin is None:
+        return parse_keys(b"")
+    if not sys.stdin.isatty():
+        return parse_keys(sys.stdin.buffer.read())
+    try:
+        return parse_keys(
+            getpass.getpass("Paste the key that `polity init` has shown (it stays hidden): ").encode()
+        )
+    except EOFError:
+        return parse_keys(b"")

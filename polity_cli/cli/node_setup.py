@@ -1,0 +1,167 @@
+"""What `polity init` and `polity join` share: their options, their last steps, and their answer."""
+
+import os
+from collections.abc import Callable, Iterator
+from functools import wraps
+from typing import Any, NamedTuple
+
+import click
+
+from polity_cli.cli import terminal
+from polity_cli.cli.answer import Answer
+from polity_cli.cli.electorate_text import size_of
+from polity_cli.cli.options import Function, add_options, json_option, seconds_option
+from polity_cli.config.direct import DirectSettings
+from polity_cli.config.http import DEFAULT_PORT as HTTP_PORT
+from polity_cli.errors import Unfit
+from polity_cli.membership.fault_tolerance import advice
+from polity_cli.setup import services
+from polity_cli.setup.addresses import Address
+from polity_cli.setup.files import Changes
+from polity_cli.setup.machine import Machine, Paths, inspect_machine
+from polity_cli.setup.node import NodeSetup, Request
+from polity_cli.setup.readiness import Readiness, Standing
+from polity_cli.setup.scout import serf_program
+from polity_cli.setup.start import start_node
+from polity_cli.system.clock import Deadline
+
+_USUAL_VOTERS = 9
+_OPTIONS = (
+    click.option("--name", metavar="NAME", help="The node's name [the host name]."),
+    click.option(
+        "--address", metavar="HOST[:PORT]", help="This node's address for the others [by its routes]."
+    ),
+    click.option(
+        "--agent/--hook", "has_agent", default=None, help="Run `polity agent`, or only Serf [agent]."
+    ),
+    click.option("--vote/--no-vote", "votes", default=None, help="Whether the node is a voter [vote]."),
+    click.option(
+        "--http", "has_http", is_flag=True, help="Serve the page and the checks at the node's address."
+    ),
+    click.option("--dry-run", is_flag=True, help="Show the files and commands, and change nothing."),
+    seconds_option("--timeout", 60, "How long to wait until the node works."),
+    json_option,
+)
+
+
+class SetupOptions(NamedTuple):
+    request: Request
+    dry_run: bool
+    timeout: float
+    as_json: bool
+
+
+def with_setup_options(function: Function) -> Callable[..., Any]:
+    """Add the options of `SetupOptions`, passed as one argument `options`."""
+
+    @wraps(function)
+    def wrapped(*, dry_run: bool, timeout: float, as_json: bool, **given: Any) -> Any:
+        request = Request(*(given.pop(name) for name in Request._fields))
+        return function(options=SetupOptions(request, dry_run, timeout, as_json), **given)
+
+    return add_options(wrapped, *_OPTIONS)
+
+
+def this_machine() -> Machine:
+    """Raises Unfit unless this user can set the machine up."""
+    if os.geteuid() != 0:
+        raise Unfit(
+            "only root can set up a node",
+            hint="use sudo. To try polity as this user, on a cluster on this machine, run `polity demo`",
+        )
+    serf_program()
+    return inspect_machine(Paths())
+
+
+def set_up(
+    machine: Machine, node: NodeSetup, changes: Changes, options: SetupOptions, seed: Address | None = None
+) -> Answer:
+    """Write the files, start the services, and wait until the node works. Raises PolityError."""
+    steps = services.plan_steps(machine, node, changes)
+    commands = [" ".join(("systemctl", *words)) for words in (*steps.serf, *steps.agent)]
+    data = {
+        "node": node.name,
+        "address": str(node.address),
+        "files": [file.path for file in changes.files],
+        "commands": commands,
+        "by_hand": steps.by_hand,
+        "hint": "",
+    }
+    if options.dry_run:
+        lines = [*_preview(changes), *(f"would run {command}" for command in commands)]
+        lines += [f"would leave to you: {command}" for command in steps.by_hand]
+        text = "\n".join([*(lines or ["nothing to change"]), _ports(node, changes)])
+        return Answer({"outcome": "dry_run", **data}, text)
+    services.write_files(machine, changes)
+    for file in changes.files:
+        terminal.say(f"wrote {file.path}")
+    if steps.by_hand:
+        lines = [
+            "systemd does not run this node. Start as services, and run this command again to check them:"
+        ]
+        text = "\n".join([*lines, *(f"  {command}" for command in steps.by_hand), _ports(node, changes)])
+        return Answer({"outcome": "not_started", **data, "commands": []}, text)
+    status = terminal.StatusLine()
+    ready = Readiness(
+        changes.settings, node, Deadline(options.timeout), lambda what: status.draw(f"waiting for {what}")
+    )
+    try:
+        standing, warnings = start_node(machine, node, changes, steps, seed, ready)
+    finally:
+        status.clear()
+    text = "\n".join([f"{_role(node)}. {_state(standing)}", _ports(node, changes)])
+    note = ". ".join([*warnings, *_advice(node, standing)])
+    outcome = "waiting" if standing.electorate is None else "ready"
+    return Answer({"outcome": outcome, **data, "hint": note}, text, note=note)
+
+
+def _preview(changes: Changes) -> Iterator[str]:
+    for file in changes.files:
+        yield f"would write {file.path}{', which is secret' if file.is_secret else ':'}"
+        if not file.is_secret:
+            yield from (f"  {line}" for line in file.text.splitlines() if line and not line.startswith("#"))
+
+
+def _role(node: NodeSetup) -> str:
+    return f"{node.name} is up at {node.address.short}{'' if node.votes else ', and does not vote'}"
+
+
+def _state(standing: Standing) -> str:
+    if standing.electorate is not None:
+        names = ", ".join(voter.node for voter in standing.electorate.voters)
+        return f"The polity is ready: {names}; {size_of(standing.electorate.current)}."
+    if not standing.expected:
+        return (
+            "No node has run `polity init`: found the polity with `polity found` when all voters are there."
+        )
+    return (
+        f"The polity is founded when {standing.expected} voters have joined; it has {len(standing.voters)}."
+    )
+
+
+def _ports(node: NodeSetup, changes: Changes) -> str:
+    settings = changes.settings
+    ports = [f"{node.address.port} (TCP and UDP) between all nodes"]
+    if node.has_agent and (direct := settings.direct or DirectSettings()).enabled:
+        ports.append(f"{direct.port} (TCP) between agents")
+    text = f"Ports to keep open: {', '.join(ports)}."
+    if node.has_agent and (settings.http or node.has_http):
+        page = (
+            Address(settings.http.host, settings.http.port)
+            if settings.http
+            else Address(node.address.host, HTTP_PORT)
+        )
+        text += f" The page: http://{page}/"
+    return text
+
+
+def _advice(node: NodeSetup, standing: Standing) -> Iterator[str]:
+    if (electorate := standing.electorate) is None:
+        return
+    is_enrolled = any(voter.node == node.name for voter in electorate.voters)
+    if is_enrolled and not node.votes:
+        yield "This node is still enrolled: take its seat away with `polity voters remove`"
+    if node.votes and len(electorate.voters) > _USUAL_VOTERS:
+        yield f"More than {_USUAL_VOTERS} voters decide more slowly: join further nodes with --no-vote"
+    if text := advice(electorate):
+        yield text

@@ -1,0 +1,1 @@
+"""`polity init` and `polity join`: make a machine a node."""

@@ -1,0 +1,103 @@
+"""Whether this machine can join a cluster, and with which key. Changes nothing on the machine."""
+
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from typing import NamedTuple
+
+from polity_cli.client.local import entered_record
+from polity_cli.doctor.node import own_ledger
+from polity_cli.errors import BadInput, NotFounded, TwoPolities
+from polity_cli.serf.types import Member
+from polity_cli.setup import scout
+from polity_cli.setup.addresses import Address, is_local
+from polity_cli.setup.keys import configured_keys, stored_keys
+from polity_cli.setup.machine import Machine
+from polity_cli.setup.node import NodeSetup
+from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
+
+
+class Admission(NamedTuple):
+    """`keys` is empty for a cluster without encryption. `members` are the cluster's nodes."""
+
+    keys: list[str]
+    members: Sequence[Member]
+
+
+def current_keys(machine: Machine) -> list[str]:
+    """Return the keys that this node has, also from a set-up that was interrupted."""
+    return configured_keys(machine.config) or (
+        [] if machine.is_foreign else stored_keys(machine.paths.keyring)
+    )
+
+
+def admit(
+    machine: Machine, node: NodeSetup, seed: Address, given: list[str] | None, ask: Callable[[], list[str]]
+) -> Admission:
+    """Find the key for the cluster at `seed`: the `given` keys, else this node's keys, else those of `ask`.
+
+    Raises BadInput, SerfError and Unfit.
+    """
+    if is_local(seed.host) and seed.port == node.address.port:
+        raise BadInput(
+            f"{seed.short} is this machine", hint="name another node; on the first node run `polity init`"
+        )
+    known = machine.serf.others if machine.serf else ()
+    keys = current_keys(machine)
+    if any((member.addr, member.port) == seed and member.status == "alive" for member in known):
+        admission = Admission(keys, known)
+    else:
+        scout.check_port(seed)
+        admission = _try_keys(machine, seed, keys, given, ask)
+    _check_name(node, admission.members)
+    _check_polity(machine, node, seed, admission.members)
+    return admission
+
+
+def _try_keys(
+    machine: Machine, seed: Address, keys: list[str], given: list[str] | None, ask: Callable[[], list[str]]
+) -> Admission:
+    def attempt(tried: list[str]) -> Admission:
+        return Admission(tried, scout.members_at(seed, next(iter(tried), "")))
+
+    if keys or machine.is_foreign:
+        try:
+            return attempt(keys)
+        except scout.WrongKey as error:
+            if machine.peers:
+                error.hint = (
+                    f"this node is in another cluster, with {machine.peers[0].name}, and keeps its key"
+                )
+                raise
+            foreign = machine.config.without(machine.node_file)
+            if source := foreign.source_of("encrypt_key") or foreign.source_of("keyring_file"):
+                error.hint = f"correct the key that {source} names: polity overwrites none of Serf's settings"
+                raise
+    return attempt(ask() if given is None else given)
+
+
+def _check_name(node: NodeSetup, members: Sequence[Member]) -> None:
+    for member in members:
+        is_this_node = (member.addr, member.port) == node.address or is_local(member.addr)
+        if member.name == node.name and member.status == "alive" and not is_this_node:
+            raise BadInput(
+                f"the name {node.name} is taken by the node at {member.addr}",
+                hint="give this node another name with --name",
+            )
+
+
+def _check_polity(machine: Machine, node: NodeSetup, seed: Address, members: Sequence[Member]) -> None:
+    namespace = machine.settings.namespace
+    everybody = [*members, *([machine.serf.me] if machine.serf else [])]
+    if not any(m.tags.get(namespace) == VOTER_TAG or expect_tag(namespace) in m.tags for m in everybody):
+        raise NotFounded(f"the Serf at {seed.short} has no polity", hint="run `polity init` there first")
+    if (ledger := own_ledger(machine.settings, node.name)) is None:
+        return
+    with closing(ledger):
+        electorate = entered_record(ledger)
+    others = {m.name for m in members if m.tags.get(namespace) == VOTER_TAG} - {node.name}
+    if electorate is not None and others and others.isdisjoint(e.node for e in electorate.voters):
+        raise TwoPolities(
+            f"{node.name} belongs to a polity that has none of the voters at {seed.short}",
+            hint="to give up that polity and its roles on this node, stop polity and serf, move "
+            f"{ledger.path}* away, and run this command again",
+        )

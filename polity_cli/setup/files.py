@@ -1,0 +1,173 @@
+"""The files that make a machine a node.
+
+`polity-node.json` is polity's own. In `polity.json` and `polity.toml` the operator's settings stay. No other
+file of Serf is touched.
+"""
+
+import json
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from polity_cli.config.file import read_text
+from polity_cli.config.http import DEFAULT_PORT as HTTP_PORT
+from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings
+from polity_cli.errors import BadConfiguration, BadInput
+from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
+from polity_cli.setup.addresses import Address
+from polity_cli.setup.admission import current_keys
+from polity_cli.setup.keys import configured_keys
+from polity_cli.setup.machine import Machine
+from polity_cli.setup.node import NodeSetup
+from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
+from polity_cli.voter.serf_handlers import event_handlers, is_hook_handler
+
+_FIRST_SETTINGS = {
+    # With Serf's defaults, nodes that start together or were cut off meet after half a minute.
+    "retry_interval": "2s",
+    "reconnect_interval": "2s",
+    "rejoin_after_leave": True,
+    "log_level": "warn",  # `info` logs several lines for each query
+}
+_NEED_RESTART = ("node_name", "bind", "keyring_file", "event_handlers")
+"""Serf's RPC can set tags and join nodes, but cannot change these."""
+
+
+class NewFile(NamedTuple):
+    path: str
+    text: str
+    is_secret: bool = False
+
+
+class Changes(NamedTuple):
+    """`files` has only the files that differ. `tags` are polity's tags, and "" removes a tag."""
+
+    files: list[NewFile]
+    tags: dict[str, str]
+    settings: Settings
+    restarts_serf: bool
+
+
+def plan_changes(
+    machine: Machine, node: NodeSetup, keys: list[str], *, expect: int = 0, seeds: Sequence[str] = ()
+) -> Changes:
+    """`expect` is the number of voters for the founding; 0 keeps it. Raises BadInput and BadConfiguration."""
+    settings, config = machine.settings, machine.config
+    if settings.rpc_auth and not settings.rpc_auth_file:
+        settings = settings._replace(
+            rpc_auth_file=os.path.join(os.path.dirname(machine.paths.config), "token")
+        )
+    has_new_key = keys != configured_keys(config)
+    tags = _tags(machine, node, expect, is_other_cluster=keys != current_keys(machine))
+    serf_files = {
+        machine.node_file: _node_settings(machine, node, keys, seeds),
+        machine.voter_file: _voter_settings(machine, node, settings),
+    }
+    if not config.text("tags_file"):  # Serf does not start with both
+        _set_tag(serf_files[machine.node_file], expect_tag(settings.namespace), tags)
+        _set_tag(serf_files[machine.voter_file], settings.namespace, tags)
+    files = [NewFile(machine.paths.keyring, json.dumps(keys) + "\n", True)] if keys and has_new_key else []
+    files += _polity_files(machine, node, settings)
+    files += [
+        NewFile(path, json.dumps(new, indent=2) + "\n", "rpc_auth" in new)
+        for path, new in serf_files.items()
+        if new != config.sources.get(path)
+    ]
+    differs = any(
+        new.get(key) != config.sources.get(path, {}).get(key)
+        for path, new in serf_files.items()
+        for key in _NEED_RESTART
+    )
+    return Changes(files, tags, settings, differs or has_new_key or _is_stale(machine, node, keys))
+
+
+def _tags(machine: Machine, node: NodeSetup, expect: int, *, is_other_cluster: bool) -> dict[str, str]:
+    config, namespace = machine.config, machine.settings.namespace
+    current = config.tags()
+    # After a mistaken `polity init`, the node's expectation does not apply to the cluster that it joins.
+    kept = "" if is_other_cluster else current.get(expect_tag(namespace), "")
+    tags = {namespace: VOTER_TAG if node.votes else "", expect_tag(namespace): str(expect or kept)}
+    foreign = config.without(machine.node_file, machine.voter_file)
+    if not node.votes and not config.text("tags_file") and namespace in foreign.tags():
+        raise BadInput(
+            f"Serf's own configuration has the tag {namespace}={VOTER_TAG}",
+            hint="remove the tag there, or leave --no-vote out",
+        )
+    running = machine.serf.me.tags if machine.serf else {}
+    if excess := excess_bytes({name: value for name, value in (current | running | tags).items() if value}):
+        raise BadConfiguration(
+            f"Serf's tags would exceed their limit of {MAX_TAG_BYTES} bytes",
+            hint=f"shorten this node's tags by {excess} bytes, and run this command again",
+        )
+    return tags
+
+
+def _set_tag(file: dict[str, Any], name: str, tags: dict[str, str]) -> None:
+    others = {other: value for other, value in file.pop("tags", {}).items() if other != name}
+    if new := others | ({name: tags[name]} if tags[name] else {}):
+        file["tags"] = new
+
+
+def _node_settings(
+    machine: Machine, node: NodeSetup, keys: list[str], seeds: Sequence[str]
+) -> dict[str, Any]:
+    config, settings = machine.config, machine.settings
+    new = dict(config.sources.get(machine.node_file, {}))
+    if not machine.is_foreign:
+        new |= {"node_name": node.name, "bind": str(node.address)}
+        snapshot = os.path.join(os.path.dirname(machine.paths.keyring), "snapshot")
+        rpc_addr = "" if settings.rpc_addr == DEFAULT_RPC_ADDR else settings.rpc_addr
+        first = _FIRST_SETTINGS | {
+            "snapshot_path": snapshot,
+            "rpc_addr": rpc_addr,
+            "rpc_auth": settings.rpc_auth,
+        }
+        new |= {key: value for key, value in first.items() if value and not config.source_of(key)}
+    if not keys:
+        new.pop("keyring_file", None)
+    elif not config.source_of("encrypt_key") and not config.source_of("keyring_file"):
+        new["keyring_file"] = machine.paths.keyring  # unlike encrypt_key, this file follows `serf keys`
+    known = config.entries("retry_join")
+    if seeds and seeds[0] not in known and seeds[0].removesuffix(f":{node.address.port}") not in known:
+        new["retry_join"] = list(dict.fromkeys([*new.get("retry_join", []), *seeds]))
+    return new
+
+
+def _voter_settings(machine: Machine, node: NodeSetup, settings: Settings) -> dict[str, Any]:
+    new = dict(machine.config.sources.get(machine.voter_file, {}))
+    handlers = [h for h in new.pop("event_handlers", []) if not is_hook_handler(h, settings.namespace)]
+    elsewhere = machine.config.without(machine.voter_file).entries("event_handlers")
+    if (
+        node.votes
+        and not node.has_agent
+        and not any(is_hook_handler(h, settings.namespace) for h in elsewhere)
+    ):
+        handlers += event_handlers(settings)
+    return new | ({"event_handlers": handlers} if handlers else {})
+
+
+def _polity_files(machine: Machine, node: NodeSetup, settings: Settings) -> Iterator[NewFile]:
+    old = ""
+    with suppress(FileNotFoundError):
+        old = read_text(machine.paths.config)
+    before = after = ""  # a key that follows a table would belong to that table
+    if settings.rpc_addr != DEFAULT_RPC_ADDR and "rpc_addr" not in machine.toml_keys:
+        before += f"rpc_addr = {json.dumps(settings.rpc_addr)}\n"
+    if settings.rpc_auth_file and not machine.settings.rpc_auth_file:
+        yield NewFile(settings.rpc_auth_file, f"{settings.rpc_auth}\n", True)
+        before += f"rpc_auth_file = {json.dumps(settings.rpc_auth_file)}\n"
+    if node.has_http and settings.http is None:
+        after = f'\n[http]\nlisten = "{Address(node.address.host, HTTP_PORT)}"\n'
+    if before or after:
+        yield NewFile(machine.paths.config, before + old + after)
+
+
+def _is_stale(machine: Machine, node: NodeSetup, keys: list[str]) -> bool:
+    """Whether Serf runs with older files, as after a set-up that was interrupted."""
+    serf = machine.serf
+    return serf is not None and (
+        (serf.me.name, (serf.me.addr, serf.me.port), serf.is_encrypted)
+        != (node.name, node.address, bool(keys))
+        or (node.votes and not node.has_agent and not serf.has_hook)
+    )

@@ -1,0 +1,46 @@
+"""Serf's encryption keys. Serf encrypts with the first key of a list. No error quotes a key."""
+
+import base64
+import json
+import secrets
+from contextlib import suppress
+from pathlib import Path
+
+from polity_cli.config.environment import unquoted
+from polity_cli.errors import BadInput
+from polity_cli.serf.config import SerfConfig
+from polity_cli.system.text import decoded
+
+KEYRING = "/var/lib/serf/keyring"
+WHERE = f"`polity init` on the first node shows the key again, and each node has the key in {KEYRING}"
+_KEY_BYTES = (16, 24, 32)
+
+
+def new_key() -> str:
+    return base64.b64encode(secrets.token_bytes(32)).decode()
+
+
+def parse_keys(data: bytes) -> list[str]:
+    """Parse one key, or the list of keys in a keyring file. Raises BadInput."""
+    if not data.strip():
+        raise BadInput(
+            "the cluster's key is missing", hint=f"paste it, pipe it in, or use --key-file: {WHERE}"
+        )
+    with suppress(ValueError, TypeError):
+        text = unquoted(decoded(data))
+        keys: list[str] = json.loads(text) if text.startswith("[") else [text]
+        if keys and all(len(base64.b64decode(key, validate=True)) in _KEY_BYTES for key in keys):
+            return keys
+    raise BadInput("that is not a key of Serf, which has 24 to 44 characters of base64", hint=WHERE)
+
+
+def stored_keys(path: str) -> list[str]:
+    """Return the keys in a keyring file; none if the file is missing or damaged."""
+    with suppress(OSError, BadInput):
+        return parse_keys(Path(path).read_bytes())
+    return []
+
+
+def configured_keys(config: SerfConfig) -> list[str]:
+    key = config.text("encrypt_key")
+    return [key] if key else stored_keys(config.text("keyring_file"))

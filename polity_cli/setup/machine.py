@@ -1,0 +1,108 @@
+"""What a machine has before `polity init` or `polity join` changes anything."""
+
+import os
+from collections.abc import Collection
+from contextlib import suppress
+from typing import NamedTuple
+
+from polity_cli.client.connect import connect_to_agent
+from polity_cli.client.local import node_name
+from polity_cli.config.file import read_config
+from polity_cli.config.settings import Settings, load
+from polity_cli.doctor.node import has_handler
+from polity_cli.doctor.serf_unit import SERF_UNIT
+from polity_cli.errors import BadConfiguration, SerfUnreachable
+from polity_cli.serf.config import DEFAULT_DIRECTORY, SerfConfig, read_serf_config
+from polity_cli.serf.types import Member
+from polity_cli.setup.keys import KEYRING
+from polity_cli.system import systemd
+
+AGENT_UNIT = "polity.service"
+_IDENTITY = (
+    *("node_name", "bind", "interface", "advertise", "encrypt_key", "keyring_file"),
+    *("start_join", "retry_join", "discover", "snapshot_path"),
+)
+"""Settings that show that somebody has made this machine a node of Serf."""
+
+
+class Paths(NamedTuple):
+    config: str = "/etc/polity/polity.toml"
+    serf_directory: str = DEFAULT_DIRECTORY
+    keyring: str = KEYRING
+
+
+class RunningSerf(NamedTuple):
+    me: Member
+    others: tuple[Member, ...]
+    is_encrypted: bool
+    has_hook: bool
+
+
+class Machine(NamedTuple):
+    """`settings` are those of polity's units, completed by the RPC address and token in Serf's files.
+
+    `toml_keys` are the top-level keys that polity's configuration file has.
+    """
+
+    paths: Paths
+    settings: Settings
+    toml_keys: Collection[str]
+    config: SerfConfig
+    serf: RunningSerf | None
+    serf_unit: systemd.Unit | None
+    agent_unit: systemd.Unit | None
+
+    @property
+    def node_file(self) -> str:
+        """The file that only `polity init` and `polity join` write."""
+        return os.path.join(self.config.directory, "polity-node.json")
+
+    @property
+    def voter_file(self) -> str:
+        """The usual place for the output of `polity serf-config`."""
+        return os.path.join(self.config.directory, "polity.json")
+
+    @property
+    def peers(self) -> list[Member]:
+        """The other nodes that this machine's Serf shows alive."""
+        return [member for member in self.serf.others if member.status == "alive"] if self.serf else []
+
+    @property
+    def is_foreign(self) -> bool:
+        """Whether the operator has set Serf up. Its name, address and key then stay as they are."""
+        if "node_name" in self.config.sources.get(self.node_file, {}):
+            return False
+        # Debian starts Serf without any configuration. That is no set-up, unless the node has joined others.
+        return bool(self.peers) or any(map(self.config.without(self.node_file).source_of, _IDENTITY))
+
+
+def inspect_machine(paths: Paths) -> Machine:
+    """Read the files and ask the running Serf. Raises BadConfiguration and SerfError."""
+    # The units see neither this shell's environment nor this user's configuration.
+    path = paths.config if os.path.exists(paths.config) else os.devnull
+    settings = load(config=path, environ={})
+    unit = systemd.find_unit(SERF_UNIT)
+    config = read_serf_config(settings.rpc_addr, unit.pid if unit else 0, paths.serf_directory)
+    for file, error in config.unreadable.items():
+        raise BadConfiguration(f"cannot read Serf's file {file}: {error}", hint="correct it or move it away")
+    if not config.directory:
+        raise BadConfiguration(
+            "Serf runs without -config-dir, so it would not read a new file",
+            hint=f"add -config-dir={paths.serf_directory} to its command, create the folder, restart Serf",
+        )
+    toml_keys = read_config(path).values.keys()
+    if "rpc_addr" not in toml_keys:
+        settings = settings._replace(rpc_addr=config.text("rpc_addr") or settings.rpc_addr)
+    settings = settings._replace(rpc_auth=settings.rpc_auth or config.text("rpc_auth") or None)
+    return Machine(
+        paths, settings, toml_keys, config, _running_serf(settings), unit, systemd.find_unit(AGENT_UNIT)
+    )
+
+
+def _running_serf(settings: Settings) -> RunningSerf | None:
+    with suppress(SerfUnreachable), connect_to_agent(settings) as serf:
+        members = {member.name: member for member in serf.members()}
+        me = members.pop(node_name(serf))
+        is_encrypted = serf.stats().get("serf", {}).get("encrypted") == "true"
+        return RunningSerf(me, tuple(members.values()), is_encrypted, has_handler(settings, serf))
+    return None

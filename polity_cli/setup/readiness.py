@@ -1,0 +1,148 @@
+"""Waits until a node works, step by step. A step that does not succeed in time raises its last error."""
+
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import NamedTuple, TypeVar
+
+from polity_cli.client.connect import connect_to_agent, open_session
+from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.enrolment import MOST_VOTERS
+from polity_cli.doctor.direct import check_direct
+from polity_cli.doctor.finding import FAIL, OK
+from polity_cli.doctor.node import check_voter
+from polity_cli.doctor.serf_unit import serf_failure
+from polity_cli.errors import (
+    FoundingRefused,
+    NoQuorum,
+    NotFounded,
+    OutcomeUnknown,
+    PolityError,
+    SerfError,
+    SerfUnreachable,
+    Unfit,
+)
+from polity_cli.membership import founding, voters
+from polity_cli.serf.client import SerfClient
+from polity_cli.serf.types import Ack
+from polity_cli.setup.node import NodeSetup
+from polity_cli.system.clock import Deadline
+
+T = TypeVar("T")
+
+_RETRY_S = 0.2
+_ATTEMPT_S = 10.0
+_PING_S = 1.0
+_GOSSIP_S = 8.0
+_JOURNAL_S = 0.5
+"""The time for Serf's last words to reach the journal."""
+
+
+class Standing(NamedTuple):
+    """`electorate` is None until `expected` voters are there. `voters` are the nodes with the voters' tag."""
+
+    electorate: Electorate | None
+    voters: list[str]
+    expected: int
+
+
+class Readiness:
+    """`on_wait` gets a line that says what the node waits for."""
+
+    def __init__(
+        self, settings: Settings, node: NodeSetup, deadline: Deadline, on_wait: Callable[[str], None]
+    ) -> None:
+        self._settings = settings
+        self._node = node
+        self._deadline = deadline
+        self._on_wait = on_wait
+
+    def connect(self) -> SerfClient:
+        """Wait for Serf to start. Raises Serf's own error as soon as its unit has failed."""
+        self._on_wait("Serf to start")
+        while True:
+            try:
+                return connect_to_agent(self._settings)
+            except SerfUnreachable as error:
+                if serf_failure() is not None or not self._deadline.left_s():
+                    time.sleep(_JOURNAL_S)
+                    raise serf_failure() or error from None
+                time.sleep(_RETRY_S)
+
+    def join(self, serf: SerfClient, seeds: Sequence[str]) -> None:
+        """Join the cluster by TCP, and wait until gossip passes by UDP."""
+        self._retry("Serf to join", lambda: serf.join(seeds), SerfError, deadline=self._deadline)
+        self._retry("gossip", lambda: self._ping(serf), SerfError, deadline=self._deadline.within(_GOSSIP_S))
+
+    def _ping(self, serf: SerfClient) -> None:
+        records = serf.query("_serf_ping", request_ack=True, timeout_s=_PING_S)
+        if not any(
+            isinstance(record, Ack) and record.node not in ("", self._node.name) for record in records
+        ):
+            port = self._node.address.port
+            raise SerfUnreachable(
+                f"{self._node.name} has joined by TCP, but no node answers by UDP",
+                hint=f"open UDP port {port} between all nodes, and run this command again",
+            )
+
+    def await_voter(self, serf: SerfClient) -> None:
+        def check() -> None:
+            for finding in check_voter(self._settings, serf, self._node.name, has_ledger=True):
+                if finding.level == FAIL:
+                    raise Unfit(finding.text, hint=finding.advice)
+
+        self._retry("this node's voter", check, Unfit, deadline=self._deadline)
+
+    def await_polity(self) -> Standing:
+        """Found the polity if its voters are there, or enrol this node's voter in the founded polity."""
+
+        def attempt() -> Standing:
+            with open_session(self._settings) as session:
+                session.suppress_hook_checks()
+                return self._take_part(session, self._deadline.within(_ATTEMPT_S))
+
+        errors = (NoQuorum, OutcomeUnknown, FoundingRefused)
+        return self._retry("the other voters", attempt, *errors, deadline=self._deadline)
+
+    def _take_part(self, session: Session, deadline: Deadline) -> Standing:
+        members = session.members()
+        tagged = sorted(node.name for node in founding.future_voters(members))
+        expected = founding.expected_voters(members)
+        try:
+            session.electorate(deadline=deadline)
+        except NotFounded:
+            if not 0 < expected <= len(tagged):
+                return Standing(None, tagged, expected)
+            founding.found(session, expect=expected, rule=founding.rule_for(expected), deadline=deadline)
+        found = voters.voter_list(session, deadline=deadline, awaited=[session.node])
+        electorate = found.electorate
+        is_enrolled = any(row.node == session.node and row.enrolled and row.answers for row in found.voters)
+        if self._node.votes and not is_enrolled and len(electorate.voters) < MOST_VOTERS:
+            wish = voters.wish_to_add(session, [session.node], found)
+            electorate = voters.carry_out(session, wish, found, deadline=self._deadline).electorate
+        elif found.spare < 0:
+            raise NoQuorum(
+                "too few voters answer for a quorum", hint="`polity voters` names the silent voters"
+            )
+        return Standing(electorate, tagged, expected)
+
+    def warnings(self, serf: SerfClient) -> list[str]:
+        """Return what keeps the agents from reaching each other directly. The node works without that."""
+        self._on_wait("the direct connections")
+        with suppress(PolityError):
+            findings = check_direct(self._settings, serf, self._node.name)
+            return [f"{finding.text}: {finding.advice}" for finding in findings if finding.level != OK]
+        return []
+
+    def _retry(self, what: str, step: Callable[[], T], *errors: type[PolityError], deadline: Deadline) -> T:
+        self._on_wait(what)
+        while True:
+            try:
+                return step()
+            except errors as error:
+                if deadline.left_s() <= _RETRY_S:
+                    raise
+                self._on_wait(f"{what}: {error}")
+                time.sleep(_RETRY_S)

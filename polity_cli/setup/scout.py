@@ -1,0 +1,136 @@
+"""Lists the members of a cluster before this machine joins it, by a Serf agent that lives for a second.
+
+So a wrong key, a closed port and a name that is taken show before any file is written. The node's own agent
+cannot find out about the name: Serf settles a conflict by shutting down one of the two nodes, or both.
+"""
+
+import json
+import secrets
+import shutil
+import socket
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+from polity_cli.doctor.serf_unit import last_error
+from polity_cli.errors import BadInput, SerfError, SerfRequestError, SerfUnreachable, Unfit
+from polity_cli.serf.client import SerfClient
+from polity_cli.serf.types import Member
+from polity_cli.setup.addresses import SERF_PORT, Address, source_towards
+from polity_cli.setup.keys import WHERE
+
+_CONNECT_S = 5.0
+_JOIN_S = 15.0
+_LIFETIME_S = 40
+"""The agent has the key, so it must end even if this process is killed."""
+_POLL_S = 0.02
+
+
+class WrongKey(BadInput):
+    pass
+
+
+def scout_name(seed: Address) -> str:
+    """Each attempt has the same name, so the attempt that succeeds prunes what the others have left."""
+    return f"polity-join-{source_towards(seed.host)}"
+
+
+def check_port(seed: Address) -> None:
+    """Raise SerfUnreachable unless something accepts TCP connections at `seed`."""
+    try:
+        socket.create_connection(seed, _CONNECT_S).close()
+    except ConnectionRefusedError:
+        raise SerfUnreachable(
+            f"{seed.host} refuses connections to TCP port {seed.port}",
+            hint="run `polity init` there first, or else `polity doctor`. If a firewall rejects the port, "
+            "open it for TCP and UDP",
+        ) from None
+    except OSError as error:
+        raise SerfUnreachable(
+            f"TCP port {seed.port} of {seed.host} does not answer: {error.strerror or error}",
+            hint=f"check the address, and open port {seed.port} for TCP and UDP between all nodes",
+        ) from None
+
+
+def members_at(seed: Address, key: str) -> list[Member]:
+    """Return the members of the cluster of `seed`. `key` is "" for a cluster without encryption.
+
+    Raises WrongKey, BadInput and SerfError.
+    """
+    name = scout_name(seed)
+    with _temporary_agent(name, Address(source_towards(seed.host), 0), key) as serf:
+        try:
+            serf.join([str(seed)], timeout_s=_JOIN_S)
+        except SerfRequestError as error:
+            raise _join_error(seed, " ".join(str(error).split())) from None
+        members = [member for member in serf.members() if member.name != name]
+        with suppress(SerfError):
+            serf.leave(timeout_s=_JOIN_S)
+    return members
+
+
+def _join_error(seed: Address, text: str) -> BadInput | SerfError:
+    if "could decrypt" in text:
+        return WrongKey(f"the cluster at {seed.short} has another key", hint=WHERE)
+    if "encryption is not configured" in text:
+        return WrongKey(f"the cluster at {seed.short} has a key, and this node has none", hint=WHERE)
+    if "is not encrypted" in text:
+        return WrongKey(
+            f"the Serf at {seed.short} has no key",
+            hint="run `polity init` there first. If that cluster is meant to have no key, use --no-key",
+        )
+    return SerfUnreachable(
+        f'cannot join {seed}, and Serf says: "{text}"',
+        hint=f"give the address of a node with Serf's gossip port, which is usually {SERF_PORT}",
+    )
+
+
+@contextmanager
+def _temporary_agent(name: str, bind: Address, key: str) -> Iterator[SerfClient]:
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        rpc_addr = str(Address(*free.getsockname()))
+    token = secrets.token_hex()
+    config = {
+        "node_name": name,
+        "bind": str(bind),
+        "encrypt_key": key,
+        "rpc_addr": rpc_addr,
+        "rpc_auth": token,
+    }
+    # On stdin the key stays out of files and process lists.
+    command = [
+        "timeout",
+        str(_LIFETIME_S),
+        serf_program(),
+        "agent",
+        "-config-file=/dev/stdin",
+        "-log-level=err",
+    ]
+    with subprocess.Popen(
+        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, errors="replace"
+    ) as agent:
+        assert agent.stdin is not None
+        assert agent.stdout is not None
+        try:
+            with agent.stdin:
+                json.dump(config, agent.stdin)
+            while agent.poll() is None:
+                try:
+                    serf = SerfClient.connect(rpc_addr, auth_key=token)
+                except SerfUnreachable:
+                    time.sleep(_POLL_S)
+                    continue
+                with serf:
+                    yield serf
+                return
+            raise SerfUnreachable(f'Serf does not start, and says: "{last_error(agent.stdout)}"')
+        finally:
+            agent.terminate()
+
+
+def serf_program() -> str:
+    """Return the path of `serf`. Raises Unfit."""
+    if path := shutil.which("serf"):
+        return path
+    raise Unfit("Serf is not installed", hint="run `apt-get install serf`, or put `serf` into the PATH")

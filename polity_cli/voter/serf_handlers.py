@@ -1,0 +1,34 @@
+"""The event handlers that make Serf start the hook."""
+
+import os
+import shlex
+
+from polity_cli.config.serf_handler import handler_command
+from polity_cli.config.settings import Settings
+from polity_cli.voter.departures import query_name
+
+_MEMBER_EVENTS = "member-join,member-failed,member-leave,member-reap"
+
+
+def event_handlers(settings: Settings) -> list[str]:
+    """Return the entries for Serf's setting `event_handlers`. Raises BadConfiguration."""
+    query_handler = event_handler = handler_command(settings)
+    if settings.roles and settings.config:
+        # Only the event handler reads the [roles.NAME] tables.
+        event_handler = f"POLITY_CONFIG={shlex.quote(os.path.abspath(settings.config))} {query_handler}"
+    left = f"query:{query_name(settings.namespace)}"
+    if settings.roles:
+        member_handler = f"{_MEMBER_EVENTS},{left}={event_handler}"
+    else:
+        # Read no configuration file: the default file may list the roles of another namespace.
+        member_handler = f"member-join,member-leave,{left}=POLITY_CONFIG={os.devnull} {query_handler}"
+    return [
+        f"query:{settings.namespace}={query_handler}",
+        f"user:{settings.namespace}={event_handler}",
+        member_handler,
+    ]
+
+
+def is_hook_handler(handler: str, namespace: str) -> bool:
+    """Return whether an entry of `event_handlers` starts the hook of this namespace."""
+    return "polity-hook" in handler and f"POLITY_NAMESPACE={namespace} " in handler
