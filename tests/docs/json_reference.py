@@ -36,12 +36,12 @@ OPERATION = (
     Key("round_trips", "count", "rounds of messages to all voters"),
     Key("seconds", "number", "from start to answer"),
     _more("silent", "[text]", "nodes whose voters did not answer the last query"),
-    _more("may_take_effect", "yes/no", "true only if the outcome is `unknown`"),
+    _more("may_take_effect", "yes/no", "the outcome is `unknown`"),
 )
 _SECONDS = _more("seconds", "number", "from start to answer")
-_HINT = _more("hint", "text", "what to improve, and how; empty if there is nothing")
+_HINT = _more("hint", "text", "what to improve, and how")
 
-_WAITING = _more("waiting", "[text]?", "the nodes that stand by, the next one first; null if unknown")
+_WAITING = _more("waiting", "[text]?", "the nodes that stand by, the next one first")
 
 _SETUP = (
     Key(
@@ -61,17 +61,17 @@ _HOLDER = Key(
     "text?",
     "the holder's node; null if the role is vacant or, with `no_quorum` and `unknown`, if it is not known",
 )
-_TERM = "the role's term, the fencing token: it grows with each change, and may skip numbers; null if unknown"
+_TERM = "the fencing token, which grows with each change and may skip numbers; null if unknown"
 _SOURCE = Key("source", "quorum|ledger", "`ledger`: this node's ledger, maybe out of date")
 _HOLDER_STATUS = _more(
     "holder_status",
     "text?",
-    "the holder's status in Serf: alive, leaving, left or failed; null if Serf was not asked",
+    "alive, leaving, left or failed in Serf; null if Serf was not asked",
 )
 
 _CONTACT = (
-    Key("address", "text?", "the holder's IP address in Serf; null if there is no holder, or Serf lacks it"),
-    Key("tags", "texts by name", "the holder's tags in Serf, except that of its agent's port; may be empty"),
+    Key("address", "text?", "the holder's IP address in Serf"),
+    Key("tags", "texts by name", "the holder's tags in Serf, except that of its agent's port"),
 )
 
 _SEATS = Key(
@@ -81,7 +81,7 @@ _SEATS = Key(
     "`who`. The other keys then describe one seat",
 )
 
-_SINCE = Key("since", "text?", "when the holder last changed, by the voters' clocks; null if not known yet")
+_SINCE = Key("since", "text?", "when the holder last changed, by the voters' clocks")
 
 _ROLE = (
     _ROLE_NAME,
@@ -100,13 +100,13 @@ _SLOT = (
     ),
     Key("node", "text?", "where the command started; null for a missed slot, like the following keys"),
     Key("term", "count?", _TERM),
-    Key("begun", "text?", "when the command started, by the voters' clocks: `2026-01-31T12:00:00Z`"),
+    Key("begun", "text?", "when the command started, by the voters' clocks"),
     Key("ended", "text?", "when the command ended, or a run took the role over; null until then"),
     Key("exit_code", "count?", "the command's exit code; null unless `fate` is `ended`"),
     Key(
         "reason",
         "text",
-        "why the command was cut off, or which other line used a missed slot; otherwise empty",
+        "why the command was cut off, or which other line used a missed slot",
     ),
 )
 _ELECTORATE = (
@@ -117,11 +117,11 @@ _ELECTORATE = (
     Key("may_fail", "count", "how many of the answering voters may still fail"),
     Key("voters", "[voter]", "the voters, and other nodes that answer as one"),
     _more("may_fail_at_most", "count", "how many voters may fail while all others answer"),
-    _more("has_quorum", "yes/no", "true if a quorum answers"),
+    _more("has_quorum", "yes/no", "a quorum answers"),
     _more(
         "is_changing",
         "yes/no",
-        "true if decisions need the old and the new voters now",
+        "decisions need the old and the new voters now",
     ),
     _more("rule", "text", "the quorum rule in words"),
     _HINT,
@@ -140,10 +140,10 @@ PARTS: dict[str, tuple[Key, ...]] = {
     "tenure": (
         Key("term", "count", _TERM),
         _HOLDER,
-        Key("seen", "text", "start of the tenure by the voters' clocks: `2026-01-31T12:00:00Z`"),
-        Key("reason", "text", "the text given by --reason; may be empty"),
-        Key("slot", "text?", "the slot of this tenure; null if there is none"),
-        _more("transferred", "yes/no", "true if the role passed from node to node without a vacancy"),
+        Key("seen", "text", "start of the tenure by the voters' clocks"),
+        Key("reason", "text", "why the holder changed"),
+        Key("slot", "text?", "the slot of this tenure"),
+        _more("transferred", "yes/no", "the role passed from node to node without a vacancy"),
     ),
     "slot": _SLOT,
     "role's slot": (_ROLE_NAME, *_SLOT),
@@ -151,22 +151,20 @@ PARTS: dict[str, tuple[Key, ...]] = {
         *_ROLE[:3],
         _HOLDER_STATUS,
         _SINCE,
-        Key("reason", "text", "why the holder changed; may be empty"),
+        Key("reason", "text", "why the holder changed"),
         _WAITING,
-        _more(
-            "idle", "lease_over|no_run?", "why [no run works](http.md#idle-roles) on the holder; else null"
-        ),
+        _more("idle", "lease_over|no_run?", "why [no run works](http.md#idle-roles) on the holder"),
     ),
     "change": (
         *_ROLE[:3],
         Key(
             "previous_holder",
             "text?",
-            "the node that held the role before; null if none did or if that is not known",
+            "the node that held the role before, if known",
         ),
-        Key("at", "text", "time of the change, by the voters' clocks: `2026-01-31T12:00:00Z`"),
-        Key("reason", "text", "the reason for the change; may be empty"),
-        _more("transferred", "yes/no", "true if the role passed from node to node without a vacancy"),
+        Key("at", "text", "time of the change, by the voters' clocks"),
+        Key("reason", "text", "why the holder changed"),
+        _more("transferred", "yes/no", "the role passed from node to node without a vacancy"),
     ),
     "enrolled": (
         Key("node", "text", "the node's name"),
@@ -176,12 +174,12 @@ PARTS: dict[str, tuple[Key, ...]] = {
     "voter": (
         Key("node", "text", "the node's name"),
         Key("voter", "text", "the voter's id"),
-        Key("status", "text", "the node's status in Serf: alive, leaving, left, failed or unknown"),
+        Key("status", "text", "alive, leaving, left, failed or unknown in Serf"),
         Key("enrolled", "yes/no", "false if the node answers as a voter but is not in the electorate"),
-        _more("answers", "yes/no", "true if its voter answered just now"),
-        _more("joins", "yes/no", "true if the current reconfiguration adds it"),
-        _more("leaves", "yes/no", "true if the current reconfiguration removes it"),
-        _more("set_back", "yes/no", "true if its ledger was rolled back; the voter then counts as silent"),
+        _more("answers", "yes/no", "its voter answered just now"),
+        _more("joins", "yes/no", "the current change adds the voter"),
+        _more("leaves", "yes/no", "the current change removes the voter"),
+        _more("set_back", "yes/no", "its ledger was rolled back; the voter then counts as silent"),
     ),
     "size": (
         Key("population", "count", "all voters"),
@@ -206,7 +204,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("check", "text", "what was checked"),
         Key("level", "ok|warn|FAIL", "only FAIL makes the node unfit"),
         Key("text", "text", "what was found"),
-        Key("advice", "text", "what to do; empty if there is nothing"),
+        Key("advice", "text", "what to do"),
     ),
 }
 
@@ -262,20 +260,20 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
             "`held`: NODE already held the role; `guard`: --holder or --term did not match",
         ),
         _HOLDER,
-        Key("previous_holder", "text?", "the node that lost the role; null if none did"),
+        Key("previous_holder", "text?", "the node that lost the role"),
         Key("term", "count?", _TERM),
-        _more("warning", "text", "why the work of a run may not go on; otherwise empty"),
+        _more("warning", "text", "why the work of a run may not go on"),
         *OPERATION,
     ),
     "run": (
         _ROLE_NAME,
         Key("outcome", "ran|lost|not_started", "`lost`: the role was lost and the command was stopped"),
-        Key("node", "text?", "this node's name; null if the Serf agent did not answer"),
+        Key("node", "text?", "this node's name"),
         Key("term", "count?", "the term of the run; null if the role was not won"),
-        _more("slot", "text?", "the slot of the run; null if none was given"),
+        _more("slot", "text?", "the slot of the run"),
         Key("exit_code", "count", "the exit code of `polity run`"),
-        Key("given_back", "yes/no", "true if the run gave the role back"),
-        Key("reason", "text", "why the role was lost or nothing was started; otherwise empty"),
+        Key("given_back", "yes/no", "the run gave the role back"),
+        Key("reason", "text", "why the role was lost or nothing was started"),
         _SECONDS,
     ),
     "who": (
@@ -284,7 +282,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         _HOLDER,
         Key("term", "count?", _TERM),
         _SOURCE,
-        _more("slot", "text?", "the role's newest slot; null if there is none or it is unknown"),
+        _more("slot", "text?", "the role's newest slot"),
         _HOLDER_STATUS,
         _WAITING,
         *_CONTACT,
@@ -322,7 +320,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("term", "count", _TERM),
         _HOLDER,
         Key("previous_term", "count", "the last term reported before; 0 if there was none"),
-        Key("seen", "text", "when the node saw the change: `2026-01-31T12:00:00.000Z`"),
+        Key("seen", "text", "when the node saw the change, with milliseconds"),
         Key("node", "text", "the node that reports the change"),
         Key("polity", "text", "the polity's id; terms count within one polity"),
         *_CONTACT,
@@ -330,8 +328,8 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     "voters": (*_ELECTORATE, _SECONDS),
     **dict.fromkeys(CHANGES, _CHANGE),
     "voters rescue": (
-        Key("outcome", "shown|rescued", "`shown` with --show"),
-        Key("node", "text", "the ledger's node"),
+        Key("outcome", "shown|rescued", ""),
+        Key("node", "text", "the node's name"),
         Key("voter", "text", "the voter's id; a rescue makes a new one"),
         Key("polity", "text", "the polity's id; a rescue makes a new one"),
         Key("epoch", "count", "the number of the electorate"),
@@ -362,12 +360,12 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("outcome", "shown|recorded|known|refused|busy", "`known`: the file had this term already"),
         Key("state", "text", "the state file"),
         Key("given", "count?", "the caller's term; null with --show"),
-        Key("term", "count?", "the highest term seen, including this one; null if there is none"),
-        Key("role", "text?", "the file's role; null if no caller named one"),
+        Key("term", "count?", "the highest term seen, including this one"),
+        Key("role", "text?", "the file's role"),
         _more(
             "running",
             "count?",
-            "the term of the guarded command that runs now; null if none or unknown",
+            "the term of the guarded command that runs now, if known",
         ),
     ),
     "dissolve": (
@@ -376,11 +374,11 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
             "planned|dissolved|nothing_to_do",
             "`planned`: not done, because --yes is missing (exit code 2)",
         ),
-        Key("node", "text", "this node's name"),
-        Key("polity", "text?", "the id of the polity that the node leaves; null if there is none"),
+        Key("node", "text", "the node's name"),
+        Key("polity", "text?", "the id of the polity that the node leaves"),
         Key("roles", "[given up]", "the roles of that polity"),
-        Key("ledger", "text?", "the copy of the ledger; null if nothing was done"),
-        Key("list", "text?", "the file that lists the roles; null if none was written"),
+        Key("ledger", "text?", "the copy of the ledger"),
+        Key("list", "text?", "the file that lists the roles"),
         _more("same", "[text]", "nodes that answered and belong to that polity"),
         _more("others", "[text]", "nodes that answered and belong to another polity"),
         _HINT,
@@ -399,18 +397,18 @@ HTTP: dict[str, tuple[Key, ...]] = {
         _HOLDER,
         Key("term", "count?", _TERM),
         _SINCE,
-        Key("error", "text", "why the HTTP status is not 200; otherwise empty"),
+        Key("error", "text", "why the HTTP status is not 200"),
     ),
     "GET /health, GET /ready": (
-        Key("ok", "yes/no", "true with status 200"),
-        Key("error", "text", "why the HTTP status is not 200; otherwise empty"),
+        Key("ok", "yes/no", "the status is 200"),
+        Key("error", "text", "why the HTTP status is not 200"),
     ),
     "GET /status": (
-        Key("node", "text?", "the agent's node; null if Serf has not reported its name yet"),
+        Key("node", "text?", "the agent's node"),
         Key("outcome", "told|no_quorum|error", "`told`: a quorum answered"),
-        Key("error", "text", "why no quorum answered; otherwise empty"),
-        Key("hint", "text", "what to do about that; may be empty"),
-        Key("asked", "text", "when the agent asked the voters: `2026-01-31T12:00:00Z`"),
+        Key("error", "text", "why no quorum answered"),
+        Key("hint", "text", "what to do about that"),
+        Key("asked", "text", "when the agent asked the voters"),
         Key(
             "confirmed",
             "text?",
@@ -420,14 +418,14 @@ HTTP: dict[str, tuple[Key, ...]] = {
         Key(
             "electorate",
             "electorate?",
-            "the voters, with the keys of `polity voters` except `seconds`; null if nobody could be asked",
+            "the voters, with the keys of `polity voters` except `seconds`",
         ),
         Key("roles", "[held role]", "all roles"),
         _more("changes", "[change]", "the latest changes of holder, newest first; none for slots"),
         _more(
             "slots",
             "[role's slot]",
-            "the latest slots, newest first: the objects of `polity slots`, each with its `role`",
+            "the latest slots, newest first: each is a *slot* with its `role`",
         ),
     ),
 }
@@ -435,7 +433,7 @@ HTTP: dict[str, tuple[Key, ...]] = {
 FAILURE = (
     Key("outcome", "error", "the command failed before it had an outcome"),
     Key("error", "text", "what happened"),
-    Key("hint", "text", "what to do; may be empty"),
+    Key("hint", "text", "what to do"),
     Key("exit_code", "count", "the command's exit code"),
 )
 
@@ -448,43 +446,40 @@ EXAMPLES = [
 # Their keys are those of a command or of another object.
 _DESCRIBED_ELSEWHERE = ("electorate", "role's slot")
 
-# Enough to see what an answer looks like.
-_SHOWN = ("elect", "log", "voters")
-
 _HEAD = """\
 # Exit codes and JSON
 
-Generated by `python -m tests.docs.json_reference > docs/json.md`.
+For scripts: the exit code gives a command's outcome, and `--json` gives the details.
 
 ## Exit codes
 
 {codes}
 
-- A script should retry after 5, assume nothing after 6, and raise an alarm for 7 and 8. For a bug (1), run
-  the command again with `POLITY_DEBUG=1`, and report it.
-- If the outcome is decided just as a signal arrives, the command reports that outcome and its exit code.
-  A second signal stops a command at once.
-- If stdout is closed (`| head`), the code is that of the outcome. If the answer cannot be written because the
-  disk is full, the code is 1.
-- `polity run` and `polity guard` exit with the code of the command that they run, or with 128 plus the
-  signal's number. Their own codes: [running.md](running.md#exit-codes),
-  [fencing.md](fencing.md#exit-codes).
+- Retry after 5, assume nothing after 6, and raise an alarm for 7 and 8. After 1, run the command again with
+  `POLITY_DEBUG=1`, and report the bug.
+- [`polity run`](running.md#exit-codes) and [`polity guard`](fencing.md#exit-codes) pass on the exit code
+  of their command.
+- A command that has reached its outcome exits with that code, even after a signal or with a closed stdout.
+  A second signal stops it at once. If a full disk keeps it from writing the answer, the code is 1.
 
 ## JSON
 
-With `--json` a command prints one object on one line of stdout, in ASCII, and nothing else. `polity watch`,
-`polity roles --watch` and `polity voters --watch` print one for each change. `polity run` writes its object
-to the file of `--report`. A webhook receives the object of `polity watch`.
+With `--json` a command prints one line of ASCII with one object. Commands that watch print one for each
+change, and `polity run` writes its object to the file of `--report`. For `polity elect backup --json`:
 
-- `command` is the command's name, or null if the command line names none.
-- Unless the exit code is 0, there are also `error`, `hint` (what to do; may be empty) and `exit_code`. A
-  command that failed before it had an outcome has only these, with the `outcome` `error`.
-- No key is ever left out: it has the value null instead. Keys may be added at any time. Those marked `*` may
-  also change; the others are fixed.
-- `polity serf-config` prints Serf's configuration format, and `polity metrics` that of Prometheus. `polity
-  agent`, `polity demo`, `polity succeed` and a `polity guard` that runs a command have no JSON.
-- Values are strings unless this page names a type. Ids are in hex, times in UTC.
+```json
+{example}
+```
+
+- `command` is the command's name, or null if none was given.
+- Unless the exit code is 0, there are also `error`, `hint` (what to do) and `exit_code`. A command that
+  failed before it had an outcome has only these, and the `outcome` `error`.
+- Values are strings unless a type is named. Ids are in hex, and times in UTC: `2026-01-31T12:00:00Z`.
+  Explanations, such as `reason`, `error` and `hint`, may be empty.
+- No key is ever left out, but keys may be added. Those marked `*` may also change.
 """
+
+_FOOT = "Generated by `python -m tests.docs.json_reference > docs/json.md`."
 
 
 def document() -> str:
@@ -499,40 +494,37 @@ def document() -> str:
     tables = (*commands.values(), *HTTP.values(), *objects.values())
     texts = [(key.name, _text(key)) for keys in tables for key in keys]
     shared = [text for text in dict.fromkeys(texts) if texts.count(text) > 1]
-    examples = "\n".join(
-        json.dumps(next(answer for answer in EXAMPLES if answer["command"] == command)) for command in _SHOWN
-    )
+    example = json.dumps(next(answer for answer in EXAMPLES if answer["command"] == "elect"))
     parts = [
-        _HEAD.format(codes=codes).strip(),
+        _HEAD.format(codes=codes, example=example).strip(),
         "### Keys of several objects",
         "\n".join(fill(f"- `{name}`{text}", "  ") for name, text in shared),
         "### Keys of each command",
         fill(
-            f"An *operation* has {_names(OPERATION)}. So does `who` without `--cached`. `doctor` exits with "
-            "0 if `fit`, with 7 if the Serf agent is at fault, else with 8."
+            "The keys beside a command are described above. *operation* stands for "
+            f"{_names(OPERATION)}, which `who` without `--cached` has too."
         ),
         _groups(commands, shared),
         "### Answers of `polity agent` by HTTP",
         _groups(HTTP, shared),
         "### Objects in these values",
         _groups(objects, shared),
-        "### Examples",
-        f"```json\n{examples}\n```",
+        _FOOT,
     ]
     return "\n\n".join(parts) + "\n"
 
 
 def _groups(groups: dict[str, tuple[Key, ...]], shared: list[tuple[str, str]]) -> str:
-    """A paragraph for each group: its own keys with their meaning, then the names of the others."""
+    """An item for each group: the names of its shared keys, and below them its own keys in full."""
     lines = []
     for name, keys in groups.items():
-        own = [f"{_name(key)}{_text(key)}" for key in keys if (key.name, _text(key)) not in shared]
         is_operation = keys[-len(OPERATION) :] == OPERATION
         rest = keys[: -len(OPERATION)] if is_operation else keys
         others = _names(key for key in rest if (key.name, _text(key)) in shared)
-        others += ", and the keys of an *operation*" if is_operation else ""
-        also = [f"{'Also ' if own else ''}{others}."] if others else []
-        lines.append(fill(f"- **{name}**: {' '.join([*own, *also])}", "  "))
+        others += ", *operation*" if is_operation else ""
+        lines.append(fill(f"- **{name}**{others and ': '}{others}", "  "))
+        own = [key for key in keys if (key.name, _text(key)) not in shared]
+        lines += [fill(f"  - {_name(key)}{_text(key)}", "    ") for key in own]
     return "\n".join(lines)
 
 
@@ -546,12 +538,13 @@ def _name(key: Key) -> str:
 
 def _text(key: Key) -> str:
     """What follows the key's name: its type and meaning."""
-    if "|" in key.kind:
-        words = ", ".join(f"`{word}`" for word in key.kind.split("|"))
-        return f": {words}{key.meaning and f' ({key.meaning})'}."
-    kind = _words(key.kind.rstrip("?"))
-    null = ", or null" if key.kind.endswith("?") and "null" not in key.meaning else ""
-    return f"{kind and f' ({kind})'}: {key.meaning}{null}."
+    kind = key.kind.rstrip("?")
+    null = "nullable" if key.kind.endswith("?") and "null" not in key.meaning else ""
+    notes = ", ".join(filter(None, ["" if "|" in kind else _words(kind), null]))
+    meaning = key.meaning
+    if "|" in kind:
+        meaning = ", ".join(f"`{word}`" for word in kind.split("|")) + (meaning and f" ({meaning})")
+    return f"{notes and f' ({notes})'}: {meaning}"
 
 
 def _table(head: list[str], rows: list[list[str]]) -> str:
@@ -561,7 +554,7 @@ def _table(head: list[str], rows: list[list[str]]) -> str:
 def _words(kind: str) -> str:
     """The type in words; nothing for a text."""
     if kind.startswith("["):
-        return f"list of {_words(kind[1:-1]) or 'texts'}"
+        return f"list of {_words(kind[1:-1]) or 'strings'}"
     return {"text": "", "yes/no": "bool", "count": "int", "number": "float", "texts by name": "object"}.get(
         kind, f"*{kind}*"
     )
