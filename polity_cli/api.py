@@ -106,6 +106,9 @@ class Polity:
     user events of the namespace from the ledger in `state_dir`. Without events this object does not vote; the
     hook or `polity agent` may do so. `quorum_func` maps the number of voters to the number of votes that this
     object's elections need. The function can raise the electorate's quorum, but not lower it.
+
+    Stop `events` before `close`, so that the voting thread ends at once. If an error stops that thread, the
+    error is logged, and elections continue without this vote.
     """
 
     def __init__(
@@ -362,7 +365,8 @@ class Polity:
         handled; the watch continues after that term.
 
         This node's agent or ledger wakes the watch. It also asks a quorum every `every_s` seconds. Without a
-        quorum or Serf it logs a warning and retries. It ends when it or this object is closed.
+        quorum or Serf it logs a warning and retries. It has one thread, and ends when it or this object is
+        closed.
         """
         feed = Feed(
             roles,

@@ -55,6 +55,10 @@ class SerfClient:
     - SerfRequestError: the agent refused the request. The message is the agent's own.
     - SerfProtocolError: the answer was not Serf's RPC.
     - BadInput: an argument has a wrong type. Nothing was sent.
+
+    The connection stays usable, except after SerfUnreachable, wrong framing, "Unsupported command", or a
+    time-out in the middle of sending. A client does not reconnect. It reads only while a thread waits for an
+    answer or a record; that thread reads for all calls and streams.
     """
 
     def __init__(
@@ -211,7 +215,11 @@ class SerfClient:
         )
 
     def stream(self, events: str | Iterable[str] = "*") -> Stream[Event]:
-        """Stream new events: all, or only some, such as `member-join`, `user:NAME` and `query:NAME`."""
+        """Stream new events: all, or only some, such as `member-join`, `user:NAME` and `query:NAME`.
+
+        Stopping this stream while the agent delivers an event can crash the agent, which then writes to a
+        closed channel. Slow event handlers make that likely. Queries and monitors are safe to stop.
+        """
         filters = events if isinstance(events, str) else ",".join(check_texts("events", events))
         return self._open("stream", {"Type": filters}, types.parse_event)
 
@@ -241,9 +249,9 @@ class SerfClient:
     ) -> Stream[QueryRecord]:
         """Send a query to the cluster, and stream its Ack and Response records, then Done at its deadline.
 
-        `timeout_s` is the deadline for answers (None: Serf's default). `filter_tags` are Go regular
-        expressions that may match any part of a tag. With `relay_factor` (0 to 255), each answer also travels
-        through that many other nodes.
+        `timeout_s` is the deadline for answers (None: 3.2 s for each digit of the number of nodes).
+        `filter_tags` are Go regular expressions that may match any part of a tag. With `relay_factor` (0 to
+        255), each answer also travels through that many other nodes.
         """
         request = {
             "FilterNodes": check_texts("filter_nodes", filter_nodes),

@@ -4,6 +4,8 @@ Each `parse_*` function turns a decoded body into a record. Unknown keys are ign
 add some. A missing key or a wrong type raises SerfProtocolError. Go sends empty slices and maps as nil, which
 becomes `b""`, `()` or `{}`. Agents that predate msgpack's `bin` type send payloads as `str`, which is
 converted to `bytes`. Serf's docs/agent/rpc describes the commands and formats.
+
+The records are tuples, so records of two classes with equal fields are equal: compare their classes first.
 """
 
 import socket

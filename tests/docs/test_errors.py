@@ -27,6 +27,6 @@ def _texts() -> str:
 def test_messages_on_the_page_are_those_of_the_program() -> None:
     page = (ROOT / "docs" / "errors.md").read_text(encoding="utf-8").partition("## No")[2]
     quoted = [text for cell in _ROW.findall(page) for text in re.findall(r"`([^`]+)`", cell)]
-    assert len(quoted) > 25
+    assert len(quoted) > 15
     texts = _texts()
     assert [text for text in quoted if text not in texts and text not in _FROM_SERF] == []

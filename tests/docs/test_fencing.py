@@ -153,9 +153,8 @@ def test_the_ssh_script_can_only_run_the_guarded_command(tmp_path: Path) -> None
     guarded = " ".join([sys.executable, "-m", "polity_cli"])
     programs = {
         "run-backup": script.replace("/srv/data", str(data)),
-        "polity": f'#!/bin/sh\n[ "$1" = elect ] || exec {guarded} "$@"\necho "term $TERM_NOW"\n',
-        "ssh": f"#!/bin/sh\nSSH_ORIGINAL_COMMAND=$2 exec sh -c '{forced}'\n",
-        "jq": "#!/bin/sh\ntr -dc 0-9\n",
+        "polity": f'#!/bin/sh\nexec {guarded} "$@"\n',
+        "ssh": f"#!/bin/sh\nunset POLITY_TERM\nSSH_ORIGINAL_COMMAND=$2 exec sh -c '{forced}'\n",
     }
     for name, text in programs.items():
         (tools / name).write_text(text)
@@ -165,7 +164,7 @@ def test_the_ssh_script_can_only_run_the_guarded_command(tmp_path: Path) -> None
         path = f"{tools}{os.pathsep}{os.environ['PATH']}"
         return subprocess.run(
             [tools / "run-backup"],
-            env=environment(PATH=path, TERM_NOW=term),
+            env=environment(PATH=path, POLITY_TERM=term),
             capture_output=True,
             text=True,
             check=False,
