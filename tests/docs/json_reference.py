@@ -486,9 +486,8 @@ def document() -> str:
     """All of docs/json.md."""
     codes = _table(["code", "meaning"], [[str(code), text] for code, text in EXIT_CODES.items()])
     commands = {
-        ", ".join(CHANGES) if command in CHANGES else command: keys
-        for command, keys in COMMANDS.items()
-        if command not in CHANGES[1:]
+        ", ".join(command for command in COMMANDS if COMMANDS[command] == keys): keys
+        for keys in COMMANDS.values()
     }
     objects = {name: keys for name, keys in PARTS.items() if name not in _DESCRIBED_ELSEWHERE}
     tables = (*commands.values(), *HTTP.values(), *objects.values())
