@@ -63,6 +63,7 @@ class Namespace:
     """A network namespace that exists until `children` is closed."""
 
     def __init__(self, children: Children) -> None:
+        self._children = children
         self._holder = children.spawn(
             ["unshare", "--net", "sleep", "infinity"],
             env=ENV,
@@ -72,6 +73,10 @@ class Namespace:
         self.pid = self._holder.pid
         self.path = f"/proc/{self.pid}/ns/net"
         wait_for(self._is_there, _LIMIT_S, "a network namespace")
+
+    def close(self) -> None:
+        """Lets the kernel remove the namespace once no other process is in it."""
+        self._children.end(self._holder)
 
     def command(self, argv: Sequence[str]) -> list[str]:
         """`argv` with a prefix that runs it in this namespace, in the same process."""

@@ -2,12 +2,14 @@
 
     with Site(3) as site:
         site["db1"].install("/etc/systemd/system/web.service", "[Service]...")
-        site["db1"].do("systemctl start web")
+        site["db1"].do("systemctl enable --now web")
+        site.pull_plug(site["db1"])
+        site.plug_in(site["db1"])
 
-Files are written to an overlay in memory and vanish with the host. The systemd of this machine runs as
-process 1. It reads units only from /etc/systemd/system and from /usr/local/lib/systemd/system, which has
-Debian's units for Serf and cron, and empty targets. There is no journal: the output of units goes to a file.
-polity is in /opt/polity, as in the manual.
+Files are written to an overlay in memory and vanish with the site. So a pulled plug loses no writes, synced
+or not. The systemd of this machine runs as process 1. It reads units only from /etc/systemd/system and from
+/usr/local/lib/systemd/system, which has Debian's units for Serf and cron, and empty targets. There is no
+journal: the output of units goes to a file. polity is in /opt/polity and the manual in /usr/share/polity.
 
 `Site(3, tree=...)` boots hosts from the files of another installation instead, such as a new Debian, with the
 units that this has. Nothing of this machine is there but /run/shared.
@@ -19,6 +21,7 @@ Everything ends with the process that started it, like in `tests/netns/namespace
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 import secrets
 import shlex
@@ -41,6 +44,7 @@ _UNITS = "/usr/local/lib/systemd/system"
 _UNIT_PATH = f"/etc/systemd/system:{_UNITS}"
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _START_S = 60.0
+_CLIENT = 200
 _TARGETS = "sysinit basic multi-user timers network network-online shutdown umount final"
 
 # Use a new cgroup, so that the cgroups that systemd creates below it can be removed with it.
@@ -52,15 +56,20 @@ echo $$ >"$group/cgroup.procs"
 exec "$@"
 """
 
+# A host's disk outlives the host in the mount namespace of this process. Each boot starts from a copy of that
+# namespace.
+_DISK = 'mount -t tmpfs tmpfs "$1" && : >"$1/blank" && exec sleep infinity'
+
 _INSIDE = r"""
 set -e
-folder=$1 name=$2 venv=$3 shared=$4 units=$5 targets=$6
+folder=$1 name=$2 venv=$3 shared=$4 units=$5 targets=$6 docs=$8
 hostname "$name"
 mount -t tmpfs tmpfs /run
 mkdir /run/shared
 mount --bind "$shared" /run/shared
-mount -t tmpfs tmpfs "$folder"
-for part in etc opt usr/local usr/sbin var tmp; do
+is_blank=""
+if [ -e "$folder/blank" ]; then is_blank=yes; rm "$folder/blank"; fi
+for part in etc opt usr/local usr/sbin usr/share var tmp; do
     new="$folder/$part/new" work="$folder/$part/work"
     mkdir -p "$new" "$work"
     mount -t overlay overlay -o "lowerdir=/$part,upperdir=$new,workdir=$work" "/$part"
@@ -68,30 +77,35 @@ done
 mkdir -p "$shared"
 mount --bind /run/shared "$shared"
 
-# None of what the machine has of all this; the time is UTC.
-rm -rf /etc/polity /etc/serf/* /var/lib/serf /var/lib/polity /opt/polity /usr/local/bin/polity
-rm -rf /etc/cron.d/* /etc/crontab /var/spool/cron/crontabs/* /etc/systemd/system/* /var/lib/systemd/timers
-rm -f /etc/localtime
-echo "$name" >/etc/hostname
-head -c 16 /dev/urandom | od -An -tx1 | tr -d ' ' >/etc/machine-id
-mkdir -p "$units" /var/lib/systemd/timers /etc/systemd/system/service.d
-for target in $targets; do echo '[Unit]' >"$units/$target.target"; done
-for unit in serf cron; do
-    if [ -e "/lib/systemd/system/$unit.service" ]; then cp "/lib/systemd/system/$unit.service" "$units/"; fi
-done
-printf '[Service]\nStandardOutput=append:/var/log/units\nStandardError=append:/var/log/units\n' \
-    >/etc/systemd/system/service.d/log.conf
+if [ -n "$is_blank" ]; then
+    # None of what the machine has of all this; the time is UTC.
+    rm -rf /etc/polity /etc/serf/* /var/lib/serf /var/lib/polity /opt/polity /usr/local/bin/polity
+    rm -rf /usr/share/polity
+    rm -rf /etc/cron.d/* /etc/crontab /var/spool/cron/crontabs/* /etc/systemd/system/* /var/lib/systemd/timers
+    rm -f /etc/localtime
+    echo "$name" >/etc/hostname
+    head -c 16 /dev/urandom | od -An -tx1 | tr -d ' ' >/etc/machine-id
+    mkdir -p "$units" /var/lib/systemd/timers /etc/systemd/system/service.d
+    for target in $targets; do echo '[Unit]' >"$units/$target.target"; done
+    for unit in serf cron; do
+        [ ! -e "/lib/systemd/system/$unit.service" ] || cp "/lib/systemd/system/$unit.service" "$units/"
+    done
+    printf '[Service]\nStandardOutput=append:/var/log/units\nStandardError=append:/var/log/units\n' \
+        >/etc/systemd/system/service.d/log.conf
 
-# A virtual environment at that place which has what the one of the tests has.
-mkdir -p /opt/polity/bin
-cp "$venv/pyvenv.cfg" /opt/polity/
-ln -s "$venv/lib" /opt/polity/lib
-ln -s "$(readlink -f "$venv/bin/python")" /opt/polity/bin/python
-for script in polity polity-hook; do
-    sed '1s,.*,#!/opt/polity/bin/python,' "$venv/bin/$script" >"/opt/polity/bin/$script"
-    chmod 755 "/opt/polity/bin/$script"
-done
-ln -s /opt/polity/bin/polity /usr/local/bin/polity
+    # A virtual environment at that place which has what the one of the tests has.
+    mkdir -p /opt/polity/bin
+    cp "$venv/pyvenv.cfg" /opt/polity/
+    ln -s "$venv/lib" /opt/polity/lib
+    ln -s "$(readlink -f "$venv/bin/python")" /opt/polity/bin/python
+    for script in polity polity-hook; do
+        sed '1s,.*,#!/opt/polity/bin/python,' "$venv/bin/$script" >"/opt/polity/bin/$script"
+        chmod 755 "/opt/polity/bin/$script"
+    done
+    ln -s /opt/polity/bin/polity /usr/local/bin/polity
+    mkdir /usr/share/polity
+    ln -s "$docs" /usr/share/polity/docs
+fi
 
 mount --bind /proc/sys /proc/sys
 mount -o remount,bind,ro /proc/sys
@@ -109,13 +123,15 @@ _OTHER_TREE = r"""
 set -e
 folder=$1 name=$2 shared=$4 tree=$7
 hostname "$name"
-mount -t tmpfs tmpfs "$folder"
-mkdir "$folder/new" "$folder/work" "$folder/root"
+mkdir -p "$folder/new" "$folder/work" "$folder/root"
 mount -t overlay overlay -o "lowerdir=$tree,upperdir=$folder/new,workdir=$folder/work" "$folder/root"
 cd "$folder/root"
-echo "$name" >etc/hostname
-printf '127.0.0.1 localhost %s\n' "$name" >etc/hosts
-head -c 16 /dev/urandom | od -An -tx1 | tr -d ' \n' >etc/machine-id
+if [ -e "$folder/blank" ]; then
+    rm "$folder/blank"
+    echo "$name" >etc/hostname
+    printf '127.0.0.1 localhost %s\n' "$name" >etc/hosts
+    head -c 16 /dev/urandom | od -An -tx1 | tr -d ' \n' >etc/machine-id
+fi
 mount -t proc proc proc
 mount -t sysfs -o ro sysfs sys
 mount -t cgroup2 cgroup2 sys/fs/cgroup
@@ -123,7 +139,9 @@ mount -t tmpfs tmpfs run
 mkdir run/shared
 mount --bind "$shared" run/shared
 mount -t tmpfs tmpfs dev
-for node in null zero full random urandom tty; do
+mkdir dev/net
+for node in null zero full random urandom tty net/tun; do
+    [ -e "/dev/$node" ] || continue
     : >"dev/$node"
     mount --bind "/dev/$node" "dev/$node"
 done
@@ -173,26 +191,52 @@ def obstacle() -> str | None:
 
 
 class Host:
-    """A host that runs until `children` is closed."""
+    """A host whose disk lasts until `children` is closed. Its `Site` switches it on and off."""
 
     def __init__(
-        self, name: str, folder: Path, shared: Path, space: Namespace, children: Children, tree: Path | None
+        self, number: int, folder: Path, shared: Path, children: Children, tree: Path | None
     ) -> None:
-        self.name = name
-        self.cgroup = f"{_cgroup()}/{folder.parent.name}-{name}"
-        folder.mkdir()
-        self._log = folder.parent / f"{name}.log"
+        self.number = number
+        self.name = f"db{number}"
+        self.address = f"10.0.0.{number}"
+        self.cgroup = f"{_cgroup()}/{folder.name}-{self.name}"
+        self.is_on = False
+        self._children = children
+        self._log = folder / f"{self.name}.log"
         self._is_other = tree is not None
-        script = _OTHER_TREE if tree else _INSIDE
-        words = [str(folder), name, sys.prefix, str(shared), _UNITS, _TARGETS, str(tree)]
-        inside = space.command(["unshare", *_APART, "/bin/sh", "-c", script, "host", *words])
+        disk = folder / self.name
+        disk.mkdir()
+        self._words = [disk, self.name, sys.prefix, shared, _UNITS, _TARGETS, tree, SAMPLES.parent]
         with self._log.open("w") as log:
-            self._outer = children.spawn(
+            keep = ["unshare", "--mount", "/bin/sh", "-c", _DISK, "disk", str(disk)]
+            self._disk = children.spawn(keep, env=ENV, stdout=log, stderr=log)
+        blank = Path(f"/proc/{self._disk.pid}/root{disk}/blank")
+        wait_for(blank.exists, _START_S, f"the disk of {self.name}", seen=self._log.read_text)
+
+    def boot(self, space: Namespace) -> None:
+        """Starts systemd in this network namespace, which ends with `kill`."""
+        self._space = space
+        script = _OTHER_TREE if self._is_other else _INSIDE
+        enter = ["nsenter", f"--net={space.path}", f"--mount=/proc/{self._disk.pid}/ns/mnt", "--"]
+        inside = [*enter, "unshare", *_APART, "/bin/sh", "-c", script, "host", *map(str, self._words)]
+        with self._log.open("a") as log:
+            self._outer = self._children.spawn(
                 ["/bin/sh", "-c", _OUTSIDE, "host", self.cgroup, *inside],
                 env=ENV,
                 stdout=log,
                 stderr=log,
             )
+        self.is_on = True
+
+    def kill(self) -> None:
+        """Kills all processes of the host, and waits until they are gone."""
+        self.is_on = False
+        self._children.end(self._outer)  # the kernel kills the other processes with process 1
+        self.wait_until_gone()
+        self._space.close()
+
+    def wait_until_gone(self) -> None:
+        wait_for(lambda: _is_removed(self.cgroup), 30, f"the control groups of {self.name} to be removed")
 
     def wait_until_up(self) -> None:
         """Waits until systemd accepts commands. Raises Unfit or SerfTimeout."""
@@ -209,6 +253,7 @@ class Host:
 
     def command(self, *options: str) -> list[str]:
         """The command prefix that runs a program on this host."""
+        assert self.is_on, f"{self.name} is off"
         spaces = ("mount", "pid", "net", "uts", "ipc", "cgroup")
         return ["nsenter", f"--target={self.pid}", *(f"--{name}" for name in spaces), *options, "--"]
 
@@ -244,7 +289,7 @@ class Host:
         self.do(f"mkdir -p {folder}; printf %s {shlex.quote(text)} >{path}; chmod {mode:o} {path}")
 
     def read(self, path: str) -> str:
-        """The content of a file on the host, or an empty string if it does not exist."""
+        """The content of a file on the host, or an empty string if the file is missing or the host is off."""
         with contextlib.suppress(FileNotFoundError):
             return Path(f"/proc/{self.pid}/root{path}").read_text(errors="replace")
         return ""
@@ -263,6 +308,8 @@ class Host:
 
     def log(self) -> str:
         """The output of the units, or of the host's start."""
+        if not self.is_on:
+            return f"{self.name} is off"
         if self._is_other:
             return self.run("journalctl --no-pager -n 60").stdout
         return self.read("/var/log/units") or self._log.read_text()
@@ -279,7 +326,8 @@ class Host:
 class Site:
     """Hosts db1, db2, ... on one network, with addresses from 10.0.0.1. A context manager.
 
-    All hosts and this machine share the folder `shared`, which is /run/shared on the hosts.
+    All hosts and this machine share the folder `shared`, which is /run/shared on the hosts. `switch` is
+    the network namespace of the bridge between the hosts.
     """
 
     def __init__(self, size: int, *, tree: Path | None = None) -> None:
@@ -309,7 +357,41 @@ class Site:
         if children is not None:
             children.close()
         for host in self.hosts:
-            wait_for(lambda: _is_removed(host.cgroup), 10, f"the control groups of {host.name} to be removed")  # noqa: B023
+            host.wait_until_gone()
+
+    @functools.cached_property
+    def client(self) -> Namespace:
+        """A machine at 10.0.0.200 that is no node. It has this machine's files and programs."""
+        return self._connect(_CLIENT)
+
+    def pull_plug(self, host: Host) -> None:
+        """Cuts the host's power. The link goes dead first, so that no process can say goodbye."""
+        self.cut(host)
+        host.kill()
+        self.switch.ip(f"link del v{host.number}")
+
+    def plug_in(self, host: Host) -> None:
+        """Boots the host from its disk, with a new /run and network. Units may still be starting."""
+        assert not host.is_on, f"{host.name} is on"
+        host.boot(self._connect(host.number))
+        host.wait_until_up()
+
+    def cut(self, host: Host, *, keep_carrier: bool = False) -> None:
+        """Pulls the host's network cable. With `keep_carrier` the switch fails, unseen by the host."""
+        self.switch.ip(f"link set v{host.number} {'nomaster' if keep_carrier else 'down'}")
+
+    def heal(self, host: Host) -> None:
+        """Undoes `cut`."""
+        self.switch.ip(f"link set v{host.number} master br0 up")
+
+    def _connect(self, number: int) -> Namespace:
+        """A new network namespace at 10.0.0.`number`. Its MAC address is the same after each boot."""
+        assert self._children is not None
+        space = Namespace(self._children)
+        card = f"name eth0 address 02:00:00:00:00:{number:02x} netns {space.pid}"
+        self.switch.ip(f"link add v{number} type veth peer {card}", f"link set v{number} master br0 up")
+        space.ip("link set lo up", f"addr add 10.0.0.{number}/24 dev eth0", "link set eth0 up")
+        return space
 
     def _start(self) -> None:
         folder = Path(tempfile.gettempdir()) / f"polity-site-{secrets.token_hex(8)}"
@@ -317,15 +399,11 @@ class Site:
         folder.mkdir(mode=0o700)
         self.shared = folder / "shared"
         self.shared.mkdir()
-        bridge = Namespace(self._children)
-        bridge.ip("link add br0 type bridge", "link set br0 up")
-        for index in range(1, self._size + 1):
-            space = Namespace(self._children)
-            bridge.ip(f"link add v{index} type veth peer name eth0 netns {space.pid}")
-            bridge.ip(f"link set v{index} master br0 up")
-            space.ip("link set lo up", f"addr add 10.0.0.{index}/24 dev eth0", "link set eth0 up")
-            name = f"db{index}"
-            self.hosts.append(Host(name, folder / name, self.shared, space, self._children, self._tree))
+        self.switch = Namespace(self._children)
+        self.switch.ip("link add br0 type bridge", "link set br0 up")
+        for number in range(1, self._size + 1):
+            self.hosts.append(Host(number, folder, self.shared, self._children, self._tree))
+            self.hosts[-1].boot(self._connect(number))
         for host in self.hosts:
             host.wait_until_up()
 
