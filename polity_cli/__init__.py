@@ -1,4 +1,4 @@
-"""Elect one node into a role over HashiCorp Serf, with strong consensus.
+"""Run a job or a service on one node of a Serf cluster.
 
 The library consists of the names below. Each name is imported on first use, because `polity-hook` imports
 this package for every query and does not need the library.

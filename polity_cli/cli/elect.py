@@ -19,18 +19,21 @@ from polity_cli.membership.first_election import elect_or_found
 @click.command(
     cls=Command,
     exits=(2, 3, 5, 6, 7, 8, 130),
-    example="polity elect backup && run-backup",
+    example="polity elect primary",
 )
 @click.argument("role")
 @max_option
 @reason_option
 @with_options
 def elect(role: str, seats: int, reason: str, options: Options) -> int:
-    """Stand for ROLE with this node as candidate.
+    """Win ROLE for this node, until it is resigned or recalled.
 
     Exits with 0 if this node holds ROLE now, even if it held ROLE before, and with 3 if another node does.
     The printed term never decreases, so it works as a fencing token. The first election in a cluster founds
     the polity. With --max, this node stands for one seat, unless it holds one already.
+
+    The node keeps ROLE even if it dies, unless a table [roles.ROLE] configures failover. So start a job or a
+    service with `polity run`, which gives ROLE back when the command ends.
     """
     check_seats(role, seats)
     with open_invocation("elect", options) as invocation:

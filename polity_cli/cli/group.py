@@ -8,29 +8,29 @@ from polity_cli.cli.terminal import write_answer
 from polity_cli.version import __version__
 
 COMMANDS = (
+    "demo",
     "init",
     "join",
-    "found",
-    "elect",
-    "recall",
-    "resign",
-    "transfer",
     "run",
     "who",
     "roles",
-    "forget",
-    "log",
     "slots",
+    "log",
+    "transfer",
+    "recall",
+    "elect",
+    "resign",
     "watch",
-    "voters",
-    "metrics",
     "guard",
-    "dissolve",
-    "agent",
-    "succeed",
-    "serf-config",
+    "forget",
     "doctor",
-    "demo",
+    "voters",
+    "found",
+    "metrics",
+    "agent",
+    "serf-config",
+    "succeed",
+    "dissolve",
 )
 """In the order of `polity --help`. Each is a function of that name in a module of that name, with _ for -."""
 
@@ -68,13 +68,17 @@ def _print_version(ctx: click.Context, _: click.Parameter, wanted: bool) -> None
     help="Show the version and exit.",
 )
 def cli() -> None:
-    """Elect one node into a role over HashiCorp Serf, with strong consensus.
+    """Run a job or a service on one node of a Serf cluster.
 
-    A role is held until it is recalled. Exit codes: 0 yes, 3 no (another node holds it), 4 vacant,
-    5 no quorum (retry freely), 6 unknown (ask `polity who ROLE`), 7 no Serf agent, 8 this node or the
-    electorate is not fit, 2 usage, 1 a bug, 130 and 143 interrupted.
+    Start the same line on every node. A quorum of voters gives the role, such as `backup` or `web`, to one
+    node, and only that node runs the command.
 
     \b
-    Example:
-      polity elect backup && run-backup
+    A job, once each night (in the crontab):
+      polity run backup --slot '0 3 * * *' -- run-backup
+    A service, which another node takes over if its node dies:
+      polity run web --wait --lease 3 -- run-web
+
+    To try both on this machine, run `polity demo`. To set up a cluster, run `polity init` on the first node
+    and `polity join ADDRESS` on the others. `polity COMMAND --help` lists a command's options and exit codes.
     """

@@ -14,7 +14,7 @@ from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name, check_role
 @click.command(
     cls=Command,
     exits=(2, 3, 4, 5, 6, 7, 8, 130),
-    example="polity recall backup --holder n3 --term 7",
+    example="polity recall primary --holder db3 --term 7",
 )
 @click.argument("role")
 @holder_option

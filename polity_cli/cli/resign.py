@@ -20,7 +20,7 @@ from polity_cli.errors import BadInput, GuardFailed
 @click.command(
     cls=Command,
     exits=(2, 3, 4, 5, 6, 7, 8, 130),
-    example="run-backup; polity resign backup",
+    example="polity resign primary",
 )
 @click.argument("role")
 @click.option(

@@ -67,5 +67,5 @@ def _answer(tenures: dict[str, Tenure], source: str, members: Sequence[Node], se
     return Answer(
         {"roles": rows, "seconds": seconds},
         "\n".join(sentence(role, tenure, members) for role, tenure in tenures.items()),
-        note="" if rows else "there are no roles yet; `polity elect ROLE` creates one",
+        note="" if rows else "there are no roles yet; `polity run ROLE -- CMD` creates one",
     )

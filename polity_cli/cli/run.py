@@ -74,7 +74,7 @@ def _signal(_: click.Context, __: click.Parameter, name: str) -> int:
     cls=_Run,
     short_help="Run CMD while this node holds ROLE.",
     exits=(2, 3, 5, 6, 7, 8, 122, 125, 126, 127, 130),
-    example="polity run backup -- run-backup --full",
+    example="polity run backup --slot '0 3 * * *' -- run-backup",
 )
 @click.argument("role")
 @click.argument("argv", metavar="CMD...", nargs=-1, required=True, type=click.UNPROCESSED)
@@ -167,6 +167,14 @@ def run(
 ) -> int:
     """Run CMD while this node holds ROLE: win ROLE, run CMD, and give ROLE back when CMD has ended.
 
+    With --slot or --slot-id, CMD runs at most once for each slot in the whole cluster, even if it is very
+    short or clocks differ. If the slot was used already, polity exits with 3, as it does if another node
+    holds ROLE. CMD finds the slot in POLITY_SLOT.
+
+    If the node of a run dies, another run takes ROLE over when the lease is over: see --take-over. So `polity
+    run web --wait --lease 3 -- CMD` on each node keeps a service available. A role of `polity elect` or
+    --keep is never taken. A run obeys only_if and priority of this node's table [roles.ROLE].
+
     The exit code is that of CMD: 128 + N if signal N ended it, and 126 or 127 if it cannot be started. If
     ROLE is lost, polity stops CMD and all processes that CMD has started, with --stop-signal and after
     --kill-grace with KILL, and exits with 122. Signals are passed on to CMD. Its environment has POLITY_ROLE,
@@ -176,14 +184,6 @@ def run(
     holds ROLE, even if polity itself is killed or stopped. If another node has just lost ROLE, CMD starts
     only after the command there must have ended. Processes of other users, such as those that CMD starts by
     sudo, may run longer: polity is not allowed to kill them, and names them on stderr.
-
-    If the node of a run dies, another run takes ROLE over when the lease is over: see --take-over. So `polity
-    run web --wait --lease 3 -- CMD` on each node keeps a service available. A role of `polity elect` or
-    --keep is never taken. A run obeys only_if and priority of this node's table [roles.ROLE].
-
-    With --slot or --slot-id, CMD runs at most once for each slot in the whole cluster, even if it is very
-    short or clocks differ. If the slot was used already, polity exits with 3, as it does if another node
-    holds ROLE. CMD finds the slot in POLITY_SLOT.
 
     With --max N, up to N commands run at once, each on a seat with its own terms. POLITY_ROLE is then the
     seat's name, and POLITY_SEAT its number.

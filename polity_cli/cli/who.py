@@ -15,7 +15,7 @@ from polity_cli.cli.seats import as_json
 from polity_cli.cli.terminal import printable
 from polity_cli.client.addresses import contacts, no_contact
 from polity_cli.client.connect import connect_to_agent
-from polity_cli.client.explain import never_held, shell_word
+from polity_cli.client.explain import how_to_fill, never_held
 from polity_cli.client.gate import Caller
 from polity_cli.client.local import known_tenure, stored_name
 from polity_cli.client.seats import Seat, Seating, check_seats, read_seats, seat_name
@@ -198,5 +198,4 @@ def _describe(role: str, tenure: Tenure, members: Sequence[Node], *, quiet: bool
         return Answer(data, tenure.holder if quiet else f"{sentence(role, tenure, members)}{caveat}")
     if tenure.is_unused:
         return Answer(data, error=never_held(role, caveat, is_forgotten=tenure.is_forgotten))
-    hint = f"`polity elect {shell_word(role)}` fills it"
-    return Answer(data, error=RoleUnfilled(f"{sentence(role, tenure)}{caveat}", hint=hint))
+    return Answer(data, error=RoleUnfilled(f"{sentence(role, tenure)}{caveat}", hint=how_to_fill(role)))

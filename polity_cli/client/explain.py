@@ -67,9 +67,7 @@ def error_of(
                     error.hint = "there is nothing to forget; `polity roles` lists all roles"
                 return error
             where = " on the node that should hold it" if purpose is Purpose.TRANSFER else ""
-            return RoleUnfilled(
-                f"nobody holds {role}", hint=f"`polity elect {shell_word(role)}`{where} fills it"
-            )
+            return RoleUnfilled(f"nobody holds {role}", hint=how_to_fill(role, where))
         case Verdict.NO_QUORUM:
             lack = f"{outcome.required} of {outcome.population} voters are needed"
             lack += f"; no answer from {silent}" if silent else ""
@@ -107,8 +105,13 @@ def never_held(role: str, known: str = "", *, is_forgotten: bool = False) -> Rol
     """The error for a role that was never held, perhaps a mistyped name. `known` ends the sentence."""
     return RoleUnfilled(
         f"nobody ever held {role}{', or it was forgotten' if is_forgotten else ''}{known}",
-        hint=f"`polity roles` lists the existing roles; `polity elect {shell_word(role)}` fills it",
+        hint=f"`polity roles` lists the existing roles; {how_to_fill(role)}",
     )
+
+
+def how_to_fill(role: str, where: str = "") -> str:
+    """The hint for a vacant role. It names `run` too, because `elect` would tie a job to one node."""
+    return f"`polity elect {shell_word(role)}`{where} fills it until a recall; for a job, use `polity run`"
 
 
 def slot_taken(role: str, tenure: Tenure) -> SlotTaken:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from polity_cli.cli.group import COMMANDS
+from tests.docs.command_lines import parse
 from tests.support.commands import polity
 
 
@@ -12,6 +15,13 @@ def test_the_list_of_commands_fits_into_80_columns() -> None:
     page = polity("--help", COLUMNS="80").stdout.partition("\nCommands:\n")[2].splitlines()
     assert [line.split()[0] for line in page] == list(COMMANDS)
     assert not [line for line in page if line.endswith("...")]
+
+
+def test_the_first_page_teaches_run() -> None:
+    examples = re.findall(r"^    (polity .*)", polity("--help").stdout, re.MULTILINE)
+    assert [example.split()[1] for example in examples] == ["run", "run"]
+    for example in examples:
+        parse(example)
 
 
 def test_a_misspelt_command_gets_a_suggestion() -> None:

@@ -117,9 +117,9 @@ def test_a_vacant_role_says_how_to_fill_it() -> None:
     vacant = error(Verdict.VACANT, EMPTY, purpose=Purpose.RECALL)
     assert isinstance(vacant, RoleUnfilled)
     assert (str(vacant), vacant.exit_code) == ("nobody holds backup", 4)
-    assert vacant.hint == "`polity elect backup` fills it"
+    assert vacant.hint == "`polity elect backup` fills it until a recall; for a job, use `polity run`"
     elsewhere = error(Verdict.VACANT, EMPTY, purpose=Purpose.TRANSFER)
-    assert elsewhere.hint == "`polity elect backup` on the node that should hold it fills it"
+    assert elsewhere.hint == vacant.hint.replace("backup` ", "backup` on the node that should hold it ")
 
 
 def test_no_quorum_names_the_silent_voters() -> None:
