@@ -1,18 +1,21 @@
 """`polity demo`: a guided tour on a cluster of real Serf agents.
 
 Each command that the tour shows really runs, on the node named before the `$`, and its real output follows.
-The tour fails with exit code 1 if a command exits with an unexpected code.
+The tour fails with exit code 1 if a command has an unexpected result.
 """
 
 import os
 import shlex
 import signal
+import subprocess
 import sys
-import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import replace
+from datetime import datetime
+from queue import Empty, SimpleQueue
 from time import monotonic
-from typing import Any, TextIO
+from typing import IO, TextIO
 from urllib.parse import urlsplit
 
 import click
@@ -20,31 +23,36 @@ import click
 from polity_cli.cli.interruption import Interrupted
 from polity_cli.cli.options import Command
 from polity_cli.cli.terminal import say
-from polity_cli.config.http import HttpSettings
-from polity_cli.config.settings import Settings, load
+from polity_cli.config.http import DEFAULT_PORT
 from polity_cli.devcluster import DevCluster, DevNode
 from polity_cli.errors import BadInput
-from polity_cli.http.service import HttpService
-from polity_cli.http.status import Status
-from polity_cli.voter.schema import ledger_path
+from polity_cli.run.cron import cron_zone
+from polity_cli.system import processes
+from polity_cli.system.clock import Deadline
+from polity_cli.system.threads import start_thread
 
-_SMALLEST = 4
+_SMALLEST = 3
 _LARGEST = 50
+_PATIENCE_S = 60
+"""How long the tour waits for the agents to start, or for a line of a service."""
+_SERVICE = "run web --wait --lease 3 -- sh -c 'echo serving in term $POLITY_TERM; exec sleep 1d'"
 
 
 @click.command(
     cls=Command,
     short_help="Take a guided tour on real Serf agents.",
     exits=(1, 2, 8, 130),
-    example="polity demo -n 5",
+    example="polity demo -n 3",
 )
 @click.option("-n", "size", type=int, default=5, show_default=True, metavar="N", help="Number of nodes.")
 @click.option("--keep", is_flag=True, help="Leave the cluster up after the tour, until Ctrl-C.")
 def demo(size: int, keep: bool) -> int:
     """Take a guided tour on a cluster of real Serf agents on this machine.
 
-    Needs the program `serf`, but neither root nor a running agent. A page in the browser shows what happens.
-    Stops every process that it has started. Exits with 1 if a command of the tour has an unexpected result.
+    The tour shows a job, a service and its take-over. It needs the program `serf`, but not root. Exits with 1
+    if a command of the tour has an unexpected result.
+
+    A page in the browser shows what happens. At its end the tour stops every process that it has started.
     """
 
     def terminate(_: int, __: object) -> None:
@@ -60,8 +68,8 @@ def demo(size: int, keep: bool) -> int:
         return 0
 
 
-class UnexpectedExit(Exception):
-    """A command of the tour exited with an unexpected code."""
+class UnexpectedResult(Exception):
+    """A command of the tour did not do what the tour has announced."""
 
 
 def run(size: int = 5, *, keep: bool = False, out: TextIO = sys.stdout) -> int:
@@ -69,59 +77,61 @@ def run(size: int = 5, *, keep: bool = False, out: TextIO = sys.stdout) -> int:
     if not _SMALLEST <= size <= _LARGEST:
         raise BadInput(
             f"the tour takes {_SMALLEST} to {_LARGEST} nodes, not {size}",
-            hint="with fewer than 4 voters none may fail, and the tour kills one",
+            hint="with fewer than 3 voters none may fail, and the tour kills one" if size < _SMALLEST else "",
         )
 
     tour = Tour(out)
-    tour.say(f"Starting {size} real Serf agents on loopback addresses, each with a voter. No root needed.")
-    started = monotonic()
-    with DevCluster(size) as cluster:
-        tour.say(f"They run and have found each other after {monotonic() - started:.1f} s.")
-        first = cluster.nodes[0]
-        settings = load(environ=first.env)
-        with _serve_http(settings, first.name) as address:
+    tour.say(f"Starting {size} nodes on loopback addresses, each with a real Serf agent and `polity agent`.")
+    with DevCluster(size, voters="agent") as cluster:
+        address = _serve_page(cluster.nodes[0])
+        try:
+            tour.found(cluster)
             tour.say(f"A page shows all that follows: {address}")
-            try:
-                tour.give(cluster)
-            except UnexpectedExit as error:
-                tour.say(f"This should not have happened: {error}")
-                return 1
-            tour.chapter(
-                "Look", "`polity agent` has this page too, if its configuration has an address for HTTP."
-            )
-            tour.say(f"\n  {address}\n     {_summary(settings)}")
-            if keep:
-                tour.wait(cluster, address)
-            else:
-                tour.say("     To look at it yourself: polity demo --keep\n")
-    tour.say("All agents are stopped and their directory is removed. Next: set up a real cluster (README).")
+            tour.give(cluster)
+        except UnexpectedResult as error:
+            tour.say(f"This should not have happened: {error}")
+            return 1
+        if keep:
+            tour.wait(cluster, address)
+        else:
+            tour.say("\nTo try commands yourself and look at the page: polity demo --keep")
+    tour.say("All nodes are stopped and their files are removed. Next, on real machines: polity init --help")
     return 0
 
 
-@contextmanager
-def _serve_http(settings: Settings, node: str) -> Iterator[str]:
-    """Serve HTTP as a node's agent does, and yield the URL."""
-    http = HttpSettings(settings.rpc_addr.rpartition(":")[0])
-    service = HttpService(settings._replace(http=http))
-    service.start_answering(node, ledger_path(settings.state_dir, settings.namespace, node))
-    thread = threading.Thread(target=service.run, daemon=True)
-    thread.start()
-    try:
-        yield f"http://{http.host}:{http.port}/"
-    finally:
-        service.stop()
-        thread.join(1)
+def _serve_page(node: DevNode) -> str:
+    """Restart the node's agent with HTTP, and return the URL of its page."""
+    listen = f"{node.rpc_addr.rpartition(':')[0]}:{DEFAULT_PORT}"
+    config = node.folder / "polity.toml"
+    config.write_text(f'[http]\nlisten = "{listen}"\n')
+    node.settings = replace(node.settings, env={"POLITY_CONFIG": str(config)})
+    node.kill_voter()
+    node.start_voter()
+    return f"http://{listen}/"
 
 
-def _summary(settings: Settings) -> str:
-    """Summarize the status page in one line."""
-    status: dict[str, Any] = Status(settings).read().data
-    if status["outcome"] != "told":
-        return str(status["error"])
-    voters = [voter for voter in status["electorate"]["voters"] if voter["enrolled"]]
-    answering = sum(voter["answers"] for voter in voters)
-    roles = ", ".join(f"{row['role']}: {row['holder'] or 'vacant'}" for row in status["roles"])
-    return f"{answering} of {len(voters)} voters answer, {status['electorate']['may_fail']} may fail. {roles}"
+class Service:
+    """A `polity run` in the background."""
+
+    def __init__(self, node: DevNode, process: subprocess.Popen[str]) -> None:
+        self.node = node
+        self.lines: SimpleQueue[str] = SimpleQueue()
+        """The lines of stdout and stderr, as they arrive."""
+        self._pid = process.pid
+        self._readers = [start_thread("demo", self._read, pipe) for pipe in (process.stdout, process.stderr)]
+
+    def _read(self, pipe: IO[str]) -> None:
+        for line in pipe:
+            self.lines.put(line.rstrip("\n"))
+
+    def kill(self) -> None:
+        """Kill the run, its watchdog and its command, so that none of them gives the role back."""
+        family = list(processes.family(self._pid))
+        # Stop all first, or the watchdog could react to the death of the run.
+        for number in (signal.SIGSTOP, signal.SIGKILL):
+            processes.signal_all(family, number)
+        for reader in self._readers:
+            reader.join(1)
 
 
 class Tour:
@@ -134,79 +144,90 @@ class Tour:
         )
         self._chapters = 0
 
+    def found(self, cluster: DevCluster) -> None:
+        """Make all nodes voters."""
+        command = f"found --expect {cluster.size} --min-votes 2 --wait --timeout {_PATIENCE_S}"
+        done = cluster.nodes[0].polity(*command.split(), timeout_s=2 * _PATIENCE_S)
+        if done.returncode:
+            raise UnexpectedResult(f"the polity was not founded:\n{done.stderr}")
+        self.say(
+            f"All {cluster.size} nodes vote. Each decision needs a quorum: {cluster.size // 2 + 1} of them."
+        )
+
     def give(self, cluster: DevCluster) -> None:
-        """Give the whole tour, on a running cluster that has no polity yet."""
-        first, second, third, *others = cluster.nodes
-        last = others[-1]
-
-        self.chapter("Found the polity", "All voters must answer once; from then on a quorum is enough.")
-        self.show(first, "found", expect=0)
+        """Give the whole tour, on a founded polity."""
+        first, second, third, *_ = cluster.nodes
+        last = cluster.nodes[-1]
 
         self.chapter(
-            "Elect",
-            f"{first.name} stands for a role. The role is vacant, so the voters vote for {first.name}.",
+            "A job that runs once",
+            "Every node has the same line in its crontab. The first node to ask runs the job; no other does.",
         )
-        self.show(first, "elect backup", expect=0)
-        self.say("That is all a script needs:   polity elect backup && run-backup")
+        # The next time of this line is a day away, so all three nodes ask for the same slot.
+        slot = f"--slot '0 {datetime.now(cron_zone()).hour} * * *'"
+        for node, code in ((first, 0), (second, 3), (third, 3)):
+            self.show(node, f"run backup {slot} -- echo backing up", expect=code)
 
         self.chapter(
-            "Lose", "Other nodes get exit code 3 and the holder's name. The holder may ask again at any time."
+            "A service with a standby",
+            "Two nodes start the same line. One holds the role `web` and runs the service; the other waits.",
         )
-        self.show(second, "elect backup", expect=3)
-        self.show(first, "elect backup", expect=0)
-
-        self.chapter("Ask", "Any node can ask who holds a role. A quorum of the voters decides the answer.")
-        self.show(third, "who backup", expect=0)
-
-        self.chapter("Recall", "A role is held until it is recalled. The term grows: it is a fencing token.")
-        self.show(third, "recall backup", expect=0)
-        self.show(third, "who backup", expect=4)
-        self.show(second, "elect backup", expect=0)
+        with self.start(last, _SERVICE) as holder:
+            self.follow(holder, until="serving in term")
+            with self.start(first, _SERVICE) as standby:
+                self.follow(standby, until="standing by")
+                self.show(second, "who web", expect=0)
+                self._show_take_over(holder, standby)
+                self.show(second, "who web", expect=0)
+                self._show_no_quorum(cluster, standby)
 
         self.chapter(
-            "Run a command on one node",
-            "`polity run` wins a role, runs a command and gives the role back. Each slot is used once.",
+            "A role without a command",
+            "`polity elect` gives a node a role until the node resigns, or another node recalls the role.",
         )
-        for node, code in ((first, 0), (third, 3)):
-            self.show(node, "run report --slot-id 2026-W51 -- echo reporting", expect=code)
+        self.show(first, "elect primary", expect=0)
+        self.show(second, "elect primary", expect=3)
+        self.show(second, "roles", expect=0)
 
-        self.chapter("Kill a node", f"{last.name} dies at once (kill -9). The other nodes decide as before.")
-        last.kill()
-        self.show(first, "who backup", expect=0)
-        self.show(first, "elect nightly-report", expect=0)
+    def _show_take_over(self, holder: Service, standby: Service) -> None:
+        dead, heir = holder.node.name, standby.node.name
+        self.chapter(
+            "A take-over",
+            f"{dead} dies: kill -9 to all its processes. {heir} waits until the lease of {dead} is over.\n",
+        )
+        killed_s = monotonic()
+        holder.kill()
+        holder.node.kill()
+        self.follow(standby, until="serving in term")
+        self.say(f"\nThe service was back on {heir} {monotonic() - killed_s:.1f} s after {dead} died.")
 
-        self.chapter("Kill all nodes", "All agents die and start again. The votes are on their disks.")
-        for node in cluster.nodes:
+    def _show_no_quorum(self, cluster: DevCluster, holder: Service) -> None:
+        left, name = cluster.size // 2, holder.node.name
+        self.chapter(
+            "No quorum",
+            f"More nodes die, which leaves {left} of {cluster.size}. {name} cannot tell a dead node from a "
+            f"broken network.\nSo {name} stops its service before another node could start it.\n",
+        )
+        for node in cluster.nodes[left:]:
             node.kill()
-        for node in cluster.nodes:
-            node.spawn_serf()
-        cluster.heal()
-        self.show(third, "who backup", expect=0)
-        self.show(third, "roles", expect=0)
-
-        self.chapter(
-            "A minority decides nothing", "With too few voters alive the answer is 'no quorum', not a guess."
-        )
-        for node in cluster.nodes[len(cluster.nodes) // 2 :]:
-            node.kill()
-        self.show(first, "recall backup --timeout 4", expect=5)
-        cluster.heal()
-        self.say("Their agents are back, and so is the quorum:")
-        self.show(first, "who backup", expect=0)
-        self.show(first, "voters", expect=0)
+        self.follow(holder, until="has lost web")
+        self.show(holder.node, "who web --timeout 2", expect=5)
+        self.say("\nThe dead nodes start again, with their votes on disk. The quorum is back:")
+        cluster.heal(timeout_s=_PATIENCE_S)
+        self.show(cluster.nodes[1], "run web --wait --lease 3 -- echo serving again", expect=0)
 
     def wait(self, cluster: DevCluster, address: str) -> None:
         """Leave the cluster to the user until Ctrl-C."""
         node, other = cluster.nodes[:2]
-        names = ("SERF_RPC_ADDR", "POLITY_STATE_DIR", "POLITY_CONFIG")
+        names = ("SERF_RPC_ADDR", "POLITY_STATE_DIR")
         settings = " ".join(f"{name}={shlex.quote(node.env[name])}" for name in names)
         page = urlsplit(address)
         self.say(
             f"\nThe cluster stays until Ctrl-C. In another terminal, act as {node.name} with:\n\n"
             f"  export PATH={shlex.quote(os.path.dirname(sys.executable))}:$PATH\n"
-            f"  export {settings}\n"
-            f"  polity elect mine\n"
-            f"  curl -i {address}role/mine    # 200 OK after 3 s, as a load balancer sees it\n\n"
+            f"  export {settings} POLITY_CONFIG={os.devnull}\n"
+            f"  polity run mine -- echo hello\n"
+            f"  curl -i {address}role/primary    # 200 OK from the holder, for a load balancer\n\n"
             f"To act as {other.name}, use {other.name} and {other.rpc_addr} in the second line.\n"
             f"To see the page from another machine: ssh -L {page.port}:{page.netloc} THIS-MACHINE, then "
             f"http://localhost:{page.port}/"
@@ -223,8 +244,8 @@ class Tour:
         self.say(f"\n{self._bold}{self._chapters}. {title}{self._plain}\n{text}")
 
     def show(self, node: DevNode, command: str, *, expect: int) -> None:
-        """Run a command on a node and print its output. Raises UnexpectedExit for an unexpected code."""
-        self.say(f"\n  {node.name} {self._colour}$ polity {command}{self._plain}")
+        """Run a command on a node and print its output. Raises UnexpectedResult for another exit code."""
+        self._prompt(node, command)
         started = monotonic()
         done = node.polity(*shlex.split(command))
         took_ms = (monotonic() - started) * 1000
@@ -232,4 +253,30 @@ class Tour:
             self.say(f"     {line}")
         self.say(f"     (exit code {done.returncode}, {took_ms:.0f} ms)")
         if done.returncode != expect:
-            raise UnexpectedExit(f"`polity {command}` on {node.name} exited with {done.returncode}")
+            raise UnexpectedResult(f"`polity {command}` on {node.name} exited with {done.returncode}")
+
+    @contextmanager
+    def start(self, node: DevNode, command: str) -> Iterator[Service]:
+        """Run a command on a node in the background, until the end of the `with` block."""
+        self._prompt(node, f"{command} &")
+        with node.popen(*shlex.split(command)) as process:
+            service = Service(node, process)
+            try:
+                yield service
+            finally:
+                service.kill()
+
+    def follow(self, service: Service, *, until: str) -> None:
+        """Print the service's output up to the line that contains `until`. Raises UnexpectedResult."""
+        deadline, line = Deadline(_PATIENCE_S), ""
+        while until not in line:
+            try:
+                line = service.lines.get(timeout=deadline.left_s())
+            except Empty:
+                raise UnexpectedResult(
+                    f"the service on {service.node.name} did not print {until!r}"
+                ) from None
+            self.say(f"  {service.node.name} | {line}")
+
+    def _prompt(self, node: DevNode, command: str) -> None:
+        self.say(f"\n  {node.name} {self._colour}$ polity {command}{self._plain}")
