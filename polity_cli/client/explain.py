@@ -110,8 +110,9 @@ def never_held(role: str, known: str = "", *, is_forgotten: bool = False) -> Rol
 
 
 def how_to_fill(role: str, where: str = "") -> str:
-    """The hint for a vacant role. It names `run` too, because `elect` would tie a job to one node."""
-    return f"`polity elect {shell_word(role)}`{where} fills it until a recall; for a job, use `polity run`"
+    """The hint for a vacant role. A job's role is vacant between runs, and needs no `elect`."""
+    elect = f"`polity elect {shell_word(role)}`{where}"
+    return f"a job or a service fills it while it runs; {elect} fills it until a recall"
 
 
 def slot_taken(role: str, tenure: Tenure) -> SlotTaken:

@@ -117,7 +117,10 @@ def test_a_vacant_role_says_how_to_fill_it() -> None:
     vacant = error(Verdict.VACANT, EMPTY, purpose=Purpose.RECALL)
     assert isinstance(vacant, RoleUnfilled)
     assert (str(vacant), vacant.exit_code) == ("nobody holds backup", 4)
-    assert vacant.hint == "`polity elect backup` fills it until a recall; for a job, use `polity run`"
+    assert (
+        vacant.hint
+        == "a job or a service fills it while it runs; `polity elect backup` fills it until a recall"
+    )
     elsewhere = error(Verdict.VACANT, EMPTY, purpose=Purpose.TRANSFER)
     assert elsewhere.hint == vacant.hint.replace("backup` ", "backup` on the node that should hold it ")
 
