@@ -70,6 +70,8 @@ def open_holder_session(
         )
         if isinstance(network := session.voters.network, DirectNetwork):
             network.on_reconnect = partial(serf.set_timeout, fallback_limit_s)
+            if network.has_agent and electorate is not None:  # the agent may have started since the check
+                serf.set_timeout(fallback_limit_s)
         yield stack.enter_context(session)
 
 

@@ -46,3 +46,13 @@ def test_a_holder_waits_less_for_serf_once_its_agent_is_back(connect, monkeypatc
     with open_holder_session(SETTINGS, "n1", None, limit_s=0.8, fallback_limit_s=0.3, should_stop=bool):
         network.ask(READ, again=False)
     connect.return_value.__enter__.return_value.set_timeout.assert_called_once_with(0.3)
+
+
+def test_a_holder_waits_less_for_serf_if_its_agent_starts_while_the_session_opens(connect, monkeypatch):
+    network = DirectNetwork(Link(), Serf("n1"))
+    monkeypatch.setattr("polity_cli.client.connect.is_agent_up", lambda *_: False)
+    monkeypatch.setattr(
+        "polity_cli.client.connect.Session", lambda *_, **__: MagicMock(voters=Mock(network=network))
+    )
+    with open_holder_session(SETTINGS, "n1", Mock(), limit_s=0.8, fallback_limit_s=0.3):
+        connect.return_value.__enter__.return_value.set_timeout.assert_called_once_with(0.3)

@@ -93,7 +93,8 @@ def test_the_holder_of_many_roles_answers_after_a_restart_and_without_serf(clust
 
     n1.pause_serf()
     time.sleep(2.5)
-    assert ask(n1, "/role/shard-0")[0] == 200
+    status, data = ask(n1, "/role/shard-0")
+    assert status == 200, data
 
 
 def test_metrics_count_the_elections_of_commands(cluster):
