@@ -5,6 +5,7 @@ nothing. They are asked only if this voter has missed a role's latest tenure, or
 tenure. Each update asks about a few roles, and leaves the rest to later updates.
 """
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from heapq import nlargest
@@ -16,6 +17,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.history import HistoryEntry, merged
 from polity_cli.consensus.tenure import MAX_TERM, Tenure
 from polity_cli.errors import NoQuorum
+from polity_cli.run.slot_user import split_note
 from polity_cli.run.slots import Fate, SlotRun, judged_by_lease, read_log, slot_runs
 from polity_cli.system.clock import Deadline, utc
 
@@ -72,7 +74,10 @@ class Changes:
         self._slots: dict[str, list[SlotRun]] = {}
 
     def latest(self, role: str) -> Change | None:
-        """Return the change that started the current tenure of a role, or None if it is not known yet."""
+        """Return the change that started the current tenure of a role, or None if it is not known yet.
+
+        Its reason is that of this tenure alone, without the reason why the previous tenure ended.
+        """
         return self._latest.get(role)
 
     def newest(self) -> list[Change]:
@@ -155,7 +160,10 @@ class Changes:
             return False
         self._store_slots(role, slot_runs(log, tenure))
         log = log[:_TENURES]
-        self._latest[role] = _change(role, log, 0)
+        self._latest[role] = _change(role, log, 0)._replace(reason=_reason(log[0]))
+        # What an earlier log showed as a change may be a brief vacancy or a slot by now.
+        for entry in log:
+            self._changes.pop((role, entry.term), None)
         found = islice(_changes(role, log), CHANGES_OF_ROLE)
         self._changes |= {(role, change.term): change for change in found}
         return True
@@ -208,12 +216,16 @@ def _changes(role: str, log: Sequence[HistoryEntry]) -> Iterator[Change]:
 def _change(role: str, log: Sequence[HistoryEntry], index: int) -> Change:
     entry = log[index]
     before = list(log[index + 1 : index + 3])
-    reasons = [entry.reason]
+    reasons = [_reason(entry)]
     if before and entry.holder is not None and _is_brief(log, index + 1):
-        reasons.insert(0, before.pop(0).reason)
+        reasons.insert(0, re.sub(r"^the (?=command )", "the previous ", before.pop(0).reason))
     previous = before[0].holder if before else None
     reason = "; ".join(reason for reason in reasons if reason)
     return Change(role, entry.term, entry.holder, previous, entry.at, reason, entry.is_transfer)
+
+
+def _reason(entry: HistoryEntry) -> str:
+    return split_note(entry.reason)[0]
 
 
 def _is_brief(log: Sequence[HistoryEntry], index: int) -> bool:

@@ -11,13 +11,14 @@ from time import monotonic, thread_time, time
 from typing import NamedTuple
 
 from polity_cli.client.connect import open_session
+from polity_cli.client.explain import recall_words
 from polity_cli.client.local import known_roles, tenure_in
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import queue_of, voting_ledger, waiting_nodes
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.places import key_of
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.errors import NoQuorum, PolityError, TwoPolities
+from polity_cli.errors import NoQuorum, NotFounded, PolityError, TwoPolities
 from polity_cli.http.changes import Changes
 from polity_cli.membership.advice import summary
 from polity_cli.membership.voters import voter_list
@@ -64,6 +65,7 @@ class Status:
         self._changes = Changes()
         self._idle = IdleRoles()
         self._roles: list[dict[str, object]] = []
+        self._addresses: dict[str, str] = {}
         self._confirmed_at: int | None = None
 
     def read(self) -> View:
@@ -98,9 +100,11 @@ class Status:
             "outcome": "told" if error is None else "no_quorum" if isinstance(error, NoQuorum) else "error",
             "error": "" if error is None else str(error),
             "hint": "" if error is None else error.hint,
+            "is_unfounded": isinstance(error, NotFounded),
             "asked": utc(int(time())),
             "confirmed": None if self._confirmed_at is None else utc(self._confirmed_at),
             "electorate": electorate,
+            "addresses": self._addresses,
             "roles": self._roles,
             "changes": [change.data() for change in self._changes.newest()],
             "slots": [{"role": role, **run.data()} for role, run in self._changes.slots()],
@@ -129,7 +133,15 @@ class Status:
     def _update_roles(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
         tenures = {role: tenure for role, tenure in tenures.items() if not tenure.is_unused}
         self._changes.update(session, tenures, may_ask=self._confirmed_at is not None)
-        status = {node.name: node.status for node in session.last_members}
+        members = {node.name: node for node in session.last_members}
+        named = {tenure.holder for tenure in tenures.values()} | {
+            voter.node for voter in session.electorate().voters
+        }
+        self._addresses = {
+            name: node.address.rpartition(":")[0]
+            for name, node in members.items()
+            if name in named and node.address
+        }
         idle: Mapping[str, str] = {}
         waiting: Mapping[str, list[str]] = {}
         if self._confirmed_at is not None:
@@ -137,17 +149,20 @@ class Status:
             idle = self._idle.find(session, tenures, _ONCE_IDLE_S if self._is_once else _IDLE_S)
         self._roles = []
         for role, tenure in tenures.items():
-            change = self._changes.latest(role)
+            change, member = self._changes.latest(role), members.get(tenure.holder or "")
+            is_gone = not tenure.is_vacant and (member is None or member.status not in ("alive", "leaving"))
+            is_stuck = self._confirmed_at is not None and (is_gone or role in idle)
             self._roles.append(
                 {
                     "role": role,
                     "holder": tenure.holder,
                     "term": tenure.term,
-                    "holder_status": status.get(tenure.holder or ""),
+                    "holder_status": None if member is None else member.status,
                     "since": None if change is None else utc(change.at),
                     "reason": "" if change is None else change.reason,
                     "waiting": waiting.get(role),
                     "idle": idle.get(role),
+                    "recall": recall_words(role, tenure) if is_stuck else None,
                 }
             )
 

@@ -1,22 +1,29 @@
 """The page of an agent, and the data behind it, on real agents."""
 
 import json
+import shlex
 import urllib.request
+from contextlib import ExitStack
 from itertools import product
 
 import pytest
 
 from polity_cli import Polity
 from polity_cli.config import settings
+from polity_cli.devcluster import wait_for
 from polity_cli.http import web
 from polity_cli.http.durations import Durations
 from tests.cluster.commands import OK, ask
 from tests.docs.json_reference import HTTP
+from tests.docs.page_picture import FOREVER, OPTIONS, at_work, polity
 from tests.http.servers import serving
 from tests.support.browser import Browser
+from tests.support.http_nodes import ask as get
+from tests.support.http_nodes import host_of, url_of
 from tests.support.shapes import differences
 
 HOSTILE = "<img src=x onerror=alert(1)>"
+UNRULY = "-it's `id` $(id) <b>"
 LONG = "eu-central-1/customers/postgres-primary-of-the-billing-database"
 ROOM_BESIDE_LONG_HOLDER = """
     document.querySelector('#roles td').innerText = 'ip-10-0-12-34.eu-central-1.compute.internal';
@@ -104,18 +111,93 @@ def test_page(nodes, url, tmp_path):
         browser.emulate(width=390)
         assert browser.run(ROOM_BESIDE_LONG_HOLDER) > 100
 
-        with n3.serf() as serf, Polity(serf, state_dir=str(n3.state_dir)) as polity:
+        with n3.serf() as serf, Polity(serf, state_dir=str(n3.state_dir)) as library:
             for number in range(497):
-                polity.run_election(f"shard-{number}").result()
+                library.run_election(f"shard-{number}").result()
         browser.wait_for("document.querySelector('#all').innerText == 'Show all 500'")
         check_appearance(browser, tmp_path / "500-roles")
-        assert "shard-2\t" in browser.run("document.querySelector('#roles').innerText"), "not after shard-199"
+        assert "shard-2\n" in browser.run("document.querySelector('#roles').innerText"), "not after shard-199"
 
         # For n1 this is a partition.
         n2.pause()
         n3.pause()
         browser.wait_for("document.querySelector('#headline').innerText == 'n1 cannot reach a quorum.'")
-        assert "as they were then" in browser.run("document.querySelector('#detail').innerText")
+        assert "as they were at" in browser.run("document.querySelector('#detail').innerText")
         assert HOSTILE in browser.run("document.querySelector('#roles').innerText")
         check_appearance(browser, tmp_path / "partition")
         assert browser.run(f"document.querySelector('#all').click(); {rows}") == 500
+
+
+def cells(role):
+    """A script for the texts of a role's row, by the classes of its cells."""
+    return f"""Object.fromEntries([...document.querySelectorAll('#roles tr')]
+        .filter((row) => row.firstChild.innerText == {json.dumps(role)})
+        .flatMap((row) => [...row.querySelectorAll('td')]).map((td) => [td.classList[0], td.innerText]))"""
+
+
+def text_of(selector):
+    return f"document.querySelector({selector!r}).innerText"
+
+
+@pytest.mark.slow
+def test_the_page_says_what_is_and_what_to_do(cluster, tmp_path):
+    db1, db2, db3 = (nodes := cluster(3, **OPTIONS)).nodes
+    with Browser(tmp_path / "profile") as browser:
+
+        def look_when(script, state):
+            browser.wait_for(script)
+            check_appearance(browser, tmp_path / state)
+
+        wait_for(lambda: get(db1, "/health")[0] == 200, 20, "the agent to start")
+        browser.open(url_of(db1))
+        look_when(f"{text_of('#headline')} == 'db1 knows no polity yet.'", "unfounded")
+        assert "polity join ADDRESS" in browser.run(text_of("#advice"))
+
+        with at_work(nodes), ExitStack() as runs:
+            look_when(f"{cells('web')}.waiting?.length == 8 && {cells('backup')}.why", "healthy")
+            row = browser.run(cells("web"))
+            assert (row["holder"], row["term"]) == (f"db1 {host_of(db1)}", "1")
+            assert sorted(row["waiting"].split(", ")) == ["db2", "db3"]
+            assert browser.run(text_of("#voters")).split()[-2:] == ["db3", host_of(db3)]
+
+            for slot, command in enumerate(("true", "false", "true"), start=1):
+                db2.polity("run", "report", "--slot-id", str(slot), "--", command)
+            db2.polity("run", "import", "--", "false")
+            runs.enter_context(db2.popen("run", "import", *FOREVER))
+            runs.enter_context(db2.popen("run", "report", "--slot-id", "4", *FOREVER))
+            is_running = f"{cells('report')}.why == 'for the slot 4' && {cells('import')}.term == 3"
+            look_when(is_running, "running")
+            assert browser.run(cells("import"))["why"] == ""
+            changes = browser.run(text_of("#changes"))
+            assert "import went to db2 again" in changes
+            assert "term 3 · the previous command ended with 1" in changes
+
+            polity(db3, "elect", "--", UNRULY)
+            runs.enter_context(db3.popen("run", "sync", "--slot-id", "1", *FOREVER))
+            browser.wait_for(f"{cells('sync')}.why == 'for the slot 1'")
+            db3.kill()
+            look_when(f"{cells(UNRULY)}.help", "dead-holder")
+            assert browser.run(cells(UNRULY))["holder"].endswith("has failed")
+            assert "on db3, started, but the node is gone" in browser.run(text_of("#slots"))
+            command = browser.run(cells(UNRULY))["help"].splitlines()[-1]
+            assert shlex.split(command) == [
+                "polity",
+                "recall",
+                "--holder",
+                "db3",
+                "--term",
+                "1",
+                "--",
+                UNRULY,
+            ]
+            for role in (UNRULY, "sync"):
+                polity(db2, *shlex.split(browser.run(cells(role))["help"].splitlines()[-1])[1:])
+            look_when(f"{cells('sync')}.holder == 'vacant'", "slots")
+            assert browser.run(cells(UNRULY))["holder"] == "vacant"
+            marks = browser.run("[...document.querySelectorAll('#slots .mark')].map((it) => it.classList[1])")
+            assert sorted(marks) == ["cut_off", "done", "done", "failed", "running", "running"]
+
+            db2.pause()  # for db1 this is a partition
+            look_when(f"{text_of('#headline')} == 'db1 cannot reach a quorum.'", "cut-off")
+            assert "or db1 itself is cut off and the others carry on" in browser.run(text_of("#detail"))
+            assert "help" not in browser.run(cells("scheduler"))

@@ -151,9 +151,10 @@ PARTS: dict[str, tuple[Key, ...]] = {
         *_ROLE[:3],
         _HOLDER_STATUS,
         _SINCE,
-        Key("reason", "text", "why the holder changed"),
+        Key("reason", "text", "why this tenure began"),
         _WAITING,
         _more("idle", "lease_over|no_run?", "why [no run works](http.md#idle-roles) on the holder"),
+        _more("recall", "text?", "the command that frees the role from a gone or idle holder"),
     ),
     "change": (
         *_ROLE[:3],
@@ -408,6 +409,7 @@ HTTP: dict[str, tuple[Key, ...]] = {
         Key("outcome", "told|no_quorum|error", "`told`: a quorum answered"),
         Key("error", "text", "why no quorum answered"),
         Key("hint", "text", "what to do about that"),
+        _more("is_unfounded", "yes/no", "no polity was found"),
         Key("asked", "text", "when the agent asked the voters"),
         Key(
             "confirmed",
@@ -420,6 +422,7 @@ HTTP: dict[str, tuple[Key, ...]] = {
             "electorate?",
             "the voters, with the keys of `polity voters` except `seconds`",
         ),
+        _more("addresses", "texts by name", "the IP addresses of voters and holders"),
         Key("roles", "[held role]", "all roles"),
         _more("changes", "[change]", "the latest changes of holder, newest first; none for slots"),
         _more(

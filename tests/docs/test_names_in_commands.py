@@ -12,7 +12,7 @@ from tests.docs.command_lines import ROOT
 SOURCES = sorted((ROOT / "polity_cli").rglob("*.py"))
 TEXTS = [
     ROOT / "README.md",
-    *(path for path in (ROOT / "docs").rglob("*") if path.is_file() and path.suffix != ".pyc"),
+    *(path for path in (ROOT / "docs").rglob("*") if path.is_file() and path.suffix not in (".pyc", ".png")),
 ]
 NAME = re.compile(r"\$\{?POLITY_(ROLE|HOLDER|NODE)|\$\(polity who")
 QUOTED_OPERAND = re.compile(r"""( -- |printf "[^"$]*" )("[^"]*" )*"[^"]*$""")

@@ -7,6 +7,7 @@ STATUS = {
     "outcome": "told",
     "error": "",
     "hint": "",
+    "is_unfounded": False,
     "asked": AT,
     "confirmed": AT,
     "electorate": {
@@ -25,6 +26,7 @@ STATUS = {
         ],
         "hint": "Run `polity doctor` there.",
     },
+    "addresses": {"n1": "10.0.0.1", "n2": "10.0.0.2", "n3": "2001:db8:1234:5678:9abc:def0:1234:3"},
     "roles": [
         {
             "role": f"shard-{n:03}-" + "x" * 60,
@@ -35,6 +37,7 @@ STATUS = {
             "reason": "",
             "waiting": [],
             "idle": None,
+            "recall": None,
         }
         for n in range(500)
     ],

@@ -43,6 +43,18 @@ def test_a_brief_vacancy_is_part_of_the_change_and_a_long_one_is_a_change(cluste
     assert found.latest("db") == found.newest()[0]
 
 
+def test_a_tenure_has_its_own_reason_and_a_vacancy_that_was_seen_is_not_listed_twice(cluster):
+    job = History(cluster, "job").fill("n1", -900).empty(-20, "the command ended with 1")
+    update(cluster, found := Changes())
+    job.fill("n1", -10, "nightly [command 5f1c]")
+    update(cluster, found)
+    assert found.latest("job").reason == "nightly"
+    assert rows(found.newest()) == [
+        ("job", "n1", "n1", "the previous command ended with 1; nightly"),
+        ("job", None, "n1", ""),
+    ]
+
+
 def test_slots_are_listed_apart_from_changes(cluster):
     job = History(cluster, "job").fill("n1", -900, "by hand").empty(-800, "enough")
     for at in range(1, 12):

@@ -28,13 +28,13 @@ def test_rows_follow_tenures_and_serf(cluster):
         cluster.sleep(1000)
         view = reader.read()
         assert json.loads(view.body) == view.data
-        return [view.data["roles"][0][key] for key in ("term", "reason", "holder_status")]
+        return [view.data["roles"][0][key] for key in ("term", "reason", "holder_status", "recall")]
 
-    assert first_row() == [1, "start", "alive"]
+    assert first_row() == [1, "start", "alive", None]
     History(cluster, "r0").empty(-500).fill("n1", -10, "again")
-    assert first_row() == [3, "again", "alive"]
+    assert first_row() == [3, "again", "alive", None]
     cluster.kill("n1")
-    assert first_row() == [3, "again", "failed"]
+    assert first_row() == [3, "again", "failed", "polity recall --holder n1 --term 3 r0"]
 
 
 @pytest.mark.parametrize("node", ["n2", "n4"], ids=["a voter", "no voter"])
@@ -51,6 +51,7 @@ def test_a_row_names_the_living_waiters_and_a_lease_that_is_over(cluster, node):
     cluster.sleep(100)
     (row,) = reader.read().data["roles"]
     assert (row["waiting"], row["idle"]) == (["n4", "n2"], "lease_over")
+    assert row["recall"] == "polity recall --holder n1 --term 1 web"
 
 
 def test_two_polities_are_named_also_without_a_quorum(cluster):

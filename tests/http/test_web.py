@@ -10,7 +10,7 @@ from polity_cli.http.server import Response
 from polity_cli.http.web import BlockingRoute, file_routes
 from tests.docs.json_reference import HTTP
 from tests.http.servers import serving
-from tests.http.statuses import STATUS
+from tests.http.statuses import AT, STATUS
 from tests.support.browser import Browser
 from tests.support.shapes import differences
 
@@ -59,7 +59,7 @@ def test_of_many_roles_the_page_shows_some_and_finds_the_others(url, tmp_path):
             "[...document.querySelectorAll('#roles tr')].slice(0, 3).map((row) => row.innerText)"
         )
         assert [text[:9] for text in first] == ["shard-001", "shard-499", "shard-000"]
-        assert "n4 no member" in first[0]
+        assert "n4\nis unknown to Serf" in first[0]
         assert browser.run(rows) == 24
         field = "document.querySelector('#filter')"
         for text, count in (("SHARD-27", 10), ("n3", 1), ("nothing", 0), ("", 24)):
@@ -71,31 +71,105 @@ def test_of_many_roles_the_page_shows_some_and_finds_the_others(url, tmp_path):
         assert browser.errors == []
 
 
-@pytest.mark.slow
-def test_the_page_shows_idle_roles_and_waiters(tmp_path):
-    row = STATUS["roles"][0]
-    roles = [
-        row | {"role": "deploy", "waiting": ["<b>n3</b>", *(f"n{number}" for number in range(4, 10))]},
-        row | {"role": "web", "idle": "no_run", "waiting": ["n1"], "reason": "kernel upgrade"},
-    ]
-    voters = STATUS["electorate"]["voters"][:2]
-    body = json.dumps(STATUS | {"roles": roles, "electorate": STATUS["electorate"] | {"voters": voters}})
-    routes = file_routes() | {
-        "/status": BlockingRoute(lambda: Response(200, "application/json", body.encode()))
-    }
-    with serving(routes) as address, Browser(tmp_path / "profile") as browser:
-        browser.open("http://{}:{}/".format(*address))
-        browser.wait_for("document.querySelector('#state').className == 'trouble'")
-        assert browser.run("document.title") == "web is held by a node where no run works · polity"
-        assert browser.run(
-            "[...document.querySelectorAll('#roles .note')].map((note) => note.innerText)"
-        ) == [
-            "no run works",
-            "waiting: n1",
-            "waiting: <b>n3</b>, n4, n5, n6, n7 and 2 more",
-        ]
-        for width in (1400, 390):
-            browser.emulate(width=width)
-            browser.screenshot(tmp_path / f"idle-{width}.png")
-            assert browser.run("document.documentElement.scrollWidth") <= width
+@pytest.fixture(scope="module")
+def show(tmp_path_factory):
+    """Shows STATUS with some keys changed, and returns the browser."""
+    shown = {}
+    status = BlockingRoute(lambda: Response(200, "application/json", json.dumps(shown).encode()))
+    profile = tmp_path_factory.mktemp("page") / "profile"
+    with serving(file_routes() | {"/status": status}) as address, Browser(profile) as browser:
+
+        def show(**changes):
+            shown.update(STATUS | changes)
+            assert differences(shown, HTTP["GET /status"]) == []
+            browser.open("about:blank")
+            browser.open("http://{}:{}/".format(*address))
+            browser.wait_for("document.querySelector('#seen')?.innerText")
+            return browser
+
+        yield show
         assert browser.errors == []
+
+
+def texts(browser, selector):
+    return browser.run(f"[...document.querySelectorAll({selector!r})].map((one) => one.innerText)")
+
+
+ROW = STATUS["roles"][0] | {"role": "web"}
+VOTERS = STATUS["electorate"]["voters"]
+
+
+@pytest.mark.slow
+def test_the_page_shows_idle_roles_and_waiters(show):
+    roles = [
+        ROW | {"role": "deploy", "waiting": ["<b>n3</b>", *(f"n{number}" for number in range(4, 10))]},
+        ROW | {"idle": "no_run", "waiting": ["n1"], "recall": "polity recall '<i>  `a`'"},
+    ]
+    browser = show(roles=roles, electorate=STATUS["electorate"] | {"voters": VOTERS[:2]})
+    assert browser.run("document.querySelector('#state').className") == "trouble"
+    assert browser.run("document.title") == "web is held by a node where no run works · polity"
+    assert texts(browser, ".holder") == ["n2 10.0.0.2\nno run works there", "n2 10.0.0.2"]
+    assert texts(browser, ".waiting") == ["n1", "<b>n3</b>, n4, n5, n6, n7 and 2 more"]
+    assert texts(browser, ".help") == [
+        "Start polity run on n2, or free the role from any node:\npolity recall '<i>  `a`'"
+    ]
+    for width in (1400, 390):
+        browser.emulate(width=width)
+        assert browser.run("document.documentElement.scrollWidth") <= width
+
+
+@pytest.mark.slow
+def test_columns_have_visible_headings(show):
+    headings = ["Role", "Held by", "Standing by", "Term", "Since", "Why"]
+    browser = show(roles=[ROW | {"holder": "constructor"}])
+    on_top = """[...document.querySelectorAll('thead th')].map((heading) => heading.getBoundingClientRect())
+        .map((box) => document.elementFromPoint(box.x + 5, box.y + 5).innerText)"""
+    assert browser.run(on_top) == headings
+    assert texts(browser, ".holder") == ["constructor"]
+    browser.emulate(width=390)
+    beside = "[...document.querySelectorAll('td')].map((cell) => getComputedStyle(cell, '::before').content)"
+    assert browser.run(beside) == [f'"{heading}"' for heading in headings[1:]]
+
+
+@pytest.mark.slow
+def test_the_legend_explains_each_mark_and_no_two_look_alike(show):
+    run = {"role": "job", "slot": "1", "node": "n2", "term": 1, "begun": AT, "ended": None, "reason": ""}
+    fates = (("unknown", None), ("cut_off", None), ("ended", 3), ("running", None), ("ended", 0))
+    browser = show(slots=[run | {"fate": fate, "exit_code": code} for fate, code in fates])
+    shapes = """[...document.querySelectorAll('{} .mark')].map((mark) => getComputedStyle(mark))
+        .map((it) => [it.backgroundColor.startsWith('rgba'), it.borderStyle, it.transform].join())"""
+    assert texts(browser, "#legend li") == ["done", "running", "failed", "cut off", "end unknown"]
+    assert browser.run(shapes.format("#slots")) == browser.run(shapes.format("#legend"))
+    assert len(set(browser.run(shapes.format("#legend")))) == len(fates)
+
+
+@pytest.mark.slow
+def test_a_change_is_a_sentence(show):
+    change = {"role": "web", "term": 3, "at": AT, "reason": "", "transferred": False}
+    pairs = ((None, "n1"), ("n1", "n2"), ("n2", "n2"), ("n2", None))
+    browser = show(changes=[change | {"previous_holder": old, "holder": new} for old, new in pairs])
+    assert [text.splitlines()[0] for text in texts(browser, "#changes li")] == [
+        "web went to n1",
+        "web went from n1 to n2",
+        "web went to n2 again",
+        "web is no longer held by n2",
+    ]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("answers", "words"),
+    [
+        ("n1", "Either n2 and n3 are down, or n1 itself is cut off and the others carry on without it. The"),
+        ("n2", "Either n3 is down, or n1 itself is cut off. The"),
+        ("n2 n3", "The roles below"),
+        (None, "Either the voters are down, or n1 itself is cut off and"),
+    ],
+)
+def test_without_a_quorum_the_page_blames_no_holder(show, answers, words):
+    voters = [voter | {"answers": voter["node"] in (answers or "")} for voter in VOTERS]
+    electorate = answers and STATUS["electorate"] | {"voters": voters, "has_quorum": False}
+    roles = [ROW | {"holder_status": "failed", "recall": "polity recall web"}]
+    browser = show(outcome="no_quorum", electorate=electorate, roles=roles)
+    assert texts(browser, "#detail")[0].startswith(words)
+    assert (texts(browser, ".holder"), texts(browser, ".help")) == (["n2 10.0.0.2"], [])

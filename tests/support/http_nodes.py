@@ -17,6 +17,10 @@ def host_of(node):
     return node.rpc_addr.rpartition(":")[0]
 
 
+def url_of(node):
+    return f"http://{host_of(node)}:{PORT}/"
+
+
 def ask(node, path, method="GET"):
     """Return the status and the data of an answer; 0 if there is none."""
     connection = http.client.HTTPConnection(host_of(node), PORT, timeout=15)

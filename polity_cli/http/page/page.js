@@ -7,6 +7,7 @@ const FIRST_ROLES = 24; // how many roles are listed before "Show all" is clicke
 const FIRST_WAITERS = 5;
 
 const $ = (id) => document.getElementById(id);
+const HEADINGS = [...document.querySelectorAll("thead th")].map((heading) => heading.textContent);
 let state = null; // the latest response
 let answeredAt = null;
 let isUnreachable = false; // the latest request has failed
@@ -65,20 +66,58 @@ const byName = new Intl.Collator("en", { numeric: true }).compare;
 
 const isGone = (row) => row.holder !== null && !["alive", "leaving"].includes(row.holder_status);
 const isIdle = (row) => Boolean(row.idle);
-const needsHelp = (row) => isGone(row) || isIdle(row);
+// A node without a quorum blames no holder, because it may itself be the node that is gone.
+const needsHelp = (row) => state.outcome === "told" && (isGone(row) || isIdle(row));
+const isCurrent = () => !isUnreachable && state.outcome === "told";
+// A node may be named "constructor". A page that stays open may meet an agent that sends no addresses.
+const addressOf = (node) => (node !== null && Object.hasOwn(state.addresses ?? {}, node) ? state.addresses[node] : "");
 
-// Returns the summary at the top of the page: a headline, a detail, and advice.
+// The summary for a node without a quorum. It cannot tell whether the others are down, or it is cut off from them.
+function withoutQuorum() {
+  const { node, error, hint, confirmed, electorate } = state;
+  const asOf = confirmed
+    ? `The roles below are as they were at ${when(new Date(confirmed))}, when a quorum last answered.`
+    : `The roles below are as ${node} remembers them, and may be out of date.`;
+  const age = state.roles.length ? asOf : "";
+  if (electorate?.has_quorum) return ["The voters answer too slowly.", `${sentence(error)} ${age}`, sentence(hint)];
+  const headline = `${node} cannot reach a quorum.`;
+  const advice = electorate?.hint || sentence(hint);
+  const voters = electorate?.voters ?? [];
+  const reached = new Set([node, ...voters.filter((voter) => voter.answers || voter.set_back).map((voter) => voter.node)]);
+  const others = voters.map((voter) => voter.node).filter((name) => !reached.has(name));
+  if (electorate && !others.length) return [headline, age, advice];
+  const down = others.length ? `${listed(others)} ${others.length === 1 ? "is" : "are"}` : "the voters are";
+  const carryOn = !electorate || others.length >= electorate.quorum ? " and the others carry on without it" : "";
+  return [
+    headline,
+    `Either ${down} down, or ${node} itself is cut off${carryOn}. ${age}`,
+    "To find out which, run `polity voters` on one of those nodes. If it has a quorum, check this node's network and firewall." +
+      (advice && " Otherwise:"),
+    advice,
+  ];
+}
+
+// Returns the summary at the top of the page: a headline, a detail, and paragraphs of advice.
 function verdict() {
   const node = state?.node ?? "This node";
   if (isUnreachable) {
-    if (!state) return ["The agent does not answer.", "This page tries again by itself.", ""];
-    return [`${node} does not answer.`, `Its agent last answered at ${when(answeredAt)}. The page shows the state at that time.`, ""];
+    if (!state) return ["The agent does not answer.", "This page tries again by itself."];
+    return [
+      `${node} does not answer.`,
+      `Its agent last answered at ${when(answeredAt)}. The page shows the state at that time.`,
+      "Open the page of another node, or run `polity voters` there.",
+    ];
   }
   const { outcome, error, hint, confirmed, electorate } = state;
-  const asOf = confirmed
-    ? `It last reached a quorum at ${when(new Date(confirmed))}. The roles below are as they were then.`
-    : `The roles below are as ${node} itself remembers them, which may be out of date.`;
-  if (outcome === "no_quorum") return [`${node} cannot reach a quorum.`, asOf, electorate?.hint || sentence(hint)];
+  if (outcome === "no_quorum") return withoutQuorum();
+  if (state.is_unfounded) {
+    return [
+      `${node} knows no polity yet.`,
+      sentence(error),
+      "After `polity init`, the polity is founded by itself once enough voters have run `polity join ADDRESS`.",
+      sentence(hint),
+    ];
+  }
   if (outcome === "error") {
     const old = confirmed ? `The page shows the state at ${when(new Date(confirmed))}.` : "";
     const isShort = error.length < 45;
@@ -87,23 +126,20 @@ function verdict() {
   const enrolled = electorate.voters.filter((voter) => voter.enrolled);
   const silent = enrolled.filter((voter) => !voter.answers).map((voter) => voter.node);
   const spare = electorate.may_fail;
-  const may = spare ? `${spare}${silent.length ? " more" : ""} may fail` : "None of the others may fail";
-  const rest = spare ? `${may}, and roles can still change hands.` : `${may}: without a quorum, no role changes hands.`;
+  const more = silent.length ? " more" : "";
+  const rest = spare
+    ? `Even if ${spare}${more} ${spare === 1 ? "voter fails" : "voters fail"}, roles can change hands.`
+    : `If 1${more} voter fails, no role can change hands.`;
   const heldBy = (rows, holder) =>
     rows.length ? `${listed(rows.map((row) => row.role))} ${rows.length === 1 ? "is" : "are"} held by ${holder}.` : "";
   const idle = state.roles.filter((row) => isIdle(row) && !isGone(row));
   const held = `${heldBy(state.roles.filter(isGone), "a node that is gone")} ${heldBy(idle, "a node where no run works")}`.trim();
-  const advice = idle.length ? "Start `polity run` on the holder, or free the role with `polity recall`." : electorate.hint;
   if (silent.length) {
     const headline = `${listed(silent)} ${silent.length === 1 ? "does" : "do"} not answer.`;
-    return [headline, `${rest} ${held}`, electorate.hint];
+    return [headline, `${held} ${rest}`, electorate.hint];
   }
-  if (held) return [held, rest.replace("None of the others", "No voter"), advice];
-  return [
-    enrolled.length === 1 ? "The only voter answers." : `All ${enrolled.length} voters answer.`,
-    rest.replace("None of the others", "None"),
-    electorate.hint,
-  ];
+  if (held) return [held, rest, electorate.hint];
+  return [enrolled.length === 1 ? "The only voter answers." : `All ${enrolled.length} voters answer.`, rest, electorate.hint];
 }
 
 function sentence(text) {
@@ -115,15 +151,17 @@ function withCommands(text) {
   return text.split("`").map((part, index) => (index % 2 ? make("code", "", part) : part));
 }
 
-function voterItem(voter) {
+const address = (text) => (text ? [" ", make("span", "address", text)] : []);
+
+function voterItem([voter, ip]) {
   const states = [];
   if (voter.set_back) states.push("rolled back");
-  else if (!voter.answers) states.push(voter.status === "alive" ? "silent" : voter.status);
+  else if (!voter.answers) states.push(voter.status === "left" ? "has left" : "does not answer");
   if (!voter.enrolled) states.push("not enrolled");
   if (voter.joins) states.push("joins");
   if (voter.leaves) states.push("leaves");
-  const item = make("li", voter.answers && voter.enrolled ? "" : "accent", named(voter.node));
-  if (states.length) item.append(` ${states.join(", ")}`);
+  const item = make("li", voter.answers && voter.enrolled ? "" : "accent", named(voter.node), ...address(ip));
+  if (states.length) item.append(" ", make("span", "status", states.join(", ")));
   return item;
 }
 
@@ -132,52 +170,82 @@ function queue(nodes) {
   return nodes.length > FIRST_WAITERS ? [...first, ` and ${nodes.length - FIRST_WAITERS} more`] : first;
 }
 
+function trouble(row) {
+  if (isGone(row)) return { failed: "has failed", left: "has left" }[row.holder_status] ?? "is unknown to Serf";
+  return row.idle === "lease_over" ? "its lease is over" : "no run works there";
+}
+
+// The agent has quoted the names in the command.
+function help(row) {
+  const text = isGone(row)
+    ? ["If ", named(row.holder), " is really down and no other node takes over, free the role from any node:"]
+    : ["Start ", make("code", "", "polity run"), " on ", named(row.holder), ", or free the role from any node:"];
+  return [...text, make("code", "command", row.recall)];
+}
+
 function roleRow(row) {
-  const cell = (tag, role, className, ...children) => {
-    const element = make(tag, className, ...children);
-    element.setAttribute("role", role);
-    return element;
+  const element = (tag, role, className, ...children) => {
+    const made = make(tag, className, ...children.filter((child) => child !== ""));
+    made.setAttribute("role", role);
+    return made;
   };
-  const head = cell("th", "rowheader", "", named(row.role));
+  const cell = (className, ...children) => element("td", "cell", className, ...children);
+  const head = element("th", "rowheader", "", named(row.role));
   head.scope = "row";
-  head.title = `term ${row.term}`;
-  const holder = row.holder === null ? make("span", "soft", "vacant") : named(row.holder);
-  const gone = isGone(row) ? make("span", "accent", ` ${row.holder_status ?? "no member"}`) : "";
-  const idle = isIdle(row) ? make("span", "accent note", row.idle === "lease_over" ? "lease is over" : "no run works") : "";
-  const waiting = row.waiting?.length ? make("span", "soft note", "waiting: ", ...queue(row.waiting)) : "";
-  const tr = make(
-    "tr", "", head,
-    cell("td", "cell", "", holder, gone, idle, waiting),
-    cell("td", "cell", "", time(row.since)),
-    cell("td", "cell", "why", unbroken(row.reason)),
-  );
-  tr.setAttribute("role", "row");
-  return tr;
+  const holder = row.holder === null ? [make("span", "soft", "vacant")] : [named(row.holder), ...address(row.address)];
+  const slot = row.slot ? ["for the slot ", make("bdi", "slot", row.slot), row.reason && "; "] : [];
+  const cells = [
+    cell("holder", ...holder, row.needsHelp ? make("span", "accent", trouble(row)) : ""),
+    cell("waiting", ...queue(row.waiting ?? [])),
+    cell("term", `${row.term}`),
+    cell("since soft", time(row.since)),
+    cell("why soft", ...slot, unbroken(row.reason)),
+  ];
+  cells.forEach((one, index) => (one.dataset.heading = HEADINGS[index + 1]));
+  if (row.recall) cells.push(cell("help", ...help(row)));
+  return element("tr", "row", "", head, ...cells);
+}
+
+// A role with what its row needs from the rest of the state.
+function withDetails(row) {
+  const run = state.slots.find((one) => one.role === row.role && one.term === row.term && one.fate === "running");
+  return {
+    ...row,
+    address: addressOf(row.holder),
+    slot: run?.slot,
+    needsHelp: needsHelp(row),
+    recall: isCurrent() ? row.recall : null,
+  };
+}
+
+function changeText({ holder, previous_holder: previous }) {
+  if (holder === null) return previous === null ? [" became vacant"] : [" is no longer held by ", named(previous)];
+  if (previous === null) return [" went to ", named(holder)];
+  if (previous === holder) return [" went to ", named(holder), " again"];
+  return [" went from ", named(previous), " to ", named(holder)];
 }
 
 function changeItem(change) {
-  const to = change.holder === null ? make("span", "", "vacant") : named(change.holder);
-  const from = change.previous_holder === null ? [] : [named(change.previous_holder), " → "];
   return make(
-    "li", "", named(change.role), ": ", ...from, to,
-    make("span", "soft", time(change.at), change.reason && ` · ${unbroken(change.reason)}`),
+    "li", "", make("b", "", named(change.role)), ...changeText(change),
+    make("span", "soft", time(change.at), ` · term ${change.term}`, change.reason && ` · ${unbroken(change.reason)}`),
   );
 }
 
 function slotText(run) {
-  if (run.fate === "running") return "is running";
-  if (run.fate === "unknown") return "was used; its end is no longer known";
+  if (run.fate === "running") return run.isNodeGone ? "started, but the node is gone" : "running";
+  if (run.fate === "unknown") return "end unknown";
   const atMost = run.reason.startsWith("the lease of ") ? "at most " : "";
   const after = run.begun && run.ended ? ` after ${atMost}${duration(run.begun, run.ended)}` : "";
-  if (run.fate === "ended") return run.exit_code ? `exited with ${run.exit_code}${after}` : `done${after}`;
-  return `was cut off${after}${run.reason && `: ${run.reason}`}`;
+  if (run.fate === "ended") return run.exit_code ? `failed with exit code ${run.exit_code}${after}` : `done${after}`;
+  return `cut off${after}${run.reason && `: ${run.reason}`}`;
 }
 
 function slotItem([role, runs]) {
   const latest = runs[0];
   const isBad = (run) => run.fate === "cut_off" || Boolean(run.exit_code);
   const marks = [...runs].reverse().map((run) => {
-    const mark = make("span", `mark ${run.fate}${isBad(run) ? " accent" : ""}`);
+    const mark = make("span", `mark ${run.fate !== "ended" ? run.fate : run.exit_code ? "failed" : "done"}`);
     const start = run.begun && run.node ? `${when(new Date(run.begun))} on ${run.node}` : run.slot;
     mark.title = `${start}: ${slotText(run)}`;
     return mark;
@@ -185,9 +253,9 @@ function slotItem([role, runs]) {
   const row = make("span", "marks", ...marks);
   row.setAttribute("role", "img");
   row.setAttribute("aria-label", `the latest ${runs.length}: ${runs.filter(isBad).length} failed`);
-  const text = make("span", isBad(latest) ? "accent" : "", slotText(latest));
+  const text = make("span", isBad(latest) || latest.isNodeGone ? "accent" : "", slotText(latest));
   const start = latest.begun && latest.node ? [time(latest.begun), " on ", named(latest.node)] : [latest.slot];
-  return make("li", "", make("span", "line", named(role), row), make("span", "soft", ...start, ", ", text));
+  return make("li", "", make("span", "line", make("b", "", named(role)), row), make("span", "soft", ...start, ", ", text));
 }
 
 // Replaces a part of the page only if it has changed, which preserves the selection and the focus.
@@ -204,34 +272,37 @@ function showRoles() {
   const rows = state.roles.filter(matches).sort((a, b) => needsHelp(b) - needsHelp(a) || byName(a.role, b.role));
   const total = state.roles.length;
   const isLong = rows.length > FIRST_ROLES && !showsAll;
-  show("roles", isLong ? rows.slice(0, FIRST_ROLES) : rows, roleRow);
+  show("roles", (isLong ? rows.slice(0, FIRST_ROLES) : rows).map(withDetails), roleRow);
   $("filter").hidden = total <= FIRST_ROLES / 2;
   $("count").textContent = wanted ? `${rows.length} of ${total}` : total > FIRST_ROLES / 2 ? `${total}` : "";
   $("all").hidden = !isLong;
   $("all").textContent = `Show all ${rows.length}`;
   $("held").querySelector("table").hidden = !rows.length;
-  if (!total) $("count").replaceChildren(...withCommands("None yet. `polity elect ROLE` creates one."));
+  if (!total) $("count").replaceChildren(...withCommands("None yet. `polity run ROLE -- COMMAND` creates one."));
 }
 
 function render() {
-  const parts = verdict();
-  ["headline", "detail", "advice"].forEach((id, index) => {
-    const content = (text) => make("span", "", ...(id === "advice" ? withCommands(text) : [text]));
-    show(id, parts[index] ? [parts[index]] : [], content);
-  });
-  document.title = `${parts[0].replace(/\.$/, "")} · polity`;
+  const [headline, detail, ...advice] = verdict();
+  show("headline", [headline], (text) => text);
+  show("detail", [detail.trim()].filter(Boolean), (text) => text);
+  show("advice", advice.filter(Boolean), (text) => make("p", "", ...withCommands(text)));
+  document.title = `${headline.replace(/\.$/, "")} · polity`;
   if (!state) return;
-  const isOld = isUnreachable || state.outcome !== "told";
+  const isOld = !isCurrent();
   const voters = state.electorate?.voters ?? [];
   $("state").classList.toggle("trouble", isOld || voters.some((v) => !v.answers) || state.roles.some(needsHelp));
   $("electorate").classList.toggle("old", isUnreachable);
-  $("columns").classList.toggle("old", isOld);
+  $("data").classList.toggle("old", isOld);
   $("seen").textContent = `${state.node ? `seen by ${state.node} at ` : ""}${answeredAt.toLocaleTimeString("en-GB")}`;
-  $("electorate").hidden = !show("voters", voters, voterItem);
-  $("columns").hidden = isOld && !state.roles.length;
+  $("electorate").hidden = !show("voters", voters.map((voter) => [voter, addressOf(voter.node)]), voterItem);
+  $("data").hidden = isOld && !state.roles.length;
   showRoles();
   const slots = new Map();
-  for (const run of state.slots) slots.set(run.role, [...(slots.get(run.role) ?? []), run]);
+  const gone = new Set(state.roles.filter((row) => needsHelp(row) && isGone(row)).map((row) => row.role));
+  for (const run of state.slots) {
+    const isNodeGone = run.fate === "running" && gone.has(run.role);
+    slots.set(run.role, [...(slots.get(run.role) ?? []), { ...run, isNodeGone }]);
+  }
   $("slots").parentElement.hidden = !show("slots", [...slots], slotItem);
   $("changes").parentElement.hidden = !show("changes", state.changes, changeItem);
 }
