@@ -77,7 +77,7 @@ class ElectorateRecords:
             return NotFounded(
                 f"no polity is known to {answered[0]}, and Serf shows no other voter",
                 hint="if the cluster has a polity, wait until `serf members` shows its voters; otherwise "
-                "found it with `polity found`",
+                "run `polity join ADDRESS` on the missing voters, or `polity found` after a set-up by hand",
             )
         return NotFounded(
             "nobody has founded a polity here",

@@ -114,7 +114,7 @@ function verdict() {
     return [
       `${node} knows no polity yet.`,
       sentence(error),
-      "After `polity init`, the polity is founded by itself once enough voters have run `polity join ADDRESS`.",
+      "After `polity init`, the polity is founded by itself once enough voters have joined.",
       sentence(hint),
     ];
   }
