@@ -9,6 +9,9 @@ from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.node_setup import SetupOptions, set_up, this_machine, with_setup_options
 from polity_cli.cli.options import Command, Options
 from polity_cli.consensus.enrolment import MOST_VOTERS
+from polity_cli.errors import BadInput, FoundingRefused
+from polity_cli.serf.config import peers_in_snapshot
+from polity_cli.setup.addresses import Address
 from polity_cli.setup.admission import current_keys
 from polity_cli.setup.files import plan_changes
 from polity_cli.setup.keys import new_key
@@ -35,14 +38,40 @@ def init(expect: int | None, options: SetupOptions) -> int:
     its name, address and key. A second run changes only what its options say.
     """
     with open_invocation("init", Options(as_json=options.as_json)) as invocation:
+        if expect == 2:
+            raise BadInput(
+                "with two voters, neither may fail",
+                hint="use three. Or start with --expect 1: each voter that joins is then enrolled at once",
+            )
         machine = this_machine()
         node = decide_node(machine, options.request, None)
-        has_key_choice = not machine.is_foreign and machine.node_file not in machine.config.sources
-        keys = current_keys(machine) or ([new_key()] if has_key_choice else [])
-        if expect is None:
-            expect = 0 if expect_tag(machine.settings.namespace) in machine.config.tags() else _DEFAULT_VOTERS
-        answer = set_up(machine, node, plan_changes(machine, node, keys, expect=expect), options)
+        is_first_run = machine.node_file not in machine.config.sources
+        keys = current_keys(machine) or ([new_key()] if is_first_run and not machine.is_foreign else [])
+        if expect is None and is_first_run and not _has_plan(machine):
+            expect = _DEFAULT_VOTERS
+        if expect == 1:
+            _check_sole_voter(machine, node)
+        changes = plan_changes(machine, node, keys, expect=expect or 0)
+        answer = set_up(machine, node, changes, options, is_sole_voter=expect == 1)
         return invocation.report(answer if options.dry_run else _with_invitation(answer, machine, node, keys))
+
+
+def _has_plan(machine: Machine) -> bool:
+    return any(expect_tag(machine.settings.namespace) in peer.tags for peer in machine.peers)
+
+
+def _check_sole_voter(machine: Machine, node: NodeSetup) -> None:
+    """A node that is cut off and has lost its ledger must not found a second polity."""
+    if not node.votes:
+        raise BadInput("--expect 1 makes this node the only voter", hint="leave --no-vote out")
+    visible = {str(Address(peer.addr, peer.port)) for peer in machine.peers} | {str(node.address)}
+    absent = set(peers_in_snapshot(machine.config.text("snapshot_path"))) - visible
+    has_joined = bool(machine.config.entries("retry_join")) and not machine.peers
+    if (absent or has_joined) and machine.electorate(node.name) is None:
+        raise FoundingRefused(
+            "this node has been in a cluster that it does not see now, and that may have a polity",
+            hint="run `polity join ADDRESS` instead. If there is none, `polity found` can found one",
+        )
 
 
 def _with_invitation(answer: Answer, machine: Machine, node: NodeSetup, keys: list[str]) -> Answer:

@@ -1,6 +1,7 @@
 """`polity join`."""
 
 import getpass
+import select
 import sys
 from pathlib import Path
 
@@ -9,6 +10,7 @@ import click
 from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.node_setup import SetupOptions, set_up, this_machine, with_setup_options
 from polity_cli.cli.options import Command, Options, from_home
+from polity_cli.cli.terminal import say
 from polity_cli.errors import BadInput
 from polity_cli.setup import addresses
 from polity_cli.setup.addresses import Address
@@ -18,6 +20,7 @@ from polity_cli.setup.keys import new_key, parse_keys
 from polity_cli.setup.node import decide_node
 
 _SEEDS = 3
+_SILENT_S = 2.0
 
 
 @click.command(
@@ -81,6 +84,8 @@ def _ask_for_key() -> list[str]:
     if sys.stdin is None:
         return parse_keys(b"")
     if not sys.stdin.isatty():
+        if not select.select([sys.stdin], [], [], _SILENT_S)[0]:
+            say("polity: reading the cluster's key from stdin; `ssh -t` gives a prompt instead")
         return parse_keys(sys.stdin.buffer.read())
     try:
         return parse_keys(

@@ -13,6 +13,7 @@ from polity_cli.cli.electorate_text import size_of
 from polity_cli.cli.options import Function, add_options, json_option, seconds_option
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.http import DEFAULT_PORT as HTTP_PORT
+from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import Unfit
 from polity_cli.membership.fault_tolerance import advice
 from polity_cli.setup import services
@@ -24,6 +25,7 @@ from polity_cli.setup.readiness import Readiness, Standing
 from polity_cli.setup.scout import serf_program
 from polity_cli.setup.start import start_node
 from polity_cli.system.clock import Deadline
+from polity_cli.system.systemd import systemctl
 
 _USUAL_VOTERS = 9
 _OPTIONS = (
@@ -74,11 +76,17 @@ def this_machine() -> Machine:
 
 
 def set_up(
-    machine: Machine, node: NodeSetup, changes: Changes, options: SetupOptions, seed: Address | None = None
+    machine: Machine,
+    node: NodeSetup,
+    changes: Changes,
+    options: SetupOptions,
+    seed: Address | None = None,
+    *,
+    is_sole_voter: bool = False,
 ) -> Answer:
     """Write the files, start the services, and wait until the node works. Raises PolityError."""
     steps = services.plan_steps(machine, node, changes)
-    commands = [" ".join(("systemctl", *words)) for words in (*steps.serf, *steps.agent)]
+    commands = [" ".join(("systemctl", *words)) for words in (*steps.before, *steps.serf, *steps.agent)]
     data = {
         "node": node.name,
         "address": str(node.address),
@@ -92,25 +100,29 @@ def set_up(
         lines += [f"would leave to you: {command}" for command in steps.by_hand]
         text = "\n".join([*(lines or ["nothing to change"]), _ports(node, changes)])
         return Answer({"outcome": "dry_run", **data}, text)
+    for words in steps.before:
+        systemctl(*words)
     services.write_files(machine, changes)
     for file in changes.files:
         terminal.say(f"wrote {file.path}")
     if steps.by_hand:
-        lines = [
-            "systemd does not run this node. Start as services, and run this command again to check them:"
-        ]
+        lines = ["systemd does not run these programs. Start them, and run this command again to check:"]
         text = "\n".join([*lines, *(f"  {command}" for command in steps.by_hand), _ports(node, changes)])
-        return Answer({"outcome": "not_started", **data, "commands": []}, text)
+        return Answer({"outcome": "not_started", **data}, text)
     status = terminal.StatusLine()
     ready = Readiness(
-        changes.settings, node, Deadline(options.timeout), lambda what: status.draw(f"waiting for {what}")
+        changes.settings,
+        node,
+        Deadline(options.timeout),
+        lambda what: status.draw(f"waiting for {what}"),
+        is_sole_voter=is_sole_voter,
     )
     try:
         standing, warnings = start_node(machine, node, changes, steps, seed, ready)
     finally:
         status.clear()
     text = "\n".join([f"{_role(node)}. {_state(standing)}", _ports(node, changes)])
-    note = ". ".join([*warnings, *_advice(node, standing)])
+    note = ". ".join([*warnings, *_advice(machine, node, standing)])
     outcome = "waiting" if standing.electorate is None else "ready"
     return Answer({"outcome": outcome, **data, "hint": note}, text, note=note)
 
@@ -131,9 +143,7 @@ def _state(standing: Standing) -> str:
         names = ", ".join(voter.node for voter in standing.electorate.voters)
         return f"The polity is ready: {names}; {size_of(standing.electorate.current)}."
     if not standing.expected:
-        return (
-            "No node has run `polity init`: found the polity with `polity found` when all voters are there."
-        )
+        return "No voter knows a polity: wait for its voters, or in a new cluster run `polity found`."
     return (
         f"The polity is founded when {standing.expected} voters have joined; it has {len(standing.voters)}."
     )
@@ -155,7 +165,7 @@ def _ports(node: NodeSetup, changes: Changes) -> str:
     return text
 
 
-def _advice(node: NodeSetup, standing: Standing) -> Iterator[str]:
+def _advice(machine: Machine, node: NodeSetup, standing: Standing) -> Iterator[str]:
     if (electorate := standing.electorate) is None:
         return
     is_enrolled = any(voter.node == node.name for voter in electorate.voters)
@@ -163,5 +173,8 @@ def _advice(node: NodeSetup, standing: Standing) -> Iterator[str]:
         yield "This node is still enrolled: take its seat away with `polity voters remove`"
     if node.votes and len(electorate.voters) > _USUAL_VOTERS:
         yield f"More than {_USUAL_VOTERS} voters decide more slowly: join further nodes with --no-vote"
-    if text := advice(electorate):
+    former = machine.config.text("node_name")
+    if former != node.name and any(voter.node == former for voter in electorate.voters):
+        yield f"The former name is still a voter: run `polity voters remove {shell_word(former)}`"
+    elif text := advice(electorate):
         yield text

@@ -19,6 +19,8 @@ from polity_cli.wire import electorate_codec
 
 _ROLL_CALL_S = 1.0
 
+JOIN_HINT = "run `polity join ADDRESS` on the missing voters; `polity init --expect 1` makes do with one node"
+
 
 class ElectorateRecords:
     """Keeps `current`, the newest record of the electorate that a session knows.
@@ -73,6 +75,8 @@ class ElectorateRecords:
                 hint="try again when they answer (`polity doctor` there). A node that has lost its ledger "
                 "learns the polity from them; `polity found` is only for a new cluster",
             )
+        if any(node.expects for node in members):
+            return NotFounded("the polity is not founded yet", hint=JOIN_HINT)
         if len(answered) == 1:
             return NotFounded(
                 f"no polity is known to {answered[0]}, and Serf shows no other voter",
@@ -81,7 +85,7 @@ class ElectorateRecords:
             )
         return NotFounded(
             "nobody has founded a polity here",
-            hint="run `polity join ADDRESS` on the missing voters, or `polity found` after a set-up by hand",
+            hint="found it with `polity found`; the first `polity elect ROLE` does so too",
         )
 
     def reread(self, known: Electorate) -> Electorate:

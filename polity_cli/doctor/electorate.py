@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from polity_cli.client import queries
 from polity_cli.client.broadcast import Broadcaster, two_polities
 from polity_cli.client.queries import NOBODY_ANSWERED
+from polity_cli.client.records import JOIN_HINT
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY, Page
 from polity_cli.consensus.shell import shell_word
@@ -47,7 +48,9 @@ def check_electorate(
     is_alone = not any(name != node and word == "alive" for name, word in status.items())
     if electorate is None:
         advice = "found one with `polity found`"
-        if is_alone:
+        if any(member.expects for member in members):
+            advice = JOIN_HINT
+        elif is_alone:
             advice += f". But if this node belongs to a cluster, it must join that first: {_JOIN}"
         yield Finding("electorate", WARN, "no polity is founded here", advice)
         return

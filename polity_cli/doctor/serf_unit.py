@@ -25,6 +25,8 @@ def serf_failure() -> SerfUnreachable | None:
     unit = systemd.find_unit(SERF_UNIT)
     if unit is None or unit.pid or unit.state.startswith("start"):
         return None
+    if unit.is_masked:
+        return SerfUnreachable("Serf's unit is masked", hint="run `systemctl unmask serf`, and start it")
     if error := last_error(systemd.journal(SERF_UNIT)):
         hint = next((hint for words, hint in _HINTS.items() if words in error), _DEFAULT_HINT)
         return SerfUnreachable(f'Serf does not start, and says: "{error}"', hint=hint)

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping
 
 from polity_cli.client.broadcast import Broadcaster
+from polity_cli.client.records import JOIN_HINT
 from polity_cli.client.session import Session
 from polity_cli.config.settings import namespace_words
 from polity_cli.consensus import bootstrap
@@ -50,11 +51,14 @@ def found(
     expected = max(rule.min_votes, _MIN_VOTERS) if expect is None else expect
     if len(candidates) < max(1, expected):
         names = ", ".join(node.name for node in candidates) or "none"
+        hint = (
+            f"wait until `serf members` shows the others, each with the tag {session.namespace}=voter (see "
+            f"`polity serf-config{namespace_words(session.namespace)}`). For a polity with fewer voters, "
+            "give a lower --expect and --min-votes"
+        )
         raise FoundingRefused(
             f"founding needs at least {expected} voters, but Serf shows {len(candidates)}: {names}",
-            hint="wait until `serf members` shows the others, each with the tag "
-            f"{session.namespace}=voter (see `polity serf-config{namespace_words(session.namespace)}`). "
-            "For a polity with fewer voters, give a lower --expect and --min-votes",
+            hint=JOIN_HINT if expected_voters(members) else hint,
         )
     if len(candidates) > electorate_codec.MAX_VOTERS:
         raise BadInput(
@@ -94,8 +98,11 @@ def future_voters(members: Iterable[Node]) -> list[Node]:
 
 
 def expected_voters(members: Iterable[Node]) -> int:
-    """Return the number of voters that `polity init` has planned; 0 if no node has run that command."""
-    return max((node.expects for node in members), default=0)
+    """Return the number of voters that `polity init` has planned; 0 if no node has run that command.
+
+    A node that has left may have a polity in its ledger, and would not be asked. So its plan does not count.
+    """
+    return max((node.expects for node in members if node.status != "left"), default=0)
 
 
 def rule_for(voters: int) -> QuorumRule:

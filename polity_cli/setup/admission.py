@@ -1,11 +1,8 @@
 """Whether this machine can join a cluster, and with which key. Changes nothing on the machine."""
 
 from collections.abc import Callable, Sequence
-from contextlib import closing
 from typing import NamedTuple
 
-from polity_cli.client.local import entered_record
-from polity_cli.doctor.node import own_ledger
 from polity_cli.errors import BadInput, NotFounded, TwoPolities
 from polity_cli.serf.types import Member
 from polity_cli.setup import scout
@@ -49,7 +46,7 @@ def admit(
         scout.check_port(seed)
         admission = _try_keys(machine, seed, keys, given, ask)
     _check_name(node, admission.members)
-    _check_polity(machine, node, seed, admission.members)
+    _check_polity(machine, node, seed, admission)
     return admission
 
 
@@ -79,25 +76,31 @@ def _check_name(node: NodeSetup, members: Sequence[Member]) -> None:
     for member in members:
         is_this_node = (member.addr, member.port) == node.address or is_local(member.addr)
         if member.name == node.name and member.status == "alive" and not is_this_node:
-            raise BadInput(
-                f"the name {node.name} is taken by the node at {member.addr}",
-                hint="give this node another name with --name",
-            )
+            raise name_taken(node, member.addr)
 
 
-def _check_polity(machine: Machine, node: NodeSetup, seed: Address, members: Sequence[Member]) -> None:
+def name_taken(node: NodeSetup, host: str) -> BadInput:
+    return BadInput(
+        f"the name {node.name} is taken by the node at {host}", hint="give this node another name with --name"
+    )
+
+
+def _check_polity(machine: Machine, node: NodeSetup, seed: Address, admission: Admission) -> None:
     namespace = machine.settings.namespace
-    everybody = [*members, *([machine.serf.me] if machine.serf else [])]
+    everybody = [*admission.members, *([machine.serf.me] if machine.serf else [])]
     if not any(m.tags.get(namespace) == VOTER_TAG or expect_tag(namespace) in m.tags for m in everybody):
         raise NotFounded(f"the Serf at {seed.short} has no polity", hint="run `polity init` there first")
-    if (ledger := own_ledger(machine.settings, node.name)) is None:
+    if (electorate := machine.electorate(node.name)) is None:
         return
-    with closing(ledger):
-        electorate = entered_record(ledger)
-    others = {m.name for m in members if m.tags.get(namespace) == VOTER_TAG} - {node.name}
-    if electorate is not None and others and others.isdisjoint(e.node for e in electorate.voters):
+    theirs = {m.name for m in admission.members if m.tags.get(namespace) == VOTER_TAG} - {node.name}
+    ours = {voter.node for voter in electorate.voters} - {node.name}
+    if admission.keys == current_keys(machine):
+        is_same = not theirs or not theirs.isdisjoint(ours)
+    else:  # one familiar name proves little: that node may be a new installation
+        is_same = len(theirs & ours) >= max(1, min(electorate.current.q, len(ours)))
+    if not is_same:
         raise TwoPolities(
-            f"{node.name} belongs to a polity that has none of the voters at {seed.short}",
-            hint="to give up that polity and its roles on this node, stop polity and serf, move "
-            f"{ledger.path}* away, and run this command again",
+            f"{node.name} belongs to a polity whose voters are not in the cluster at {seed.short}",
+            hint="if that node was installed anew, run `polity join` there instead. To give up this node's "
+            f"polity and roles, stop polity and serf, and move {machine.settings.state_dir} away",
         )

@@ -17,7 +17,7 @@ from polity_cli.errors import BadConfiguration, BadInput
 from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
 from polity_cli.setup.addresses import Address
 from polity_cli.setup.admission import current_keys
-from polity_cli.setup.keys import configured_keys
+from polity_cli.setup.keys import configured_keys, stored_keys
 from polity_cli.setup.machine import Machine
 from polity_cli.setup.node import NodeSetup
 from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
@@ -56,7 +56,7 @@ def plan_changes(
     settings, config = machine.settings, machine.config
     if settings.rpc_auth and not settings.rpc_auth_file:
         settings = settings._replace(
-            rpc_auth_file=os.path.join(os.path.dirname(machine.paths.config), "token")
+            rpc_auth_file=os.path.join(os.path.dirname(machine.paths.config), "rpc-token")
         )
     has_new_key = keys != configured_keys(config)
     tags = _tags(machine, node, expect, is_other_cluster=keys != current_keys(machine))
@@ -68,9 +68,11 @@ def plan_changes(
         _set_tag(serf_files[machine.node_file], expect_tag(settings.namespace), tags)
         _set_tag(serf_files[machine.voter_file], settings.namespace, tags)
     files = [NewFile(machine.paths.keyring, json.dumps(keys) + "\n", True)] if keys and has_new_key else []
+    if has_new_key and (old := stored_keys(machine.paths.keyring)) and keys not in ([], old):
+        files.insert(0, NewFile(f"{machine.paths.keyring}.old", json.dumps(old) + "\n", True))
     files += _polity_files(machine, node, settings)
     files += [
-        NewFile(path, json.dumps(new, indent=2) + "\n", "rpc_auth" in new)
+        NewFile(path, json.dumps(new, indent=2) + "\n", "rpc_auth" in new or "encrypt_key" in new)
         for path, new in serf_files.items()
         if new != config.sources.get(path)
     ]
@@ -87,7 +89,8 @@ def _tags(machine: Machine, node: NodeSetup, expect: int, *, is_other_cluster: b
     current = config.tags()
     # After a mistaken `polity init`, the node's expectation does not apply to the cluster that it joins.
     kept = "" if is_other_cluster else current.get(expect_tag(namespace), "")
-    tags = {namespace: VOTER_TAG if node.votes else "", expect_tag(namespace): str(expect or kept)}
+    planned = "" if expect == 1 else str(expect or kept)  # one voter founds at once, and never by itself
+    tags = {namespace: VOTER_TAG if node.votes else "", expect_tag(namespace): planned}
     foreign = config.without(machine.node_file, machine.voter_file)
     if not node.votes and not config.text("tags_file") and namespace in foreign.tags():
         raise BadInput(
@@ -138,11 +141,10 @@ def _voter_settings(machine: Machine, node: NodeSetup, settings: Settings) -> di
     new = dict(machine.config.sources.get(machine.voter_file, {}))
     handlers = [h for h in new.pop("event_handlers", []) if not is_hook_handler(h, settings.namespace)]
     elsewhere = machine.config.without(machine.voter_file).entries("event_handlers")
-    if (
-        node.votes
-        and not node.has_agent
-        and not any(is_hook_handler(h, settings.namespace) for h in elsewhere)
-    ):
+    # A voter that is still enrolled must go on answering, or its own removal may lack a quorum.
+    electorate = machine.electorate(node.name)
+    answers = node.votes or (electorate is not None and any(e.node == node.name for e in electorate.voters))
+    if answers and not node.has_agent and not any(is_hook_handler(h, settings.namespace) for h in elsewhere):
         handlers += event_handlers(settings)
     return new | ({"event_handlers": handlers} if handlers else {})
 
@@ -164,7 +166,7 @@ def _polity_files(machine: Machine, node: NodeSetup, settings: Settings) -> Iter
 
 
 def _is_stale(machine: Machine, node: NodeSetup, keys: list[str]) -> bool:
-    """Whether Serf runs with older files, as after a set-up that was interrupted."""
+    """Whether Serf runs with older files, as when the operator must restart it by hand."""
     serf = machine.serf
     return serf is not None and (
         (serf.me.name, (serf.me.addr, serf.me.port), serf.is_encrypted)

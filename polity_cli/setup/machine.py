@@ -1,15 +1,17 @@
 """What a machine has before `polity init` or `polity join` changes anything."""
 
 import os
+import re
 from collections.abc import Collection
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import NamedTuple
 
 from polity_cli.client.connect import connect_to_agent
-from polity_cli.client.local import node_name
+from polity_cli.client.local import entered_record, node_name
 from polity_cli.config.file import read_config
 from polity_cli.config.settings import Settings, load
-from polity_cli.doctor.node import has_handler
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.doctor.node import has_handler, own_ledger
 from polity_cli.doctor.serf_unit import SERF_UNIT
 from polity_cli.errors import BadConfiguration, SerfUnreachable
 from polity_cli.serf.config import DEFAULT_DIRECTORY, SerfConfig, read_serf_config
@@ -67,13 +69,21 @@ class Machine(NamedTuple):
         """The other nodes that this machine's Serf shows alive."""
         return [member for member in self.serf.others if member.status == "alive"] if self.serf else []
 
+    def electorate(self, node: str) -> Electorate | None:
+        """Return the record of the polity that this node's ledger belongs to."""
+        if (ledger := own_ledger(self.settings, node)) is None:
+            return None
+        with closing(ledger):
+            return entered_record(ledger)
+
     @property
     def is_foreign(self) -> bool:
         """Whether the operator has set Serf up. Its name, address and key then stay as they are."""
         if "node_name" in self.config.sources.get(self.node_file, {}):
             return False
         # Debian starts Serf without any configuration. That is no set-up, unless the node has joined others.
-        return bool(self.peers) or any(map(self.config.without(self.node_file).source_of, _IDENTITY))
+        has_joined = self.serf is not None and any(member.status != "left" for member in self.serf.others)
+        return has_joined or any(map(self.config.without(self.node_file).source_of, _IDENTITY))
 
 
 def inspect_machine(paths: Paths) -> Machine:
@@ -94,9 +104,19 @@ def inspect_machine(paths: Paths) -> Machine:
     if "rpc_addr" not in toml_keys:
         settings = settings._replace(rpc_addr=config.text("rpc_addr") or settings.rpc_addr)
     settings = settings._replace(rpc_auth=settings.rpc_auth or config.text("rpc_auth") or None)
-    return Machine(
-        paths, settings, toml_keys, config, _running_serf(settings), unit, systemd.find_unit(AGENT_UNIT)
-    )
+    serf = _running_serf(settings)
+    if serf is None and unit is not None and not unit.pid and not unit.is_masked:
+        _check_stopped_unit(unit, config.directory)
+    return Machine(paths, settings, toml_keys, config, serf, unit, systemd.find_unit(AGENT_UNIT))
+
+
+def _check_stopped_unit(unit: systemd.Unit, directory: str) -> None:
+    """Options may come from environment files and scripts, so only a running Serf shows them reliably."""
+    if not re.search(rf"serf agent -config-dir={re.escape(directory)}/?\s+[;>]", unit.command):
+        raise BadConfiguration(
+            "Serf's unit has options of its own, and is not running",
+            hint="run `systemctl start serf` first, so that polity can see its settings",
+        )
 
 
 def _running_serf(settings: Settings) -> RunningSerf | None:

@@ -63,6 +63,11 @@ def _name(machine: Machine, given: str | None) -> str:
 
 def _address(machine: Machine, given: str | None, seed: Address | None) -> Address:
     wanted = None if given is None else addresses.resolve(addresses.parse(given))
+    if given and wanted and wanted.host.startswith("127.") and wanted.host not in given:
+        raise BadInput(
+            f"on this machine {given} means {wanted.host}, which other machines cannot reach",
+            hint="give --address an IP address",
+        )
     current = _current_address(machine)
     if machine.is_foreign and current is not None:
         if wanted not in (None, current):

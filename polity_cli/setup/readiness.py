@@ -21,13 +21,16 @@ from polity_cli.errors import (
     OutcomeUnknown,
     PolityError,
     SerfError,
+    SerfRequestError,
     SerfUnreachable,
     Unfit,
 )
 from polity_cli.membership import founding, voters
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Ack
+from polity_cli.setup.addresses import parse
 from polity_cli.setup.node import NodeSetup
+from polity_cli.setup.scout import join_error
 from polity_cli.system.clock import Deadline
 
 T = TypeVar("T")
@@ -49,15 +52,22 @@ class Standing(NamedTuple):
 
 
 class Readiness:
-    """`on_wait` gets a line that says what the node waits for."""
+    """`on_wait` gets a line that says what the node waits for. A sole voter founds a polity by itself."""
 
     def __init__(
-        self, settings: Settings, node: NodeSetup, deadline: Deadline, on_wait: Callable[[str], None]
+        self,
+        settings: Settings,
+        node: NodeSetup,
+        deadline: Deadline,
+        on_wait: Callable[[str], None],
+        *,
+        is_sole_voter: bool,
     ) -> None:
         self._settings = settings
         self._node = node
         self._deadline = deadline
         self._on_wait = on_wait
+        self._is_sole_voter = is_sole_voter
 
     def connect(self) -> SerfClient:
         """Wait for Serf to start. Raises Serf's own error as soon as its unit has failed."""
@@ -73,7 +83,15 @@ class Readiness:
 
     def join(self, serf: SerfClient, seeds: Sequence[str]) -> None:
         """Join the cluster by TCP, and wait until gossip passes by UDP."""
-        self._retry("Serf to join", lambda: serf.join(seeds), SerfError, deadline=self._deadline)
+        try:
+            self._retry(
+                "Serf to join",
+                lambda: serf.join(seeds),
+                SerfRequestError,
+                deadline=self._deadline.within(_GOSSIP_S),
+            )
+        except SerfRequestError as error:
+            raise join_error(parse(seeds[0]), error) from None
         self._retry("gossip", lambda: self._ping(serf), SerfError, deadline=self._deadline.within(_GOSSIP_S))
 
     def _ping(self, serf: SerfClient) -> None:
@@ -113,9 +131,12 @@ class Readiness:
         try:
             session.electorate(deadline=deadline)
         except NotFounded:
-            if not 0 < expected <= len(tagged):
+            if self._is_sole_voter:
+                founding.found(session, expect=1, rule=founding.rule_for(1), deadline=deadline)
+            elif expected and len(tagged) >= expected:
+                founding.found(session, deadline=deadline)
+            else:
                 return Standing(None, tagged, expected)
-            founding.found(session, expect=expected, rule=founding.rule_for(expected), deadline=deadline)
         found = voters.voter_list(session, deadline=deadline, awaited=[session.node])
         electorate = found.electorate
         is_enrolled = any(row.node == session.node and row.enrolled and row.answers for row in found.voters)

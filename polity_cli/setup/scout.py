@@ -63,14 +63,15 @@ def members_at(seed: Address, key: str) -> list[Member]:
         try:
             serf.join([str(seed)], timeout_s=_JOIN_S)
         except SerfRequestError as error:
-            raise _join_error(seed, " ".join(str(error).split())) from None
+            raise join_error(seed, error) from None
         members = [member for member in serf.members() if member.name != name]
         with suppress(SerfError):
             serf.leave(timeout_s=_JOIN_S)
     return members
 
 
-def _join_error(seed: Address, text: str) -> BadInput | SerfError:
+def join_error(seed: Address, error: SerfRequestError) -> BadInput | SerfError:
+    text = " ".join(str(error).split())
     if "could decrypt" in text:
         return WrongKey(f"the cluster at {seed.short} has another key", hint=WHERE)
     if "encryption is not configured" in text:

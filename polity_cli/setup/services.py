@@ -2,31 +2,44 @@
 
 import os
 import shlex
+import shutil
+from collections.abc import Iterator
+from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.client.connect import is_agent_up
 from polity_cli.doctor.serf_unit import SERF_UNIT
 from polity_cli.errors import Unfit
-from polity_cli.setup.files import Changes
+from polity_cli.setup.files import Changes, NewFile
 from polity_cli.setup.machine import AGENT_UNIT, Machine
 from polity_cli.setup.node import NodeSetup
 from polity_cli.system import files, systemd
 
+Command = tuple[str, ...]
+"""The arguments of `systemctl`."""
+
 
 class Steps(NamedTuple):
-    """The arguments of `systemctl` for each service, and what to start by hand where a unit is missing."""
+    """The commands `before` the files are written, and those that then start each service.
 
-    serf: list[tuple[str, ...]]
-    agent: list[tuple[str, ...]]
+    A service stops before its files change, so that a run after an interruption finds it stopped, and does
+    not mistake it for up to date. `by_hand` is what the operator must start where a unit is missing.
+    """
+
+    before: list[Command]
+    serf: list[Command]
+    agent: list[Command]
     by_hand: list[str]
 
 
 def plan_steps(machine: Machine, node: NodeSetup, changes: Changes) -> Steps:
-    steps = Steps([], [], [])
+    """Raises Unfit if a unit is masked."""
+    steps = Steps([], [], [], [])
     serf, agent = machine.serf_unit, machine.agent_unit
     needs_start = machine.serf is None or changes.restarts_serf
     if serf is not None and (serf.pid or machine.serf is None):
-        steps.serf.extend(_commands(SERF_UNIT, serf, needs_start))
+        steps.before.extend(_preparation(SERF_UNIT, serf, stops=needs_start))
+        steps.serf.extend([("restart", SERF_UNIT)] if needs_start else [])
     elif needs_start:
         command = shlex.join(["serf", "agent", f"-config-dir={machine.config.directory}"])
         steps.by_hand.append(
@@ -37,9 +50,10 @@ def plan_steps(machine: Machine, node: NodeSetup, changes: Changes) -> Steps:
         if agent is not None and (agent.pid or agent.is_enabled):
             steps.agent.append(("disable", "--now", AGENT_UNIT))
     elif agent is not None and not steps.by_hand:
-        steps.agent.extend(
-            _commands(AGENT_UNIT, agent, is_outdated or changes.restarts_serf or not agent.pid)
-        )
+        # A leased command survives a restart of Serf or of the agent, but not of both at once.
+        steps.before.extend(_preparation(AGENT_UNIT, agent, stops=is_outdated and not needs_start))
+        if is_outdated or needs_start or not agent.pid:
+            steps.agent.append(("restart", AGENT_UNIT))
     elif not is_agent_up(changes.settings, node.name):
         steps.by_hand.append("polity agent")
     elif is_outdated:
@@ -47,25 +61,48 @@ def plan_steps(machine: Machine, node: NodeSetup, changes: Changes) -> Steps:
     return steps
 
 
-def _commands(name: str, unit: systemd.Unit, needs_start: bool) -> list[tuple[str, ...]]:
-    commands: list[tuple[str, ...]] = [] if unit.is_enabled else [("enable", name)]
-    return [*commands, ("restart", name)] if needs_start else commands
+def _preparation(name: str, unit: systemd.Unit, *, stops: bool) -> Iterator[Command]:
+    if unit.is_masked:
+        raise Unfit(f"{name} is masked", hint=f"run `systemctl unmask {name}`, and then this command again")
+    if not unit.is_enabled:
+        yield ("enable", name)
+    if stops and unit.pid:
+        yield ("stop", name)
 
 
 def write_files(machine: Machine, changes: Changes) -> None:
     """Raises Unfit."""
+    serf_user = machine.serf_unit.user if machine.serf_unit else ""
+    folder = os.path.dirname(machine.paths.keyring)  # also for the snapshot
+    umask = os.umask(0o022)  # Serf and the users of polity need not be root
     try:
-        if not machine.is_foreign:
-            os.makedirs(os.path.dirname(machine.paths.keyring), 0o755, exist_ok=True)  # also for the snapshot
+        if not machine.is_foreign and not os.path.isdir(folder):
+            os.makedirs(folder)
+            _give(folder, serf_user)
         for file in changes.files:
-            os.makedirs(os.path.dirname(file.path), 0o755, exist_ok=True)
-            # A link may lead into a folder that configuration management keeps.
-            path = os.path.realpath(file.path)
-            if file.is_secret and os.path.exists(path):
-                os.chmod(path, 0o600)
-            files.replace(path, file.text.encode(), 0o600 if file.is_secret else 0o644)
+            _write(file, serf_user if file.path.startswith((folder, machine.config.directory)) else "")
     except OSError as error:
         raise Unfit(
             f"cannot write {error.filename or 'a file'}: {error.strerror}",
             hint="correct that, and run this command again",
         ) from None
+    finally:
+        os.umask(umask)
+
+
+def _write(file: NewFile, reader: str) -> None:
+    """An existing file keeps its owner and mode. A link stays too: other tools may manage it."""
+    path = os.path.realpath(file.path)
+    os.makedirs(os.path.dirname(path), exist_ok=True)
+    old = os.stat(path) if os.path.exists(path) else None
+    files.replace(path, file.text.encode(), 0o600 if file.is_secret else 0o644)
+    if old is not None:
+        os.chown(path, old.st_uid, old.st_gid)
+    elif file.is_secret:
+        _give(path, reader)
+
+
+def _give(path: str, user: str) -> None:
+    if user:
+        with suppress(LookupError):  # systemd makes a dynamic user only when the unit starts
+            shutil.chown(path, int(user) if user.isdecimal() else user)

@@ -1,11 +1,12 @@
 """Starts a node whose files are written, and waits until it works."""
 
+import re
 from contextlib import suppress
 
-from polity_cli.errors import BadConfiguration, SerfRequestError
+from polity_cli.errors import SerfRequestError
 from polity_cli.serf.client import SerfClient
-from polity_cli.serf.config import read_serf_config
 from polity_cli.setup.addresses import Address
+from polity_cli.setup.admission import name_taken
 from polity_cli.setup.files import Changes
 from polity_cli.setup.machine import Machine
 from polity_cli.setup.node import NodeSetup
@@ -15,6 +16,8 @@ from polity_cli.setup.services import Steps
 from polity_cli.system.systemd import systemctl
 from polity_cli.transport.endpoint import tag_name
 
+_LOG_S = 0.5
+
 
 def start_node(
     machine: Machine, node: NodeSetup, changes: Changes, steps: Steps, seed: Address | None, ready: Readiness
@@ -23,12 +26,13 @@ def start_node(
     for words in steps.serf:
         systemctl(*words)
     with ready.connect() as serf:
-        _check_directory(machine, changes)
         _set_tags(serf, machine, node, changes)
         for words in steps.agent:
             systemctl(*words)
         if seed is not None:
             ready.join(serf, [str(seed)])
+            if steps.serf:
+                _check_no_twin(serf, node)
             with suppress(SerfRequestError):  # Serf reports a slow broadcast as an error
                 serf.force_leave(scout_name(seed), prune=True)
         elif machine.peers:  # a restart forgets the nodes that the operator has joined by hand
@@ -39,14 +43,12 @@ def start_node(
         return standing, ready.warnings(serf) if node.has_agent else []
 
 
-def _check_directory(machine: Machine, changes: Changes) -> None:
-    """Only a running Serf shows which files it reads."""
-    if machine.voter_file not in read_serf_config(changes.settings.rpc_addr).sources:
-        raise BadConfiguration(
-            f"Serf does not read {machine.config.directory}",
-            hint=f"remove {machine.node_file} and {machine.voter_file}, and run this command again "
-            "while Serf runs: polity then finds its configuration",
-        )
+def _check_no_twin(serf: SerfClient, node: NodeSetup) -> None:
+    """Two nodes of one name that join in the same second both find the name free. Serf then logs that."""
+    log = serf.monitor("err")
+    while (line := log.next(_LOG_S)) is not None:
+        if found := re.search(r"Node name conflicts with another node at (\S+):\d+", line):
+            raise name_taken(node, found[1])
 
 
 def _set_tags(serf: SerfClient, machine: Machine, node: NodeSetup, changes: Changes) -> None:

@@ -7,16 +7,23 @@ from typing import NamedTuple
 
 from polity_cli.errors import Unfit
 
+_PROPERTIES = "LoadState,SubState,MainPID,UnitFileState,ExecStart,User"
 _TIMEOUT_S = 120
 """Longer than systemd itself waits for a unit to stop."""
 
 
 class Unit(NamedTuple):
-    """`state` is the unit's SubState, such as running or auto-restart. `pid` is 0 without a main process."""
+    """`state` is the unit's SubState, such as running or auto-restart. `pid` is 0 without a main process.
+
+    `command` is ExecStart as systemctl shows it. `user` is empty for root.
+    """
 
     state: str
     pid: int
     is_enabled: bool
+    is_masked: bool
+    command: str
+    user: str
 
 
 def find_unit(name: str) -> Unit | None:
@@ -24,10 +31,17 @@ def find_unit(name: str) -> Unit | None:
     if not os.path.isdir("/run/systemd/system"):
         return None
     with suppress(Unfit):
-        lines = systemctl("show", "--property=LoadState,SubState,MainPID,UnitFileState", name).splitlines()
-        found = dict(line.split("=", 1) for line in lines)
+        lines = systemctl("show", f"--property={_PROPERTIES}", name).splitlines()
+        found = {key: value for key, _, value in (line.partition("=") for line in lines)}
         if found["LoadState"] != "not-found":
-            return Unit(found["SubState"], int(found["MainPID"]), found.get("UnitFileState") == "enabled")
+            return Unit(
+                state=found["SubState"],
+                pid=int(found["MainPID"]),
+                is_enabled=found.get("UnitFileState") == "enabled",
+                is_masked=found["LoadState"] == "masked",
+                command=found.get("ExecStart", ""),
+                user=found.get("User", ""),
+            )
     return None
 
 

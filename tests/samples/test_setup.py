@@ -1,6 +1,7 @@
 """`polity init` and `polity join` on hosts with systemd. `test_debian.py` follows the README with them."""
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -102,7 +103,7 @@ def test_an_existing_serf_keeps_its_settings_and_nodes_need_no_agent_and_no_vote
 
     assert "its node is called one" in refusal(db1, "polity init --name other", 2)
     assert "has no polity" in refusal(db2, "polity join 10.0.0.1", 8)
-    assert answer(db1, "polity init --hook --expect 2")["outcome"] == "waiting"
+    assert answer(db1, "polity init --hook --expect 1")["outcome"] == "ready"
     assert answer(db2, "polity join 10.0.0.1")["outcome"] == "ready"
     (site.shared / "key").write_text(KEY)
     assert answer(db3, f"{JOIN} --hook --no-vote")["outcome"] == "ready"
@@ -139,3 +140,44 @@ def test_without_systemd_the_commands_say_what_to_start_and_the_agents_found_the
         host.do("cp /var/lib/serf/keyring /run/shared/key")
     wait_for(lambda: site["db1"].run("polity voters").returncode == 0, 30, "the founding")
     wait_for(lambda: quorum(site["db1"]) == (2, ["db1", "db2", "db3"]), 10, "all voters")
+
+
+def test_no_second_run_founds_a_second_polity_or_cuts_a_node_off(new_site):
+    site = new_site()
+    install_unit(site)
+    db1, db2, db3 = site.hosts
+    db3.install("/etc/systemd/system/serf.service.d/a.conf", "[Service]\nExecStart=\nExecStart=serf agent\n")
+    assert "options of its own" in refusal(db3, "systemctl daemon-reload; polity init", 8)
+    db3.install("/etc/systemd/system/serf.service.d/a.conf", "[Service]\nUser=nobody\nExecStartPre=\n")
+    assert "is masked" in refusal(db3, "systemctl daemon-reload; systemctl mask serf; polity init", 8)
+    db3.do("systemctl unmask serf")
+    db1.do("polity init --expect 1 --hook; cp /var/lib/serf/keyring /run/shared/key; polity elect a")
+    assert "still enrolled" in answer(db1, "polity init --no-vote")["hint"]
+    db1.do("polity init --vote --agent")
+    db2.do(JOIN)
+    db3.do(JOIN)
+
+    # The first node is cut off, and has lost its ledger.
+    db1.do("ip route add unreachable 10.0.0.2/31; systemctl kill -s KILL serf; systemctl stop polity serf")
+    db1.do("rm -r /var/lib/polity")
+    assert "may have a polity" in refusal(db1, "polity init --expect 1", 8)
+    assert answer(db1, "polity init")["outcome"] == "waiting"
+    assert "needs at least 3 voters" in refusal(db1, "polity elect a", 8)
+
+    # It is installed anew, with another key.
+    db1.do(
+        "systemctl stop polity serf; rm -r /etc/serf/* /var/lib/serf; ip route del unreachable 10.0.0.2/31"
+    )
+    db1.do("polity init; cp /var/lib/serf/keyring /run/shared/key")
+    assert "is in another cluster" in refusal(db2, JOIN, 2)
+    db2.do("systemctl stop polity serf")
+    assert "belongs to a polity" in refusal(db2, JOIN, 8)
+
+
+def test_two_nodes_of_one_name_do_not_both_join(new_site):
+    site = new_site()
+    install_unit(site)
+    site["db1"].do("polity init; cp /var/lib/serf/keyring /run/shared/key")
+    with ThreadPoolExecutor() as pool:
+        done = list(pool.map(lambda host: host.run(f"{JOIN} --name twin", timeout_s=90), site.hosts[1:]))
+    assert any("name twin is taken" in each.stderr for each in done), done

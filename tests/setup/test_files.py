@@ -1,6 +1,7 @@
 """What `polity init` and `polity join` write, for the files that a machine already has."""
 
 import json
+import os
 import tomllib
 
 import pytest
@@ -66,11 +67,11 @@ def test_the_operators_settings_stay(set_up, tmp_path):
     assert not (tmp_path / "lib").exists(), "a key would cut the node off from its cluster"
     assert tomllib.loads((tmp_path / "polity.toml").read_text()) == {
         "rpc_addr": "127.0.0.1:7000",
-        "rpc_auth_file": str(tmp_path / "token"),
+        "rpc_auth_file": str(tmp_path / "rpc-token"),
         "roles": {"a": {"priority": 1}},
         "http": {"listen": "127.0.0.3:7380"},
     }
-    assert (tmp_path / "token").stat().st_mode & 0o777 == 0o600
+    assert (tmp_path / "rpc-token").stat().st_mode & 0o777 == 0o600
     assert set_up(has_http=True).files == []
 
 
@@ -79,6 +80,20 @@ def test_a_file_with_only_handlers_is_no_node(set_up, tmp_path):
     set_up(name="n1")
     assert read(tmp_path / "lib/keyring") == [KEY]
     assert "log_level" not in read(tmp_path / "polity-node.json")
+
+
+def test_serfs_user_can_read_the_files_whatever_the_umask(set_up, tmp_path):
+    umask = os.umask(0o077)
+    try:
+        set_up(name="n1")
+    finally:
+        os.umask(umask)
+    assert (tmp_path / "polity-node.json").stat().st_mode & 0o777 == 0o644
+
+
+def test_a_file_of_the_operator_that_has_the_key_is_secret(set_up, tmp_path):
+    (tmp_path / "polity.json").write_text(json.dumps({"encrypt_key": KEY}))
+    assert [file.is_secret for file in set_up(votes=True).files if KEY in file.text] == [True]
 
 
 def test_no_tag_is_written_beside_a_tags_file(set_up, tmp_path):
@@ -101,6 +116,7 @@ def test_no_tag_is_written_beside_a_tags_file(set_up, tmp_path):
         ('{"tags": {"polity": "voter"}}', {"votes": False}, BadInput, "has the tag polity=voter"),
         (json.dumps({"tags": {"a": "x" * 500}}), {}, BadConfiguration, "limit of 512 bytes"),
         ("{}", {"has_agent": False, "has_http": True}, BadInput, "--http needs"),
+        ("{}", {"address": "localhost"}, BadInput, "other machines cannot reach"),
         ("{}", {"name": ""}, BadInput, "node name"),
     ],
 )
