@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
 from tests.samples.machine import Site, obstacle
+from tests.samples.package import run
 from tests.support.needs import demand
 
 Sites = Callable[[], Site]
@@ -29,6 +31,12 @@ def new_site() -> Iterator[Sites]:
 
         yield make
         _SITES.clear()
+
+
+@pytest.fixture(scope="session")
+def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Debian's package, made by the script of the README."""
+    return Path(run("scripts/package", tmp_path_factory.mktemp("dist")).splitlines()[-1])
 
 
 @pytest.hookimpl(wrapper=True)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import shutil
-import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -13,7 +12,8 @@ import pytest
 
 from tests.netns.namespace import ENV
 from tests.samples.hosts import node_json, on_all, wait_for, wait_until_together
-from tests.samples.machine import ROOT, Site, obstacle
+from tests.samples.machine import ROOT, Host, Site, obstacle
+from tests.samples.package import run
 from tests.samples.page import recipe
 from tests.support.needs import demand
 
@@ -25,18 +25,6 @@ def commands(page: str, heading: str, prompt: str = "# ") -> list[str]:
     """The commands with this prompt under a heading of a page."""
     section = (ROOT / page).read_text(encoding="utf-8").partition(f"\n{heading}\n")[2].partition("\n## ")[0]
     return re.findall(rf"^{prompt}(.*?)(?:  +# .*)?$", section, re.MULTILINE)
-
-
-def run(*command: str | Path) -> str:
-    done = subprocess.run(command, cwd=ROOT, env=ENV, capture_output=True, text=True)
-    assert done.returncode == 0, f"{command}: {done.stdout[-3000:]}{done.stderr[-3000:]}"
-    return done.stdout
-
-
-@pytest.fixture(scope="module")
-def package() -> Path:
-    """The package, made by the script of the README."""
-    return ROOT / run("scripts/package").split()[-1]
 
 
 @pytest.fixture(params=["bookworm", "trixie"])
@@ -57,6 +45,35 @@ def debian(request: pytest.FixtureRequest, package: Path, tmp_path: Path) -> Ite
             yield site
     finally:
         shutil.rmtree(tree, ignore_errors=True)
+
+
+def check_units(host: Host) -> None:
+    """systemd knows every key of the units, Serf waits for the network, and a reload reaches the agent."""
+    assert "Unknown" not in host.do("journalctl _PID=1 --output cat")
+    assert host.run("systemd-analyze verify serf.service polity.service").stderr == ""
+    for relation in ("Wants", "After"):
+        assert "network-online.target" in host.property("serf", relation).split()
+
+    def starts() -> int:
+        return host.do("journalctl --unit polity --output cat").count(" voting as ")
+
+    before = starts()
+    host.do("systemctl reload polity")
+    wait_for(lambda: starts() > before, 30, "the agent to vote again")
+
+
+def check_log_filter(host: Host) -> None:
+    """Serf's error about a client that left early stays out of the journal, if systemd can filter."""
+    host.do("systemd-run --unit=monitor sh -c 'serf monitor -log-level=err >/run/errors'")
+
+    def is_reported() -> bool:
+        host.run("timeout -s KILL 0.5 serf query -timeout 1s nothing")
+        return "Failed to stream" in host.read("/run/errors")
+
+    wait_for(is_reported, 60, "Serf to report the query")
+    host.do("systemctl stop monitor; journalctl --sync")
+    can_filter = int(host.do("systemctl --version").split()[1]) >= 253
+    assert ("Failed to stream" not in host.do("journalctl --unit serf --output cat")) == can_filter
 
 
 @pytest.mark.slow
@@ -86,6 +103,8 @@ def test_the_package_is_installed_elects_and_is_removed(debian: Site) -> None:
     assert "see `polity --help`" in db3.run("polity bogus").stderr  # with Debian's click
     logged = db1.do("journalctl --unit polity --priority info..info --output cat")
     assert re.search(r"^[\dT:-]+ polity agent: voting as db1 ", logged, re.MULTILINE), logged
+    check_units(db1)
+    check_log_filter(db1)
     db2.install("/etc/polity/polity.toml", '[http]\nlisten = "127.0.0.1:7380"\n')
 
     # An upgrade restarts a running agent, and a removal leaves the ledger.
