@@ -214,8 +214,8 @@ class Host:
         wait_for(blank.exists, _START_S, f"the disk of {self.name}", seen=self._log.read_text)
 
     def boot(self, space: Namespace) -> None:
-        """Starts systemd in this network namespace, which ends with `kill`."""
-        self._space = space
+        """Starts systemd in this network namespace."""
+        self.space = space
         script = _OTHER_TREE if self._is_other else _INSIDE
         enter = ["nsenter", f"--net={space.path}", f"--mount=/proc/{self._disk.pid}/ns/mnt", "--"]
         inside = [*enter, "unshare", *_APART, "/bin/sh", "-c", script, "host", *map(str, self._words)]
@@ -233,7 +233,6 @@ class Host:
         self.is_on = False
         self._children.end(self._outer)  # the kernel kills the other processes with process 1
         self.wait_until_gone()
-        self._space.close()
 
     def wait_until_gone(self) -> None:
         wait_for(lambda: _is_removed(self.cgroup), 30, f"the control groups of {self.name} to be removed")
@@ -368,7 +367,9 @@ class Site:
         """Cuts the host's power. The link goes dead first, so that no process can say goodbye."""
         self.cut(host)
         host.kill()
+        # The kernel would remove the link with the namespace, but maybe too late for `plug_in`.
         self.switch.ip(f"link del v{host.number}")
+        host.space.close()
 
     def plug_in(self, host: Host) -> None:
         """Boots the host from its disk, with a new /run and network. Units may still be starting."""
