@@ -72,7 +72,7 @@ def test_haproxy_leaves_a_holder_that_is_paused_or_cut_off(networks, tmp_path):
         children = stack.enter_context(closing(Children()))
         with cluster.outside():
             wait_for(lambda: ask(n1, "/role/web")[0] == 200, 10, "n1 to say 200")
-            port = start("haproxy", cluster.nodes, tmp_path, children)
+            port, _ = start("haproxy", cluster.nodes, tmp_path, children)
         answers = []
 
         def wait_until_reached(node):
