@@ -19,6 +19,10 @@ A stand that gets a vote raises `promised` twice: to b.fast (3), so that a late 
 cannot undo the vote, and to B (4), so that no decision below B can contain the vote. NO requires c < B for
 the same reason: a tenure decided above B may have followed this candidate's tenure.
 
+A voter refuses a stand unless b is classic, B > b.fast, and the tenure fills that vacancy: it has the next
+term, and the vacancy's claim in `after`. It also refuses a ballot more than `MAX_JUMP` rounds above its
+promise.
+
 Changes of the electorate need two more rules:
 
 - After the first epoch, an unused role inherits the promise of the electorate's register (`horizon.py`). The

@@ -32,6 +32,14 @@ And so do coordinators:
   again, above all horizons. Without this rule two nodes can win one term.
 - Of a deleted role nothing may be left but the horizon of the voter that deleted it. So a change hands the
   horizon on to a quorum of the new voters (`Inherited`), and the role's terms continue above it.
+
+What users can notice:
+
+- After the first change of the electorate, the first election for an unused name takes two round trips.
+- With a horizon, new names start above its term. If two old coordinators left different horizons, the term
+  shown for an unused name can fall until a change has merged them. No holder's term repeats.
+- Voters that are older than horizons do not count for a last record that has a horizon, and refuse a ledger
+  that has one.
 """
 
 from collections.abc import Collection

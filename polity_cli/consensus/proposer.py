@@ -10,6 +10,15 @@
     start ──► READ ──► STAND ──► ACCEPT ──► DONE        any phase but DONE and YIELD ──► YIELD ──► READ
       └──────────────►   └──► PREPARE ──┘               READ (vacant, or unsettled three times) ──► PREPARE
 
+An operation READs first if the local ledger shows nothing to do, or if Serf shows too few voters alive: votes
+without a quorum stay on record, and another operation may complete them later, whereas nothing of an
+operation that has only read can take effect. Forgetting always READs first, so that an unknown role stays
+unknown. A *final* recall, by which `polity run` gives back what a killed run left held, always goes through
+ACCEPT, which supersedes that run's elections in doubt.
+
+A ballot's round is at least the time of day in milliseconds. So a candidate whose ledger missed a term still
+outbids that term's ballot, and learns that its stand was in vain. A wrong clock may cost an UNKNOWN.
+
 The outcome is always true, because:
 
 - A verdict other than UNKNOWN is reported only if it is certain: a quorum accepted the result (ACCEPT), a

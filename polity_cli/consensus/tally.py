@@ -53,6 +53,10 @@ def settled(states: Mapping[bytes, State | Register], electorate: Electorate) ->
     tenure is confirmed and a quorum has accepted nothing newer. No newer tenure can have been chosen before
     the reads were sent: its quorum would share a voter with the replying quorum, and that voter would have
     shown the newer tenure.
+
+    These shortcuts are wrong: the highest accepted tenure (it may never be chosen), q votes at a fast ballot
+    (they may lose to a recovery), one tenure at different ballots, and a confirmed tenure regardless of newer
+    acceptances.
     """
     chosen = []
     newest = confirmed(states.values())

@@ -12,6 +12,12 @@ By the leases that a quorum knows, the first line that fits applies:
 
 A single answer never shows that a holder lives, because a voter restarts its leases after a reboot. A reboot
 between two answers even looks like a renewal. So a holder that Serf does not show alive must renew twice.
+
+A run without `--keep` starts its claim with four fixed bytes. This *mark* says that the tenure is of no use
+without its lease.
+
+A living holder can still be deposed: answers that lie further apart than the lease's slack (13 s by default,
+0.24 of `--lease`) can come from voters that each missed other renewals. That costs a restart of the command.
 """
 
 from collections import Counter

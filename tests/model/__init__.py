@@ -10,5 +10,10 @@ each.
     interning         numbers in place of large values
     parallel          several cases at once
 
+Operations are explored two at a time (three with `--full`) among three or four voters, and among five with
+`--full` or once all have voted. Each operation has one ballot, in every order of these ballots. Operations on
+one role reach the same states by Serf and by direct connections. Changes of the electorate do not: they have
+lists in pages, batches of roles, replies that lack some roles, and roles that are carried over early.
+
 `python -m tests.model [CASE...] [--full]` runs them.
 """
