@@ -13,6 +13,7 @@ from tests.samples.conftest import Sites
 from tests.samples.hosts import node_json, on_all, wait_for, wait_until_together
 from tests.samples.machine import Host, Site
 from tests.samples.page import installation
+from tests.samples.recipe_pages import commands
 from tests.support.needs import demand
 
 NO, NO_QUORUM, NO_SERF = 3, 5, 7
@@ -76,7 +77,7 @@ def cron(site: Site) -> Site:
         host.install(
             "/usr/local/bin/run-backup", JOB.replace("/var/log/jobs", "/var/log/cron-jobs"), mode=0o755
         )
-        host.do(installation("Cron line"))
+        host.do("\n".join(commands("nightly-job", "Set it up")))
         # Run every minute instead of every night, and use another role than the timer.
         host.do("sed -i 's/0 3 [*] [*] [*]/* * * * */g; s/run backup/run minutely/' /etc/cron.d/backup")
     on_all(site, "systemctl start cron")
