@@ -41,6 +41,7 @@ from tests.bench.jobs import measure_jobs
 from tests.bench.links import measure_links
 from tests.bench.load import measure_load
 from tests.bench.queue import measure_queue
+from tests.bench.recipes import measure_recipes
 from tests.bench.soak import measure_long_life
 from tests.bench.takeover import measure_busy_machine, measure_take_overs
 from tests.bench.ticks import moments, wait_for_moment
@@ -68,6 +69,7 @@ def main() -> None:
             "load",
             "links",
             "jobs",
+            "recipes",
         ),
         default="elections",
         help="elections; how long a role has no living holder (needs root); many roles and voters; "
@@ -78,6 +80,7 @@ def main() -> None:
         "operations a second with 1 to 64 clients, beside etcd; "
         "slow links, busy agents and cuts (needs root); "
         "many cron jobs at the same second; "
+        "how soon the samples are back after a pulled plug (needs root); "
         "or whether 100,000 elections in one process leave memory and open files where they were",
     )
     parser.add_argument("--quick", action="store_true", help="a quarter of the rounds, or a tenth")
@@ -94,6 +97,8 @@ def main() -> None:
         measure_successions(report, 3 if options.quick else 10)
     elif options.what == "takeover":
         measure_take_overs(report, 2 if options.quick else 10)
+    elif options.what == "recipes":
+        measure_recipes(report, 2 if options.quick else 10)
     elif options.what == "busy":
         measure_busy_machine(report, 30 if options.quick else 600)
     elif options.what == "queue":

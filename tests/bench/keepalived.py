@@ -14,7 +14,7 @@ from tests.netns.namespace import ENV
 from tests.netns.outages import HOSTS, POWER_CUT
 
 _ADDRESS = "10.77.0.100"
-_CONFIG = f"""
+CONFIG = f"""
 vrrp_instance web {{
     interface eth0
     virtual_router_id 1
@@ -37,7 +37,7 @@ class Keepalived:
         self._network = NetCluster(len(HOSTS))
         self._network.lay(children)
         self._daemons = {}
-        (folder / "keepalived.conf").write_text(_CONFIG)
+        (folder / "keepalived.conf").write_text(CONFIG)
         for name in HOSTS:
             self._start(name)
 

@@ -1,0 +1,68 @@
+"""`scripts/bench recipes`: the samples as shipped, on three hosts with systemd, plug pulled. Needs root.
+
+An outage lasts from the pulled plug until a client gets an answer at the floating address, or until the
+service of role.conf runs on another host.
+"""
+
+import random
+import sys
+import time
+from contextlib import closing
+from statistics import median
+
+from tests.samples import floating, machine
+from tests.samples.hosts import on_all, set_up, wait_for
+from tests.samples.machine import SAMPLES, Site
+
+_ADDRESS_AIM_S = 3.0
+_SERVICE_AIM_S = 3.5
+_CONNECT_S = 0.02
+_POLL_S = 0.005
+_LIMIT_S = 60
+_WEB = "[Service]\nExecStart=/usr/local/bin/run-web\n[Install]\nWantedBy=multi-user.target\n"
+
+
+def measure_recipes(report, rounds):
+    if reason := machine.obstacle() or floating.obstacle():
+        sys.exit(f"not here: {reason}")
+    with Site(3) as site, closing(floating.Witness(site)) as witness:
+        set_up(site)
+        floating.install(site)
+        times = _outages(site, "address", lambda: floating.answering(site, _CONNECT_S), rounds)
+        _add(report, "a client reaches the address", times, _ADDRESS_AIM_S)
+        report.at_most("hosts that had the address at once", max(witness.counts()), 1, "")
+        on_all(site, "systemctl disable --now address")
+
+        for host in site.hosts:
+            host.install("/usr/local/bin/run-web", "#!/bin/sh\nexec sleep infinity\n", mode=0o755)
+            host.install("/etc/systemd/system/web.service", _WEB)
+            host.install("/etc/systemd/system/web.service.d/role.conf", (SAMPLES / "role.conf").read_text())
+        on_all(site, "systemctl enable --now web")
+
+        def running():
+            return next((host.name for host in site.hosts if host.runs("web.service", "sleep infinity")), "")
+
+        _add(report, "the service of role.conf runs", _outages(site, "web", running, rounds), _SERVICE_AIM_S)
+
+
+def _outages(site, role, serving, rounds):
+    """Seconds from each pulled plug until `serving` returns the name of another host."""
+    times = []
+    for _ in range(rounds):
+        holder = floating.steady_holder(site, role)
+        wait_for(lambda: serving() == holder.name, _LIMIT_S, f"{holder.name} to serve")  # noqa: B023
+        time.sleep(random.uniform(2, 3))  # at any moment between two renewals of the lease
+        began_s = time.monotonic()
+        site.pull_plug(holder)
+        while serving() in ("", holder.name):
+            assert time.monotonic() - began_s < _LIMIT_S, f"no host took {role} from {holder.name}"
+            time.sleep(_POLL_S)
+        times.append(time.monotonic() - began_s)
+        print(f"    {role}: {times[-1]:.2f} s", file=sys.stderr)
+        site.plug_in(holder)
+    return times
+
+
+def _add(report, what, times, aim_s):
+    detail = f"median {median(times):.2f} s"
+    report.at_most(f"pulled plug: {what}, longest of {len(times)}", max(times), aim_s, "s", detail)

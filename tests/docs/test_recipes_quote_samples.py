@@ -1,0 +1,21 @@
+"""What the recipes quote is what the tests of the samples and the benchmarks run."""
+
+from tests.bench.keepalived import CONFIG
+from tests.samples.machine import SAMPLES
+from tests.samples.recipe_pages import text
+
+
+def _settings(file: str) -> list[str]:
+    return [line for line in file.splitlines() if line and not line.startswith("#")]
+
+
+def test_the_floating_address_takes_no_more_lines_than_keepalived() -> None:
+    ours = _settings((SAMPLES / "address.service").read_text())
+    theirs = _settings(CONFIG.replace("10.77.", "10.0."))
+    assert "\n".join(["```ini", *ours, "```"]) in text("floating-address")
+    assert "\n".join(["```text", *theirs, "```"]) in text("floating-address")
+    assert len(ours) <= len(theirs)
+
+
+def test_the_nightly_job_shows_the_line_of_its_sample() -> None:
+    assert f"\n{_settings((SAMPLES / 'cron.d-backup').read_text())[-1]}\n" in text("nightly-job")
