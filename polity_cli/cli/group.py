@@ -5,6 +5,7 @@ from importlib import import_module
 import click
 
 from polity_cli.cli.terminal import write_answer
+from polity_cli.errors import BadInput
 from polity_cli.version import __version__
 
 COMMANDS = (
@@ -48,6 +49,24 @@ class LazyGroup(click.Group):
         command: click.Command = getattr(import_module(f"polity_cli.cli.{name}"), name)
         return command
 
+    # In both cases below, click 8.1 would print the help and exit with 0, which means yes.
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if not args and not ctx.resilient_parsing:
+            click.echo(ctx.get_help(), err=True)
+            ctx.exit(BadInput.exit_code)
+        return super().parse_args(ctx, args)
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        if args[0] not in COMMANDS and not ctx.resilient_parsing:
+            from difflib import get_close_matches  # noqa: PLC0415 - a correct command should not pay for it
+
+            guess = "".join(f" Did you mean {name!r}?" for name in get_close_matches(args[0], COMMANDS, 1))
+            ctx.fail(f"No such command {args[0]!r}.{guess}")
+        return super().resolve_command(ctx, args)
+
 
 def _print_version(ctx: click.Context, _: click.Parameter, wanted: bool) -> None:
     if wanted:
@@ -56,7 +75,6 @@ def _print_version(ctx: click.Context, _: click.Parameter, wanted: bool) -> None
 
 @click.group(
     cls=LazyGroup,
-    commands=[click.Command(name) for name in COMMANDS],  # placeholders, for click's "Did you mean"
     context_settings={"help_option_names": ["-h", "--help"]},
 )
 @click.option(

@@ -67,10 +67,6 @@ def _report_error(error: BaseException, args: list[str]) -> int:
     command = next((arg for arg in args if arg in COMMANDS), None)
     code = None
     match error:
-        # Matched by name, because click 8.1 does not have this class.
-        case click.UsageError() if type(error).__name__ == "NoArgsIsHelpError" and not as_json:
-            error.show()
-            return BadInput.exit_code
         case click.ClickException():
             page = "polity" if command is None else f"polity {command}"
             if isinstance(error, click.UsageError) and error.ctx is not None:

@@ -28,6 +28,12 @@ def test_a_misspelt_command_gets_a_suggestion() -> None:
     assert "Did you mean 'transfer'?" in polity("transfr", "a").stderr
 
 
+@pytest.mark.parametrize("words", [(), ("./run-backup",)])
+def test_a_line_without_a_command_never_says_yes(words: tuple[str, ...]) -> None:
+    done = polity(*words)
+    assert (done.returncode, done.stdout) == (2, "")
+
+
 @pytest.mark.parametrize("command", COMMANDS)
 def test_help_pages_end_with_exit_codes_and_an_example(command: str) -> None:
     done = polity(command, "--help")
