@@ -200,6 +200,8 @@ def _prepare(db: sqlite3.Connection, path: str, node: str, busy_timeout_s: float
     if row is None:
         raise Damaged("its first table is empty")
     owner = row[0]
+    if not isinstance(owner, str):
+        raise Damaged("its node has no name")
     if owner != node:
         raise LedgerError(
             f"the ledger {path} belongs to the node {owner!r}, not to {node!r}",

@@ -338,6 +338,7 @@ def test_another_file_is_reported_as_damage_and_not_changed(path, text):
 
 WRONG_ROWS = {
     "no self": "DELETE FROM self",
+    "bytes for the node": "UPDATE self SET node = x'00'",
     "no table": "DROP TABLE register",
     "an accepted ballot above the promised one": "UPDATE register SET promised_round = 0",
     "a text for an id": "UPDATE register SET promised_by = 'text'",
