@@ -323,13 +323,20 @@ def _lock_lent(path: str, role: str, lender: AgentFiles) -> RunLock | None:
             if not lender.has_agent:
                 raise
             # A restart of the agent must not end a waiting run. The sockets still exclude other runs.
-            fd = os.memfd_create("polity-run")
+            fd = _nameless_file()
     fd = locks.acquire_open(fd, _LOCK_TIMEOUT_S)
     if fd is None:
         return None
     lock = RunLock("the run file in the state directory of `polity agent`", fd)
     lock.is_lent = True
     return lock
+
+
+def _nameless_file() -> int:
+    """Open a new file in memory. Some builds of Python, like conda's, lack `os.memfd_create`."""
+    if hasattr(os, "memfd_create"):
+        return os.memfd_create("polity-run")
+    return os.open("/dev/shm", os.O_TMPFILE | os.O_RDWR, 0o600)
 
 
 def _lock(path: str, *, create: bool) -> RunLock | None:
