@@ -4,12 +4,12 @@ from functools import partial
 
 import click
 
+from polity_cli.cli import terminal
 from polity_cli.cli.decision import decide
 from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, max_option, reason_option, with_options
 from polity_cli.cli.results import holder_and_term
 from polity_cli.cli.seats import OnSeats, as_json
-from polity_cli.cli.terminal import never_wait_for_stderr
 from polity_cli.client.explain import shell_word
 from polity_cli.client.seats import Seat, check_seats
 from polity_cli.consensus.operation import Purpose, Verdict
@@ -49,7 +49,7 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
         )
     if released:
         # This process holds the role's run lock, so a blocked stderr would keep the next run waiting.
-        never_wait_for_stderr()
+        terminal.never_wait_for_stderr()
     with open_invocation("resign", options) as invocation:
         session = invocation.connect()
         operation = partial(session.recall, holder=session.node, term=term, released=released, reason=reason)
