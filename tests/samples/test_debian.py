@@ -11,10 +11,11 @@ from pathlib import Path
 import pytest
 
 from tests.netns.namespace import ENV
-from tests.samples.hosts import node_json, on_all, wait_for, wait_until_together
+from tests.samples.hosts import on_all, wait_for
 from tests.samples.machine import ROOT, Host, Site, obstacle
 from tests.samples.package import run
 from tests.samples.page import recipe
+from tests.samples.tutorial import follow_tutorial, steps, type_in
 from tests.support.needs import demand
 
 _CONTENT = ("--variant=minbase", "--include=systemd-sysv,python3", "--skip=cleanup/apt")
@@ -45,6 +46,17 @@ def debian(request: pytest.FixtureRequest, package: Path, tmp_path: Path) -> Ite
             yield site
     finally:
         shutil.rmtree(tree, ignore_errors=True)
+
+
+def check_serfs_own_error(host: Host) -> None:
+    """`polity init` and `polity doctor` quote the journal. The next `polity init` succeeds."""
+    host.install("/etc/serf/typo.json", '{"loglevel": "info"}')
+    for command in ("polity init", "polity doctor"):
+        done = host.run(command)
+        assert done.returncode == 7, done
+        assert "typo.json" in done.stdout + done.stderr, done
+        assert "invalid keys: loglevel" in done.stdout + done.stderr, done
+    host.do("rm /etc/serf/typo.json")
 
 
 def check_units(host: Host) -> None:
@@ -80,7 +92,8 @@ def check_log_filter(host: Host) -> None:
 @pytest.mark.timeout(900)
 def test_the_package_is_installed_elects_and_is_removed(debian: Site) -> None:
     db1, db2, db3 = debian.hosts
-    install, *configure = commands("README.md", "## Set up a cluster")
+    (install,) = commands("README.md", "## Set up a cluster")
+    assert [install] == commands("docs/tutorial.md", "## 1. Set up the nodes")
     unpack = commands("docs/operations.md", "## Installing")[2]
     # db3 has no internet and gets one file.
     db3.do("rm -r /var/lib/apt/lists /var/cache/apt; mkdir /srv/new; cp polity.tar /srv/new")
@@ -89,15 +102,12 @@ def test_the_package_is_installed_elects_and_is_removed(debian: Site) -> None:
         list(pool.map(lambda host, way: host.do(way, timeout_s=_INSTALLS_S), debian.hosts, ways))
     for host in debian.hosts:
         assert host.run("systemctl is-active serf polity").stdout == "inactive\ninactive\n"
-        host.install("/run/node.json", node_json(host))
-    on_all(debian, "\n".join(configure).replace("editor", "cp /run/node.json"))
-    wait_until_together(debian)
-    said = [
-        host.do(command)
-        for host in (db1, db2)
-        for command in commands("README.md", "## Set up a cluster", rf"{host.name} [$] ")
-    ]
-    assert said[1:] == ["db1 holds primary (term 1)\n"] * 2
+    check_serfs_own_error(db1)
+    type_in(debian, steps("README.md", "Set up a cluster"))
+    # The tutorial repeats the commands of the README, and its `init` then finds a founded polity.
+    (host, command, _), *joins = steps("docs/tutorial.md", "1. Set up the nodes")
+    type_in(debian, [(host, command, []), *joins])
+    follow_tutorial(debian)
     on_all(debian, "polity doctor")
     db3.do("polity run backup --slot '0 3 * * *' -- true")  # with the bundled cronsim
     assert "see `polity --help`" in db3.run("polity bogus").stderr  # with Debian's click
