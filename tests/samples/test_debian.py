@@ -61,7 +61,13 @@ def check_serfs_own_error(host: Host) -> None:
 
 def check_units(host: Host) -> None:
     """systemd knows every key of the units, Serf waits for the network, and a reload reaches the agent."""
-    assert "Unknown" not in host.do("journalctl _PID=1 --output cat")
+    # The systemd of these hosts logs nothing until it is told to; Debian 12's starts after the next reload.
+    host.do(
+        "systemctl log-target journal; systemctl daemon-reload; systemctl daemon-reload; journalctl --sync"
+    )
+    logged = host.do("journalctl _PID=1 --output cat")
+    assert "Reloading" in logged
+    assert "Unknown" not in logged
     assert host.run("systemd-analyze verify serf.service polity.service").stderr == ""
     for relation in ("Wants", "After"):
         assert "network-online.target" in host.property("serf", relation).split()
