@@ -8,10 +8,9 @@ from polity_cli.cli.answer import Answer
 from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.node_setup import SetupOptions, set_up, this_machine, with_setup_options
 from polity_cli.cli.options import Command, Options
+from polity_cli.client.records import JOIN_HINT
 from polity_cli.consensus.enrolment import MOST_VOTERS
 from polity_cli.errors import BadInput, FoundingRefused
-from polity_cli.serf.config import peers_in_snapshot
-from polity_cli.setup.addresses import Address
 from polity_cli.setup.admission import current_keys
 from polity_cli.setup.files import plan_changes
 from polity_cli.setup.keys import new_key
@@ -50,7 +49,7 @@ def init(expect: int | None, options: SetupOptions) -> int:
         if expect is None and is_first_run and not _has_plan(machine):
             expect = _DEFAULT_VOTERS
         if expect == 1:
-            _check_sole_voter(machine, node)
+            _check_sole_voter(machine, node, is_first_run=is_first_run)
         changes = plan_changes(machine, node, keys, expect=expect or 0)
         answer = set_up(machine, node, changes, options, is_sole_voter=expect == 1)
         return invocation.report(answer if options.dry_run else _with_invitation(answer, machine, node, keys))
@@ -60,17 +59,18 @@ def _has_plan(machine: Machine) -> bool:
     return any(expect_tag(machine.settings.namespace) in peer.tags for peer in machine.peers)
 
 
-def _check_sole_voter(machine: Machine, node: NodeSetup) -> None:
-    """A node that is cut off and has lost its ledger must not found a second polity."""
+def _check_sole_voter(machine: Machine, node: NodeSetup, *, is_first_run: bool) -> None:
+    """A node that is cut off and has lost its ledger must not found a second polity.
+
+    Serf forgets nodes that have failed, so after the first run nothing shows that the node was always alone.
+    """
     if not node.votes:
         raise BadInput("--expect 1 makes this node the only voter", hint="leave --no-vote out")
-    visible = {str(Address(peer.addr, peer.port)) for peer in machine.peers} | {str(node.address)}
-    absent = set(peers_in_snapshot(machine.config.text("snapshot_path"))) - visible
-    has_joined = bool(machine.config.entries("retry_join")) and not machine.peers
-    if (absent or has_joined) and machine.electorate(node.name) is None:
+    is_apart = bool(machine.config.entries("retry_join")) and not machine.peers
+    if (is_apart or not is_first_run) and machine.electorate(node.name) is None:
         raise FoundingRefused(
-            "this node has been in a cluster that it does not see now, and that may have a polity",
-            hint="run `polity join ADDRESS` instead. If there is none, `polity found` can found one",
+            "this node was set up before, and its cluster may have a polity that the node does not see",
+            hint=JOIN_HINT,
         )
 
 

@@ -19,7 +19,10 @@ from polity_cli.wire import electorate_codec
 
 _ROLL_CALL_S = 1.0
 
-JOIN_HINT = "run `polity join ADDRESS` on the missing voters; `polity init --expect 1` makes do with one node"
+JOIN_HINT = (
+    "run `polity join ADDRESS` on the missing voters. Only in a new cluster that shall have one voter, run "
+    "`polity found --expect 1 --min-votes 1`"
+)
 
 
 class ElectorateRecords:

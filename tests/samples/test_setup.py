@@ -159,7 +159,7 @@ def test_no_second_run_founds_a_second_polity_or_cuts_a_node_off(new_site):
 
     # The first node is cut off, and has lost its ledger.
     db1.do("ip route add unreachable 10.0.0.2/31; systemctl kill -s KILL serf; systemctl stop polity serf")
-    db1.do("rm -r /var/lib/polity")
+    db1.do("rm -r /var/lib/polity /var/lib/serf/snapshot")  # Serf forgets failed nodes by itself too
     assert "may have a polity" in refusal(db1, "polity init --expect 1", 8)
     assert answer(db1, "polity init")["outcome"] == "waiting"
     assert "needs at least 3 voters" in refusal(db1, "polity elect a", 8)
@@ -169,6 +169,7 @@ def test_no_second_run_founds_a_second_polity_or_cuts_a_node_off(new_site):
         "systemctl stop polity serf; rm -r /etc/serf/* /var/lib/serf; ip route del unreachable 10.0.0.2/31"
     )
     db1.do("polity init; cp /var/lib/serf/keyring /run/shared/key")
+    wait_for(lambda: "db1" not in db2.do("serf members -status alive"), 30, "db2 to miss the old db1")
     assert "is in another cluster" in refusal(db2, JOIN, 2)
     db2.do("systemctl stop polity serf")
     assert "belongs to a polity" in refusal(db2, JOIN, 8)
