@@ -119,7 +119,7 @@ def slot_taken(role: str, tenure: Tenure) -> SlotTaken:
     """The error for a slot that was used already, or that comes before a used one."""
     by = f", and {tenure.holder} holds it" if tenure.holder else ""
     return SlotTaken(
-        f"{role} was filled for the slot {tenure.slot} already (term {tenure.term}{by})",
-        hint="each slot is used once, and never after a later one: nothing to do, unless a clock or the slot "
-        "is wrong",
+        f"{role} has already used the slot {tenure.slot} (term {tenure.term}{by})",
+        hint="a role uses each slot once, and no earlier slot afterwards: nothing to do, unless a clock or "
+        "the slot is wrong",
     )

@@ -55,4 +55,4 @@ def test_runs_that_stand_by_go_on_although_polity_was_replaced(cluster, tmp_path
         assert ask(nodes["n1"], "recall", "web").code == OK
         ended = [(*run.communicate(timeout=60), run.returncode) for run in runs]
     assert sorted((out, code) for out, _, code in ended) == [("", 3), ("taken over\n", 0)], ended
-    assert any("web was filled for the slot 7 already" in errors for _, errors, _ in ended), ended
+    assert any("web has already used the slot 7" in errors for _, errors, _ in ended), ended
