@@ -24,6 +24,8 @@ PAGE = (ROOT / "docs" / "recipes" / "postgresql.md").read_text(encoding="utf-8")
 VERSION = max((path.parts[-3] for path in Path("/usr/lib/postgresql").glob("*/bin/initdb")), default="")
 BIN = f"/usr/lib/postgresql/{VERSION}/bin"
 UNIT = "polity-postgresql"
+DATA = f"/var/lib/postgresql/{VERSION}/main"
+OTHER_DATA = "the last primary had other data"
 NO_SERVER = 2
 """The exit code of pg_isready if nothing answers."""
 
@@ -100,6 +102,11 @@ def wait_until_standing_by(site: Site, name: str) -> None:
     wait_for(stands_by, 45, f"{name} to stand by")
 
 
+def primary_and_other(site: Site) -> tuple[Host, Host]:
+    db1, db2 = site["db1"], site["db2"]
+    return (db1, db2) if write(site, "before") == db1.address else (db2, db1)
+
+
 def assert_refused(host: Host, why: str) -> None:
     """Neither the check nor winning the role makes this host a primary."""
     assert why in host.run("polity-postgresql check").stderr
@@ -117,30 +124,60 @@ def site(new_site: Sites) -> Site:
     made = new_site()
     for host in made.hosts:
         host.install("/etc/systemd/system/folders.service", FOLDERS)
-    set_up(made, "--http")
+    set_up(made)
     follow_page(made, "Set it up")
     local_sql(made["db1"], "CREATE USER shop PASSWORD 'secret'; CREATE TABLE orders (item text)")
     local_sql(made["db1"], "GRANT ALL ON orders TO shop")
     return made
 
 
+def test_a_failed_copy_leaves_the_standby_running(site: Site) -> None:
+    db2 = site["db2"]
+    wait_until_standing_by(site, "db2")
+    started = local_sql(db2, "SELECT pg_postmaster_start_time()")
+    assert "authentication failed" in db2.run("echo wrong | setsid -w polity-postgresql follow").stderr
+    assert local_sql(db2, "SELECT pg_postmaster_start_time()") == started
+
+
+def test_the_check_says_how_to_start_a_dead_standby(site: Site) -> None:
+    db2 = site["db2"]
+    db2.do(f"cd /; runuser -u postgres -- {BIN}/pg_ctl stop -D {DATA} -m immediate")
+    advice = db2.run("polity-postgresql check").stderr.partition("run: ")[2]
+    assert advice == f"systemctl restart {UNIT}\n"
+    db2.do(f"{advice}until {BIN}/pg_isready; do sleep 0.2; done")
+
+
+def test_no_standby_is_promoted_beside_a_primary_that_does_not_answer(site: Site) -> None:
+    db1, db2 = site["db1"], site["db2"]
+    postmaster = db1.read(f"{DATA}/postmaster.pid").split()[0]
+    db1.do(f"kill -STOP {postmaster}")
+    try:
+        done = db2.run("polity-postgresql promote")
+    finally:
+        db1.do(f"kill -CONT {postmaster}")
+    assert (done.returncode, "still runs" in done.stderr) == (1, True), done.stderr
+    assert db1.do("polity-postgresql check 2>&1") == "this node may be the primary\n"
+    wait_until_standing_by(site, "db2")
+
+
 def test_writes_go_on_after_the_plug_of_the_primary_is_pulled(site: Site) -> None:
     assert write(site, "before") == "10.0.0.1"
     wait_until_standing_by(site, "db2")
     wait_for(lambda: local_sql(site["db2"], "TABLE orders") == "before", 10, "the row to reach the standby")
-    assert "a primary runs on this node" in site["db1"].run("polity-postgresql follow").stderr
-    assert "still runs" in site["db2"].run("polity-postgresql promote").stderr
+    for command in ("follow", "promote", "promote --force"):
+        assert "a primary runs on this node" in site["db1"].run(f"polity-postgresql {command}").stderr
     site.pull_plug(site["db1"])
     assert write(site, "after") == "10.0.0.2"
     assert items(site) == {"before", "after"}
+    assert "postgresql-data" not in site["db3"].run("polity doctor").stdout
 
 
 def test_the_former_primary_serves_nothing_until_it_is_a_standby(site: Site) -> None:
     db1, db2 = site["db1"], site["db2"]
     site.plug_in(db1)
-    wait_for(lambda: "db2 has newer data" in db1.log(), 45, "db1 to refuse its data")
+    wait_for(lambda: OTHER_DATA in db1.log(), 45, "db1 to refuse its data")
     db2.do(f"systemctl stop {UNIT}")
-    assert_refused(db1, "db2 has newer data")
+    assert_refused(db1, OTHER_DATA)
     assert db1.run(f"{BIN}/pg_isready").returncode == NO_SERVER
     db2.do(f"systemctl start {UNIT}; until {BIN}/pg_isready; do sleep 0.2; done")
     follow_page(site, "Bring the former primary back")
@@ -184,3 +221,35 @@ def test_a_standby_that_may_lack_commits_is_promoted_only_by_hand(site: Site) ->
     follow_page(site, "Promote by hand")
     assert write(site, "promoted") == "10.0.0.2"
     assert items(site) & {"switched", "lost"} == {"switched"}
+
+
+def test_a_promotion_that_crashes_goes_on_at_the_next_start(site: Site) -> None:
+    primary, standby = primary_and_other(site)
+    standby.do("echo secret | setsid -w polity-postgresql follow")
+    wait_until_standing_by(site, standby.name)
+
+    def crash_at(program: str, command: str, host: Host) -> None:
+        fake = f"/usr/local/bin/{program}"
+        standby.install(fake, f"#!/bin/sh\necho crash at {program}\nexit 1\n", mode=0o755)
+        host.do(command)
+        wait_for(
+            lambda: f"crash at {program}" in standby.log(), 30, f"a crash at {program}", seen=standby.log
+        )
+        standby.do(f"systemctl stop {UNIT}; rm {fake}")
+
+    # First just after the claim was decided, then just before the next one is.
+    crash_at("mv", f"systemctl stop {UNIT}", primary)
+    crash_at("sync", f"systemctl start {UNIT}", standby)
+    assert OTHER_DATA in primary.run("polity-postgresql check").stderr
+    standby.do(f"systemctl start {UNIT}")
+    assert write(site, "resumed") == standby.address
+
+
+def test_new_data_on_the_node_of_the_last_primary_is_promoted_only_by_force(site: Site) -> None:
+    primary, other = primary_and_other(site)
+    for host in (other, primary):
+        host.do(f"systemctl stop {UNIT}")
+    primary.do(f"cd /; rm -r {DATA}; runuser -u postgres -- {BIN}/initdb --no-sync {DATA}")
+    assert_refused(primary, OTHER_DATA)
+    assert OTHER_DATA in primary.run("polity-postgresql promote").stderr
+    primary.do(f"polity-postgresql promote --force; until {BIN}/pg_isready; do sleep 0.2; done")
