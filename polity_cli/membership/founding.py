@@ -34,7 +34,7 @@ def found(
     """Found the polity with all members that have the voters' tag.
 
     Returns its record, and whether this call founded it. There must be at least `expect` voters; the
-    default is the minimum of the rule, but at least 3. Without `expect` and `rule`, the plan of `polity init`
+    default is the minimum of the rule, but at least 3. Without a `rule`, the plan of `polity init`
     applies. Raises FoundingRefused, which names the nodes that do not answer or are in the way, and
     OutcomeUnknown if the polity may be founded later.
     """
@@ -45,8 +45,8 @@ def found(
     candidates = future_voters(members)
     # A polity of one or two voters must be asked for explicitly. None of them may ever fail, and a node that
     # has lost its ledger and sees no others must not found a second polity.
-    if expect is None and rule is None and (planned := expected_voters(members)):
-        expect, rule = max(planned, _MIN_VOTERS), rule_for(planned)
+    if rule is None and (planned := expected_voters(members)):
+        expect, rule = expect or max(planned, _MIN_VOTERS), rule_for(planned)
     rule = rule or SimpleMajority
     expected = max(rule.min_votes, _MIN_VOTERS) if expect is None else expect
     if len(candidates) < max(1, expected):
