@@ -231,8 +231,7 @@ def carry_out(
                 if not has_waited:
                     # Many voters on busy machines may need longer to answer.
                     has_waited = True
-                    voters = [e.node for e in target.voters]
-                    found = voter_list(session, deadline=deadline, awaited=voters)
+                    found = _await_voters(session, [e.node for e in target.voters], deadline)
                     continue
                 raise (change_in_doubt() if in_doubt else blocked(planned.answer_after, target.n, target.q))
         outcome = change_electorate(
@@ -249,6 +248,18 @@ def carry_out(
             raise error_of_change(outcome, in_doubt=in_doubt)
         found = voter_list(session, deadline=deadline)
         in_doubt = in_doubt and found.electorate.epoch == electorate.epoch
+
+
+def _await_voters(session: Session, nodes: Collection[str], deadline: Deadline) -> VoterList:
+    """Ask these nodes again, and go on while Serf shows a quorum alive and no quorum answers."""
+    found = voter_list(session, deadline=deadline, awaited=nodes)
+    alive = sum(row.enrolled and row.status == "alive" for row in found.voters)
+    while (
+        found.spare < 0 and alive >= found.quorum and deadline.left_s() and not session.voters.should_stop()
+    ):
+        again = voter_list(session, deadline=deadline, awaited=nodes)
+        found = max(again, found, key=lambda each: each.spare)  # the deadline may have cut the last one short
+    return found
 
 
 def _newest(

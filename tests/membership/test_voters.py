@@ -37,7 +37,8 @@ def test_a_change_by_another_node_is_considered_before_the_next_one(simulated) -
         voters.carry_out(two, wishes[1], found, deadline=Deadline(5), may_block=True)
 
 
-def test_slow_voters_are_asked_again_before_a_change_is_refused(simulated) -> None:
+@pytest.mark.parametrize("asks", [6, 10])
+def test_slow_voters_are_asked_again_before_a_change_is_refused(simulated, asks) -> None:
     cluster = simulated(5, rule=SimpleMajority)
     it = cluster.session("n1")
     cluster.down.update({"n2", "n3", "n4"})
@@ -49,11 +50,11 @@ def test_slow_voters_are_asked_again_before_a_change_is_refused(simulated) -> No
     def on_ask(message: m.Query) -> None:
         nonlocal asked
         asked += 1
-        if asked == 6:
+        if asked == asks:
             cluster.down.clear()
 
     cluster.on_ask = on_ask
-    assert voters.carry_out(it, wish, found, deadline=Deadline(20)).electorate.epoch == 3
+    assert voters.carry_out(it, wish, found, deadline=Deadline(60)).electorate.epoch == 3
 
 
 def test_a_proposed_change_without_a_decision_is_unknown(simulated) -> None:
