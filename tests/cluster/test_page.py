@@ -151,7 +151,7 @@ def test_the_page_says_what_is_and_what_to_do(cluster, tmp_path):
         wait_for(lambda: get(db1, "/health")[0] == 200, 20, "the agent to start")
         browser.open(url_of(db1))
         look_when(f"{text_of('#headline')} == 'db1 knows no polity yet.'", "unfounded")
-        assert "polity join ADDRESS" in browser.run(text_of("#advice"))
+        assert "polity init" in browser.run(text_of("#advice"))
 
         with at_work(nodes), ExitStack() as runs:
             look_when(f"{cells('web')}.waiting?.length == 8 && {cells('backup')}.why", "healthy")

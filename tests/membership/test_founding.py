@@ -3,10 +3,17 @@
 import pytest
 
 from polity_cli.client.session import Session
+from polity_cli.devcluster import wait_for
 from polity_cli.errors import FoundingRefused
 from polity_cli.membership.first_election import elect_or_found
 from polity_cli.membership.founding import found_if_planned, rule_for
 from polity_cli.system.clock import Deadline
+
+
+def expect(serf, voters):
+    """Serf loses one of two changes of tags that overlap, so the agents set their tags first."""
+    wait_for(lambda: all("polity-direct" in member.tags for member in serf.members()), 20, "the agents' tags")
+    serf.tags({"polity-expect": str(voters)})
 
 
 @pytest.mark.parametrize("voters", range(1, 10))
@@ -20,11 +27,11 @@ def test_an_election_founds_the_polity_only_as_planned(cluster):
         nodes[0].serf() as serf,
         Session(serf, namespace="polity", state_dir=str(nodes[0].state_dir)) as session,
     ):
-        serf.tags({"polity-expect": "4"})
+        expect(serf, 4)
         assert found_if_planned(session, deadline=Deadline(15)) is None
         with pytest.raises(FoundingRefused, match="at least 4 voters"):
             elect_or_found(session, "a", deadline=Deadline(15))
-        serf.tags({"polity-expect": "3"})
+        expect(serf, 3)
         elect_or_found(session, "a", deadline=Deadline(15))
         assert session.founded.current.q == 2
 
@@ -32,7 +39,7 @@ def test_an_election_founds_the_polity_only_as_planned(cluster):
 def test_a_node_that_is_alone_founds_no_polity_by_itself(cluster):
     (node,) = cluster(1, voters="agent").nodes
     with node.serf() as serf, Session(serf, namespace="polity", state_dir=str(node.state_dir)) as session:
-        serf.tags({"polity-expect": "1"})
+        expect(serf, 1)
         assert found_if_planned(session, deadline=Deadline(15)) is None
         with pytest.raises(FoundingRefused, match="at least 3 voters"):
             elect_or_found(session, "a", deadline=Deadline(15))
