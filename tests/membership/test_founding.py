@@ -1,5 +1,7 @@
 """The founding that `polity init` plans."""
 
+from contextlib import contextmanager
+
 import pytest
 
 from polity_cli.client.session import Session
@@ -10,10 +12,15 @@ from polity_cli.membership.founding import found_if_planned, rule_for
 from polity_cli.system.clock import Deadline
 
 
-def expect(serf, voters):
-    """Serf loses one of two changes of tags that overlap, so the agents set their tags first."""
-    wait_for(lambda: all("polity-direct" in member.tags for member in serf.members()), 20, "the agents' tags")
-    serf.tags({"polity-expect": str(voters)})
+@contextmanager
+def expecting(node, voters):
+    """A new session after the tag is set, because a session keeps its list of members for a moment."""
+    with node.serf() as serf:
+        # Serf loses one of two changes of tags that overlap, so the agents set their tags first.
+        wait_for(lambda: all("polity-direct" in member.tags for member in serf.members()), 20, "the agents")
+        serf.tags({"polity-expect": str(voters)})
+        with Session(serf, namespace="polity", state_dir=str(node.state_dir)) as session:
+            yield session
 
 
 @pytest.mark.parametrize("voters", range(1, 10))
@@ -23,23 +30,18 @@ def test_a_minority_of_the_expected_voters_may_fail(voters):
 
 def test_an_election_founds_the_polity_only_as_planned(cluster):
     nodes = cluster(3, voters="agent").nodes
-    with (
-        nodes[0].serf() as serf,
-        Session(serf, namespace="polity", state_dir=str(nodes[0].state_dir)) as session,
-    ):
-        expect(serf, 4)
+    with expecting(nodes[0], 4) as session:
         assert found_if_planned(session, deadline=Deadline(15)) is None
         with pytest.raises(FoundingRefused, match="at least 4 voters"):
             elect_or_found(session, "a", deadline=Deadline(15))
-        expect(serf, 3)
+    with expecting(nodes[0], 3) as session:
         elect_or_found(session, "a", deadline=Deadline(15))
         assert session.founded.current.q == 2
 
 
 def test_a_node_that_is_alone_founds_no_polity_by_itself(cluster):
     (node,) = cluster(1, voters="agent").nodes
-    with node.serf() as serf, Session(serf, namespace="polity", state_dir=str(node.state_dir)) as session:
-        expect(serf, 1)
+    with expecting(node, 1) as session:
         assert found_if_planned(session, deadline=Deadline(15)) is None
         with pytest.raises(FoundingRefused, match="at least 3 voters"):
             elect_or_found(session, "a", deadline=Deadline(15))
