@@ -54,7 +54,7 @@ def test_slow_voters_are_asked_again_before_a_change_is_refused(simulated, asks)
             cluster.down.clear()
 
     cluster.on_ask = on_ask
-    assert voters.carry_out(it, wish, found, deadline=Deadline(60)).electorate.epoch == 3
+    assert voters.carry_out(it, wish, found, deadline=Deadline(20)).electorate.epoch == 3
 
 
 def test_a_proposed_change_without_a_decision_is_unknown(simulated) -> None:
