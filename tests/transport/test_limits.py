@@ -14,6 +14,7 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.transport import limits
+from polity_cli.transport.answering import VoterThread
 from polity_cli.transport.connection import preamble
 from polity_cli.transport.direct import AgentLink
 from polity_cli.transport.endpoint import Endpoint, socket_address
@@ -41,6 +42,7 @@ def silent_peer(sockets, endpoint, host="127.0.0.1"):
 
 def peer_with_token(sockets, endpoint, host="127.0.0.1"):
     raw = silent_peer(sockets, endpoint, host)
+    raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # as an agent does
     raw.sendall(preamble(endpoint.token))
     peer = sockets.enter_context(client_context().wrap_socket(raw))
     peer.sendall(frame(0, endpoint.token.encode()))
@@ -128,16 +130,17 @@ def test_unread_answers_take_limited_memory(endpoint, sockets, tmp_path, monkeyp
 
 def test_one_host_cannot_fill_the_queue_of_the_voter(endpoint, sockets, monkeypatch):
     monkeypatch.setattr("polity_cli.transport.peer_port._MAX_UNANSWERED_PER_HOST", 10)
-    handled, resume = [], threading.Event()
+    queued, handled, resume, ask_voter = [], [], threading.Event(), VoterThread.ask
+    monkeypatch.setattr(VoterThread, "ask", lambda *args: ask_voter(*args) or queued.append(args[1]))
     monkeypatch.setattr(Voter, "answer", lambda _, message, __: resume.wait(20) and handled.append(message))
     for _ in range(4):
         peer_with_token(sockets, endpoint, OTHER_HOST).sendall(50 * frame(1, b"one of many"))
-    ordinary = peer_with_token(sockets, endpoint)
-    ordinary.sendall(frame(1, b"hello"))
-    peer_with_token(sockets, endpoint)  # during this handshake the agent reads the message
+    wait_for(lambda: len(queued) >= 10, 20, "the host to use up its share")
+    peer_with_token(sockets, endpoint).sendall(frame(1, b"hello"))
+    wait_for(lambda: b"hello" in queued, 20, "the agent to read the other host's message")
     resume.set()
     wait_for(lambda: len(handled) == 201, 20, "all answers")
-    assert handled.index(b"hello") < 40
+    assert handled.index(b"hello") == 10
 
 
 def test_a_full_local_socket_closes_connections_of_the_process_with_the_most(
