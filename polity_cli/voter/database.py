@@ -195,12 +195,20 @@ class LedgerDb:
     def _shorten_log(self) -> None:
         """Checkpoint the log if it is long. A failure is harmless: the log just stays long."""
         with suppress(*FAULTS):
-            if os.stat(f"{self.path}-wal").st_size > self.max_log_bytes:
+            if self._is_log_long():
                 self._set_busy_timeout(_CHECKPOINT_TIMEOUT_S)
                 try:
                     self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
                 finally:
                     self._set_busy_timeout(self._busy_timeout_s)
+
+    def _is_log_long(self) -> bool:
+        size = os.stat(f"{self.path}-wal").st_size
+        if size <= _MAX_LOG_BYTES:
+            return False
+        # Only a commit starts a checkpoint, so a log that had filled the disk would keep the disk full.
+        disk = os.statvfs(self.path)
+        return size > min(self.max_log_bytes, disk.f_bavail * disk.f_frsize)
 
     def _set_busy_timeout(self, seconds: float) -> None:
         self._connection.execute(f"PRAGMA busy_timeout={int(seconds * 1000)}").fetchall()

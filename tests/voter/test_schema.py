@@ -514,6 +514,16 @@ def test_a_ledger_works_again_after_a_full_disk(tmp_path):
 
 
 @as_root
+def test_the_long_log_of_an_agent_does_not_fill_a_small_disk(tmp_path):
+    with mounted(tmp_path / "disk", *SMALL) as folder:
+        ledger = open_ledger(f"{folder}/x.ledger")
+        ledger.let_log_grow()
+        for number in range(1, 400):
+            assert promise(ledger, "leader", number).promised == ballot(number)
+        ledger.close()
+
+
+@as_root
 @pytest.mark.parametrize("where", ["x.ledger", "deeper/x.ledger"])
 def test_a_ledger_can_be_created_after_a_full_disk(tmp_path, where):
     with mounted(tmp_path / "disk", *SMALL) as folder:
