@@ -1,15 +1,17 @@
 """A message goes to the agent, and by Serf if that is not enough."""
 
 import os
+import select
 import socket
 from contextlib import ExitStack
-from time import monotonic
+from types import SimpleNamespace
 
 import pytest
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.tenure import VACANT
+from polity_cli.transport import direct
 from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.direct import QUERY_AFTER_S, DirectNetwork, connect
 from polity_cli.transport.port import Node, Received
@@ -90,17 +92,30 @@ def serf():
 
 
 @pytest.fixture
-def network(link, serf):
-    return DirectNetwork(link, serf)
+def clock():
+    return SimpleNamespace(now_s=0.0)
 
 
-def test_an_answer_of_the_agent_is_heard_without_a_query(network, link, serf):
+@pytest.fixture
+def network(link, serf, clock, monkeypatch):
+    """A network whose time passes only while it waits."""
+
+    def poll(timeout_ms):
+        clock.now_s += timeout_ms / 1000
+
+    readable = SimpleNamespace(register=select.poll().register, poll=poll)
+    monkeypatch.setattr(direct, "select", SimpleNamespace(POLLIN=select.POLLIN, poll=lambda: readable))
+    return DirectNetwork(link, serf, clock=lambda: clock.now_s)
+
+
+def test_an_answer_of_the_agent_is_heard_without_a_query(network, link, serf, clock):
     network.ask(READ, again=False)
+    clock.now_s += 0.01
     assert link.asked == [(READ, [])]
     link.answers += [(1, node, codec.encode(answer(node))) for node in ("n1", "n2", "n3")]
     heard = [network.listen(1.0) for _ in range(3)]
     assert heard == [Received(node, answer(node)) for node in ("n1", "n2", "n3")]
-    assert 0 < network.answer_s < QUERY_AFTER_S
+    assert network.answer_s == 0.01
     assert network.listen(2 * QUERY_AFTER_S) is None
     assert serf.asked == []
 
@@ -120,7 +135,7 @@ def test_the_answer_time_is_that_of_serf_unless_most_voters_answer_directly(netw
     assert network.answer_s == Serf.answer_s
     link.answers += [(1, "n2", codec.encode(answer("n2")))]
     network.listen(0)
-    assert network.answer_s < QUERY_AFTER_S
+    assert network.answer_s == 0
 
 
 def test_no_query_follows_after_the_operation_has_ended(network, serf):
@@ -135,9 +150,9 @@ def test_a_query_follows_if_a_voter_is_silent(network, link, serf):
     link.answers.append((1, "n1", codec.encode(answer("n1"))))
     assert network.listen(1.0).node == "n1"
     assert serf.asked == []
-    started_s = monotonic()
-    assert network.listen(2 * QUERY_AFTER_S) is None
-    assert monotonic() - started_s >= QUERY_AFTER_S
+    assert network.listen(0.9 * QUERY_AFTER_S) is None
+    assert serf.asked == []
+    assert network.listen(0.2 * QUERY_AFTER_S) is None
     assert serf.asked == [(READ, False)]
     serf.answers.append(Received("n2", answer("n2")))
     assert network.listen(1.0).node == "n2"
