@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 from pathlib import Path
 
@@ -19,6 +20,10 @@ from tests.support.clusters import (  # noqa: F401
     used_clusters,
 )
 from tests.support.privileges import sudo as sudo
+
+# On a starved machine, commands wait at a gate and stretch their limits (`client/gate.py`). So that the load
+# does not choose which code a test runs, the tests and all programs that they start see an idle machine.
+os.environ["HOST_PROC"] = str(Path(__file__).with_name("support") / "idle_proc")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

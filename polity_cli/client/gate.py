@@ -115,11 +115,14 @@ def admitted(
 
 
 def _is_starved(limit_s: float) -> bool:
-    """Whether far more processes want to run than the machine has cores. A short limit is never stretched."""
+    """Whether far more processes want to run than the machine has cores. A short limit is never stretched.
+
+    As for monitoring tools, `HOST_PROC` names a folder to read in place of /proc.
+    """
     if limit_s < _STALLED_S:
         return False
     try:
-        with open("/proc/loadavg", encoding="ascii") as file:
+        with open(f"{os.environ.get('HOST_PROC', '/proc')}/loadavg", encoding="ascii") as file:
             runnable = int(file.read().split()[3].partition("/")[0])
     except (OSError, ValueError, IndexError):
         return False

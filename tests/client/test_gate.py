@@ -1,7 +1,6 @@
 """The gate at which the commands of a node wait for each other."""
 
 import errno
-import io
 import os
 from contextlib import ExitStack, closing, contextmanager
 from types import SimpleNamespace
@@ -211,8 +210,17 @@ def test_a_forked_child_does_not_keep_the_gate_shut(node):
     ("runnable", "caller", "wait_s"),
     [(3, Caller.CANDIDATE, 0), (100_000, Caller.CANDIDATE, 9), (100_000, Caller.HOLDER, 0)],
 )
-def test_with_an_agent_only_candidates_on_a_starved_machine_wait(node, monkeypatch, runnable, caller, wait_s):
-    load = f"0.1 0.1 0.1 {runnable}/200000 4711"
-    monkeypatch.setattr(gate, "open", lambda *_, **__: io.StringIO(load), raising=False)
+def test_with_an_agent_only_candidates_on_a_starved_machine_wait(
+    node, tmp_path, monkeypatch, runnable, caller, wait_s
+):
+    (tmp_path / "loadavg").write_text(f"0.1 0.1 0.1 {runnable}/200000 4711")
+    monkeypatch.setenv("HOST_PROC", str(tmp_path))
     node.keep_busy("holders" if caller is Caller.HOLDER else "gate", 100, until_s=9)
     assert node.wait_of(caller, has_agent=True) == wait_s
+
+
+def test_the_load_is_that_of_the_real_machine_except_in_tests(monkeypatch):
+    monkeypatch.setattr(gate, "_RUNNABLE_PER_CORE", 0)
+    assert not gate._is_starved(15)
+    monkeypatch.delenv("HOST_PROC")
+    assert gate._is_starved(15), "this process is runnable"

@@ -107,6 +107,9 @@ if [ -n "$is_blank" ]; then
     ln -s "$docs" /usr/share/polity/docs
 fi
 
+# Units do not inherit HOST_PROC; see tests/conftest.py.
+echo '0.00 0.00 0.00 0/100 1' >/run/loadavg
+mount --bind /run/loadavg /proc/loadavg
 mount --bind /proc/sys /proc/sys
 mount -o remount,bind,ro /proc/sys
 mount -t sysfs -o ro sysfs /sys
@@ -136,6 +139,8 @@ mount -t proc proc proc
 mount -t sysfs -o ro sysfs sys
 mount -t cgroup2 cgroup2 sys/fs/cgroup
 mount -t tmpfs tmpfs run
+echo '0.00 0.00 0.00 0/100 1' >run/loadavg
+mount --bind run/loadavg proc/loadavg
 mkdir run/shared
 mount --bind "$shared" run/shared
 mount -t tmpfs tmpfs dev

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from polity_cli.cli import terminal
 from polity_cli.cli.interruption import Interruption
-from polity_cli.client import connect, local
+from polity_cli.client import connect, gate, local
 from polity_cli.client import session as session_module
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.session import Session
@@ -106,6 +106,7 @@ class Environment:
             if vars(module).get(name) is real:
                 patch.setattr(module, name, played[name])
         patch.setattr(schedule, "_jitter", lambda: self.net.chance.uniform(0.5, 1.5))
+        patch.setattr(gate, "_is_starved", lambda limit_s: False)
         patch.setattr(standby, "random", self.net.chance)
         # The names of these sockets are shared by the whole machine, which may run several simulations at
         # once.
