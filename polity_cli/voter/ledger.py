@@ -346,7 +346,8 @@ class Transaction:
 
     def _increase_serial(self) -> None:
         step = 1 + int.from_bytes(os.urandom(_STEP_BYTES))
-        ((serial,),) = self._db.execute("UPDATE self SET serial = serial + ? RETURNING serial", (step,))
+        self._db.execute("UPDATE self SET serial = serial + ?", (step,))
+        ((serial,),) = self._db.execute("SELECT serial FROM self")  # RETURNING needs SQLite 3.35
         self._db.execute("INSERT INTO past VALUES (?)", (serial,))
         if step % 64 == 0:  # prune in one transaction out of 64
             self._db.execute(
