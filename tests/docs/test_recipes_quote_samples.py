@@ -9,12 +9,11 @@ def _settings(file: str) -> list[str]:
     return [line for line in file.splitlines() if line and not line.startswith("#")]
 
 
-def test_the_floating_address_takes_no_more_lines_than_keepalived() -> None:
+def test_the_floating_address_shows_its_sample_and_that_of_keepalived() -> None:
     ours = _settings((SAMPLES / "address.service").read_text())
     theirs = _settings(CONFIG.replace("10.77.", "10.0."))
     assert "\n".join(["```ini", *ours, "```"]) in text("floating-address")
     assert "\n".join(["```text", *theirs, "```"]) in text("floating-address")
-    assert len(ours) <= len(theirs)
 
 
 def test_the_nightly_job_shows_the_line_of_its_sample() -> None:

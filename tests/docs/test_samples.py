@@ -103,3 +103,13 @@ def test_what_is_installed_keeps_what_it_is() -> None:
     assert [name for name in _FILES if "." in Path(name).name and name.startswith("cron")] == [
         "cron.d-backup"
     ]
+
+
+@pytest.mark.parametrize("name", [name for name in _FILES if name.endswith((".service", ".conf"))])
+def test_a_unit_that_restarts_never_gives_up(name: str) -> None:
+    """systemd leaves a unit failed after five starts in 10 s, and a drop-in's unit may be stricter."""
+    settings = dict(re.findall(r"^(\w+)=(.*)$", (SAMPLES / name).read_text(), re.MULTILINE))
+    if "Restart" in settings:
+        pause_s = int(settings.get("RestartSec", 0))
+        assert pause_s >= 1
+        assert settings.get("StartLimitIntervalSec") == "0" or (name.endswith(".service") and pause_s > 2)
