@@ -18,6 +18,7 @@ from polity_cli.setup.admission import Admission, admit, current_keys
 from polity_cli.setup.files import plan_changes
 from polity_cli.setup.keys import new_key, parse_keys
 from polity_cli.setup.node import decide_node
+from polity_cli.system.interfaces import is_local
 
 _SEEDS = 3
 _SILENT_S = 2.0
@@ -60,11 +61,7 @@ def join(seed: str, key_file: str | None, no_key: bool, options: SetupOptions) -
             for member in admission.members
             if member.status == "alive" and machine.settings.namespace in member.tags
         ]
-        more = [
-            other
-            for other in others
-            if other not in (target, node.address) and not addresses.is_local(other.host)
-        ]
+        more = [other for other in others if other not in (target, node.address) and not is_local(other.host)]
         seeds = [str(address) for address in (typed, *sorted(more))][:_SEEDS]
         changes = plan_changes(machine, node, admission.keys, seeds=seeds)
         return invocation.report(set_up(machine, node, changes, options, target))

@@ -31,7 +31,9 @@ _USUAL_VOTERS = 9
 _OPTIONS = (
     click.option("--name", metavar="NAME", help="The node's name [the host name]."),
     click.option(
-        "--address", metavar="HOST[:PORT]", help="This node's address for the others [by its routes]."
+        "--address",
+        metavar="HOST[:PORT]",
+        help="This node's address, interface or subnet for the others [by its routes].",
     ),
     click.option(
         "--agent/--hook", "has_agent", default=None, help="Run `polity agent`, or only Serf [agent]."
@@ -87,19 +89,20 @@ def set_up(
     """Write the files, start the services, and wait until the node works. Raises PolityError."""
     steps = services.plan_steps(machine, node, changes)
     commands = [" ".join(("systemctl", *words)) for words in (*steps.before, *steps.serf, *steps.agent)]
+    note = ". ".join(node.remarks)
     data = {
         "node": node.name,
         "address": str(node.address),
         "files": [file.path for file in changes.files],
         "commands": commands,
         "by_hand": steps.by_hand,
-        "hint": "",
+        "hint": note,
     }
     if options.dry_run:
         lines = [*_preview(changes), *(f"would run {command}" for command in commands)]
         lines += [f"would leave to you: {command}" for command in steps.by_hand]
         text = "\n".join([*(lines or ["nothing to change"]), _ports(node, changes)])
-        return Answer({"outcome": "dry_run", **data}, text)
+        return Answer({"outcome": "dry_run", **data}, text, note=note)
     for words in steps.before:
         systemctl(*words)
     services.write_files(machine, changes)
@@ -108,7 +111,7 @@ def set_up(
     if steps.by_hand:
         lines = ["systemd does not run these programs. Start them, and run this command again to check:"]
         text = "\n".join([*lines, *(f"  {command}" for command in steps.by_hand), _ports(node, changes)])
-        return Answer({"outcome": "not_started", **data}, text)
+        return Answer({"outcome": "not_started", **data}, text, note=note)
     status = terminal.StatusLine()
     ready = Readiness(
         changes.settings,
@@ -122,7 +125,7 @@ def set_up(
     finally:
         status.clear()
     text = "\n".join([f"{_role(node)}. {_state(standing)}", _ports(node, changes)])
-    note = ". ".join([*warnings, *_advice(machine, node, standing)])
+    note = ". ".join([*node.remarks, *warnings, *_advice(machine, node, standing)])
     outcome = "waiting" if standing.electorate is None else "ready"
     return Answer({"outcome": outcome, **data, "hint": note}, text, note=note)
 

@@ -12,6 +12,7 @@ from polity_cli.client.local import find_agent, known_roles, node_name, tenure_i
 from polity_cli.client.session import Session
 from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings, namespace_words
 from polity_cli.config.voter_tag import tag_obstacle
+from polity_cli.doctor.address import check_address, configured_address, join_command, running_address
 from polity_cli.doctor.direct import check_direct
 from polity_cli.doctor.electorate import check_electorate
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
@@ -31,7 +32,7 @@ from polity_cli.errors import BadConfiguration, BadInput, LedgerError, SerfError
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import read_serf_config
 from polity_cli.transport.direct import connect
-from polity_cli.transport.serf_queries import VOTER_TAG
+from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
 
 
 def run_checks(load: Callable[[], Settings]) -> list[Finding]:
@@ -47,17 +48,23 @@ def run_checks(load: Callable[[], Settings]) -> list[Finding]:
             findings += _check_cluster(settings, serf)
             findings += check_keys(serf)
     except SerfError as error:
-        findings.append(_serf_finding(settings, error))
+        findings += _check_absent_serf(settings, error)
     return [*findings, check_hook()]
 
 
-def _serf_finding(settings: Settings, error: SerfError) -> Finding:
-    """Add why Serf's unit is down, if the settings name the address that the unit's Serf would have."""
-    if isinstance(error, SerfUnreachable):
-        unit_addr = read_serf_config(settings.rpc_addr).text("rpc_addr") or DEFAULT_RPC_ADDR
-        if unit_addr == settings.rpc_addr and (failure := serf_failure()):
-            return Finding("serf", FAIL, f"{error}. {failure}", failure.hint)
-    return Finding("serf", FAIL, str(error), error.hint)
+def _check_absent_serf(settings: Settings, error: SerfError) -> Iterator[Finding]:
+    """Add why Serf is down, if the settings name the address that this machine's Serf would have."""
+    config = read_serf_config(settings.rpc_addr)
+    is_configured = (config.text("rpc_addr") or DEFAULT_RPC_ADDR) == settings.rpc_addr
+    if not (isinstance(error, SerfUnreachable) and is_configured):
+        yield Finding("serf", FAIL, str(error), error.hint)
+        return
+    address = configured_address(config)
+    causes = list(check_address(config, address)) if address else []
+    failure = serf_failure()
+    hint = "see below" if any(cause.level == FAIL for cause in causes) else (failure or error).hint
+    yield Finding("serf", FAIL, f"{error}. {failure}" if failure else str(error), hint)
+    yield from causes
 
 
 def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
@@ -66,7 +73,16 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
     members = serf.members()
     alive = sum(member.status == "alive" for member in members)
     yield Finding("serf", OK, f"the agent of {node} answers at {settings.rpc_addr}; nodes alive: {alive}")
-    tags = next((member.tags for member in members if member.name == node), {})
+    me = next((member for member in members if member.name == node), None)
+    tags = me.tags if me else {}
+    config = read_serf_config(settings.rpc_addr)
+    if me and (address := running_address(config, settings.rpc_addr, me)):
+        others = [member for member in members if member.name != node]
+        is_alone = expect_tag(settings.namespace) in tags and not join_command(config, others)
+        findings = list(check_address(config, address, others, is_alone=is_alone))
+        yield from findings
+        if any(finding.level == FAIL for finding in findings):
+            return  # no answer reaches this node, so each further check would blame something else
     votes = tags.get(settings.namespace) == VOTER_TAG
     if votes:
         yield Finding("tag", OK, f"{node} has the tag {settings.namespace}={VOTER_TAG}")

@@ -1,17 +1,12 @@
-"""The addresses of this machine."""
+"""The address of a node, as people type it."""
 
-import fcntl
 import socket
-from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.errors import BadInput
 from polity_cli.serf.connection import parse_address
 
 SERF_PORT = 7946
-_SIOCGIFADDR = 0x8915
-_ELSEWHERE = ("192.0.2.1", "2001:db8::1")
-"""Reserved for documentation, so only a default route leads there."""
 
 
 class Address(NamedTuple):
@@ -44,47 +39,3 @@ def resolve(address: Address) -> Address:
     except (OSError, UnicodeError) as error:
         raise BadInput(f"cannot look up {address.host}: {error}", hint="give its IP address") from None
     return Address(str(min(found, key=lambda entry: entry[0])[4][0]), address.port)
-
-
-def source_towards(host: str) -> str:
-    """Return the address from which this machine would send to an IP address; "" without a route."""
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as sock:
-        sock.connect((host, SERF_PORT))  # picks a route, and sends nothing
-        return str(sock.getsockname()[0])
-    return ""
-
-
-def is_local(host: str) -> bool:
-    """Whether this machine has an IP address."""
-    if ":" in host:
-        return source_towards(host) == host
-    # Binding alone proves nothing, because machines with floating addresses often set ip_nonlocal_bind.
-    with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-        sock.bind((host, 0))
-        sock.connect((host, SERF_PORT))
-        return bool(sock.getsockname()[0] == host)
-    return False
-
-
-def main_address() -> str:
-    """Return the address of the default route, or else the only address. Raises BadInput."""
-    if routed := next(filter(None, map(source_towards, _ELSEWHERE)), ""):
-        return routed
-    found = _interface_addresses()
-    if len(found) != 1:
-        raise BadInput(
-            f"this machine has no default route, and these addresses: {', '.join(found) or 'none'}",
-            hint="name the address at which the other nodes reach this one with --address",
-        )
-    return found[0]
-
-
-def _interface_addresses() -> list[str]:
-    found = []
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-        for _, name in socket.if_nameindex():
-            with suppress(OSError):  # the interface has no IPv4 address
-                request = fcntl.ioctl(sock, _SIOCGIFADDR, name.encode().ljust(40, b"\0"))
-                found.append(socket.inet_ntoa(request[20:24]))
-    return [host for host in found if not host.startswith("127.")]

@@ -6,10 +6,11 @@ from typing import NamedTuple
 from polity_cli.errors import BadInput, NotFounded, TwoPolities
 from polity_cli.serf.types import Member
 from polity_cli.setup import scout
-from polity_cli.setup.addresses import Address, is_local
+from polity_cli.setup.addresses import Address
 from polity_cli.setup.keys import configured_keys, stored_keys
 from polity_cli.setup.machine import Machine
 from polity_cli.setup.node import NodeSetup
+from polity_cli.system.interfaces import is_local
 from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
 
 
@@ -36,7 +37,9 @@ def admit(
     """
     if is_local(seed.host) and seed.port == node.address.port:
         raise BadInput(
-            f"{seed.short} is this machine", hint="name another node; on the first node run `polity init`"
+            f"{seed.short} is this machine",
+            hint="name another node; on the first node run `polity init`. If that node has this address too, "
+            "as on a NAT card, run `polity init` there again with another --address",
         )
     known = machine.serf.others if machine.serf else ()
     keys = current_keys(machine)

@@ -6,9 +6,10 @@ from typing import NamedTuple
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
 from polity_cli.errors import BadInput
 from polity_cli.serf.process import ALL_ADDRESSES
-from polity_cli.setup import addresses
+from polity_cli.setup import addresses, own_address
 from polity_cli.setup.addresses import Address
 from polity_cli.setup.machine import Machine
+from polity_cli.system.interfaces import is_local
 from polity_cli.transport.serf_queries import VOTER_TAG
 from polity_cli.voter.serf_handlers import is_hook_handler
 
@@ -24,11 +25,14 @@ class Request(NamedTuple):
 
 
 class NodeSetup(NamedTuple):
+    """`remarks` tell the operator of choices that may be wrong."""
+
     name: str
     address: Address
     has_agent: bool
     votes: bool
     has_http: bool
+    remarks: tuple[str, ...] = ()
 
 
 def decide_node(machine: Machine, request: Request, seed: Address | None) -> NodeSetup:
@@ -46,7 +50,10 @@ def decide_node(machine: Machine, request: Request, seed: Address | None) -> Nod
     if request.has_http and not has_agent:
         raise BadInput("--http needs `polity agent`, and this node has the hook", hint="use --agent")
     name = check_name(_name(machine, request.name), "node name", MAX_NODE_BYTES)
-    return NodeSetup(name, _address(machine, request.address, seed), has_agent, votes, request.has_http)
+    current = _current_address(machine)
+    address = _address(machine, request.address, current, seed)
+    remark = own_address.remark(address.host, is_guess=request.address is None and current is None)
+    return NodeSetup(name, address, has_agent, votes, request.has_http, (remark,) if remark else ())
 
 
 def _name(machine: Machine, given: str | None) -> str:
@@ -61,24 +68,15 @@ def _name(machine: Machine, given: str | None) -> str:
     return (configured or socket.gethostname()) if given is None else given
 
 
-def _address(machine: Machine, given: str | None, seed: Address | None) -> Address:
-    wanted = None if given is None else addresses.resolve(addresses.parse(given))
-    if given and wanted and wanted.host.startswith("127.") and wanted.host not in given:
-        raise BadInput(
-            f"on this machine {given} means {wanted.host}, which other machines cannot reach",
-            hint="give --address an IP address",
-        )
-    current = _current_address(machine)
+def _address(machine: Machine, given: str | None, current: Address | None, seed: Address | None) -> Address:
+    wanted = None if given is None else own_address.by_option(given, current, seed)
     if machine.is_foreign and current is not None:
         if wanted not in (None, current):
             raise _conflict("--address", f"has the address {current}")
         return current
-    address = wanted or current or Address(_own_host(seed))
-    if not addresses.is_local(address.host):
-        raise BadInput(
-            f"this machine does not have the address {address.host}",
-            hint="name one of its addresses with --address; `ip address` lists them",
-        )
+    address = wanted or current or Address(own_address.by_routes(seed))
+    if not is_local(address.host):
+        raise BadInput(f"this machine does not have the address {address.host}", hint=own_address.choices())
     return address
 
 
@@ -88,12 +86,10 @@ def _current_address(machine: Machine) -> Address | None:
     text = machine.config.text("advertise") if machine.is_foreign else ""
     if text := text or machine.config.text("bind"):
         address = addresses.resolve(addresses.parse(f"0.0.0.0{text}" if text.startswith(":") else text))
-        return address._replace(host=_own_host(None)) if address.host in ALL_ADDRESSES else address
+        return (
+            address._replace(host=own_address.by_routes(None)) if address.host in ALL_ADDRESSES else address
+        )
     return None
-
-
-def _own_host(seed: Address | None) -> str:
-    return (addresses.source_towards(seed.host) if seed else "") or addresses.main_address()
 
 
 def _conflict(option: str, fact: str) -> BadInput:

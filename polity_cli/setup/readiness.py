@@ -102,7 +102,8 @@ class Readiness:
             port = self._node.address.port
             raise SerfUnreachable(
                 f"{self._node.name} has joined by TCP, but no node answers by UDP",
-                hint=f"open UDP port {port} between all nodes, and run this command again",
+                hint=f"open UDP port {port} between all nodes, and run this command again. If the others "
+                f"cannot reach {self._node.address.host}, give it another --address",
             )
 
     def await_voter(self, serf: SerfClient) -> None:

@@ -17,8 +17,9 @@ from polity_cli.doctor.serf_unit import last_error
 from polity_cli.errors import BadInput, SerfError, SerfRequestError, SerfUnreachable, Unfit
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Member
-from polity_cli.setup.addresses import SERF_PORT, Address, source_towards
+from polity_cli.setup.addresses import SERF_PORT, Address
 from polity_cli.setup.keys import WHERE
+from polity_cli.system.interfaces import source_towards
 
 _CONNECT_S = 5.0
 _JOIN_S = 15.0
@@ -43,8 +44,8 @@ def check_port(seed: Address) -> None:
     except ConnectionRefusedError:
         raise SerfUnreachable(
             f"{seed.host} refuses connections to TCP port {seed.port}",
-            hint="run `polity init` there first, or else `polity doctor`. If a firewall rejects the port, "
-            "open it for TCP and UDP",
+            hint="run `polity init` there first; if that has shown another address, join that one, or else "
+            "correct it there with --address. If a firewall rejects the port, open it for TCP and UDP",
         ) from None
     except OSError as error:
         raise SerfUnreachable(

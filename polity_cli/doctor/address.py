@@ -1,0 +1,79 @@
+"""Checks that this machine still has Serf's address, and that other nodes are likely to reach it there."""
+
+import shlex
+from collections.abc import Iterator, Sequence
+from ipaddress import ip_address
+
+from polity_cli.doctor.finding import FAIL, WARN, Finding
+from polity_cli.errors import BadInput
+from polity_cli.serf.config import SerfConfig, peers_in_snapshot
+from polity_cli.serf.connection import parse_address
+from polity_cli.serf.process import ALL_ADDRESSES, bound_host, process_at
+from polity_cli.serf.types import Member
+from polity_cli.system.interfaces import OwnAddress, alternatives, is_local, lasting, own_addresses
+
+_SERF_PORT = 7946
+_NODE_FILE = "polity-node.json"
+
+
+def configured_address(config: SerfConfig) -> tuple[str, int] | None:
+    """Return the IP address and port that Serf is told to bind; None if it takes any address."""
+    try:
+        host, port = parse_address(config.text("bind"), _SERF_PORT)
+        return None if ip_address(host).is_unspecified else (str(ip_address(host)), port)
+    except (BadInput, ValueError):
+        return None
+
+
+def running_address(config: SerfConfig, rpc_addr: str, me: Member) -> tuple[str, int] | None:
+    """Return the address that this machine needs for its running Serf; None if that is unknown."""
+    host = bound_host(rpc_addr, me.port)
+    if host in ALL_ADDRESSES:
+        # Serf has picked one at its start. An address that it is told to advertise may be a router's.
+        host = me.addr if process_at(rpc_addr) and not config.text("advertise") else ""
+    return (host, me.port) if host else None
+
+
+def join_command(config: SerfConfig, others: Sequence[Member] = ()) -> str:
+    """Return `polity join` with the address of another node; "" if this node knows none."""
+    known = [
+        *(_endpoint(member.addr, member.port) for member in others if member.status == "alive"),
+        *peers_in_snapshot(config.text("snapshot_path")),
+        *config.entries("retry_join"),
+        *(_endpoint(member.addr, member.port) for member in others if member.status == "failed"),
+    ]
+    own = _endpoint(*address) if (address := configured_address(config)) else ""
+    seed = next((each for each in known if each != own), "").removesuffix(f":{_SERF_PORT}")
+    return seed and f"polity join {shlex.quote(seed)}"
+
+
+def check_address(
+    config: SerfConfig, address: tuple[str, int], others: Sequence[Member] = (), *, is_alone: bool = False
+) -> Iterator[Finding]:
+    """`is_alone` says that the node waits for other nodes, and has never met one."""
+    host, port = address
+    own = own_addresses()
+
+    def cure(choices: list[OwnAddress]) -> str:
+        source = config.source_of("bind")
+        if not source.endswith(_NODE_FILE):
+            return f"correct `bind` in {source or 'the configuration of Serf'}, and restart Serf"
+        alike = [each.host for each in choices if (":" in each.host) == (":" in host)]
+        new = alike[0] if len(alike) == 1 else "ADDRESS"
+        option = new if port == _SERF_PORT else _endpoint(new, port)
+        return f"run `{join_command(config, others) or 'polity init'} --address {shlex.quote(option)}`"
+
+    if not is_local(host):
+        has = ", ".join(map(str, lasting(own))) or "none"
+        text = f"this machine no longer has Serf's address {host}; it has {has}"
+        yield Finding("address", FAIL, text, f"give the machine that address again, or {cure(lasting(own))}")
+    elif any(each.host == host and each.is_temporary for each in own):
+        text = f"Serf's address {host} is temporary, and the node fails when it is gone"
+        yield Finding("address", WARN, text, cure(lasting(own)))
+    elif is_alone and any(each.host == host for each in own) and (choices := alternatives(host, own)):
+        text = f"no node has joined at {host}, and this machine also has {', '.join(map(str, choices))}"
+        yield Finding("address", WARN, text, f"if the other nodes reach it only there, {cure(choices)}")
+
+
+def _endpoint(host: str, port: int) -> str:
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

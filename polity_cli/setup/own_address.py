@@ -1,0 +1,132 @@
+"""Chooses the address at which the other nodes reach this machine. Serf keeps it until the next set-up."""
+
+import socket
+from collections.abc import Iterable
+from ipaddress import ip_address, ip_network
+
+from polity_cli.errors import BadInput
+from polity_cli.setup import addresses
+from polity_cli.setup.addresses import Address
+from polity_cli.system.interfaces import OwnAddress, alternatives, lasting, own_addresses, source_towards
+
+_ELSEWHERE = ("192.0.2.1", "2001:db8::1")
+"""Reserved for documentation, so only a default route leads there."""
+_FORMS = "write an address, an interface or a subnet: 10.0.0.1, eth1, 10.0.0.0/24, or with a port eth1:7946"
+
+
+def by_routes(seed: Address | None) -> str:
+    """Return the address that leads to `seed`, else that of the default route, else the only one.
+
+    Raises BadInput.
+    """
+    own = own_addresses()
+    targets = (seed.host, *_ELSEWHERE) if seed else _ELSEWHERE
+    if routed := next(filter(None, map(source_towards, targets)), ""):
+        # The kernel prefers temporary addresses for its own connections.
+        fleeting = next((each for each in own if each.host == routed and each.is_temporary), None)
+        if fleeting is None:
+            return routed
+        same_card = [each for each in own if each.interface == fleeting.interface]
+        return _best([each for each in same_card if _is_ipv6(each.host) == _is_ipv6(routed)], routed).host
+    found = [each for each in lasting(own) if not _is_ipv6(each.host)] or lasting(own)
+    if len({each.interface.partition(":")[0] for each in found}) != 1:
+        raise BadInput(
+            f"this machine has no default route, and these addresses: {_listed(lasting(own))}",
+            hint="name the address at which the other nodes reach this one with --address",
+        )
+    return found[0].host
+
+
+def by_option(text: str, current: Address | None, seed: Address | None) -> Address:
+    """Return what --address means on this machine. Of several addresses, the `current` one stays.
+
+    Raises BadInput.
+    """
+    own = own_addresses()
+    place, port = _split_port(text, own)
+    if "/" in place:
+        try:
+            subnet = ip_network(place, strict=False)
+        except ValueError:
+            raise BadInput(f"{text!r} is not a subnet", hint=_FORMS) from None
+        found = [each for each in own if ip_address(each.host) in subnet]
+    elif place in _interfaces(own):
+        found = [each for each in own if each.interface == place]
+    else:
+        return _by_host(text, own)
+    if not found:
+        raise BadInput(
+            f"this machine has no address for other machines {'in' if '/' in place else 'on'} {place}",
+            hint=choices(),
+        )
+    if "/" in place and (exact := [each for each in found if each.host == place.partition("/")[0]]):
+        found = exact  # as `ip address` shows it
+    stays = current and any(each.host == current.host for each in found)
+    near = next((each.host for each in ((current, seed) if stays else (seed, current)) if each), "0.0.0.0")
+    return Address(_best(found, near).host, port)
+
+
+def remark(host: str, *, is_guess: bool) -> str:
+    """Return what the operator should know about the node's address; "" if it leaves no doubt."""
+    own = own_addresses()
+    chosen = next((each for each in own if each.host == host), None)
+    if chosen is None:
+        return ""
+    if chosen.is_temporary:
+        return f"The address {chosen} is temporary, and the node fails when it is gone: {choices()}"
+    if is_guess and (others := alternatives(host, own)):
+        return (
+            f"Chose the address {chosen}. If the other nodes reach this machine at "
+            f"{' or '.join(map(str, others))} instead, run this command again with --address and that address"
+        )
+    return ""
+
+
+def choices() -> str:
+    """Return a hint that lists the addresses for --address."""
+    return f"name a lasting address with --address; this machine has {_listed(lasting(own_addresses()))}"
+
+
+def _by_host(text: str, own: list[OwnAddress]) -> Address:
+    try:
+        address = addresses.resolve(addresses.parse(text))
+    except BadInput as error:
+        raise BadInput(str(error), hint=f"{_FORMS}. This machine has {_listed(lasting(own))}") from None
+    if address.host.startswith("127.") and address.host not in text:
+        raise BadInput(
+            f"on this machine {text} means {address.host}, which other machines cannot reach", hint=choices()
+        )
+    return address
+
+
+def _split_port(text: str, own: list[OwnAddress]) -> tuple[str, int]:
+    """Split a subnet or an interface from its port. Both can have colons: fd00::/64, and the alias eth0:1."""
+    place, colon, port = text.rpartition(":")
+    if not colon or text in _interfaces(own) or not ("/" in place or place in _interfaces(own)):
+        return text.strip("[]"), addresses.SERF_PORT
+    if not (port.isascii() and port.isdigit() and len(port) <= 5 and 0 < int(port) < 65536):
+        raise BadInput(f"{port!r} is not a port", hint=_FORMS)
+    return place.strip("[]"), int(port)
+
+
+def _interfaces(own: list[OwnAddress]) -> set[str]:
+    return {name for _, name in socket.if_nameindex()} | {each.interface for each in own}
+
+
+def _best(found: list[OwnAddress], near: str) -> OwnAddress:
+    """Prefer an address that lasts, and then the one that is most like `near`."""
+
+    def rank(each: OwnAddress) -> tuple[bool, bool, bool, int]:
+        is_other_family = _is_ipv6(each.host) != _is_ipv6(near)
+        distance = (int(ip_address(each.host)) ^ int(ip_address(near))).bit_length()
+        return each.is_temporary, is_other_family, each.may_float, distance
+
+    return min(found, key=rank)
+
+
+def _is_ipv6(host: str) -> bool:
+    return ":" in host
+
+
+def _listed(own: Iterable[OwnAddress]) -> str:
+    return ", ".join(map(str, own)) or "none"

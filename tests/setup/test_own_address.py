@@ -1,0 +1,170 @@
+"""Which address a node takes, and what `polity doctor` says about it."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from polity_cli.doctor import address as doctor
+from polity_cli.errors import BadInput
+from polity_cli.serf.config import SerfConfig
+from polity_cli.setup import own_address
+from polity_cli.setup.addresses import Address
+from polity_cli.system.interfaces import OwnAddress
+from tests.netns.namespace import ENV
+from tests.samples.machine import obstacle
+
+NAT = OwnAddress("10.0.2.15", "nat0")
+CARD = OwnAddress("10.0.0.1", "card0")
+FLOATING = OwnAddress("10.0.0.100", "tun0", may_float=True)
+STABLE = OwnAddress("fd00::1", "card0")
+TEMPORARY = OwnAddress("fd00::a:b:c:d", "card0", is_temporary=True)
+ALIAS = OwnAddress("10.0.7.1", "card0:1")
+ALL = [FLOATING, NAT, TEMPORARY, STABLE, CARD, ALIAS]
+
+CARDS = """
+ip link set lo up
+ip link add card0 type veth peer name card1
+echo 0 >/proc/sys/net/ipv6/conf/card0/accept_dad
+echo 2 >/proc/sys/net/ipv6/conf/card0/use_tempaddr
+ip link set card0 up
+ip address add 10.0.0.1/24 dev card0
+ip address add 10.0.0.2/24 dev card0
+ip address add 10.0.0.100/32 dev card0
+ip address add 10.0.7.1 peer 10.0.7.2/24 dev card0 label card0:1
+ip address add 10.0.8.1/24 dev card0 preferred_lft 0
+ip address add fd00::1/64 dev card0 mngtmpaddr nodad
+ip address add 10.0.9.1/24 dev card1
+until ip address show temporary | grep -q inet6; do sleep 0.05; done
+exec "$@"
+"""
+
+
+@pytest.fixture
+def machine(monkeypatch):
+    """Gives this machine addresses, and the one from which it sends to other machines."""
+
+    def give(addresses, routed=None):
+        for module in (own_address, doctor):
+            monkeypatch.setattr(module, "own_addresses", lambda: addresses)
+        monkeypatch.setattr(own_address, "source_towards", lambda host: routed.host if routed else "")
+        monkeypatch.setattr(doctor, "is_local", lambda host: any(own.host == host for own in addresses))
+
+    return give
+
+
+def test_the_kernels_addresses_are_read():
+    if reason := obstacle():
+        pytest.skip(reason)
+    code = "import json, polity_cli.system.interfaces as i; print(json.dumps(i.own_addresses()))"
+    command = ["unshare", "--net", "sh", "-ec", CARDS, "-", sys.executable, "-c", code]
+    output = subprocess.check_output(command, env=ENV, timeout=60)
+    found = {OwnAddress(*row) for row in json.loads(output)}
+    (private,) = [own for own in found if ":" in own.host and own != STABLE]
+    assert private.is_temporary
+    assert found - {private} == {
+        CARD,
+        STABLE,
+        ALIAS,
+        OwnAddress("10.0.0.2", "card0", may_float=True),
+        OwnAddress("10.0.0.100", "card0", may_float=True),
+        OwnAddress("10.0.8.1", "card0", is_temporary=True),
+    }
+
+
+@pytest.mark.parametrize(
+    ("addresses", "routed", "chosen", "words"),
+    [
+        ([CARD, STABLE, FLOATING], CARD, CARD, ""),
+        ([NAT, CARD, FLOATING], NAT, NAT, "reach this machine at 10.0.0.1 (card0) instead"),
+        ([TEMPORARY, STABLE], TEMPORARY, STABLE, ""),
+        ([TEMPORARY], TEMPORARY, TEMPORARY, "is temporary"),
+        ([FLOATING, CARD], None, CARD, ""),
+        ([CARD, ALIAS], None, CARD, "10.0.7.1"),
+        ([TEMPORARY, STABLE], None, STABLE, ""),
+        ([FLOATING], None, FLOATING, ""),
+    ],
+)
+def test_the_routes_choose_a_lasting_address_and_a_doubt_is_told(machine, addresses, routed, chosen, words):
+    machine(addresses, routed)
+    assert own_address.by_routes(None) == chosen.host
+    remark = own_address.remark(chosen.host, is_guess=True)
+    assert words in remark
+    assert ("--address" in remark) == bool(words)
+
+
+def test_two_cards_without_a_default_route_need_the_option(machine):
+    machine([NAT, CARD, FLOATING])
+    with pytest.raises(BadInput, match=r"addresses: 10.0.2.15 \(nat0\), 10.0.0.1 \(card0\)$"):
+        own_address.by_routes(None)
+
+
+@pytest.mark.parametrize(
+    ("text", "address"),
+    [
+        ("card0", "10.0.0.1:7946"),
+        ("card0:7000", "10.0.0.1:7000"),
+        ("card0:1", "10.0.7.1:7946"),
+        ("card0:1:7000", "10.0.7.1:7000"),
+        ("10.0.0.0/24", "10.0.0.1:7946"),
+        ("10.0.0.0/24:7000", "10.0.0.1:7000"),
+        ("10.0.2.15/16", "10.0.2.15:7946"),
+        ("fd00::/64", "[fd00::1]:7946"),
+        ("fd00::/64:7000", "[fd00::1]:7000"),
+        ("[fd00::/64]:7000", "[fd00::1]:7000"),
+        ("[fd00::1]:7000", "[fd00::1]:7000"),
+        ("fd00::1", "[fd00::1]:7946"),
+        ("10.0.2.15:7000", "10.0.2.15:7000"),
+    ],
+)
+def test_the_option_takes_an_address_an_interface_or_a_subnet(machine, text, address):
+    machine(ALL)
+    assert str(own_address.by_option(text, None, None)) == address
+
+
+def test_of_several_addresses_the_current_one_stays_and_else_the_seed_decides(machine):
+    machine(ALL)
+    assert own_address.by_option("10.0.0.0/16", Address(ALIAS.host), Address("10.0.0.2")).host == ALIAS.host
+    assert own_address.by_option("10.0.0.0/16", None, Address("10.0.2.1")).host == NAT.host
+    assert own_address.by_option("card0", Address(TEMPORARY.host), None).host == STABLE.host
+    assert own_address.by_option("card0", Address("10.9.9.9"), Address("fd00::2")).host == STABLE.host
+    assert own_address.by_option("10.0.0.0/24", Address(FLOATING.host), None).host == CARD.host
+
+
+@pytest.mark.parametrize(
+    ("text", "words"),
+    [
+        ("10.1.0.0/16", "no address for other machines in 10.1.0.0/16"),
+        ("lo", "no address for other machines on lo"),
+        ("10.0.0.0/33", "not a subnet"),
+        ("card0:70000", "not a port"),
+        ("10.0.0.0/24:", "not a port"),
+        ("", "not an address"),
+    ],
+)
+def test_an_option_that_fits_nothing_is_refused(machine, text, words):
+    machine(ALL)
+    with pytest.raises(BadInput, match=words):
+        own_address.by_option(text, None, None)
+
+
+def findings(address, *, file="polity-node.json", is_alone=False, **settings):
+    config = SerfConfig("/etc/serf", {f"/etc/serf/{file}": {"bind": str(address), **settings}}, {})
+    assert doctor.configured_address(config) == address
+    return [(each.level, each.advice) for each in doctor.check_address(config, address, is_alone=is_alone)]
+
+
+def test_doctor_gives_the_command_for_an_address_that_is_gone(machine):
+    machine([CARD, FLOATING, STABLE])
+    ((level, advice),) = findings(Address("10.0.0.9", 7000), retry_join=["10.0.0.9:7000", "10.0.0.2:7946"])
+    assert level == "FAIL"
+    assert advice.endswith("`polity join 10.0.0.2 --address 10.0.0.1:7000`")
+    assert "correct `bind` in /etc/serf/mine.json" in findings(Address("10.0.0.9"), file="mine.json")[0][1]
+
+
+def test_doctor_warns_of_a_temporary_address_and_of_a_card_where_nobody_joins(machine):
+    machine([NAT, CARD, TEMPORARY, STABLE])
+    assert findings(Address(NAT.host)) == []
+    assert findings(Address(TEMPORARY.host)) == [("warn", "run `polity init --address fd00::1`")]
+    assert "`polity init --address 10.0.0.1`" in findings(Address(NAT.host), is_alone=True)[0][1]
