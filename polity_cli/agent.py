@@ -344,7 +344,7 @@ def _check_reload(old: Settings, new: Settings) -> None:
             raise BadConfiguration(
                 f"another {key} makes this node another voter", hint="if you want that, restart the agent"
             )
-    if (old.rpc_addr, old.rpc_auth) != (new.rpc_addr, new.rpc_auth):
+    if (old.rpc_addr, old.rpc_auth, old.rpc_user) != (new.rpc_addr, new.rpc_auth, new.rpc_user):
         with connect_to_agent(new) as serf:
             node_name(serf)
 

@@ -204,7 +204,10 @@ class Polity:
     @cached_property
     def _settings(self) -> settings.Settings:
         """What further connections need. `connect` replaces these settings by the complete ones."""
-        return settings.Settings(self.serf.addr, self.serf.auth_key, self._state_dir, self._namespace, None)
+        serf = self.serf
+        return settings.Settings(
+            serf.addr, serf.auth_key, self._state_dir, self._namespace, None, rpc_user=serf.serf_user
+        )
 
     @cached_property
     def node(self) -> str:

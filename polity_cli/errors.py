@@ -17,6 +17,7 @@
     ├── ElectionAborted          130  the caller gave up; the error says whether the operation may take effect
     ├── SerfError                  7  a problem with the Serf agent
     │   ├── SerfUnreachable           nothing listens at its address, or the connection was lost
+    │   │   └── SerfUntrusted         another user's program listens there, and does not get the token
     │   ├── SerfTimeout               the agent did not answer in time
     │   ├── SerfAuthError             the agent requires a token, or a different token
     │   ├── SerfProtocolError         the answer is not Serf's RPC
@@ -154,6 +155,10 @@ class SerfError(PolityError):
 
 class SerfUnreachable(SerfError, ConnectionError):
     pass
+
+
+class SerfUntrusted(SerfUnreachable):
+    """Whoever waits for Serf goes on waiting, so that no local user can end a service this way."""
 
 
 class SerfTimeout(SerfError, TimeoutError):

@@ -21,7 +21,8 @@ LAYERS = [
     ["client"],
     ["transport", "voter"],
     ["config", "wire"],
-    ["consensus", "serf", "system"],
+    ["serf"],
+    ["consensus", "system"],
     ["errors", "version"],
 ]
 LAYER_OF = {name: len(LAYERS) - at for at, names in enumerate(LAYERS) for name in names}

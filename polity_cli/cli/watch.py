@@ -10,13 +10,13 @@ import click
 from polity_cli.cli.options import Command, Location, from_home, seconds_option, with_location
 from polity_cli.cli.results import sentence
 from polity_cli.cli.terminal import log_to_terminal
+from polity_cli.client.connect import connect_to_agent
 from polity_cli.client.local import node_name
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.config.watch import WatchSettings, check_url
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import MAX_TERM, Tenure, check_role
-from polity_cli.serf.client import SerfClient
 from polity_cli.system.shortage import end_on_shortage
 from polity_cli.system.signals import StopSignal
 from polity_cli.watch.outbox import RoleChange
@@ -112,7 +112,7 @@ def watch(
         return 0
     stop_signal = StopSignal()
     # Fail now if the address is wrong. Once it runs, the watcher waits for a Serf agent that is down.
-    with SerfClient.connect(settings.rpc_addr, auth_key=settings.rpc_auth) as serf:
+    with connect_to_agent(settings) as serf:
         node = node_name(serf)
     if state is None and (command or webhook):
         state = _default_state_file(watch_settings, settings, node)

@@ -23,6 +23,7 @@ def connect_to_agent(settings: Settings, limit_s: float = 10.0) -> SerfClient:
     return SerfClient.connect(
         settings.rpc_addr,
         auth_key=settings.rpc_auth,
+        serf_user=settings.rpc_user,
         connect_timeout_s=min(5.0, limit_s),
         timeout_s=min(10.0, limit_s),
     )

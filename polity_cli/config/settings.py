@@ -28,6 +28,7 @@ DEFAULT_RPC_ADDR = "127.0.0.1:7373"
 _VARIABLES = {
     "rpc_addr": "SERF_RPC_ADDR",
     "rpc_auth_file": "POLITY_RPC_AUTH_FILE",
+    "rpc_user": "POLITY_RPC_USER",
     "state_dir": "POLITY_STATE_DIR",
     "namespace": "POLITY_NAMESPACE",
 }
@@ -50,7 +51,7 @@ class Settings(NamedTuple):
 
     `config` is the path of the configuration file that was read, or None. `watch`, `direct` and `http` come
     from the tables of the same names, and are None if the table is absent; for `direct` that means the
-    defaults. `roles` has an entry for each table [roles.NAME].
+    defaults. `roles` has an entry for each table [roles.NAME]. `rpc_user` is the user that Serf runs as.
     """
 
     rpc_addr: str
@@ -64,6 +65,7 @@ class Settings(NamedTuple):
     roles: tuple[FailoverPolicy, ...] = ()
     direct: DirectSettings | None = None
     http: HttpSettings | None = None
+    rpc_user: str | None = None
 
     def failover_of(self, role: str) -> FailoverPolicy | None:
         """Return the policy in the table [roles.ROLE], or None if the role has no table."""
@@ -99,13 +101,15 @@ def load(
         except BadInput as error:
             raise setting_error(path, "namespace", str(error), error.hint) from None
     values = {
-        key: options[key] or variable(environ, name) or from_file.get(key) for key, name in _VARIABLES.items()
+        key: options.get(key) or variable(environ, name) or from_file.get(key)
+        for key, name in _VARIABLES.items()
     }
     token_file = expanded(values["rpc_auth_file"] or "") or None
     return Settings(
         rpc_addr=(values["rpc_addr"] or DEFAULT_RPC_ADDR).strip(),
         rpc_auth=_token(rpc_auth_file, token_file, environ),
         rpc_auth_file=token_file,
+        rpc_user=values["rpc_user"],
         state_dir=expanded(values["state_dir"] or default_state_dir(environ)),
         namespace=check_namespace(values["namespace"] or DEFAULT_NAMESPACE),
         config=path or None,

@@ -45,11 +45,12 @@ _MAX_DEFAULT_QUERY_S = 30.0
 class SerfClient:
     """A connection to the Serf agent at `addr`, which `connect` or a `with` block opens. Thread-safe.
 
-    The address is HOST:PORT, with IPv6 in brackets.
+    The address is HOST:PORT, with IPv6 in brackets. A local program gets `auth_key` only if it runs as root,
+    as this user, or as `serf_user`, a name or an ID. Without `serf_user`, any system user will do.
 
     All methods raise these errors:
 
-    - SerfUnreachable: the agent or the connection is gone.
+    - SerfUnreachable: the agent or the connection is gone. As SerfUntrusted: another user listens there.
     - SerfTimeout: there was no answer within `timeout_s`. The agent may still carry out the request.
     - SerfAuthError: the agent requires a token, or a different token.
     - SerfRequestError: the agent refused the request. The message is the agent's own.
@@ -66,12 +67,14 @@ class SerfClient:
         addr: str = DEFAULT_ADDR,
         *,
         auth_key: str | None = None,
+        serf_user: str | None = None,
         connect_timeout_s: float = 5.0,
         timeout_s: float = 10.0,
         buffer_records: int = DEFAULT_BUFFER_RECORDS,
     ) -> None:
         parse_address(addr)
         self.addr = addr
+        self.serf_user = None if serf_user is None else check_text("serf_user", serf_user)
         self._auth_key = None if auth_key is None else check_text("auth_key", auth_key)
         self._connect_timeout_s = connect_timeout_s
         self._timeout_s = timeout_s
@@ -84,6 +87,7 @@ class SerfClient:
         addr: str = DEFAULT_ADDR,
         *,
         auth_key: str | None = None,
+        serf_user: str | None = None,
         connect_timeout_s: float = 5.0,
         timeout_s: float = 10.0,
         buffer_records: int = DEFAULT_BUFFER_RECORDS,
@@ -96,6 +100,7 @@ class SerfClient:
         client = cls(
             addr,
             auth_key=auth_key,
+            serf_user=serf_user,
             connect_timeout_s=connect_timeout_s,
             timeout_s=timeout_s,
             buffer_records=buffer_records,
@@ -116,6 +121,8 @@ class SerfClient:
                 steps.append(("auth", {"AuthKey": self._auth_key}))
             try:
                 for command, request in steps:
+                    if command == "auth":
+                        self._conn.check_peer(self.serf_user)
                     # On a busy machine this process may have spent the time waiting for a processor.
                     left_s = max(self._connect_timeout_s / 2, deadline - monotonic())
                     self._conn.call(command, request, parse_nothing, timeout_s=left_s)
@@ -155,7 +162,9 @@ class SerfClient:
 
         An agent that has no token refuses every token.
         """
-        self._execute("auth", {"AuthKey": check_text("auth_key", auth_key)})
+        request = {"AuthKey": check_text("auth_key", auth_key)}
+        self._connection("auth").check_peer(self.serf_user)
+        self._execute("auth", request)
 
     def event(self, name: str, payload: bytes = b"", coalesce: bool = False) -> None:
         """Send a user event to the whole cluster. Serf's limit is 512 bytes after encoding."""

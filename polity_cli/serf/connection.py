@@ -48,6 +48,7 @@ from polity_cli.errors import (
     SerfUnreachable,
 )
 from polity_cli.serf.codec import Decoder, check_text, encode, parse_header
+from polity_cli.serf.listener import check_listener
 
 R = TypeVar("R")
 
@@ -173,6 +174,17 @@ class Connection:
     def close(self) -> None:
         """Close the connection and all its calls and streams. Never blocks; safe in a signal handler."""
         self._lose(SerfUnreachable, f"the connection to the Serf agent at {self.addr} was closed here")
+
+    def check_peer(self, serf_user: str | None) -> None:
+        """Raise SerfUnreachable unless the other end may have the token. Call this after the handshake."""
+        try:
+            check_listener(self._sock, self.addr, serf_user)
+        except SerfError:
+            raise
+        except OSError as error:
+            raise SerfUnreachable(
+                f"cannot tell who listens at {self.addr}: {error.strerror}", hint=_unreachable_hint(self.addr)
+            ) from None
 
     def call(
         self,

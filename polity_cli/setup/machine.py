@@ -3,7 +3,7 @@
 import os
 import re
 from collections.abc import Collection
-from contextlib import closing, suppress
+from contextlib import closing
 from typing import NamedTuple
 
 from polity_cli.client.connect import connect_to_agent
@@ -13,7 +13,7 @@ from polity_cli.config.settings import Settings, load
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.doctor.node import has_handler, own_ledger
 from polity_cli.doctor.serf_unit import SERF_UNIT
-from polity_cli.errors import BadConfiguration, SerfUnreachable
+from polity_cli.errors import BadConfiguration, SerfUnreachable, SerfUntrusted
 from polity_cli.serf.config import DEFAULT_DIRECTORY, SerfConfig, read_serf_config
 from polity_cli.serf.types import Member
 from polity_cli.setup.keys import KEYRING
@@ -120,9 +120,13 @@ def _check_stopped_unit(unit: systemd.Unit, directory: str) -> None:
 
 
 def _running_serf(settings: Settings) -> RunningSerf | None:
-    with suppress(SerfUnreachable), connect_to_agent(settings) as serf:
-        members = {member.name: member for member in serf.members()}
-        me = members.pop(node_name(serf))
-        is_encrypted = serf.stats().get("serf", {}).get("encrypted") == "true"
-        return RunningSerf(me, tuple(members.values()), is_encrypted, has_handler(settings, serf))
-    return None
+    try:
+        with connect_to_agent(settings) as serf:
+            members = {member.name: member for member in serf.members()}
+            me = members.pop(node_name(serf))
+            is_encrypted = serf.stats().get("serf", {}).get("encrypted") == "true"
+            return RunningSerf(me, tuple(members.values()), is_encrypted, has_handler(settings, serf))
+    except SerfUntrusted:
+        raise
+    except SerfUnreachable:
+        return None

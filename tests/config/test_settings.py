@@ -135,7 +135,7 @@ def test_an_error_names_the_file_and_the_problem(tmp_path: Path, text: str | byt
 def test_the_hint_for_an_unknown_setting_lists_the_known_ones(tmp_path: Path) -> None:
     with pytest.raises(BadConfiguration) as caught:
         load_text(tmp_path, 'color = "blue"')
-    assert "rpc_addr, rpc_auth_file, state_dir, namespace" in caught.value.hint
+    assert "rpc_addr, rpc_auth_file, rpc_user, state_dir, namespace" in caught.value.hint
 
 
 @pytest.mark.parametrize("by_flag", [True, False])

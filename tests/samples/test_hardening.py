@@ -13,6 +13,9 @@ mkdir -p /run/data; mount -t tmpfs tmpfs /run/data; touch /run/data/mounted /etc
 ip addr replace 10.0.0.99/24 dev eth0
 setpriv --reuid=65534 --regid=65534 --clear-groups true
 systemctl is-active serf
+# The unit filters system calls, and a service that the command starts escapes that.
+grep -q '^Seccomp:.2' /proc/self/status
+systemd-run --quiet cp /proc/self/status "/run/$1.outside"
 touch "/run/$1"
 """
 CONFIG = """
@@ -34,6 +37,10 @@ with SerfClient.connect("127.0.0.1:7373") as serf:
     sock.settimeout(20)
     handshake.finish(sock)
 """
+
+
+def filters(status):
+    return int(re.search(r"Seccomp_filters:\s*(\d+)", status)[1])
 
 
 def check(host, most_exposure):
@@ -58,6 +65,9 @@ def test_the_unit_is_confined_and_commands_and_other_users_still_work(new_site):
     host.do("polity found --expect 1 --min-votes 1 --wait --timeout 50")
     wait_for(lambda: host.run("ls /run/only_if /run/exec").returncode == 0, 60, "both commands to succeed")
     host.do("ls /run/data/mounted /etc/promoted /tmp/promoted")
+    wait_for(lambda: "Seccomp_filters" in host.read("/run/exec.outside"), 30, "the command's own service")
+    inside = host.read(f"/proc/{host.property('polity', 'MainPID')}/status")
+    assert filters(host.read("/run/exec.outside")) < filters(inside)
     check(host, 8.3)
 
     host.install("/etc/polity/polity.toml", CONFIG.partition("[roles")[0])

@@ -1,0 +1,137 @@
+"""Decides whether the program at Serf's RPC address may have the token.
+
+Serf's RPC takes the token in the clear, and Serf proves nothing first. While Serf is down, any local user can
+listen at its port. So the client asks the kernel which user has accepted the connection.
+"""
+
+import errno
+import os
+import pwd
+import socket
+import struct
+from collections.abc import Iterator
+from contextlib import suppress
+
+from polity_cli.errors import SerfUntrusted
+
+_SYSTEM_USERS = range(1000)
+_NOBODY = 65534
+_SUBORDINATE_IDS = "/etc/subuid"
+_DYNAMIC_USERS = range(61184, 65520)
+"""The IDs of systemd's DynamicUser=."""
+
+# sock_diag(7). Unlike /proc/net/tcp, it stays quick on a machine with many connections.
+_NETLINK_SOCK_DIAG, _BY_FAMILY, _DUMP_REQUEST, _ERROR, _DONE = 4, 20, 0x301, 2, 3
+_ALL_STATES = 0xFFFFFFFF
+_HEADER = struct.Struct("=IHH8x")
+_REQUEST = struct.Struct("=BB2xI4s44x")
+_SOCKET = struct.Struct("=8x16s16s24xI")
+_V4_MAPPED = bytes(10) + b"\xff\xff"
+_NOT_OFFERED = (
+    errno.EAFNOSUPPORT,
+    errno.EPROTONOSUPPORT,
+    errno.EOPNOTSUPP,
+    errno.ENOENT,
+    errno.EPERM,
+    errno.EACCES,
+)
+"""The errors of a kernel without sock_diag, and of a sandbox that forbids it."""
+
+
+def check_listener(sock: socket.socket, addr: str, serf_user: str | None) -> None:
+    """Raise SerfUntrusted unless the other end of the connection may have the token. Raises OSError.
+
+    The other end must have answered once: until it accepts the connection, the kernel may name root.
+    """
+    check_user(_peer_uid(sock), addr, serf_user)
+
+
+def check_user(uid: int | None, addr: str, serf_user: str | None) -> None:
+    """Raise SerfUntrusted unless a program of this user may have the token. None is an unknown user."""
+    if uid is None or uid in (0, os.geteuid()):
+        return
+    if _is_user(uid, serf_user) if serf_user else _may_be_serf(uid):
+        return
+    raise SerfUntrusted(
+        f"the program at {addr} runs as the user {_account(uid) or uid}, and does not get Serf's token",
+        hint="see with `ss -ltnp` what listens there, and end it unless it is your Serf. Only if it is, "
+        "name its user as rpc_user in polity.toml, or in POLITY_RPC_USER",
+    )
+
+
+def _may_be_serf(uid: int) -> bool:
+    if _is_service(uid) or _is_outside(uid) or _is_user(uid, "serf"):
+        return True
+    # Few processes get here, and importing subprocess would slow down every command.
+    from polity_cli.system import systemd  # noqa: PLC0415
+
+    unit = systemd.find_unit("serf.service")
+    return unit is not None and _is_user(uid, unit.user)
+
+
+def _is_user(uid: int, user: str) -> bool:
+    return bool(user) and (user == str(uid) or user == _account(uid))
+
+
+def _is_service(uid: int) -> bool:
+    """Whether only root can start a program with this ID: a system user's, or a container's."""
+    if uid in _SYSTEM_USERS or uid in _DYNAMIC_USERS:
+        return True
+    return uid != _NOBODY and not _account(uid) and all(owner in _SYSTEM_USERS for owner in _lenders(uid))
+
+
+def _is_outside(uid: int) -> bool:
+    """A user namespace that shares the machine's network sees all users outside as one, root included."""
+    with suppress(OSError):
+        return os.stat("/proc/net/tcp").st_uid == uid
+    return False
+
+
+def _account(uid: int) -> str:
+    with suppress(KeyError):
+        return pwd.getpwuid(uid).pw_name
+    return ""
+
+
+def _lenders(uid: int) -> Iterator[int]:
+    """Yield the users who may start programs with this ID in a user namespace (subuid(5))."""
+    with suppress(OSError), open(_SUBORDINATE_IDS, errors="replace") as file:
+        for line in file:
+            with suppress(ValueError, KeyError):
+                owner, first, count = line.split(":")
+                if 0 <= uid - int(first) < int(count):
+                    yield int(owner) if owner.isdecimal() else pwd.getpwnam(owner).pw_uid
+
+
+def _peer_uid(sock: socket.socket) -> int | None:
+    """Return the owner of the other end; None if that is in another network, or the kernel does not tell."""
+    (there, their_port, *_), (here, my_port, *_) = sock.getpeername(), sock.getsockname()
+    hosts = [socket.inet_pton(sock.family, host.partition("%")[0]) for host in (there, here)]
+    wanted = [host if len(host) == 16 else _V4_MAPPED + host for host in hosts]
+    try:
+        for family in (socket.AF_INET, socket.AF_INET6):  # a listener at :: accepts IPv4 too
+            for host, peer, uid in _connections(family, their_port, my_port):
+                ends = [end if family == socket.AF_INET6 else _V4_MAPPED + end[:4] for end in (host, peer)]
+                if ends == wanted:
+                    return uid
+    except OSError as error:
+        if error.errno not in _NOT_OFFERED:
+            raise
+    return None
+
+
+def _connections(family: int, port: int, peer_port: int) -> Iterator[tuple[bytes, bytes, int]]:
+    """Yield the address, the peer's address and the owner of each TCP socket with these ports."""
+    request = _REQUEST.pack(family, socket.IPPROTO_TCP, _ALL_STATES, struct.pack(">HH", port, peer_port))
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG) as kernel:
+        kernel.send(_HEADER.pack(_HEADER.size + len(request), _BY_FAMILY, _DUMP_REQUEST) + request)
+        data = b""
+        while True:
+            data = data or kernel.recv(1 << 15)
+            length, kind, _ = _HEADER.unpack_from(data)
+            if kind in (_ERROR, _DONE):
+                if code := -struct.unpack_from("=i", data, _HEADER.size)[0]:
+                    raise OSError(code, os.strerror(code))
+                return
+            yield _SOCKET.unpack_from(data, _HEADER.size)
+            data = data[(length + 3) & ~3 :]

@@ -1,0 +1,154 @@
+"""Which program at Serf's RPC address gets the token."""
+
+import errno
+import os
+import socket
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from types import SimpleNamespace
+
+import pytest
+
+from polity_cli.client.connect import connect_to_agent
+from polity_cli.config.settings import load
+from polity_cli.errors import SerfUnreachable, SerfUntrusted
+from polity_cli.serf import listener
+from polity_cli.serf.client import SerfClient
+from polity_cli.serf.follow import follow
+from polity_cli.system import systemd
+from tests.serf.servers import LIMIT_S, Peer
+from tests.support.needs import demand
+
+KEY = "the token"
+USERS = {"root": 0, "www-data": 33, "dockremap": 110, "ann": 1000, "serf": 1001, "ops": 1002, "nobody": 65534}
+
+
+@pytest.fixture(autouse=True)
+def machine(monkeypatch, tmp_path):
+    """A machine with these users, whose unit starts Serf as ops."""
+    demand(None if os.geteuid() == 0 else "only root gives a socket to another user")
+    by_name = {name: SimpleNamespace(pw_name=name, pw_uid=uid) for name, uid in USERS.items()}
+    by_uid = {user.pw_uid: user for user in by_name.values()}
+    accounts = SimpleNamespace(getpwnam=by_name.__getitem__, getpwuid=by_uid.__getitem__)
+    monkeypatch.setattr(listener, "pwd", accounts)
+    (tmp_path / "subuid").write_text("ann:100000:65536\n\ndockremap:165536:65536\n1000:300000:1\n")
+    monkeypatch.setattr(listener, "_SUBORDINATE_IDS", str(tmp_path / "subuid"))
+    monkeypatch.setattr(systemd, "find_unit", {"serf.service": SimpleNamespace(user="ops")}.get)
+
+
+@contextmanager
+def program(uid, bind="127.0.0.1", host="127.0.0.1", device=b""):
+    """Accepts one connection for this user. Yields its address, and after the block has the tokens it got."""
+    family = socket.AF_INET6 if ":" in bind else socket.AF_INET
+    heard = []
+
+    def serve():
+        with server.accept()[0] as sock, suppress(EOFError, ConnectionError):
+            os.fchown(sock.fileno(), uid, -1)
+            sock.settimeout(LIMIT_S)
+            peer = Peer(sock)
+            peer.handshake()
+            seq, body = peer.expect("auth")
+            heard.append(body["AuthKey"])
+            peer.answer(seq)
+
+    with socket.socket(family) as server, ThreadPoolExecutor() as pool:
+        server.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, device)
+        server.bind((bind, 0))
+        server.listen()
+        server.settimeout(LIMIT_S * 3)
+        served = pool.submit(serve)
+        yield f"{host}:{server.getsockname()[1]}", heard
+        served.result()
+
+
+def gets_token(uid, rpc_user="", **where):
+    with program(uid, **where) as (addr, heard), suppress(SerfUntrusted):
+        environ = {"SERF_RPC_ADDR": addr, "SERF_RPC_AUTH": KEY, "POLITY_RPC_USER": rpc_user}
+        connect_to_agent(load(config=os.devnull, environ=environ)).close()
+    return heard == [KEY]
+
+
+@pytest.mark.parametrize("uid", [1000, 65534, 100000, 165535, 300000])
+def test_another_user_gets_no_token(uid):
+    assert not gets_token(uid)
+
+
+@pytest.mark.parametrize(
+    "uid",
+    [0, 33, 1001, 1002, 61184, 10001, 165536],
+    ids=["root", "system", "serf", "unit", "dynamic", "container", "remapped container"],
+)
+def test_serf_may_run_as_a_service(uid):
+    assert gets_token(uid)
+
+
+def test_serf_may_run_as_the_clients_user(monkeypatch):
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    assert gets_token(1000)
+
+
+@pytest.mark.parametrize("rpc_user", ["ann", "1000"])
+def test_rpc_user_takes_the_place_of_all_services(rpc_user):
+    assert [uid for uid in (*USERS.values(), 10001) if gets_token(uid, rpc_user)] == [0, 1000]
+
+
+@pytest.mark.parametrize(
+    "where",
+    [{"bind": "::1", "host": "[::1]"}, {"bind": "::ffff:127.0.0.1"}, {"device": b"lo"}],
+    ids=["IPv6", "IPv4 by an IPv6 socket", "bound to a device"],
+)
+def test_the_user_is_found_for_each_kind_of_socket(where):
+    assert (gets_token(0, **where), gets_token(1000, **where)) == (True, False)
+
+
+def test_a_later_auth_is_checked_too():
+    with (
+        program(1000) as (addr, heard),
+        SerfClient.connect(addr) as serf,
+        pytest.raises(SerfUntrusted, match="the user ann") as raised,
+    ):
+        serf.auth(KEY)
+    assert heard == []
+    assert "rpc_user" in raised.value.hint
+
+
+def test_a_follower_waits_for_the_real_serf():
+    stop = threading.Event()
+    errors = []
+
+    def on_change(change):
+        errors.append(type(change.error))
+        stop.set()
+
+    with program(1000) as (addr, _):
+        list(follow(lambda: SerfClient.connect(addr, auth_key=KEY), wait=stop.wait, on_change=on_change))
+    assert errors == [SerfUntrusted]
+
+
+def test_a_sandbox_keeps_working_but_a_failure_sends_no_token(monkeypatch):
+    def fail(*query):
+        raise OSError(code, os.strerror(code))
+
+    monkeypatch.setattr(listener, "_connections", fail)
+    code = errno.EAFNOSUPPORT
+    assert gets_token(0)
+    code = errno.EMFILE
+    with pytest.raises(SerfUnreachable, match="cannot tell who listens"):
+        gets_token(0)
+
+
+def test_a_client_in_a_user_namespace_reaches_a_serf_outside():
+    # Without a mapping, the client is nobody to itself. So it pretends to be a user of its namespace.
+    script = (
+        "import os, sys; from polity_cli.serf.client import SerfClient; os.geteuid = lambda: 1000; "
+        f"SerfClient.connect(sys.argv[1], auth_key={KEY!r})"
+    )
+    is_refused = subprocess.run(["unshare", "--user", "true"]).returncode
+    demand("user namespaces are refused" if is_refused else None)
+    with program(0) as (addr, heard):
+        subprocess.run(["unshare", "--user", sys.executable, "-c", script, addr], check=True)
+    assert heard == [KEY]
