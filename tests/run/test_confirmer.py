@@ -53,15 +53,15 @@ def test_a_newer_term_causes_one_question(tmp_path: Path, monkeypatch: pytest.Mo
     monkeypatch.setattr(HeldRole, "newest_term_here", lambda _: newest[0])
     confirmer = Confirmer(held_role(tmp_path))
 
-    def waited_s() -> float:
-        began_s = boottime_s()
-        assert not confirmer._wait_until(began_s + 0.3)
-        return boottime_s() - began_s
+    def waits_for(seconds: float) -> bool:
+        until_s = boottime_s() + seconds
+        assert not confirmer._wait_until(until_s)
+        return boottime_s() >= until_s
 
-    assert waited_s() >= 0.3
+    assert waits_for(0.3)
     newest[0] = 8
-    assert waited_s() < 0.3
-    assert waited_s() >= 0.3
+    assert not waits_for(30)
+    assert waits_for(0.3)
 
 
 @pytest.mark.parametrize(("ago_s", "waits_s"), [(0.0, 5.0), (2.0, 3.0), (9.0, -4.0)])

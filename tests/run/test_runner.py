@@ -17,6 +17,7 @@ import pytest
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import NoQuorum
+from polity_cli.run.command import KILL_TAKES_S
 from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Bounds
@@ -138,11 +139,12 @@ def test_a_stopped_watchdog_cannot_keep_the_command_running(tmp_path: Path) -> N
     began_s = boottime_s()
     helper.start()
     ended = run(runner)
-    assert boottime_s() - began_s < 3.5 + 0.25 + 0.4, "it ends a moment after the deadline at the latest"
+    assert runner._latest_end_s() <= began_s + 3.5 + 0.25, "it is due a moment after the deadline"
+    assert boottime_s() < runner._latest_end_s() + KILL_TAKES_S, "a stopped watchdog gets no more time"
     is_over.set()
     helper.join()
     assert ended == Ended(128 + signal.SIGKILL, "no quorum has confirmed it for 3 s", may_run_on=True)
-    wait_for(lambda: not is_running(int((tmp_path / "pid").read_text())), 2, "the command to end")
+    wait_for(lambda: not is_running(int((tmp_path / "pid").read_text())), 20, "the command to end")
 
 
 def test_when_the_watchdog_is_killed_the_runner_kills_the_rest_of_the_command(

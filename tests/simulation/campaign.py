@@ -1,7 +1,7 @@
 """Runs many random schedules in several processes, and counts what happened in them.
 
 A schedule fails if it breaks a promise, if any exception is raised (in a judge too), or if it does not end
-within `LIMIT_S`.
+within `LIMIT_S` of processor time, which a busy machine does not use up.
 """
 
 from __future__ import annotations
@@ -101,18 +101,18 @@ def shape_of(seed: int, shape: str | None = None) -> str:
 def run(seeds: range, shape: str | None = None) -> tuple[Totals, Failure | None]:
     """Run the schedules of these seeds in this process, up to the first that fails."""
     totals = Totals()
-    signal.signal(signal.SIGALRM, _stop)
+    signal.signal(signal.SIGPROF, _stop)
     gc.disable()  # schedules leave cycles behind: collecting them after each batch is cheaper
     try:
         for seed in seeds:
             chosen = shape_of(seed, shape)
-            signal.setitimer(signal.ITIMER_REAL, LIMIT_S)
+            signal.setitimer(signal.ITIMER_PROF, LIMIT_S)
             try:
                 totals.count(run_schedule(seed, chosen))
             except Exception as error:  # noqa: BLE001 - any exception is a failure
                 return totals, Failure(seed, chosen, f"{type(error).__name__}: {error}")
             finally:
-                signal.setitimer(signal.ITIMER_REAL, 0)
+                signal.setitimer(signal.ITIMER_PROF, 0)
     finally:
         gc.enable()
         gc.collect()
