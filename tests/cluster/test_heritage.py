@@ -21,7 +21,7 @@ from tests.cluster.commands import (
     wait_until_all_know,
     wait_until_gossiped,
 )
-from tests.support.clusters import ClusterFactory
+from tests.support.clusters import ClusterFactory, wait_until_voting
 
 
 def quick(answer: Answer) -> bool:
@@ -37,6 +37,7 @@ def test_new_nodes_elect_no_second_leader(cluster: ClusterFactory) -> None:
     wait_until_gossiped(nodes)
     new_nodes = [nodes.add_node() for _ in range(4)]
     nodes.wait_converged()
+    wait_until_voting(new_nodes)  # a voter that misses the first election does not learn of the polity
 
     answers = ask_all(new_nodes, "elect", "leader")
     reported = {(answer.code, answer.data["holder"], answer.data["term"]) for answer in answers}

@@ -9,17 +9,26 @@ their folder is deleted with the cluster.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import ExitStack
 from typing import Any
 
 import pytest
 
-from polity_cli.devcluster import DevCluster
+from polity_cli.devcluster import DevCluster, DevNode, wait_for
 
 ClusterFactory = Callable[..., DevCluster]
 _CLUSTERS = pytest.StashKey[list[DevCluster]]()
 _LOG_LINES = 40
+
+
+def wait_until_voting(nodes: Sequence[DevNode]) -> None:
+    """Waits for the first start of these nodes' agents, so that it uses up no time limit of a command."""
+
+    def is_starting(node: DevNode) -> bool:
+        return node.voter_pid is not None and "voting as" not in node.voter_log.read_text(errors="replace")
+
+    wait_for(lambda: not any(map(is_starting, nodes)), 60, "the agents to vote")
 
 
 @pytest.fixture
@@ -36,6 +45,7 @@ def cluster(used_clusters: list[DevCluster]) -> Iterator[ClusterFactory]:
         def make(size: int, **options: Any) -> DevCluster:
             made = stack.enter_context(DevCluster(size, **options))
             used_clusters.append(made)
+            wait_until_voting(made.nodes)
             return made
 
         yield make
@@ -50,6 +60,7 @@ def _module_clusters() -> Iterator[Callable[..., DevCluster]]:
             key = repr((size, sorted(options.items())))
             if key not in made:
                 made[key] = stack.enter_context(DevCluster(size, **options))
+                wait_until_voting(made[key].nodes)
             return made[key]
 
         yield get

@@ -11,6 +11,8 @@ from polity_cli.devcluster import DevNode
 from tests.support.needs import demand
 
 SMALL = ("-t", "tmpfs", "-o", "size=1m", "tmpfs")
+_OF_A_NODE = ("-t", "tmpfs", "-o", "size=4m", "tmpfs")
+"""Has room for the ledger's log to grow while a paused process blocks checkpoints."""
 
 
 @contextlib.contextmanager
@@ -29,7 +31,7 @@ def mounted(folder: Path, *options: str) -> Iterator[str]:
 def small_disk(node: DevNode) -> Iterator[None]:
     """Moves the state of a node to a small disk during the block. The polity must not be founded yet."""
     node.kill_voter()
-    with mounted(node.state_dir, *SMALL):
+    with mounted(node.state_dir, *_OF_A_NODE):
         node.start_voter()
         yield
 
