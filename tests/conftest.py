@@ -41,6 +41,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--first-seed", type=int, default=0, help="seed of the first random schedule (default %(default)s)"
     )
+    parser.addoption(
+        "--voters", type=int, default=30, help="real agents in test_many_voters.py (default %(default)s)"
+    )
 
 
 # Each run draws the same examples, so that a failure can be repeated. To look for new ones, call
@@ -63,17 +66,21 @@ def _signals_as_in_a_terminal() -> None:
 
 
 _WITH_AGENTS = tuple(Path(__file__).with_name(name) for name in ("cluster", "netns", "samples"))
+_LONGEST = tuple(
+    Path(__file__).parent / name
+    for name in ("samples/test_debian.py", "samples/test_postgresql.py", "cluster/test_run.py")
+)
+"""Files that keep a process busy for minutes. If they started late, the others would wait for them."""
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Marks tests with real agents, and runs long tests first so that quick ones fill the gaps.
-
-    The test with a hundred agents comes last, because it leaves too little of the processor for other agents.
-    """
+    """Marks tests with real agents, and runs long tests first so that quick ones fill the gaps."""
 
     def turn(item: pytest.Item) -> int:
-        if item.path.name == "test_many_voters.py":
+        if item.get_closest_marker("alone"):
             return 3
+        if item.path in _LONGEST:
+            return -1
         if item.get_closest_marker("serf"):
             return 0
         return 1 if item.get_closest_marker("slow") else 2

@@ -11,6 +11,7 @@ from tests.support.commands import polity
 
 @pytest.mark.serf
 @pytest.mark.slow
+@pytest.mark.alone
 def test_a_long_list_of_roles_is_not_mistaken_for_a_lost_quorum():
     slow = f"sleep 0.2; {shlex.quote(hook_path())}"
     with voters_with_roles(70, voters="hook", handler=slow) as cluster:

@@ -9,7 +9,18 @@ import pytest
 
 from polity_cli.devcluster import DevCluster, DevNode, wait_for
 from polity_cli.voter.ledger import Ledger
-from tests.cluster.commands import KINDS, NO, OK, UNFIT, Answer, ask, ask_all, describe, founded, ledger_of
+from tests.cluster.commands import (
+    CONTENDED_KINDS,
+    NO,
+    OK,
+    UNFIT,
+    Answer,
+    ask,
+    ask_all,
+    describe,
+    founded,
+    ledger_of,
+)
 from tests.support.clusters import ClusterFactory
 
 USAGE = 2
@@ -131,7 +142,7 @@ def test_two_of_three_voters_suffice_with_min_votes_2(cluster: ClusterFactory) -
     assert ask(nodes["n2"], "who", "leader").data["holder"] == "n1"
 
 
-@pytest.mark.parametrize("voters", KINDS)
+@pytest.mark.parametrize("voters", CONTENDED_KINDS)
 def test_first_elections_on_all_nodes_found_one_polity(cluster: ClusterFactory, voters: str) -> None:
     nodes = cluster(5, voters=voters)
     answers = ask_all(nodes.nodes, "elect", "leader", "--timeout", "90", "--verbose", timeout_s=120)

@@ -7,19 +7,31 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from polity_cli.devcluster import DevCluster
-from tests.cluster.commands import KINDS, NO, OK, UNKNOWN, VACANT, Answer, ask, ask_all, describe, founded
+from tests.cluster.commands import (
+    CONTENDED_KINDS,
+    NO,
+    OK,
+    UNKNOWN,
+    VACANT,
+    Answer,
+    ask,
+    ask_all,
+    describe,
+    founded,
+)
 from tests.support.clusters import ClusterFactory
 
 ROUNDS = {"agent": 15, "hook": 5}
+MOST_ROUNDS = 30
 # Five candidates and five hooks are slow on two busy cores. The result counts here, not the time.
 PATIENT = ("--timeout", "60")
 
 
-@pytest.mark.parametrize("voters", KINDS)
+@pytest.mark.parametrize("voters", CONTENDED_KINDS)
 def test_one_of_five_concurrent_candidates_wins(cluster: ClusterFactory, voters: str) -> None:
     nodes = founded(cluster(5, voters=voters))
     winners = set()
-    for number in range(ROUNDS[voters]):
+    for number in range(MOST_ROUNDS):
         answers = ask_all(nodes.nodes, "elect", "leader", "--verbose", *PATIENT)
         winner = winner_of(answers, term=2 * number + 1)
         winners.add(winner)
@@ -27,7 +39,9 @@ def test_one_of_five_concurrent_candidates_wins(cluster: ClusterFactory, voters:
         guards = ("--holder", winner, "--term", str(2 * number + 1))
         recalled = ask(asker, "recall", "leader", *guards, *PATIENT)
         assert (recalled.code, recalled.data["term"]) == (OK, 2 * number + 2), describe([*answers, recalled])
-    # The winner is the node that gossips first, which changes from round to round.
+        # The winner is the node that gossips first, which may be the same for several rounds.
+        if number + 1 >= ROUNDS[voters] and len(winners) > 1:
+            break
     assert len(winners) > 1
 
 
