@@ -1,63 +1,80 @@
-"""The configuration of the local Serf agent, which its RPC does not show."""
+"""The configuration of the local Serf agent, which its RPC does not show.
 
-import glob
+The rules are those of `serf agent`, in cmd/serf/command/agent/{command,config}.go of Serf's source.
+"""
+
 import json
 import os
+from collections.abc import Iterator
 from contextlib import suppress
-from itertools import pairwise
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from polity_cli.serf.process import process_at
+from polity_cli.serf.process import process_at, user_of
 
 DEFAULT_DIRECTORY = "/etc/serf"
 COMMAND_LINE = "Serf's command line"
-_OPTIONS = {
-    "-node": "node_name",
-    "-bind": "bind",
-    "-iface": "interface",
-    "-advertise": "advertise",
-    "-discover": "discover",
-    "-encrypt": "encrypt_key",
-    "-keyring-file": "keyring_file",
-    "-rpc-addr": "rpc_addr",
-    "-snapshot": "snapshot_path",
-    "-tags-file": "tags_file",
+_TEXTS = {
+    "node": "node_name",
+    "role": "role",
+    "bind": "bind",
+    "iface": "interface",
+    "advertise": "advertise",
+    "discover": "discover",
+    "encrypt": "encrypt_key",
+    "keyring-file": "keyring_file",
+    "rpc-addr": "rpc_addr",
+    "snapshot": "snapshot_path",
+    "tags-file": "tags_file",
+    "log-level": "log_level",
+    "retry-interval": "retry_interval",
 }
-_LIST_OPTIONS = {"-join": "start_join", "-retry-join": "retry_join", "-event-handler": "event_handlers"}
+_LISTS = {"join": "start_join", "retry-join": "retry_join", "event-handler": "event_handlers"}
+_SWITCHES = ("rejoin", "replay", "syslog", "disable-compression", "mdns-disable-ipv4", "mdns-disable-ipv6")
+"""The options without a value. Every other option takes the next word, whatever that looks like."""
+_PATHS = ("keyring_file", "snapshot_path", "tags_file")
+_OWN_DESCRIPTORS = ("/dev/stdin", "/dev/fd/", "/proc/self/")
+"""Paths that lead each process to another file."""
 
 
 class SerfConfig(NamedTuple):
     """Serf's settings by their source, a file or `COMMAND_LINE`. Later sources override earlier sources.
 
     Serf reads every JSON file in `directory`, which is empty if Serf has no such directory. `unreadable` has
-    the error for each file that is not among the sources.
+    the error for each file that is not among the sources. `cwd` and `uid` are those of Serf's process.
     """
 
     directory: str
     sources: dict[str, dict[str, Any]]
     unreadable: dict[str, str]
+    cwd: str = "/"
+    uid: int | None = None
 
     def text(self, key: str) -> str:
-        """Return the value of a setting, or "" if no source has the setting."""
-        source = self.source_of(key)
-        return str(self.sources[source][key]) if source else ""
+        """Return a setting's value as another process must use it, or "" if no source has the setting."""
+        if not (source := self.source_of(key)):
+            return ""
+        value = str(self.sources[source][key])
+        if key == "rpc_addr" and value.startswith(":"):  # Serf listens at all addresses
+            return f"127.0.0.1{value}"
+        return os.path.join(self.cwd, value) if key in _PATHS else value
 
     def source_of(self, key: str) -> str:
+        """Return the source that decides a setting. An empty text or `false` overrides nothing."""
         return next((source for source, settings in reversed(self.sources.items()) if settings.get(key)), "")
 
     def entries(self, key: str) -> list[str]:
         """Return a setting that is a list. Serf joins the lists of all sources."""
-        lists = (settings.get(key) for settings in self.sources.values())
-        return [str(entry) for entries in lists if isinstance(entries, list) for entry in entries]
+        return [entry or "" for settings in self.sources.values() for entry in settings.get(key, [])]
 
     def tags(self) -> dict[str, str]:
         """Return the tags with which Serf starts."""
         if tags_file := self.text("tags_file"):
             with suppress(OSError, ValueError, TypeError):
                 return dict(json.loads(Path(tags_file).read_bytes()))
-        tables = (settings.get("tags") for settings in self.sources.values())
-        return {name: str(value) for tags in tables if isinstance(tags, dict) for name, value in tags.items()}
+        tables = (settings.get("tags", {}) for settings in self.sources.values())
+        tags = {name: value or "" for table in tables for name, value in table.items()}
+        return tags | {"role": role} if (role := self.text("role")) else tags
 
     def without(self, *sources: str) -> "SerfConfig":
         return self._replace(
@@ -70,43 +87,83 @@ def read_serf_config(rpc_addr: str, pid: int = 0, directory: str = DEFAULT_DIREC
     if process := process_at(rpc_addr) or (Path("/proc", str(pid)) if pid else None):
         with suppress(OSError):
             return _config_of(process)
-    return _read(directory, _files_in(directory), {})
+    return _read(directory, [directory] if os.path.isdir(directory) else [], {})
 
 
 def _config_of(process: Path) -> SerfConfig:
-    words = os.fsdecode((process / "cmdline").read_bytes()).split("\0")
+    words = os.fsdecode((process / "cmdline").read_bytes()).removesuffix("\0").split("\0")
     cwd = os.readlink(process / "cwd")
-    directory = ""
     paths = []
     options: dict[str, Any] = {}
-    for word, following in pairwise(words):
-        option, _, value = word.replace("--", "-", word.startswith("--")).partition("=")
-        value = value or following
-        if option in ("-config-file", "-config-dir"):
-            path = os.path.normpath(os.path.join(cwd, value))
-            directory = path if os.path.isdir(path) else directory
-            paths += _files_in(path) if path == directory else [path]
-        elif option == "-tag":
+    for option, value in _options(words[words.index("agent") + 1 if "agent" in words else 1 :]):
+        if option in ("config-file", "config-dir"):  # either takes a file or a directory
+            path = Path(cwd, value)
+            paths.append(str(path.resolve() if ".." in path.parts else path))
+        elif option == "tag":
             options.setdefault("tags", {}).update([value.partition("=")[::2]])
-        elif option in _LIST_OPTIONS:
-            options.setdefault(_LIST_OPTIONS[option], []).append(value)
-        elif option in _OPTIONS:
-            options[_OPTIONS[option]] = value
-    return _read(directory, paths, options)
+        elif option == "rejoin":
+            options["rejoin_after_leave"] = value.lower() not in ("0", "f", "false")
+        elif option in _LISTS:
+            options.setdefault(_LISTS[option], []).append(value)
+        elif option in _TEXTS:
+            options[_TEXTS[option]] = value
+    directory = next(filter(os.path.isdir, reversed(paths)), "")
+    return _read(directory, paths, options)._replace(cwd=cwd, uid=user_of(process))
 
 
-def _files_in(directory: str) -> list[str]:
-    return sorted(glob.glob(f"{glob.escape(directory)}/*.json"))
+def _options(words: list[str]) -> Iterator[tuple[str, str]]:
+    """Yield the options and their values, as Go's package `flag` does: up to the first other word."""
+    rest = iter(words)
+    for word in rest:
+        if word in ("-", "--") or not word.startswith("-"):
+            return
+        option, has_value, value = word.lstrip("-").partition("=")
+        yield option, value if has_value or option in _SWITCHES else next(rest, "")
 
 
 def _read(directory: str, paths: list[str], options: dict[str, Any]) -> SerfConfig:
-    sources, unreadable = {}, {}
+    sources: dict[str, dict[str, Any]] = {}
+    unreadable = {}
     for path in paths:
         try:
-            sources[path] = dict(json.loads(Path(path).read_bytes()))
-        except (OSError, ValueError, TypeError) as error:
-            unreadable[path] = str(error)
+            files = _files_in(path) if os.path.isdir(path) else [path]
+        except OSError as error:
+            files, unreadable[path] = [], str(error)
+        for file in files:
+            sources.pop(file, None)  # a file that Serf reads twice overrides those in between
+            try:
+                sources[file] = _settings_in(file)
+            except (OSError, ValueError) as error:
+                unreadable[file] = str(error)
     return SerfConfig(directory, sources | {COMMAND_LINE: options}, unreadable)
+
+
+def _files_in(directory: str) -> list[str]:
+    """Hidden files count too."""
+    with os.scandir(directory) as entries:
+        files = [e.path for e in entries if e.name.endswith(".json") and not e.is_dir(follow_symlinks=False)]
+    return sorted(files, key=os.fsencode)
+
+
+def _settings_in(file: str) -> dict[str, Any]:
+    """Serf ignores the case of keys, settings that are null, and whatever follows the first JSON value."""
+    if file.startswith(_OWN_DESCRIPTORS) or Path(file).is_fifo():
+        raise ValueError("only Serf can read this input")
+    text = Path(file).read_text(encoding="utf-8", errors="replace")
+    document, _ = json.JSONDecoder().raw_decode(text, len(text) - len(text.lstrip(" \t\r\n")))
+    if not isinstance(document, dict | None):
+        raise ValueError("the file must have the form {...}")
+    settings = {key.lower(): value for key, value in (document or {}).items() if value is not None}
+    for key, value in settings.items():
+        if key == "tags":
+            form, texts = '{"name": "text"}', [*value.values()] if isinstance(value, dict) else None
+        elif key in _LISTS.values():
+            form, texts = '["text"]', value if isinstance(value, list) else None
+        else:
+            form, texts = '"text"', [value] if key in (*_TEXTS.values(), "rpc_auth") else []
+        if texts is None or not all(isinstance(entry, str | None) for entry in texts):
+            raise ValueError(f"{key} must have the form {form}")
+    return settings
 
 
 def peers_in_snapshot(path: str) -> list[str]:

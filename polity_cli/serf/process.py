@@ -46,6 +46,12 @@ def process_at(rpc_addr: str) -> Path | None:
     return None if rpc is None else _process_of(rpc)
 
 
+def user_of(process: Path) -> int:
+    """Return the effective user ID of the process with this folder in /proc. Raises OSError."""
+    # The folder's owner is root for a process that has changed its user.
+    return int((process / "status").read_bytes().partition(b"\nUid:")[2].split()[1])
+
+
 def _rpc_socket(rpc_addr: str) -> _Socket | None:
     try:
         host, port = parse_address(rpc_addr)

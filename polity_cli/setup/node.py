@@ -9,7 +9,7 @@ from polity_cli.serf.process import ALL_ADDRESSES
 from polity_cli.setup import addresses, own_address
 from polity_cli.setup.addresses import Address
 from polity_cli.setup.machine import Machine
-from polity_cli.system.interfaces import is_local
+from polity_cli.system.interfaces import is_local, own_addresses
 from polity_cli.transport.serf_queries import VOTER_TAG
 from polity_cli.voter.serf_handlers import is_hook_handler
 
@@ -84,11 +84,13 @@ def _current_address(machine: Machine) -> Address | None:
     if machine.is_foreign and machine.serf:
         return Address(machine.serf.me.addr, machine.serf.me.port)
     text = machine.config.text("advertise") if machine.is_foreign else ""
-    if text := text or machine.config.text("bind"):
+    interface = machine.config.text("interface")
+    if text := text or machine.config.text("bind") or ("0.0.0.0" if interface else ""):
         address = addresses.resolve(addresses.parse(f"0.0.0.0{text}" if text.startswith(":") else text))
-        return (
-            address._replace(host=own_address.by_routes(None)) if address.host in ALL_ADDRESSES else address
-        )
+        if address.host not in ALL_ADDRESSES:
+            return address
+        hosts = (own.host for own in own_addresses() if own.interface.partition(":")[0] == interface)
+        return address._replace(host=next(hosts, "") or own_address.by_routes(None))  # Serf takes the first
     return None
 
 
