@@ -6,6 +6,7 @@ file of Serf is touched.
 
 import json
 import os
+import stat
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -35,9 +36,12 @@ _NEED_RESTART = ("node_name", "bind", "keyring_file", "event_handlers")
 
 
 class NewFile(NamedTuple):
+    """A secret file is closed to other users, and belongs to Serf's user if it `is_for_serf`."""
+
     path: str
     text: str
     is_secret: bool = False
+    is_for_serf: bool = True
 
 
 class Changes(NamedTuple):
@@ -67,21 +71,27 @@ def plan_changes(
     if not config.text("tags_file"):  # Serf does not start with both
         _set_tag(serf_files[machine.node_file], expect_tag(settings.namespace), tags)
         _set_tag(serf_files[machine.voter_file], settings.namespace, tags)
-    files = [NewFile(machine.paths.keyring, json.dumps(keys) + "\n", True)] if keys and has_new_key else []
+    keyring = NewFile(machine.paths.keyring, json.dumps(keys) + "\n", True)
+    is_exposed = config.text("keyring_file") == keyring.path and is_public(keyring.path)
+    files = [keyring] if keys and (has_new_key or is_exposed) else []
     if has_new_key and (old := stored_keys(machine.paths.keyring)) and keys not in ([], old):
         files.insert(0, NewFile(f"{machine.paths.keyring}.old", json.dumps(old) + "\n", True))
     files += _polity_files(machine, node, settings)
-    files += [
-        NewFile(path, json.dumps(new, indent=2) + "\n", "rpc_auth" in new or "encrypt_key" in new)
-        for path, new in serf_files.items()
-        if new != config.sources.get(path)
-    ]
+    for path, new in serf_files.items():
+        is_secret = "rpc_auth" in new or "encrypt_key" in new
+        if new != config.sources.get(path) or (is_secret and is_public(path)):
+            files.append(NewFile(path, json.dumps(new, indent=2) + "\n", is_secret))
     differs = any(
         new.get(key) != config.sources.get(path, {}).get(key)
         for path, new in serf_files.items()
         for key in _NEED_RESTART
     )
     return Changes(files, tags, settings, differs or has_new_key or _is_stale(machine, node, keys))
+
+
+def is_public(path: str) -> bool:
+    """Whether a file exists, and grants anything to all users."""
+    return os.path.exists(path) and bool(os.stat(path).st_mode & stat.S_IRWXO)
 
 
 def _tags(machine: Machine, node: NodeSetup, expect: int, *, is_other_cluster: bool) -> dict[str, str]:
@@ -157,7 +167,8 @@ def _polity_files(machine: Machine, node: NodeSetup, settings: Settings) -> Iter
     if settings.rpc_addr != DEFAULT_RPC_ADDR and "rpc_addr" not in machine.toml_keys:
         before += f"rpc_addr = {json.dumps(settings.rpc_addr)}\n"
     if settings.rpc_auth_file and not machine.settings.rpc_auth_file:
-        yield NewFile(settings.rpc_auth_file, f"{settings.rpc_auth}\n", True)
+        # The hook runs as Serf's user. An agent under strict.conf can read only root's files.
+        yield NewFile(settings.rpc_auth_file, f"{settings.rpc_auth}\n", True, is_for_serf=not node.has_agent)
         before += f"rpc_auth_file = {json.dumps(settings.rpc_auth_file)}\n"
     if node.has_http and settings.http is None:
         after = f'\n[http]\nlisten = "{Address(node.address.host, HTTP_PORT)}"\n'

@@ -15,6 +15,7 @@ from polity_cli.doctor.node import has_handler, own_ledger
 from polity_cli.doctor.serf_unit import SERF_UNIT
 from polity_cli.errors import BadConfiguration, SerfUnreachable, SerfUntrusted
 from polity_cli.serf.config import DEFAULT_DIRECTORY, SerfConfig, read_serf_config
+from polity_cli.serf.listener import check_user
 from polity_cli.serf.types import Member
 from polity_cli.setup.keys import KEYRING
 from polity_cli.system import systemd
@@ -93,6 +94,8 @@ def inspect_machine(paths: Paths) -> Machine:
     settings = load(config=path, environ={})
     unit = systemd.find_unit(SERF_UNIT)
     config = read_serf_config(settings.rpc_addr, unit.pid if unit else 0, paths.serf_directory)
+    if settings.rpc_auth:  # that process decides where the token is sent and written
+        check_user(config.uid, settings.rpc_addr, settings.rpc_user)
     for file, error in config.unreadable.items():
         raise BadConfiguration(f"cannot read Serf's file {file}: {error}", hint="correct it or move it away")
     if not config.directory:

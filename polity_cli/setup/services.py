@@ -1,8 +1,8 @@
 """Writes a node's files, and starts its services."""
 
 import os
+import pwd
 import shlex
-import shutil
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import NamedTuple
@@ -10,13 +10,15 @@ from typing import NamedTuple
 from polity_cli.client.connect import is_agent_up
 from polity_cli.doctor.serf_unit import SERF_UNIT
 from polity_cli.errors import Unfit
-from polity_cli.setup.files import Changes, NewFile
+from polity_cli.setup.files import Changes, NewFile, is_public
 from polity_cli.setup.machine import AGENT_UNIT, Machine
 from polity_cli.setup.node import NodeSetup
 from polity_cli.system import files, systemd
 
 Command = tuple[str, ...]
 """The arguments of `systemctl`."""
+_SAME_ID = -1
+"""Makes `os.chown` leave the owner or the group as it is."""
 
 
 class Steps(NamedTuple):
@@ -72,15 +74,15 @@ def _preparation(name: str, unit: systemd.Unit, *, stops: bool) -> Iterator[Comm
 
 def write_files(machine: Machine, changes: Changes) -> None:
     """Raises Unfit."""
-    serf_user = machine.serf_unit.user if machine.serf_unit else ""
+    serf_uid = _serf_uid(machine)
     folder = os.path.dirname(machine.paths.keyring)  # also for the snapshot
     umask = os.umask(0o022)  # Serf and the users of polity need not be root
     try:
         if not machine.is_foreign and not os.path.isdir(folder):
             os.makedirs(folder)
-            _give(folder, serf_user)
+            os.chown(folder, serf_uid, _SAME_ID)
         for file in changes.files:
-            _write(file, serf_user if file.path.startswith((folder, machine.config.directory)) else "")
+            _write(file, serf_uid if file.is_for_serf else _SAME_ID)
     except OSError as error:
         raise Unfit(
             f"cannot write {error.filename or 'a file'}: {error.strerror}",
@@ -90,19 +92,32 @@ def write_files(machine: Machine, changes: Changes) -> None:
         os.umask(umask)
 
 
-def _write(file: NewFile, reader: str) -> None:
-    """An existing file keeps its owner and mode. A link stays too: other tools may manage it."""
+def _write(file: NewFile, reader: int) -> None:
+    """An existing file keeps its owner and mode, unless that would show a secret to all users.
+
+    A link stays too: other tools may manage it.
+    """
     path = os.path.realpath(file.path)
     os.makedirs(os.path.dirname(path), exist_ok=True)
+    if file.is_secret and is_public(path):
+        # In this order Serf can read the file at any moment. The new file inherits the mode.
+        os.chown(path, reader, _SAME_ID)
+        os.chmod(path, 0o600)
     old = os.stat(path) if os.path.exists(path) else None
     files.replace(path, file.text.encode(), 0o600 if file.is_secret else 0o644)
     if old is not None:
         os.chown(path, old.st_uid, old.st_gid)
     elif file.is_secret:
-        _give(path, reader)
+        os.chown(path, reader, _SAME_ID)
 
 
-def _give(path: str, user: str) -> None:
-    if user:
-        with suppress(LookupError):  # systemd makes a dynamic user only when the unit starts
-            shutil.chown(path, int(user) if user.isdecimal() else user)
+def _serf_uid(machine: Machine) -> int:
+    """Return Serf's user: by its unit, else by its process, else by the owner of its keyring."""
+    if user := machine.serf_unit and machine.serf_unit.user:
+        with suppress(KeyError):  # a dynamic user exists only while the unit runs
+            return int(user) if user.isdecimal() else pwd.getpwnam(user).pw_uid
+    if machine.config.uid is not None:
+        return machine.config.uid
+    with suppress(OSError):
+        return os.stat(machine.config.text("keyring_file")).st_uid
+    return _SAME_ID

@@ -20,6 +20,7 @@ TESTS = {
     "a local user without the `rpc_auth` key": [
         "cluster/test_serf_client.py::test_every_command_requires_the_token",
         "serf/test_listener.py::test_another_user_gets_no_token",
+        "setup/test_files.py::test_a_file_that_receives_a_secret_is_closed_to_others",
         "transport/test_access.py::test_a_wrong_proof_gets_no_byte",
         "transport/test_access.py::test_an_impostor_learns_nothing_and_locks_nobody_out",
         "transport/test_listener.py::test_only_its_own_user_reaches_the_agent",

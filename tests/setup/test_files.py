@@ -6,7 +6,8 @@ import tomllib
 
 import pytest
 
-from polity_cli.errors import BadConfiguration, BadInput
+from polity_cli.errors import BadConfiguration, BadInput, SerfUntrusted
+from polity_cli.serf.config import read_serf_config
 from polity_cli.setup import machine as machines
 from polity_cli.setup.admission import current_keys
 from polity_cli.setup.files import plan_changes
@@ -14,6 +15,9 @@ from polity_cli.setup.keys import parse_keys
 from polity_cli.setup.machine import Paths, inspect_machine
 from polity_cli.setup.node import Request, decide_node
 from polity_cli.setup.services import write_files
+from polity_cli.system.interfaces import OwnAddress
+from polity_cli.system.systemd import Unit
+from tests.support.needs import demand
 
 KEY = "cG9saXR5LCB0ZXN0ZWQuLg=="
 
@@ -137,3 +141,99 @@ def test_what_is_no_key_is_refused_and_not_quoted(text):
     with pytest.raises(BadInput, match="not a key") as raised:
         parse_keys(text.encode())
     assert KEY[:10] not in f"{raised.value} {raised.value.hint}"
+
+
+@pytest.mark.parametrize(
+    ("settings", "address"),
+    [
+        ({}, "10.1.0.5:7946"),
+        ({"bind": "0.0.0.0:7000"}, "10.1.0.5:7000"),
+        ({"advertise": "10.9.0.1"}, "10.9.0.1:7946"),
+    ],
+)
+def test_a_stopped_serf_has_the_address_of_its_interface(set_up, tmp_path, monkeypatch, settings, address):
+    own = [OwnAddress("10.0.0.5", "eth0"), OwnAddress("10.1.0.5", "eth1"), OwnAddress("10.1.0.6", "eth1")]
+    monkeypatch.setattr("polity_cli.setup.node.own_addresses", lambda: own)
+    (tmp_path / "a.json").write_text(json.dumps({"node_name": "n1", "interface": "eth1", **settings}))
+    with pytest.raises(BadInput, match=f"has the address {address}"):
+        set_up(address="127.0.0.4")
+
+
+@pytest.fixture
+def token(tmp_path):
+    """Gives polity a token for Serf's RPC when called."""
+    demand(None if os.geteuid() == 0 else "only root gives files away")
+
+    def give():
+        (tmp_path / "token").write_text("secret")
+        (tmp_path / "polity.toml").write_text('rpc_auth_file = "token"')
+
+    return give
+
+
+def access(path):
+    return path.stat().st_uid, path.stat().st_gid, path.stat().st_mode & 0o777
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [((0, 0, 0o644), (0, 0, 0o600)), ((0, 100, 0o664), (0, 100, 0o600)), ((7, 8, 0o640), (7, 8, 0o640))],
+    ids=["public", "public with a group", "closed by the operator"],
+)
+def test_a_file_that_receives_a_secret_is_closed_to_others(set_up, token, tmp_path, before, after):
+    set_up(name="n1")
+    file = tmp_path / "polity-node.json"
+    os.chown(file, *before[:2])
+    file.chmod(before[2])
+    token()
+    set_up()
+    assert read(file)["rpc_auth"] == "secret"
+    assert access(file) == after
+
+
+@pytest.mark.parametrize("name", ["polity-node.json", "lib/keyring"])
+def test_a_secret_that_was_left_open_is_closed_without_a_restart(set_up, token, tmp_path, name):
+    token()
+    set_up(name="n1")
+    (tmp_path / name).chmod(0o644)
+    assert not set_up().restarts_serf
+    assert access(tmp_path / name) == (0, 0, 0o600)
+    assert set_up().files == []
+
+
+@pytest.mark.parametrize("sign", ["unit", "process", "keyring"])
+def test_serf_can_read_the_file_that_is_closed(set_up, token, tmp_path, monkeypatch, sign):
+    set_up(name="n1")
+    token()
+    if sign == "unit":
+        unit = Unit("dead", 0, True, False, f"serf agent -config-dir={tmp_path} ;", "123")
+        monkeypatch.setattr(machines.systemd, "find_unit", {"serf.service": unit}.get)
+    elif sign == "process":
+        as_user(monkeypatch, 123)
+    else:
+        os.chown(tmp_path / "lib/keyring", 123, -1)
+    set_up()
+    assert access(tmp_path / "polity-node.json") == (123, 0, 0o600)
+
+
+def as_user(monkeypatch, uid):
+    """Lets the program at Serf's RPC address run as this user."""
+    monkeypatch.setattr(
+        machines, "read_serf_config", lambda *where: read_serf_config(*where)._replace(uid=uid)
+    )
+
+
+@pytest.mark.parametrize(("has_agent", "owner"), [(True, 0), (False, 123)])
+def test_the_voter_can_read_its_copy_of_the_token(set_up, token, tmp_path, monkeypatch, has_agent, owner):
+    (tmp_path / "a.json").write_text('{"node_name": "n1", "rpc_auth": "secret"}')
+    as_user(monkeypatch, 123)
+    set_up(has_agent=has_agent)
+    assert access(tmp_path / "rpc-token") == (owner, 0, 0o600)
+
+
+def test_another_users_program_does_not_decide_where_the_token_goes(set_up, token, tmp_path, monkeypatch):
+    token()
+    as_user(monkeypatch, 65534)
+    with pytest.raises(SerfUntrusted):
+        set_up(name="n1")
+    assert not (tmp_path / "polity-node.json").exists()
