@@ -38,6 +38,11 @@ class Roll(NamedTuple):
         return classic_quorum(self.n, self.rule)
 
     @property
+    def may_fail(self) -> int:
+        """How many voters a quorum can do without; negative if the rule asks for more than there are."""
+        return self.n - self.rule(self.n)
+
+    @property
     def f(self) -> int:
         """The size of a fast quorum."""
         return fast_quorum(self.n, self.q)

@@ -16,20 +16,31 @@ MOST_VOTERS = 100
 class Wish(NamedTuple):
     """Voters to `enrol`, nodes to `strike` off the roll, and optionally a new quorum rule.
 
-    A newly enrolled voter replaces the previous voter of its node.
+    A newly enrolled voter replaces the previous voter of its node. A wish that `keeps_tolerance` strikes off
+    only so many nodes that as many voters may fail as before, because the nodes may return.
     """
 
     enrol: tuple[Enrolled, ...] = ()
     strike: frozenset[str] = frozenset()
     rule: QuorumRule | None = None
+    keeps_tolerance: bool = False
 
     def applied_to(self, roll: Roll) -> Roll:
         """The roll after the change. Raises BadInput if the quorum rule is unsafe for the new roll."""
-        gone = self.strike | {e.node for e in self.enrol}
-        voters = {e for e in roll.voters if e.node not in gone} | set(self.enrol)
-        rule = roll.rule if self.rule is None else self.rule
-        classic_quorum(len(voters), rule)
-        return Roll(tuple(sorted(voters)), rule)
+        replaced = {e.node for e in self.enrol}
+        voters = {e for e in roll.voters if e.node not in replaced} | set(self.enrol)
+        new = Roll(tuple(sorted(voters)), roll.rule if self.rule is None else self.rule)
+        for node in sorted(self.strike - replaced):
+            smaller = new._replace(voters=tuple(e for e in new.voters if e.node != node))
+            if not self.keeps_tolerance or smaller.may_fail >= roll.may_fail:
+                new = smaller
+        classic_quorum(new.n, new.rule)
+        return new
+
+
+def can_spare_any(roll: Roll, nodes: frozenset[str]) -> bool:
+    """Whether as many voters may fail without one of these nodes."""
+    return Wish(strike=nodes, keeps_tolerance=True).applied_to(roll) != roll
 
 
 def wish_of(

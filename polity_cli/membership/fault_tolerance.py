@@ -6,7 +6,7 @@ from polity_cli.consensus.electorate import Electorate, Roll
 def advice(electorate: Electorate) -> str:
     """What to do if no voter of this electorate may fail; empty if one may."""
     roll = electorate.current
-    if roll.n > roll.q:
+    if roll.may_fail:
         return ""
     return (
         f"No voter may fail: while one is down, nothing can be decided. To change that, {way_to_spare(roll)}."

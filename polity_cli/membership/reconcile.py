@@ -7,9 +7,11 @@
     a node failed                              it stays, unless `strike_failed_after_s` is set
     a change was started and not completed     it is completed
 
-Every change is decided by consensus, and none is made that would leave too few voters answering. Agents check
-every `tend_every_s` seconds. On nodes that have only the hook, the hook starts a process that checks
-(`hook.py`). That process runs until each node that has left is back or removed.
+Every change is decided by consensus. None is made that would leave too few voters answering, or after which
+fewer voters may fail: so one of three or five voters stays enrolled until another node has joined.
+
+Agents check every `tend_every_s` seconds. On nodes that have only the hook, the hook starts a process that
+checks (`hook.py`). That process runs until each node that has left, and can be spared, is back or removed.
 
 A file beside the ledger records since when nodes are absent, so that the grace period continues across
 processes. Its modification time is the time of the last check. Serf forgets absent nodes after a day and when
@@ -27,7 +29,7 @@ from polity_cli.client.session import Session
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import ReconcileSettings
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.enrolment import MOST_VOTERS
+from polity_cli.consensus.enrolment import MOST_VOTERS, can_spare_any
 from polity_cli.errors import BadInput
 from polity_cli.membership import voters
 from polity_cli.membership.departures import has_left
@@ -97,7 +99,7 @@ def is_due(
     `voter` is the id of the node's own voter, empty if it has none.
     """
     enrolled = {e.node for e in electorate.voters}
-    if electorate.is_joint or enrolled & gone:
+    if electorate.is_joint or can_spare_any(electorate.goal, gone):
         return True
     if voter and node in enrolled and electorate.node_of(voter) != node:
         return True
@@ -120,7 +122,8 @@ def reconcile(
     electorate = session.electorate(deadline=Deadline(_TIMEOUT_S))
     enrolled = {e.node for e in electorate.voters}
     absences = _record_absences(session, enrolled, state_dir, now_s())
-    gone = _confirmed(session, absences, absences.over(limits, now_s()))
+    overdue = absences.over(limits, now_s())
+    gone = _confirmed(session, absences, overdue) if can_spare_any(electorate.goal, overdue) else frozenset()
     found = _wait_for_turn(session, electorate, gone, wait)
     return found is not None and _match(session, found, gone)
 
@@ -147,7 +150,7 @@ def _match(session: Session, found: VoterList, gone: frozenset[str]) -> bool:
     """Change the electorate to match the cluster; True if it was changed."""
     # If removing the absent nodes is not possible, the other changes may still be.
     for removed in (gone, frozenset()):
-        wish = voters.wish_to_sync(session, found, gone=removed)
+        wish = voters.wish_to_sync(session, found, gone=removed)._replace(keeps_tolerance=True)
         try:
             plan = voters.plan(wish, found)
         except BadInput as error:
@@ -192,11 +195,12 @@ def reconcile_until_settled(
     electorate was changed.
     """
 
-    def leavers() -> frozenset[str]:
-        """The voters whose nodes have left and may still come back."""
-        voters = {e.node for e in session.records.reread(session.electorate()).voters}
+    def awaits_leaver() -> bool:
+        """Whether a voter has left, may still come back, and is removed if it does not."""
+        electorate = session.records.reread(session.electorate())
         now_s = time()
-        return _record_absences(session, voters, state_dir, now_s).may_return(limits, now_s) & voters
+        absences = _record_absences(session, {e.node for e in electorate.voters}, state_dir, now_s)
+        return can_spare_any(electorate.goal, absences.may_return(limits, now_s))
 
     def own_polity() -> bytes:
         return b"" if session.ledger is None else session.ledger.me().polity
@@ -208,11 +212,11 @@ def reconcile_until_settled(
     try:
         polity = own_polity()
         while True:
-            is_awaited = bool(leavers())
+            is_awaited = awaits_leaver()
             is_changed |= reconcile(session, limits, state_dir=state_dir, wait=wait)
             if not is_awaited:
                 return is_changed
-            while leavers():
+            while awaits_leaver():
                 if wait(limits.tend_every_s) or (polity and own_polity() != polity):
                     return is_changed
     finally:

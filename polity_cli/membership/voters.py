@@ -122,7 +122,7 @@ def voter_list(session: Session, *, deadline: Deadline, awaited: Collection[str]
         if electorate.node_of(voter) != node
     ]
     present = tuple(sorted((node, page.voter) for node, page in pages.items()))
-    may_fail = min(roll.n - roll.q for roll in electorate.rolls)
+    may_fail = min(roll.may_fail for roll in electorate.rolls)
     return VoterList(electorate, old.q, len(electorate.voters), may_fail, tuple(voters), present)
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import combinations
+
 import pytest
 
 from polity_cli.consensus.electorate import Enrolled
@@ -9,7 +11,7 @@ from polity_cli.consensus.enrolment import Wish, wish_of
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.errors import BadInput
 from tests.simulator.cluster import roll
-from tests.simulator.electorates import voter_id
+from tests.simulator.electorates import MAJORITY, voter_id
 
 
 def test_a_node_that_seems_gone_but_answers_stays():
@@ -73,3 +75,33 @@ def test_if_the_electorate_is_full_a_node_replaces_one_that_left() -> None:
     wish = wish_of(roll(1, 2, 3, 4), answering=answering, gone=frozenset({"n3"}), most=4)
     assert [e.node for e in wish.enrol] == ["n5"]
     assert wish.strike == {"n3"}
+
+
+@pytest.mark.parametrize(
+    ("voters", "joined", "absent", "expected"),
+    [
+        ("123", "", "3", "123"),
+        ("12345", "", "45", "12345"),
+        ("1234", "", "4", "123"),
+        ("123456", "", "56", "12346"),
+        ("123", "4", "3", "124"),
+        ("12345", "67", "45", "12367"),
+    ],
+)
+def test_an_automatic_change_keeps_as_many_voters_to_spare(voters, joined, absent, expected):
+    enrol = tuple(Enrolled(voter_id(int(n)), f"n{n}") for n in joined)
+    wish = Wish(enrol, frozenset(f"n{n}" for n in absent), keeps_tolerance=True)
+    assert wish.applied_to(roll(*map(int, voters), rule=MAJORITY)) == roll(*map(int, expected), rule=MAJORITY)
+
+
+@pytest.mark.parametrize("rule", [MAJORITY, QuorumPercentage(0.5, 3), QuorumPercentage(0.66, 2)], ids=str)
+@pytest.mark.parametrize("size", range(3, 8))
+def test_every_quorum_is_one_after_automatic_removals_too_in_whatever_order(size, rule):
+    before = roll(*range(1, size + 1), rule=rule)
+    after = before
+    for absent in (["n1"], ["n3", "n2"], [e.node for e in before.voters]):  # as by nodes that race
+        wish = Wish(strike=frozenset(absent), keeps_tolerance=True)
+        after = wish.applied_to(after)
+        assert wish.applied_to(after) == after
+        for quorum in combinations([e.voter for e in before.voters], before.q):
+            assert after.count(quorum) >= after.q

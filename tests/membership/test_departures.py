@@ -1,4 +1,7 @@
-"""A voter that Serf has forgotten is removed only if a quorum saw it leave."""
+"""A voter that Serf has forgotten is removed only if a quorum saw it leave.
+
+Of six voters only one can be spared, the first by name. So the node that must stay has the lower number.
+"""
 
 from __future__ import annotations
 
@@ -66,13 +69,13 @@ def test_agents_remove_a_node_that_left_but_not_a_failed_one_though_serf_forgets
     # Serf checks every 15 s for nodes that it can forget.
     forgets = {"tombstone_timeout": "4s", "reconnect_timeout": "4s"}
     env = {"POLITY_TEND": "1", "POLITY_CONFIG": str(config)}
-    nodes = founded(cluster(5, voters="agent", env=env, serf_config=forgets))
-    n1, _, _, n4, n5 = nodes.nodes
-    n5.kill()
-    n4.leave()
+    nodes = founded(cluster(6, voters="agent", env=env, serf_config=forgets))
+    n1, _, _, n4, n5, _ = nodes.nodes
+    n4.kill()
+    n5.leave()
     wait_for(lambda: not {"n4", "n5"} & n1.members().keys(), TIMEOUT_S, "Serf to forget n4 and n5")
-    wait_for(lambda: "n4" not in enrolled(n1), TIMEOUT_S, "n4 to be removed")
-    assert set(enrolled(n1)) == {"n1", "n2", "n3", "n5"}
+    wait_for(lambda: "n5" not in enrolled(n1), TIMEOUT_S, "n5 to be removed")
+    assert set(enrolled(n1)) == {"n1", "n2", "n3", "n4", "n6"}
 
 
 @pytest.mark.slow
@@ -81,8 +84,8 @@ def test_hooks_remember_who_left_when_every_serf_has_forgotten(
 ) -> None:
     config = tmp_path / "polity.toml"
     config.write_text("[voters]\nleave_grace_s = 0\n")
-    nodes = cluster(5, voters="none", env={"POLITY_TEND": "1", "POLITY_CONFIG": str(config)})
-    n1, n2, n3, n4, n5 = nodes.nodes
+    nodes = cluster(6, voters="none", env={"POLITY_TEND": "1", "POLITY_CONFIG": str(config)})
+    n1, n2, n3, n4, n5, n6 = nodes.nodes
 
     def restart(*some: DevNode) -> None:
         for node in some:
@@ -107,14 +110,14 @@ def test_hooks_remember_who_left_when_every_serf_has_forgotten(
     wait_for_marks(1, n1)
     assert ask(n1, "voters", "sync", "--dry-run").code == OK  # so a check has recorded that too
     n5.leave()
-    wait_for_marks(2, n1, n2, n3)
+    wait_for_marks(2, n1, n2, n3, n6)
     # n4 comes back and fails. n1, which is the first to make changes, misses both.
     n1.kill()
     n4.start()
-    wait_for_marks(1, n2, n3)
+    wait_for_marks(1, n2, n3, n6)
     n4.kill()
-    restart(n1, n2, n3)
-    assert all(node.members().keys() == {"n1", "n2", "n3"} for node in (n1, n2, n3))
+    restart(n1, n2, n3, n6)
+    assert all(node.members().keys() == {"n1", "n2", "n3", "n6"} for node in (n1, n2, n3, n6))
     assert ask(n2, "elect", "leader", "--wait", "--timeout", "60").code == OK
 
     def is_removed() -> bool:
@@ -122,15 +125,15 @@ def test_hooks_remember_who_left_when_every_serf_has_forgotten(
         return "n5" not in enrolled(n1)
 
     wait_for(is_removed, TIMEOUT_S, "n5 to be removed")
-    assert enrolled(n1).keys() == {"n1", "n2", "n3", "n4"}
+    assert enrolled(n1).keys() == {"n1", "n2", "n3", "n4", "n6"}
 
 
 @pytest.mark.slow
 def test_an_agent_that_missed_the_return_of_a_node_does_not_remove_it(cluster, tmp_path):
     config = tmp_path / "polity.toml"
     config.write_text("[voters]\nleave_grace_s = 15\n")
-    nodes = founded(cluster(5, voters="agent", env={"POLITY_TEND": "0.5", "POLITY_CONFIG": str(config)}))
-    n1, n2, n3, n4, n5 = nodes.nodes
+    nodes = founded(cluster(6, voters="agent", env={"POLITY_TEND": "0.5", "POLITY_CONFIG": str(config)}))
+    n1, n2, n3, n4, n5, _ = nodes.nodes
     n4.leave()
     absences = n1.state_dir / "polity@n1.absences"
     wait_for(lambda: absences.exists() and "left" in absences.read_text(), TIMEOUT_S, "n1 to see n4 leave")
@@ -144,4 +147,4 @@ def test_an_agent_that_missed_the_return_of_a_node_does_not_remove_it(cluster, t
     assert "n4" not in n1.members()
     n5.leave()  # its time is over later than that of n4 would be
     wait_for(lambda: "n5" not in enrolled(n2), TIMEOUT_S, "n5 to be removed")
-    assert enrolled(n2).keys() == {"n1", "n2", "n3", "n4"}
+    assert enrolled(n2).keys() == {"n1", "n2", "n3", "n4", "n6"}

@@ -8,16 +8,17 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.config.settings import ReconcileSettings
+from polity_cli.client.connect import open_session
+from polity_cli.config.settings import ReconcileSettings, load
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.enrolment import MOST_VOTERS
 from polity_cli.devcluster import wait_for
-from polity_cli.membership.reconcile import Absences, is_due
+from polity_cli.membership.reconcile import Absences, is_due, reconcile
 from polity_cli.transport.port import Node
 from tests.cluster.commands import OK, ask, founded, ledger_files
 from tests.membership.on_nodes import TIMEOUT_S, enrolled, identity
 from tests.simulator.cluster import roll
-from tests.simulator.electorates import POLITY, voter_id
+from tests.simulator.electorates import MAJORITY, POLITY, voter_id
 from tests.support.clusters import ClusterFactory
 
 STABLE = Electorate(POLITY, 1, (roll(1, 2, 3),))
@@ -38,6 +39,7 @@ def test_nothing_is_due_if_the_electorate_matches() -> None:
     assert not due(STABLE)
     assert not due(STABLE, Node("n4", "alive", False), Node("n5", "failed", True), Node("n6", "left", True))
     assert not due(STABLE, me=("n9", b"")), "a node without a ledger is no voter"
+    assert not due(STABLE, gone=frozenset({"n3"})), "one of three voters cannot be spared"
 
 
 @pytest.mark.parametrize(
@@ -46,7 +48,12 @@ def test_nothing_is_due_if_the_electorate_matches() -> None:
         (STABLE.joint_with(roll(1, 2, 3, 4)), (), ("n1", voter_id(1)), NOBODY),
         (STABLE, (Node("n4", "alive", True),), ("n1", voter_id(1)), NOBODY),
         (STABLE, (), ("n1", voter_id(9)), NOBODY),
-        (STABLE, (), ("n1", voter_id(1)), frozenset({"n3"})),
+        (
+            Electorate(POLITY, 1, (roll(1, 2, 3, 4, rule=MAJORITY),)),
+            (),
+            ("n1", voter_id(1)),
+            frozenset({"n4"}),
+        ),
     ],
     ids=["a change under way", "a new node", "a lost ledger", "an absent voter"],
 )
@@ -117,6 +124,29 @@ def test_agents_enrol_new_voters_and_replace_one_that_lost_its_ledger(cluster: C
 
 
 @pytest.mark.slow
+def test_an_absent_voter_of_three_stays_until_another_node_has_joined(cluster, tmp_path):
+    config = tmp_path / "polity.toml"
+    config.write_text("[voters]\nleave_grace_s = 0\n")
+    nodes = cluster(3, voters="agent", env={"POLITY_TEND": "0.5", "POLITY_CONFIG": str(config)})
+    n1, n2, n3 = nodes.nodes
+    assert ask(n1, "found", "--expect", "3", "--min-votes", "2").code == OK
+    n3.leave()
+    wait_for(lambda: n1.members()["n3"] == "left", TIMEOUT_S, "n1 to see n3 leave")
+    with open_session(load(environ=n1.env)) as session:
+        limits = ReconcileSettings(leave_grace_s=0)
+        assert not reconcile(session, limits, state_dir=str(n1.state_dir), wait=lambda seconds: False)
+    n2.kill()
+    n3.start()
+    assert ask(n3, "elect", "leader", "--wait", "--timeout", "60").code == OK
+    assert identity(n1).epoch == 1
+    n2.start()
+    nodes.wait_converged()
+    n3.leave()
+    nodes.add_node()
+    wait_for(lambda: enrolled(n1).keys() == {"n1", "n2", "n4"}, TIMEOUT_S, "n4 to replace n3")
+
+
+@pytest.mark.slow
 def test_restarting_a_node_does_not_change_the_electorate(cluster: ClusterFactory) -> None:
     nodes = founded(cluster(4, voters="agent", env={"POLITY_TEND": "0.5"}))
     n1, *_, n4 = nodes.nodes
@@ -137,8 +167,8 @@ def test_without_agents_commands_keep_the_voters_in_line_with_the_cluster(
 ) -> None:
     config = tmp_path / "polity.toml"
     config.write_text("[voters]\nleave_grace_s = 5\n")
-    nodes = founded(cluster(5, voters="hook", env={"POLITY_TEND": "1", "POLITY_CONFIG": str(config)}))
-    n1, n2, _, n4, n5 = nodes.nodes
+    nodes = founded(cluster(6, voters="hook", env={"POLITY_TEND": "1", "POLITY_CONFIG": str(config)}))
+    n1, n2, _, n4, n5, _ = nodes.nodes
     before = identity(n4).voter.hex()  # a command would start a check, and put off the next by a minute
     n5.leave()
     wait_for(lambda: n2.members()["n5"] == "left", TIMEOUT_S, "n2 to see n5 leave")
@@ -154,7 +184,7 @@ def test_without_agents_commands_keep_the_voters_in_line_with_the_cluster(
     def is_in_line() -> bool:
         time.sleep(4)  # each question starts a hook on every node
         now = enrolled(n1)
-        return now.keys() == {"n1", "n2", "n3", "n4"} and now["n4"] != before
+        return now.keys() == {"n1", "n2", "n3", "n4", "n6"} and now["n4"] != before
 
     wait_for(is_in_line, 2 * TIMEOUT_S, "n4 to be enrolled anew, and n5 to be removed")
 
