@@ -7,13 +7,13 @@ import click
 from polity_cli.cli.answer import Answer
 from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.node_setup import SetupOptions, set_up, this_machine, with_setup_options
-from polity_cli.cli.options import Command, Options
+from polity_cli.cli.options import Command, Options, from_home
 from polity_cli.client.records import JOIN_HINT
 from polity_cli.consensus.enrolment import MOST_VOTERS
 from polity_cli.errors import BadInput, FoundingRefused
 from polity_cli.setup.admission import current_keys
 from polity_cli.setup.files import plan_changes
-from polity_cli.setup.keys import new_key
+from polity_cli.setup.keys import new_key, read_keys
 from polity_cli.setup.machine import Machine
 from polity_cli.setup.node import NodeSetup, decide_node
 from polity_cli.transport.serf_queries import expect_tag
@@ -29,8 +29,11 @@ _NO_KEY = "This Serf has no key, so every host that reaches its port can vote: s
     example="polity init",
 )
 @click.option("--expect", type=click.IntRange(1, MOST_VOTERS), metavar="N", help="The number of voters [3].")
+@click.option(
+    "--key-file", metavar="FILE", callback=from_home, help="Take the cluster's key from FILE [a new key]."
+)
 @with_setup_options
-def init(expect: int | None, options: SetupOptions) -> int:
+def init(expect: int | None, key_file: str | None, options: SetupOptions) -> int:
     """Make this machine the first node: create a key, write the files of Serf and polity, and start both.
 
     The polity is founded once N voters have joined, and a minority of them may fail. An existing Serf keeps
@@ -42,10 +45,11 @@ def init(expect: int | None, options: SetupOptions) -> int:
                 "with two voters, neither may fail",
                 hint="use three. Or start with --expect 1: each voter that joins is then enrolled at once",
             )
+        given = read_keys(key_file) if key_file else []
         machine = this_machine()
         node = decide_node(machine, options.request, None)
         is_first_run = machine.node_file not in machine.config.sources
-        keys = current_keys(machine) or ([new_key()] if is_first_run and not machine.is_foreign else [])
+        keys = _keys(machine, given, may_create=is_first_run and not machine.is_foreign)
         if expect is None and is_first_run and not _has_plan(machine):
             expect = _DEFAULT_VOTERS
         if expect == 1:
@@ -53,6 +57,17 @@ def init(expect: int | None, options: SetupOptions) -> int:
         changes = plan_changes(machine, node, keys, expect=expect or 0)
         answer = set_up(machine, node, changes, options, is_sole_voter=expect == 1)
         return invocation.report(answer if options.dry_run else _with_invitation(answer, machine, node, keys))
+
+
+def _keys(machine: Machine, given: list[str], *, may_create: bool) -> list[str]:
+    """A node keeps its keys: with others it would lose its cluster."""
+    current = current_keys(machine)
+    if given and (current or machine.peers) and set(current).isdisjoint(given):
+        raise BadInput(
+            f"this node's cluster has {'another key than the --key-file' if current else 'no key'}",
+            hint="leave --key-file out; `serf keys` changes the key of a running cluster",
+        )
+    return current or given or ([new_key()] if may_create else [])
 
 
 def _has_plan(machine: Machine) -> bool:

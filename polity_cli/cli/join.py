@@ -3,7 +3,9 @@
 import getpass
 import select
 import sys
-from pathlib import Path
+import time
+from collections.abc import Callable
+from functools import cache, partial
 
 import click
 
@@ -11,17 +13,21 @@ from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.node_setup import SetupOptions, set_up, this_machine, with_setup_options
 from polity_cli.cli.options import Command, Options, from_home
 from polity_cli.cli.terminal import say
-from polity_cli.errors import BadInput
+from polity_cli.errors import BadInput, NotFounded
 from polity_cli.setup import addresses
 from polity_cli.setup.addresses import Address
 from polity_cli.setup.admission import Admission, admit, current_keys
 from polity_cli.setup.files import plan_changes
-from polity_cli.setup.keys import new_key, parse_keys
+from polity_cli.setup.keys import new_key, parse_keys, read_keys
 from polity_cli.setup.node import decide_node
+from polity_cli.setup.scout import ClosedPort
+from polity_cli.system.clock import Deadline
 from polity_cli.system.interfaces import is_local
 
 _SEEDS = 3
 _SILENT_S = 2.0
+_RETRY_S = 1.0
+"""About the time that `polity init` takes to start Serf."""
 
 
 @click.command(
@@ -38,13 +44,14 @@ def join(seed: str, key_file: str | None, no_key: bool, options: SetupOptions) -
     """Make this machine a node of the cluster of the node at ADDRESS, as `polity init` does for the first.
 
     Asks for the cluster's key, or reads it from stdin. Checks the port, the key and the name before it writes
-    anything; the cluster sees a node polity-join-IP for that second.
+    anything; the cluster sees a node polity-join-IP for that second. If the node at ADDRESS is not up yet,
+    first waits for that node, for up to --timeout too.
     """
     with open_invocation("join", Options(as_json=options.as_json)) as invocation:
         if key_file and no_key:
             raise BadInput("--key-file and --no-key exclude each other", hint="leave one of them out")
         typed = addresses.parse(seed)
-        given = [] if no_key else _read_key_file(key_file) if key_file else None
+        given = [] if no_key else read_keys(key_file) if key_file else None
         machine = this_machine()
         target = addresses.resolve(typed)
         node = decide_node(machine, options.request, target)
@@ -53,7 +60,8 @@ def join(seed: str, key_file: str | None, no_key: bool, options: SetupOptions) -
             # The output hides every key, so any key stands in for the one that a real run asks for.
             admission = Admission(current_keys(machine) or given or [new_key()] * needs_key, ())
         else:
-            admission = admit(machine, node, target, given, _ask_for_key)
+            attempt = partial(admit, machine, node, target, given, cache(_ask_for_key))
+            admission = _admit_when_up(attempt, options.timeout)
         # Further seeds let the node return while the first seed is down. Serf stops trying as soon as it has
         # reached one seed, so the node itself must not be among them.
         others = [
@@ -67,14 +75,20 @@ def join(seed: str, key_file: str | None, no_key: bool, options: SetupOptions) -
         return invocation.report(set_up(machine, node, changes, options, target))
 
 
-def _read_key_file(path: str) -> list[str]:
-    try:
-        return parse_keys(sys.stdin.buffer.read() if path == "-" else Path(path).read_bytes())
-    except OSError as error:
-        # The path may be the key itself.
-        raise BadInput(
-            f"cannot read the --key-file: {error.strerror}", hint="name a file that has the key"
-        ) from None
+def _admit_when_up(attempt: Callable[[], Admission], timeout_s: float) -> Admission:
+    """Wait until `polity init` has run on the other node, so that all nodes can be set up at once."""
+    deadline = Deadline(timeout_s)
+    said = ""
+    while True:
+        try:
+            return attempt()
+        except (ClosedPort, NotFounded) as error:
+            if deadline.left_s() <= _RETRY_S:
+                raise
+            if str(error) != said:
+                said = str(error)
+                say(f"polity: {said}; waiting up to {deadline.left_s():.0f} s for `polity init` there")
+        time.sleep(_RETRY_S)
 
 
 def _ask_for_key() -> list[str]:

@@ -3,6 +3,7 @@
 import base64
 import json
 import secrets
+import sys
 from contextlib import suppress
 from pathlib import Path
 
@@ -32,6 +33,17 @@ def parse_keys(data: bytes) -> list[str]:
         if keys and all(len(base64.b64decode(key, validate=True)) in _KEY_BYTES for key in keys):
             return keys
     raise BadInput("that is not a key of Serf, which has 24 to 44 characters of base64", hint=WHERE)
+
+
+def read_keys(path: str) -> list[str]:
+    """Read the keys of `--key-file`, where "-" means stdin. Raises BadInput."""
+    try:
+        return parse_keys(sys.stdin.buffer.read() if path == "-" else Path(path).read_bytes())
+    except OSError as error:
+        # The path may be the key itself.
+        raise BadInput(
+            f"cannot read the --key-file: {error.strerror}", hint="name a file that has the key"
+        ) from None
 
 
 def stored_keys(path: str) -> list[str]:

@@ -142,6 +142,9 @@ class Readiness:
         electorate = found.electorate
         is_enrolled = any(row.node == session.node and row.enrolled and row.answers for row in found.voters)
         if self._node.votes and not is_enrolled and len(electorate.voters) < MOST_VOTERS:
+            if not any(row.node == session.node and (row.answers or row.set_back) for row in found.voters):
+                # Nodes that are set up at once keep each other's hooks busy.
+                raise NoQuorum("this node's voter has not answered in time", hint="run this command again")
             wish = voters.wish_to_add(session, [session.node], found)
             electorate = voters.carry_out(session, wish, found, deadline=self._deadline).electorate
         elif found.spare < 0:

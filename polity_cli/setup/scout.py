@@ -32,23 +32,27 @@ class WrongKey(BadInput):
     pass
 
 
+class ClosedPort(SerfUnreachable):
+    pass
+
+
 def scout_name(seed: Address) -> str:
     """Each attempt has the same name, so the attempt that succeeds prunes what the others have left."""
     return f"polity-join-{source_towards(seed.host)}"
 
 
 def check_port(seed: Address) -> None:
-    """Raise SerfUnreachable unless something accepts TCP connections at `seed`."""
+    """Raise ClosedPort unless something accepts TCP connections at `seed`."""
     try:
         socket.create_connection(seed, _CONNECT_S).close()
     except ConnectionRefusedError:
-        raise SerfUnreachable(
+        raise ClosedPort(
             f"{seed.host} refuses connections to TCP port {seed.port}",
             hint="run `polity init` there first; if that has shown another address, join that one, or else "
             "correct it there with --address. If a firewall rejects the port, open it for TCP and UDP",
         ) from None
     except OSError as error:
-        raise SerfUnreachable(
+        raise ClosedPort(
             f"TCP port {seed.port} of {seed.host} does not answer: {error.strerror or error}",
             hint=f"check the address, and open port {seed.port} for TCP and UDP between all nodes",
         ) from None

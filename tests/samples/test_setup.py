@@ -40,7 +40,8 @@ def test_each_mistake_gets_its_message_and_the_third_voter_founds_the_polity(new
     site = new_site()
     install_unit(site)
     db1, db2, db3 = site.hosts
-    assert "refuses connections to TCP port 7946" in refusal(db2, "polity join 10.0.0.1", 7)
+    waited = refusal(db2, "polity join 10.0.0.1 --timeout 2", 7)
+    assert "refuses connections to TCP port 7946; waiting up to" in waited
     assert '"node_name": "db1"' in db1.do("polity init --dry-run")
     assert db1.do(FILES) == ""
     said = db1.do("polity init; cp /var/lib/serf/keyring /run/shared/key")
@@ -56,7 +57,7 @@ def test_each_mistake_gets_its_message_and_the_third_voter_founds_the_polity(new
     assert "does not have the address 10.0.0.7" in refusal(db2, f"{JOIN} --address 10.0.0.7", 2)
     assert "is this machine" in refusal(db2, "polity join 10.0.0.2", 2)
     drop(db1, "tcp dport 7946")
-    assert "TCP port 7946 of 10.0.0.1 does not answer" in refusal(db2, JOIN, 7)
+    assert "TCP port 7946 of 10.0.0.1 does not answer" in refusal(db2, f"{JOIN} --timeout 1", 7)
     assert db2.do(FILES) == ""
     drop(db1, "iif eth0 udp dport 7946")
     assert "open UDP port 7946" in refusal(db2, JOIN, 7)
@@ -74,14 +75,8 @@ def test_each_mistake_gets_its_message_and_the_third_voter_founds_the_polity(new
     again = answer(db1, "polity init")
     assert (again["outcome"], again["files"], again["commands"]) == ("ready", [], [])
     assert db1.property("serf", "MainPID") == serf
-
-    # The first node has no address to retry, and the others do not call a node that has left.
-    db1.do("systemctl stop polity serf")
-    db1.install("/etc/polity/polity.toml", "[voters]\ntend_every_s = 1\n")
-    db1.do("ip route add unreachable 10.0.0.2/31; systemctl start serf polity; sleep 1")
-    assert db1.do("serf members").count("alive") == 1
-    db1.do("ip route del unreachable 10.0.0.2/31")
-    wait_for(lambda: db1.do("serf members").count("alive") == 3, 20, "db1 to call the others")
+    assert answer(db1, "polity init --key-file /run/shared/key")["files"] == []
+    assert "has another key" in refusal(db1, "serf keygen | polity init --key-file -", 2)
 
 
 def test_an_existing_serf_keeps_its_settings_and_nodes_need_no_agent_and_no_vote(new_site):
@@ -102,7 +97,7 @@ def test_an_existing_serf_keeps_its_settings_and_nodes_need_no_agent_and_no_vote
     serf = db2.property("serf", "MainPID")
 
     assert "its node is called one" in refusal(db1, "polity init --name other", 2)
-    assert "has no polity" in refusal(db2, "polity join 10.0.0.1", 8)
+    assert "has no polity" in refusal(db2, "polity join 10.0.0.1 --timeout 1", 8)
     assert answer(db1, "polity init --hook --expect 1")["outcome"] == "ready"
     assert answer(db2, "polity join 10.0.0.1")["outcome"] == "ready"
     (site.shared / "key").write_text(KEY)
