@@ -1,7 +1,7 @@
 """`polity agent`: the long-running service of a node.
 
-The agent answers the queries that the Serf agent receives, keeps the electorate in line with the cluster, and
-runs what the configuration's tables [watch], [roles.NAME] and [http] ask for.
+The agent answers the queries that the Serf agent receives, calls absent voters, keeps the electorate in line
+with the cluster, and runs what the configuration's tables [watch], [roles.NAME] and [http] ask for.
 
 Its voter keeps all state in the ledger, as the hook does. So an agent may run beside a hook, may be killed at
 any time, and survives any number of restarts of Serf. While the agent is down, its voter is merely silent.
@@ -18,7 +18,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 
 from polity_cli.client.connect import connect_to_agent, open_session
@@ -31,7 +31,7 @@ from polity_cli.failover.service import FailoverService
 from polity_cli.http.service import HttpService
 from polity_cli.membership.founding import found_if_planned
 from polity_cli.membership.reconcile import reconcile, take_charge
-from polity_cli.membership.rejoin import rejoin_if_alone
+from polity_cli.membership.rejoin import RETRY_S, Rejoiner
 from polity_cli.run.left_over import Orphans, give_back
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
@@ -67,6 +67,7 @@ _SIGNAL_DELAY_S = 0.01
 """Enough for the thread that handles signals to take one that has just arrived."""
 _ORPHAN_DELAY_S = 15.0
 _FOUNDING_S = 15.0
+_MEMBER_EVENTS = ("member-join", "member-update", "member-failed", "member-leave")
 
 
 class Agent:
@@ -84,6 +85,7 @@ class Agent:
         """Whether SIGTERM or SIGINT has arrived."""
         self._started_s = time.monotonic()
         self._stopping = threading.Event()
+        self._members_changed = threading.Event()
         self._watcher = None if settings.watch is None else AgentWatcher(settings, self._stopping)
         self._http = None if settings.http is None else HttpService(settings)
         self._ledger: Ledger | None = None
@@ -150,7 +152,7 @@ class Agent:
                 self._handle_event,
                 stop=self._stopping,
                 on_change=self._connection_changed,
-                more=(f"query:{query_name(self._settings.namespace)}", "member-join", "member-update"),
+                more=(f"query:{query_name(self._settings.namespace)}", *_MEMBER_EVENTS),
                 tick_s=_TICK_S,
             )
         finally:
@@ -170,7 +172,12 @@ class Agent:
         if event is not None and self._voter is not None:
             self._voter.take(event, client.respond)
             self._wake_readers(event)
-        if isinstance(event, MemberEvent) and self._exchange is not None:
+        if isinstance(event, MemberEvent):
+            self._note_new_members()
+
+    def _note_new_members(self) -> None:
+        self._members_changed.set()
+        if self._exchange is not None:
             self._exchange.poll_soon()
 
     def _wake_readers(self, event: Event) -> None:
@@ -195,11 +202,11 @@ class Agent:
             )
             self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
             start_thread("orphans", self._give_back_orphans, node)
+            start_thread("rejoin", self._call_absent_voters)
         logger.info("voting as %s with %s", node, self._ledger.path)
         _notify_systemd(f"READY=1\nSTATUS=voting as {node}")
         self._client = client
-        if self._exchange is not None:
-            self._exchange.poll_soon()  # a Serf agent that has restarted lacks the tag
+        self._note_new_members()  # a Serf agent that has restarted may be alone, and lacks the tag
         if self._watcher is not None:
             self._watcher.wake_up.wake_for_all()  # events may have been missed
         if self._http is not None:
@@ -257,6 +264,27 @@ class Agent:
         elif change.error is not None:
             logger.warning("%s", change.error)
 
+    def _call_absent_voters(self) -> None:
+        """Serf reports changes of the members, but not of the electorate, so this also looks regularly."""
+        settings = self._settings
+        every_s = settings.reconcile.tend_every_s
+        failures = 0
+        while every_s and not self._stopping.is_set():
+            try:
+                with (
+                    self._connect() as serf,
+                    closing(Rejoiner(serf, settings.state_dir, settings.namespace)) as rejoiner,
+                ):
+                    while not self._stopping.is_set():
+                        self._members_changed.clear()
+                        is_waiting = not rejoiner.take_charge() or rejoiner.call_absent()
+                        self._members_changed.wait(RETRY_S if is_waiting else every_s)
+            except (PolityError, OSError) as error:
+                if not isinstance(error, SerfUnreachable):  # the voter logs that Serf is away
+                    failures += 1
+                    logger.warning("cannot call the absent voters: %s", error, extra=occurrence(failures))
+                self._stopping.wait(RETRY_S)
+
     def _reconcile_electorate(self) -> None:
         """Keep the electorate in line with the cluster.
 
@@ -271,7 +299,6 @@ class Agent:
                 with open_session(self._settings, should_stop=self._stopping.is_set) as session:
                     lock = lock or take_charge(session, self._settings.state_dir)
                     try:
-                        rejoin_if_alone(session.serf)
                         reconcile(
                             session,
                             self._settings.reconcile,

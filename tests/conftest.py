@@ -68,7 +68,12 @@ def _signals_as_in_a_terminal() -> None:
 _WITH_AGENTS = tuple(Path(__file__).with_name(name) for name in ("cluster", "netns", "samples"))
 _LONGEST = tuple(
     Path(__file__).parent / name
-    for name in ("samples/test_debian.py", "samples/test_postgresql.py", "cluster/test_run.py")
+    for name in (
+        "samples/test_debian.py",
+        "samples/test_postgresql.py",
+        "samples/test_rejoining.py",
+        "cluster/test_run.py",
+    )
 )
 """Files that keep a process busy for minutes. If they started late, the others would wait for them."""
 

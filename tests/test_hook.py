@@ -377,8 +377,10 @@ def test_a_command_starts_a_check_of_the_electorate_once_a_minute(
             monkeypatch.setenv(name, value)
         monkeypatch.setattr(hook_event, "_read_stdin", lambda most: codec.encode(query, serial_entries))
         assert handle_event()
-        assert all(command[1:3] == ("voters", "tend") for command in spawned)
-        return len(spawned)
+        programs = [" ".join(command[:3]) for command in spawned]
+        rejoining = f"polity_cli.membership.hook_process {founded.state_dir} polity"
+        assert programs in ([], [rejoining, "polity_cli voters tend"])
+        return len(programs) // 2
 
     about_role = m.Read(ATTEMPT, POLITY, 1, "leader")
     assert ask(about_role, tend="0") == 0

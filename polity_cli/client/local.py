@@ -58,14 +58,19 @@ def entered_record(ledger: Ledger) -> Electorate | None:
     return electorate_codec.decode_record(data) if data else None
 
 
-def enrolled_nodes(path: str, node: str) -> set[str] | None:
-    """The nodes of the electorate by the ledger at `path`; None if the ledger cannot tell."""
+def stored_electorate(path: str, node: str) -> Electorate | None:
+    """The record of the electorate in the ledger at `path`; None if the ledger cannot tell."""
     with suppress(LedgerError):
         if ledger := Ledger.open_existing(path, node):
             with closing(ledger):
-                record = entered_record(ledger)
-            return None if record is None else {voter.node for voter in record.voters}
+                return entered_record(ledger)
     return None
+
+
+def enrolled_nodes(path: str, node: str) -> set[str] | None:
+    """The nodes of the electorate by the ledger at `path`; None if the ledger cannot tell."""
+    record = stored_electorate(path, node)
+    return None if record is None else {voter.node for voter in record.voters}
 
 
 def known_tenure(ledger: Ledger, role: str) -> Tenure:

@@ -6,9 +6,10 @@ from ipaddress import ip_address
 
 from polity_cli.doctor.finding import FAIL, WARN, Finding
 from polity_cli.errors import BadInput
-from polity_cli.serf.config import SerfConfig, peers_in_snapshot
+from polity_cli.serf.config import SerfConfig
 from polity_cli.serf.connection import parse_address
 from polity_cli.serf.process import ALL_ADDRESSES, bound_host, process_at
+from polity_cli.serf.snapshot import read_snapshot
 from polity_cli.serf.types import Member
 from polity_cli.system.interfaces import OwnAddress, alternatives, is_local, lasting, own_addresses
 
@@ -38,7 +39,7 @@ def join_command(config: SerfConfig, others: Sequence[Member] = ()) -> str:
     """Return `polity join` with the address of another node; "" if this node knows none."""
     known = [
         *(_endpoint(member.addr, member.port) for member in others if member.status == "alive"),
-        *peers_in_snapshot(config.text("snapshot_path")),
+        *read_snapshot(config.text("snapshot_path")).alive,
         *config.entries("retry_join"),
         *(_endpoint(member.addr, member.port) for member in others if member.status == "failed"),
     ]

@@ -1,28 +1,212 @@
-"""Brings a node back to its cluster if Serf has no address to retry, as on the node of `polity init`.
+"""Brings nodes together that Serf would leave apart.
 
-Serf calls the nodes in its snapshot only once, at its start. If the network is not up then, the node stays
-alone: after a clean shutdown the other nodes do not call it either.
+Serf stops retrying at its first success, calls no node that has left, and forgets a failed node after a day.
+So each node keeps the addresses of the voters, and makes Serf join those that it does not show alive:
+
+    a voter that sees a quorum     calls the other enrolled voters
+    a voter without a quorum       calls every address that it knows, also those in Serf's own files
+    a node that does not vote      does the same, but only while it sees no voter: voters call each other
+
+A node that has joined during a voter's absence asks the other nodes for that voter's address, because the
+two may one day be all that is left of a quorum. A meeting decides nothing, so no promise depends on it.
 """
 
+import os
 import random
+import socket
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import cached_property, partial
+from time import monotonic
+from typing import NamedTuple
 
-from polity_cli.errors import SerfRequestError
+from polity_cli.client.local import node_name, stored_electorate
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.errors import BadInput, SerfRequestError, SerfTimeout
 from polity_cli.serf.client import SerfClient
-from polity_cli.serf.config import peers_in_snapshot, read_serf_config
+from polity_cli.serf.config import read_serf_config
+from polity_cli.serf.connection import format_address, parse_address
+from polity_cli.serf.snapshot import Snapshot, read_snapshot
+from polity_cli.serf.types import Member, Response
+from polity_cli.system import locks
+from polity_cli.system.log import logger, occurrence
+from polity_cli.system.threads import run_in_thread
+from polity_cli.transport.serf_queries import VOTER_TAG
+from polity_cli.voter.address_book import AddressBook
+from polity_cli.voter.departures import ASKS_ADDRESS, NO, query_name
+from polity_cli.voter.ledger import ledger_path
 
-_PEERS = 3
-_JOIN_S = 35.0
-"""Serf waits 10 s for each node that does not answer."""
+RETRY_S = 2.0
+"""The pause between two rounds of calls: the interval that `polity init` gives Serf's own retries."""
+_GOSSIP_PORT = 7946
+_MOST_CALLS = 16
+"""Each call takes a thread, so a round in a large cluster calls only a random sample."""
+_ANSWER_S = 1.5
+"""The time for a node to accept a connection or to answer a query. TCP repeats a lost SYN after 1 s."""
+_JOIN_S = 45.0
+"""A join queues behind Serf's `retry_join`, which waits 10 s for each of three silent addresses."""
+_ASK_EVERY_S = 60.0
+"""A query reaches every node, and perhaps none of them knows the address."""
+_LOCK_TIMEOUT_S = 0.1
+"""Longer than the hook takes to probe the lock."""
 
 
-def rejoin_if_alone(serf: SerfClient) -> None:
-    """Raises SerfError if Serf itself does not answer."""
-    me, *others = serf.members()
-    if others:
-        return
-    config = read_serf_config(serf.addr)
-    if config.text("rejoin_after_leave") and not config.entries("retry_join"):
-        peers = set(peers_in_snapshot(config.text("snapshot_path"))) - {f"{me.addr}:{me.port}"}
-        with suppress(SerfRequestError):
-            serf.join(random.sample(sorted(peers), min(_PEERS, len(peers))), timeout_s=_JOIN_S)
+class View(NamedTuple):
+    """The cluster as the Serf agent of `node` shows it. `electorate` is None if the node knows none."""
+
+    node: str
+    members: Sequence[Member]
+    namespace: str
+    electorate: Electorate | None
+
+    @property
+    def alive(self) -> dict[str, str]:
+        """The address of each node that is alive, this node included."""
+        return {m.name: format_address(m.addr, m.port) for m in self.members if m.status == "alive"}
+
+    @property
+    def enrolled(self) -> set[str]:
+        return {e.node for e in self.electorate.voters} if self.electorate else set()
+
+    @property
+    def voters(self) -> set[str]:
+        """The nodes that are enrolled, or that are alive and may be enrolled soon."""
+        tagged = {m.name for m in self.members if m.tags.get(self.namespace) == VOTER_TAG}
+        return self.enrolled | (tagged & self.alive.keys())
+
+    @property
+    def has_quorum(self) -> bool:
+        alive, electorate = self.alive, self.electorate
+        return electorate is not None and electorate.is_quorum(
+            {e.voter for e in electorate.voters if e.node in alive}
+        )
+
+    @property
+    def is_caller(self) -> bool:
+        return self.node in self.voters or self.voters.isdisjoint(self.alive)
+
+
+def updated(book: Mapping[str, str], view: View) -> dict[str, str]:
+    """Return the book with the addresses that Serf shows for voters.
+
+    A former voter is dropped, because its address may go to another cluster. But a node without a quorum
+    drops nothing: its record of the electorate may be out of date.
+    """
+    voters = view.voters
+    new = {name: address for name, address in book.items() if name in voters or not view.has_quorum}
+    for member in view.members:
+        if member.name in voters and (member.status == "alive" or member.name not in new):
+            new[member.name] = format_address(member.addr, member.port)
+    return new
+
+
+class Rejoiner:
+    """Keeps the address book of the node of `serf`, and calls absent voters. Close it after use."""
+
+    def __init__(self, serf: SerfClient, state_dir: str, namespace: str) -> None:
+        self._serf = serf
+        self._namespace = namespace
+        self._node = node_name(serf)
+        self._ledger_path = ledger_path(state_dir, namespace, self._node)
+        self._file = AddressBook(state_dir, namespace, self._node)
+        self._lock: int | None = None
+        self._book: dict[str, str] = {}
+        self._asked_s: dict[str, float] = {}
+        self._refusals = 0
+
+    def close(self) -> None:
+        if self._lock is not None:
+            os.close(self._lock)
+
+    def take_charge(self) -> bool:
+        """Return False while another process does this work for the node. Raises OSError."""
+        if self._lock is None:
+            self._lock = locks.acquire(self._file.lock_path, _LOCK_TIMEOUT_S)
+            self._book = self._file.read()
+        return self._lock is not None
+
+    def view(self) -> View:
+        """Raises SerfError."""
+        electorate = stored_electorate(self._ledger_path, self._node)
+        return View(self._node, self._serf.members(), self._namespace, electorate)
+
+    def call_absent(self) -> bool:
+        """Update the book and make one round of calls. Returns whether there was a node to call.
+
+        Raises SerfError if Serf itself does not answer.
+        """
+        view = self.view()
+        self._book = updated(self._book, view)
+        if view.is_caller:
+            for name in view.enrolled - self._book.keys():
+                if address := self._snapshot.addresses.get(name) or self._ask_for_address(name, view):
+                    self._book[name] = address
+        if self._book != self._file.read():
+            with suppress(OSError):  # on a full disk, the book in memory still serves
+                self._file.write(self._book)
+        absent = self._absent(view)
+        self._join_any(absent, view.alive.values())
+        return bool(absent)
+
+    def _absent(self, view: View) -> set[str]:
+        if not view.is_caller:
+            return set()
+        alive = view.alive
+        addresses = {address for name, address in self._book.items() if name not in alive}
+        if not view.has_quorum and (addresses or view.enrolled or len(alive) == 1):
+            addresses |= {*self._snapshot.alive, *self._serf_files[1]}
+        return addresses - set(alive.values())
+
+    @cached_property
+    def _serf_files(self) -> tuple[str, list[str]]:
+        """The path of Serf's snapshot, and its seeds. A seed may be a name that follows a node's address."""
+        config = read_serf_config(self._serf.addr)
+        return config.text("snapshot_path"), [*config.entries("retry_join"), *config.entries("start_join")]
+
+    @cached_property
+    def _snapshot(self) -> Snapshot:
+        """Has the addresses that Serf knew before polity kept a book."""
+        return read_snapshot(self._serf_files[0])
+
+    def _ask_for_address(self, name: str, view: View) -> str:
+        if len(view.alive) == 1 or monotonic() < self._asked_s.get(name, -_ASK_EVERY_S) + _ASK_EVERY_S:
+            return ""
+        self._asked_s[name] = monotonic()
+        payload = ASKS_ADDRESS + name.encode(errors="surrogateescape")
+        with self._serf.query(query_name(self._namespace), payload, timeout_s=_ANSWER_S) as records:
+            answers = {record.payload for record in records if isinstance(record, Response)}
+        return min(answers - {NO, b""}, default=b"").decode(errors="replace")
+
+    def _join_any(self, addresses: Collection[str], alive: Collection[str]) -> None:
+        """Make Serf join the addresses that accept a connection.
+
+        Serf joins one address at a time and waits 10 s for each, so silent addresses would hold up the rest.
+        """
+        sample = random.sample(sorted(addresses), min(len(addresses), _MOST_CALLS))
+        probes = [run_in_thread("probe", partial(_listening, address, alive)) for address in sample]
+        for address in {found for probe in probes for found in probe.result()}:
+            try:
+                self._serf.join([address], timeout_s=_JOIN_S)
+            except (SerfRequestError, SerfTimeout) as error:
+                self._refusals += 1
+                text = " ".join(str(error).split())
+                logger.warning("cannot rejoin %s: %s", address, text, extra=occurrence(self._refusals))
+            else:
+                logger.info("rejoined the node at %s", address)
+
+
+def _listening(address: str, alive: Collection[str]) -> list[str]:
+    """Return the IP addresses and ports that `address` stands for and that listen, except those `alive`."""
+    found = []
+    for host, port in _resolved(address):
+        if (text := format_address(host, port)) not in alive:
+            with suppress(OSError), socket.create_connection((host, port), _ANSWER_S):
+                found.append(text)
+    return found
+
+
+def _resolved(address: str) -> Iterator[tuple[str, int]]:
+    with suppress(BadInput, OSError, UnicodeError):
+        host, port = parse_address(address.rpartition("/")[2], _GOSSIP_PORT)  # Serf allows NODE/ADDRESS
+        for *_, found in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM):
+            yield str(found[0]), port

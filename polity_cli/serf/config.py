@@ -164,17 +164,3 @@ def _settings_in(file: str) -> dict[str, Any]:
         if texts is None or not all(isinstance(entry, str | None) for entry in texts):
             raise ValueError(f"{key} must have the form {form}")
     return settings
-
-
-def peers_in_snapshot(path: str) -> list[str]:
-    """Return the addresses of the nodes that were alive when Serf last wrote its snapshot."""
-    alive: dict[str, str] = {}
-    with suppress(OSError):
-        for line in Path(path).read_text(errors="replace").splitlines():
-            kind, _, rest = line.partition(": ")
-            if kind == "alive":
-                name, _, address = rest.rpartition(" ")
-                alive[name] = address
-            elif kind == "not-alive":
-                alive.pop(rest, None)
-    return list(alive.values())

@@ -85,6 +85,10 @@ def parse_address(text: str, default_port: int = 7373) -> tuple[str, int]:
     raise BadInput(f"{text!r} is not an RPC address", hint=_ADDRESS_HINT)
 
 
+def format_address(host: str, port: int) -> str:
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
 def refusal(text: str) -> SerfError:
     """Return the exception for the error text in an answer from the agent."""
     if text in _AUTH_ERRORS:

@@ -22,7 +22,7 @@ from polity_cli.setup.keys import configured_keys, stored_keys
 from polity_cli.setup.machine import Machine
 from polity_cli.setup.node import NodeSetup
 from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
-from polity_cli.voter.serf_handlers import event_handlers, is_hook_handler
+from polity_cli.voter.serf_handlers import event_handlers, is_hook_handler, member_handler
 
 _FIRST_SETTINGS = {
     # With Serf's defaults, nodes that start together or were cut off meet after half a minute.
@@ -154,8 +154,8 @@ def _voter_settings(machine: Machine, node: NodeSetup, settings: Settings) -> di
     # A voter that is still enrolled must go on answering, or its own removal may lack a quorum.
     electorate = machine.electorate(node.name)
     answers = node.votes or (electorate is not None and any(e.node == node.name for e in electorate.voters))
-    if answers and not node.has_agent and not any(is_hook_handler(h, settings.namespace) for h in elsewhere):
-        handlers += event_handlers(settings)
+    if not node.has_agent and not any(is_hook_handler(h, settings.namespace) for h in elsewhere):
+        handlers += event_handlers(settings) if answers else [member_handler(settings)]
     return new | ({"event_handlers": handlers} if handlers else {})
 
 

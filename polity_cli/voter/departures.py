@@ -12,13 +12,16 @@ from contextlib import suppress
 
 from polity_cli.config.paths import file_of
 from polity_cli.system import files
+from polity_cli.voter.address_book import AddressBook
 
 YES, NO = b"yes", b"no"
+ASKS_ADDRESS = b"\0"
+"""Before a name, asks for the node's address instead. Earlier versions see an unknown name, and answer NO."""
 _STATUS_AFTER = {"member-join": "alive", "member-failed": "failed", "member-leave": "left"}
 
 
 def query_name(namespace: str) -> str:
-    """Return the name of the query that asks whether a node has left.
+    """Return the name of the query that asks about an absent node: whether it has left, or where it was.
 
     The query has a name of its own so that voters of older versions never receive it.
     """
@@ -57,6 +60,9 @@ class Departures:
 
     def answer(self, payload: bytes) -> bytes:
         """Return the answer to the query, whose payload is the name of a node."""
+        if payload.startswith(ASKS_ADDRESS):
+            book = AddressBook(self._state_dir, self._namespace, self._node).read()
+            return book.get(_text(payload.removeprefix(ASKS_ADDRESS)), "").encode(errors="replace") or NO
         return YES if _text(payload) in self else NO
 
     def _path(self, name: str) -> str:

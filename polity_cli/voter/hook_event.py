@@ -6,6 +6,7 @@ the ledger. For longer work it starts separate processes:
 - `polity voters tend` keeps the electorate in line with the cluster, and gives back roles whose `polity run`
   on this node was killed.
 - `failover/hook_process.py` manages failover when nodes join or leave, or a role becomes vacant.
+- `membership/hook_process.py` calls absent voters, after such events and before each check of the electorate.
 
 Serf starts the hook for every query, so modules that an ordinary query does not need are imported late.
 """
@@ -21,7 +22,8 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.rollback import NO_CHECK
 from polity_cli.system.files import make_private_folder
 from polity_cli.system.locks import is_locked
-from polity_cli.voter.departures import Departures, query_name
+from polity_cli.voter.address_book import AddressBook
+from polity_cli.voter.departures import ASKS_ADDRESS, Departures, query_name
 from polity_cli.voter.handler import respond
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import codec
@@ -57,10 +59,13 @@ def _handle_event(state_dir: str, namespace: str, node: str) -> bytes | None:
                 _start_failover(state_dir, namespace, kind)
         finally:  # a bad configuration file must not hide that a node is back
             Departures(state_dir, namespace, node).note(kind, sys.stdin.buffer)
+            _start_rejoining(state_dir, namespace, node)
         return None
     name = os.environ.get(_NAME_VARIABLES.get(kind, ""), "")
     if kind == "query" and name == query_name(namespace):
-        return Departures(state_dir, namespace, node).answer(_read_stdin(_NODE_NAME_BYTES))
+        return Departures(state_dir, namespace, node).answer(
+            _read_stdin(len(ASKS_ADDRESS) + _NODE_NAME_BYTES)
+        )
     if name != namespace or not node:
         return None
 
@@ -117,6 +122,7 @@ def _reconcile_if_due(state_dir: str, namespace: str, node: str) -> None:
     try:
         os.close(os.open(path, os.O_WRONLY | os.O_CREAT, 0o600))
         os.utime(path)
+        _start_rejoining(state_dir, namespace, node)
         _start_tending(state_dir, namespace)
     except OSError as error:
         from polity_cli.voter.hook_log import log_error  # noqa: PLC0415 - only an error needs `logging`
@@ -140,6 +146,15 @@ def _start_failover(state_dir: str, namespace: str, event: str) -> None:
     make_private_folder(state_dir)
     command = [sys.executable, "-P", "-m", "polity_cli.failover.hook_process", state_dir, namespace, event]
     _spawn(command, os.devnull)  # the process opens the hook's log by itself
+
+
+def _start_rejoining(state_dir: str, namespace: str, node: str) -> None:
+    """Start the process that calls absent voters, unless that process or the agent is running."""
+    if os.environ.get("POLITY_TEND") != "0" and not is_locked(
+        AddressBook(state_dir, namespace, node).lock_path
+    ):
+        command = [sys.executable, "-P", "-m", "polity_cli.membership.hook_process", state_dir, namespace]
+        _spawn(command, os.devnull)  # the process opens the hook's log by itself
 
 
 def _start_tending(state_dir: str, namespace: str) -> None:

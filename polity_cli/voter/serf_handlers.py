@@ -16,17 +16,20 @@ def event_handlers(settings: Settings) -> list[str]:
     if settings.roles and settings.config:
         # Only the event handler reads the [roles.NAME] tables.
         event_handler = f"POLITY_CONFIG={shlex.quote(os.path.abspath(settings.config))} {query_handler}"
-    left = f"query:{query_name(settings.namespace)}"
-    if settings.roles:
-        member_handler = f"{_MEMBER_EVENTS},{left}={event_handler}"
-    else:
-        # Read no configuration file: the default file may list the roles of another namespace.
-        member_handler = f"member-join,member-leave,{left}=POLITY_CONFIG={os.devnull} {query_handler}"
     return [
         f"query:{settings.namespace}={query_handler}",
         f"user:{settings.namespace}={event_handler}",
-        member_handler,
+        f"{_MEMBER_EVENTS},query:{query_name(settings.namespace)}={event_handler}"
+        if settings.roles
+        else member_handler(settings),
     ]
+
+
+def member_handler(settings: Settings) -> str:
+    """Return the entry that notes who has left, and calls absent voters once Serf no longer does."""
+    events = f"member-join,member-leave,member-reap,query:{query_name(settings.namespace)}"
+    # Read no configuration file: the default file may list the roles of another namespace.
+    return f"{events}=POLITY_CONFIG={os.devnull} {handler_command(settings)}"
 
 
 def is_hook_handler(handler: str, namespace: str) -> bool:

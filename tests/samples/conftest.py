@@ -33,6 +33,21 @@ def new_site() -> Iterator[Sites]:
         _SITES.clear()
 
 
+@pytest.fixture
+def site_of() -> Iterator[Callable[[int], Site]]:
+    """Starts this number of hosts without any configuration. They stop with the test."""
+    demand(obstacle())
+    with ExitStack() as stack:
+
+        def make(size: int) -> Site:
+            made = stack.enter_context(Site(size))
+            _SITES.append(made)
+            stack.callback(_SITES.remove, made)
+            return made
+
+        yield make
+
+
 @pytest.fixture(scope="session")
 def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Debian's package, made by the script of the README."""

@@ -52,7 +52,9 @@ def test_a_second_run_keeps_the_choices_of_the_first(set_up, tmp_path):
     assert (again.files, again.restarts_serf) == ([], False)
     assert len(read(tmp_path / "polity.json")["event_handlers"]) == 3
     assert set_up(votes=False).restarts_serf
-    assert read(tmp_path / "polity.json") == {}
+    (calls_voters,) = read(tmp_path / "polity.json").pop("event_handlers")
+    assert calls_voters.startswith("member-join,member-leave,member-reap,")
+    assert "tags" not in read(tmp_path / "polity.json")
     assert set_up().files == []
 
 

@@ -1,0 +1,59 @@
+"""The process that `polity-hook` starts to call absent voters (`rejoin.py`), as an agent would.
+
+A node with the hook should run nothing but Serf. So the process exits once the node sees a quorum. The voters
+that are still absent then see none, and go on calling.
+"""
+
+import os
+import sys
+from collections.abc import Callable
+from contextlib import closing, suppress
+
+from polity_cli.client.connect import connect_to_agent
+from polity_cli.config.settings import Settings, load
+from polity_cli.errors import BadConfiguration, PolityError, SerfUnreachable
+from polity_cli.membership.rejoin import RETRY_S, Rejoiner
+from polity_cli.system.log import logger
+from polity_cli.system.signals import StopSignal
+from polity_cli.voter.hook_log import log_as_hook
+
+
+def main(state_dir: str, namespace: str) -> None:
+    log_as_hook()
+    try:
+        # A Serf that starts again starts the hook too.
+        with suppress(SerfUnreachable):
+            rejoin_until_quorum(_settings(state_dir, namespace), StopSignal().wait)
+    except (PolityError, OSError) as error:
+        logger.error("cannot call the absent voters: %s", error)
+        sys.exit(1)
+
+
+def rejoin_until_quorum(settings: Settings, wait: Callable[[float], bool]) -> None:
+    """`wait(seconds)` sleeps, and returns True if the caller wants to stop. Raises SerfError and OSError."""
+    if not settings.reconcile.tend_every_s or not os.path.isdir(settings.state_dir):
+        return
+    with (
+        connect_to_agent(settings) as serf,
+        closing(Rejoiner(serf, settings.state_dir, settings.namespace)) as rejoiner,
+    ):
+        # The round that finds a quorum also writes its addresses into the book.
+        while rejoiner.take_charge():
+            had_quorum = rejoiner.view().has_quorum
+            if not rejoiner.call_absent() or had_quorum or wait(RETRY_S):
+                return
+
+
+def _settings(state_dir: str, namespace: str) -> Settings:
+    """The handler of member events hides the configuration file from the hook, but [voters] applies here."""
+    if os.environ.get("POLITY_CONFIG") == os.devnull:
+        del os.environ["POLITY_CONFIG"]
+    try:
+        return load(state_dir=state_dir, namespace=namespace)
+    except BadConfiguration as error:
+        logger.warning("calling absent voters with the default settings: %s", error)
+        return load(state_dir=state_dir, namespace=namespace, config=os.devnull)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,28 @@
+"""Reads the addresses in Serf's snapshot, the log in which the agent notes which nodes came and went."""
+
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+
+class Snapshot(NamedTuple):
+    """The last address of each node by its name, and the addresses of the nodes that were still `alive`."""
+
+    addresses: dict[str, str]
+    alive: list[str]
+
+
+def read_snapshot(path: str) -> Snapshot:
+    """A missing file is an empty snapshot. Serf drops the nodes that are gone when it compacts the file."""
+    addresses: dict[str, str] = {}
+    gone = set()
+    with suppress(OSError):
+        for line in Path(path).read_text(errors="replace").splitlines():
+            kind, _, rest = line.partition(": ")
+            if kind == "alive":
+                name, _, address = rest.rpartition(" ")
+                addresses[name] = address
+                gone.discard(name)
+            elif kind == "not-alive":
+                gone.add(rest)
+    return Snapshot(addresses, [address for name, address in addresses.items() if name not in gone])

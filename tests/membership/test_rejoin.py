@@ -1,0 +1,199 @@
+"""Which addresses a node keeps and calls. `tests/samples/test_rejoining.py` has real machines."""
+
+import json
+import socket
+from contextlib import ExitStack, closing, nullcontext
+from pathlib import Path
+
+import pytest
+
+from polity_cli.config.settings import load
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.errors import SerfRequestError
+from polity_cli.membership import hook_process, rejoin
+from polity_cli.serf.config import SerfConfig
+from polity_cli.serf.types import Member, Response
+from polity_cli.voter.address_book import AddressBook
+from polity_cli.voter.departures import NO, Departures
+from tests.simulator.cluster import roll
+from tests.simulator.electorates import MAJORITY, POLITY
+
+
+class Serf:
+    """The agent of n1. The nodes n1 to n6 listen on loopback, and n6 has no voters' tag."""
+
+    addr = "127.0.0.1:1"
+
+    def __init__(self, folder, stack):
+        self.folder = folder
+        self.ports = {
+            f"n{n}": stack.enter_context(socket.create_server(("127.0.0.1", 0))) for n in range(1, 7)
+        }
+        self.addresses = {name: f"127.0.0.1:{port.getsockname()[1]}" for name, port in self.ports.items()}
+        self.node, self.status, self.voters = "n1", {}, (1, 2, 3)
+        self.settings = {"snapshot_path": str(folder / "snapshot")}
+        self.joined, self.asked = [], []
+        self.refuses = False
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *error):
+        pass
+
+    def stats(self):
+        return {"agent": {"name": self.node}}
+
+    def members(self):
+        return [
+            Member(
+                name,
+                "127.0.0.1",
+                self.port(name),
+                {"polity": "voter"} if name != "n6" else {},
+                status,
+                *[0] * 6,
+            )
+            for name, status in self.status.items()
+        ]
+
+    def port(self, name):
+        return int(self.addresses[name].partition(":")[2])
+
+    def join(self, addresses, timeout_s):
+        self.joined += [name for name, address in self.addresses.items() if address in addresses]
+        if self.refuses:
+            raise SerfRequestError("No installed keys could decrypt the message")
+
+    def query(self, name, payload, timeout_s):
+        self.asked.append(payload)
+        answer = Departures(str(self.folder), "polity", "n2").answer(payload)
+        return nullcontext([Response("n5", NO), Response("n2", answer)])
+
+    def show(self, alive, **others):
+        self.status = dict.fromkeys(alive.split(), "alive") | others
+
+    def calls(self, alive, **others):
+        """The nodes that a new process calls, if Serf shows these members."""
+        self.show(alive, **others)
+        self.joined = []
+        with closing(rejoin.Rejoiner(self, str(self.folder), "polity")) as rejoiner:
+            assert rejoiner.take_charge()
+            rejoiner.call_absent()
+        return " ".join(sorted(self.joined))
+
+
+@pytest.fixture
+def serf(tmp_path, monkeypatch):
+    with ExitStack() as stack:
+        made = Serf(tmp_path, stack)
+        monkeypatch.setattr(rejoin, "read_serf_config", lambda _: SerfConfig("", {"a": made.settings}, {}))
+        monkeypatch.setattr(
+            rejoin,
+            "stored_electorate",
+            lambda *_: made.voters and Electorate(POLITY, 1, (roll(*made.voters, rule=MAJORITY),)),
+        )
+        yield made
+
+
+def test_a_voter_calls_the_voters_that_serf_has_forgotten_or_seen_leave(serf):
+    assert serf.calls("n1 n2 n3 n6") == ""
+    assert serf.calls("n1 n2", n3="left") == "n3"
+    assert serf.calls("n1") == "n2 n3"
+
+
+def test_a_silent_address_is_not_given_to_serf(serf):
+    serf.calls("n1 n2 n3")
+    serf.ports["n2"].close()
+    assert serf.calls("n1") == "n3"
+
+
+def test_a_refusal_does_not_end_the_calls(serf):
+    serf.calls("n1 n2 n3")
+    serf.refuses = True
+    assert serf.calls("n1") == "n2 n3"
+
+
+def test_a_voter_is_called_at_its_newest_address(serf):
+    serf.calls("n1 n2 n3")
+    serf.addresses["n3"] = serf.addresses.pop("n5")
+    serf.calls("n1 n2 n3")
+    assert serf.calls("n1 n2") == "n3"
+
+
+def test_a_removed_voter_is_forgotten_but_not_by_a_node_that_may_have_missed_its_enrolment(serf):
+    serf.calls("n1 n2 n3 n4")
+    assert serf.calls("n1") == "n2 n3 n4"
+    assert serf.calls("n1 n2 n3", n4="left") == ""
+    assert serf.calls("n1") == "n2 n3"
+
+
+def test_voters_call_each_other_before_the_founding(serf):
+    serf.voters = None
+    serf.calls("n1 n2")
+    assert serf.calls("n1 n3") == "n2"
+
+
+def test_a_node_that_does_not_vote_calls_only_while_it_sees_no_voter(serf):
+    serf.node = "n6"
+    serf.calls("n1 n2 n3 n6")
+    assert serf.calls("n2 n6") == ""
+    assert serf.calls("n6") == "n1 n2 n3"
+
+
+def test_without_a_book_the_snapshot_names_the_voters_and_the_last_peers(serf):
+    lines = [f"alive: {name} {serf.addresses[name]}" for name in ("n1", "n2", "n3", "n5", "n6")]
+    Path(serf.settings["snapshot_path"]).write_text(
+        "\n".join([*lines, "not-alive: n3", "not-alive: n5", "clock: 7"])
+    )
+    assert serf.calls("n1") == "n2 n3 n6"
+    assert serf.calls("n1 n2") == "n3"
+
+
+def test_seeds_are_called_by_name_but_not_if_they_lead_to_a_member(serf):
+    serf.voters = (1, 2, 3, 4, 5)
+    serf.settings["retry_join"] = [f"localhost:{serf.port(name)}" for name in ("n1", "n2", "n3")] + [
+        "no name"
+    ]
+    assert serf.calls("n1 n2") == "n3"
+
+
+def test_a_new_voter_asks_for_the_address_of_a_voter_that_it_has_never_seen(serf):
+    serf.voters = (1, 2, 3, 4, 5)
+    AddressBook(str(serf.folder), "polity", "n2").write({"n3": serf.addresses["n3"]})
+    assert serf.calls("n1 n2 n5") == "n3"
+    assert serf.calls("n1") == "n2 n3 n5"
+
+
+def test_an_address_that_nobody_knows_is_not_asked_for_in_each_round(serf):
+    serf.show("n1 n2")
+    with closing(rejoin.Rejoiner(serf, str(serf.folder), "polity")) as rejoiner:
+        rejoiner.take_charge()
+        assert [rejoiner.call_absent() for _ in range(3)] == [False] * 3
+    assert len(serf.asked) == 1
+
+
+def test_a_damaged_book_is_written_again(serf):
+    (serf.folder / "polity@n1.addresses").write_bytes(b"\xff\0 n2\n" + json.dumps({"a": 1}).encode())
+    assert serf.calls("n1") == ""
+    serf.calls("n1 n2 n3")
+    assert serf.calls("n1") == "n2 n3"
+
+
+@pytest.mark.parametrize(("every_s", "calls"), [("20", 7), ("0", 0)])
+def test_the_process_of_the_hook_calls_until_it_sees_a_quorum(serf, monkeypatch, every_s, calls):
+    serf.calls("n1 n2 n3")
+    serf.show("n1")
+    monkeypatch.setattr(hook_process, "connect_to_agent", lambda settings: serf)
+    later = ["n1", "n1", "n1 n2"]
+    settings = load(state_dir=str(serf.folder), config="/dev/null", environ={"POLITY_TEND": every_s})
+    hook_process.rejoin_until_quorum(settings, lambda seconds: serf.show(later.pop(0)))
+    assert len(serf.joined) == calls
+
+
+def test_one_process_of_a_node_calls(serf):
+    with (
+        closing(rejoin.Rejoiner(serf, str(serf.folder), "polity")) as first,
+        closing(rejoin.Rejoiner(serf, str(serf.folder), "polity")) as second,
+    ):
+        assert (first.take_charge(), second.take_charge()) == (True, False)
