@@ -38,6 +38,7 @@ from polity_cli.serf.follow import Change
 from polity_cli.serf.process import bound_host
 from polity_cli.serf.types import Event, MemberEvent, UserEvent
 from polity_cli.system.clock import Deadline
+from polity_cli.system.interfaces import is_local
 from polity_cli.system.log import log_to_stderr, logger, occurrence
 from polity_cli.system.shortage import end_on_shortage
 from polity_cli.system.signals import on_stop_signal
@@ -49,6 +50,7 @@ from polity_cli.transport.serf_queries import leave_no_lock_file
 from polity_cli.transport.subscription import subscribe
 from polity_cli.voter.departures import Departures, query_name
 from polity_cli.voter.events import Voter
+from polity_cli.voter.identity import Identity
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.lender import Lender
 from polity_cli.watch.watcher import AgentWatcher
@@ -147,7 +149,7 @@ class Agent:
         """Answer the queries of the Serf agent until a stop signal arrives."""
         try:
             subscribe(
-                self._connect,
+                self._connect_as_voter,
                 self._settings.namespace,
                 self._handle_event,
                 stop=self._stopping,
@@ -196,6 +198,7 @@ class Agent:
             path = ledger_path(self._settings.state_dir, self._settings.namespace, node)
             self._ledger = Ledger.open(path, node)
             _check(self._ledger)
+            Identity(self._settings.state_dir, self._settings.namespace, node).follow()
             departures = Departures(self._settings.state_dir, self._settings.namespace, node)
             self._voter = Voter(
                 self._ledger, self._settings.namespace, departures, on_change=self._wake_waiters
@@ -340,6 +343,14 @@ class Agent:
                     extra=occurrence(failures),
                 )
 
+    def _connect_as_voter(self) -> SerfClient:
+        with ExitStack() as on_error:
+            serf = on_error.enter_context(self._connect())
+            if self._voter is None:
+                _check_address(serf, self._settings.rpc_addr)
+            on_error.pop_all()
+        return serf
+
     def _connect(self) -> SerfClient:
         return connect_to_agent(self._settings)
 
@@ -374,6 +385,14 @@ def _check_reload(old: Settings, new: Settings) -> None:
     if (old.rpc_addr, old.rpc_auth, old.rpc_user) != (new.rpc_addr, new.rpc_auth, new.rpc_user):
         with connect_to_agent(new) as serf:
             node_name(serf)
+
+
+def _check_address(serf: SerfClient, rpc_addr: str) -> None:
+    """With ip_nonlocal_bind, the Serf of a copied disk starts at the address of its original."""
+    node = node_name(serf)
+    for me in serf.members():
+        if me.name == node and not is_local(me.addr) and bound_host(rpc_addr, me.port) == me.addr:
+            raise SerfUnreachable(f"this machine lacks Serf's address {me.addr}: see `polity doctor`")
 
 
 def _check(ledger: Ledger) -> None:

@@ -17,6 +17,7 @@ from polity_cli.errors import BadInput, NotFounded
 from polity_cli.setup import addresses
 from polity_cli.setup.addresses import Address
 from polity_cli.setup.admission import Admission, admit, current_keys
+from polity_cli.setup.clone import as_new_node
 from polity_cli.setup.files import plan_changes
 from polity_cli.setup.keys import new_key, parse_keys, read_keys
 from polity_cli.setup.node import decide_node
@@ -39,8 +40,9 @@ _RETRY_S = 1.0
 @click.argument("seed", metavar="ADDRESS")
 @click.option("--key-file", metavar="FILE", callback=from_home, help="Read the cluster's key from FILE.")
 @click.option("--no-key", is_flag=True, help="Join a Serf that does not encrypt.")
+@click.option("--new-node", is_flag=True, help="Make a copied disk a node of its own.")
 @with_setup_options
-def join(seed: str, key_file: str | None, no_key: bool, options: SetupOptions) -> int:
+def join(seed: str, key_file: str | None, no_key: bool, new_node: bool, options: SetupOptions) -> int:
     """Make this machine a node of the cluster of the node at ADDRESS, as `polity init` does for the first.
 
     Asks for the cluster's key, or reads it from stdin. Checks the port, the key and the name before it writes
@@ -52,7 +54,7 @@ def join(seed: str, key_file: str | None, no_key: bool, options: SetupOptions) -
             raise BadInput("--key-file and --no-key exclude each other", hint="leave one of them out")
         typed = addresses.parse(seed)
         given = [] if no_key else read_keys(key_file) if key_file else None
-        machine = this_machine()
+        machine = as_new_node(this_machine(), options.request.name, is_asked=new_node)
         target = addresses.resolve(typed)
         node = decide_node(machine, options.request, target)
         if options.dry_run:

@@ -16,7 +16,7 @@ from polity_cli.config.http import DEFAULT_PORT as HTTP_PORT
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import Unfit
 from polity_cli.membership.fault_tolerance import advice
-from polity_cli.setup import services
+from polity_cli.setup import clone, services
 from polity_cli.setup.addresses import Address
 from polity_cli.setup.files import Changes
 from polity_cli.setup.machine import Machine, Paths, inspect_machine
@@ -99,13 +99,17 @@ def set_up(
         "hint": note,
     }
     if options.dry_run:
-        lines = [*_preview(changes), *(f"would run {command}" for command in commands)]
+        lines = [f"would move {path} away" for path in clone.inherited_files(machine)]
+        lines += [*_preview(changes), *(f"would run {command}" for command in commands)]
         lines += [f"would leave to you: {command}" for command in steps.by_hand]
         text = "\n".join([*(lines or ["nothing to change"]), _ports(node, changes)])
         return Answer({"outcome": "dry_run", **data}, text, note=note)
     for words in steps.before:
         systemctl(*words)
+    if original := machine.original:
+        terminal.say(f"moved the files of {original.name} to {clone.move_inherited_files(machine, original)}")
     services.write_files(machine, changes)
+    services.claim_machine(machine, node)
     for file in changes.files:
         terminal.say(f"wrote {file.path}")
     if steps.by_hand:

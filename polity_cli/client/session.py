@@ -43,6 +43,7 @@ from polity_cli.transport import outcomes
 from polity_cli.transport.direct import DirectNetwork, connect
 from polity_cli.transport.lending import RunFiles, report_end
 from polity_cli.transport.port import Node
+from polity_cli.voter.identity import Identity
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.schema import DiskFull
 
@@ -92,6 +93,8 @@ class Session:
         self.run_files = RunFiles(self.agent)
         self._network = connect(serf, namespace, self.agent, voters)
         try:
+            if not self.has_agent:  # an agent has checked its machine, and may serve containers of any name
+                Identity(state_dir, namespace, self.node).refuse_copy()
             serials = serials if self.ledger is None else self.ledger.known_serials()
             self.voters = Broadcaster(self._network, watch=watch, should_stop=should_stop, remembered=serials)
             self._network.serial_entries = self.voters.rollbacks.serial_entries

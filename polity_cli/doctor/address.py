@@ -28,7 +28,7 @@ def configured_address(config: SerfConfig) -> tuple[str, int] | None:
 
 def running_address(config: SerfConfig, rpc_addr: str, me: Member) -> tuple[str, int] | None:
     """Return the address that this machine needs for its running Serf; None if that is unknown."""
-    host = bound_host(rpc_addr, me.port)
+    host = me.addr if is_local(me.addr) else bound_host(rpc_addr, me.port)
     if host in ALL_ADDRESSES:
         # Serf has picked one at its start. An address that it is told to advertise may be a router's.
         host = me.addr if process_at(rpc_addr) and not config.text("advertise") else ""

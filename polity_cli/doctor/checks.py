@@ -17,6 +17,7 @@ from polity_cli.doctor.direct import check_direct
 from polity_cli.doctor.electorate import check_electorate
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
 from polity_cli.doctor.holders import check_holders
+from polity_cli.doctor.identity import suspicion
 from polity_cli.doctor.keys import check_keys
 from polity_cli.doctor.node import (
     check_hook,
@@ -33,6 +34,7 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import read_serf_config
 from polity_cli.transport.direct import connect
 from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
+from polity_cli.voter.identity import Identity
 
 
 def run_checks(load: Callable[[], Settings]) -> list[Finding]:
@@ -59,8 +61,10 @@ def _check_absent_serf(settings: Settings, error: SerfError) -> Iterator[Finding
     if not (isinstance(error, SerfUnreachable) and is_configured):
         yield Finding("serf", FAIL, str(error), error.hint)
         return
-    address = configured_address(config)
-    causes = list(check_address(config, address)) if address else []
+    if copy := suspicion(settings, config):
+        causes = [Finding("machine", FAIL, str(copy), copy.hint)]
+    else:
+        causes = list(check_address(config, address)) if (address := configured_address(config)) else []
     failure = serf_failure()
     hint = "see below" if any(cause.level == FAIL for cause in causes) else (failure or error).hint
     yield Finding("serf", FAIL, f"{error}. {failure}" if failure else str(error), hint)
@@ -76,6 +80,11 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
     me = next((member for member in members if member.name == node), None)
     tags = me.tags if me else {}
     config = read_serf_config(settings.rpc_addr)
+    # Serf's files may be those of another agent, or out of this user's sight.
+    copy = Identity(settings.state_dir, settings.namespace, node).copy_error(join_command(config))
+    if copy := copy or (suspicion(settings, config) if config.text("node_name") == node else None):
+        yield Finding("machine", FAIL, str(copy), copy.hint)
+        return
     if me and (address := running_address(config, settings.rpc_addr, me)):
         others = [member for member in members if member.name != node]
         is_alone = expect_tag(settings.namespace) in tags and not join_command(config, others)

@@ -48,7 +48,7 @@ def admit(
     else:
         scout.check_port(seed)
         admission = _try_keys(machine, seed, keys, given, ask)
-    _check_name(node, admission.members)
+    _check_name(machine, node, admission.members)
     _check_polity(machine, node, seed, admission)
     return admission
 
@@ -75,11 +75,14 @@ def _try_keys(
     return attempt(ask() if given is None else given)
 
 
-def _check_name(node: NodeSetup, members: Sequence[Member]) -> None:
+def _check_name(machine: Machine, node: NodeSetup, members: Sequence[Member]) -> None:
     for member in members:
         is_this_node = (member.addr, member.port) == node.address or is_local(member.addr)
         if member.name == node.name and member.status == "alive" and not is_this_node:
-            raise name_taken(node, member.addr)
+            error = name_taken(node, member.addr)
+            if machine.original is None and machine.config.text("node_name") == node.name:
+                error.hint = "if this machine is a copy of that one, add --new-node and another --name"
+            raise error
 
 
 def name_taken(node: NodeSetup, host: str) -> BadInput:

@@ -41,10 +41,18 @@ class RunningSerf(NamedTuple):
     has_hook: bool
 
 
+class Original(NamedTuple):
+    """The node whose disk was copied."""
+
+    name: str
+    address: tuple[str, int] | None
+
+
 class Machine(NamedTuple):
     """`settings` are those of polity's units, completed by the RPC address and token in Serf's files.
 
-    `toml_keys` are the top-level keys that polity's configuration file has.
+    `toml_keys` are the top-level keys that polity's configuration file has. A machine with an `original`
+    is a copy that is about to become a new node.
     """
 
     paths: Paths
@@ -54,6 +62,7 @@ class Machine(NamedTuple):
     serf: RunningSerf | None
     serf_unit: systemd.Unit | None
     agent_unit: systemd.Unit | None
+    original: Original | None = None
 
     @property
     def node_file(self) -> str:

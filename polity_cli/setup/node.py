@@ -8,6 +8,7 @@ from polity_cli.errors import BadInput
 from polity_cli.serf.process import ALL_ADDRESSES
 from polity_cli.setup import addresses, own_address
 from polity_cli.setup.addresses import Address
+from polity_cli.setup.clone import check_identity
 from polity_cli.setup.machine import Machine
 from polity_cli.system.interfaces import is_local, own_addresses
 from polity_cli.transport.serf_queries import VOTER_TAG
@@ -36,7 +37,8 @@ class NodeSetup(NamedTuple):
 
 
 def decide_node(machine: Machine, request: Request, seed: Address | None) -> NodeSetup:
-    """`seed` is the IP address of the node to join. Raises BadInput."""
+    """`seed` is the IP address of the node to join. Raises BadInput and Unfit."""
+    check_identity(machine, request.name)
     config, namespace = machine.config, machine.settings.namespace
     is_new = machine.voter_file not in config.sources
     has_tag = config.tags().get(namespace) == VOTER_TAG
@@ -77,6 +79,11 @@ def _address(machine: Machine, given: str | None, current: Address | None, seed:
     address = wanted or current or Address(own_address.by_routes(seed))
     if not is_local(address.host):
         raise BadInput(f"this machine does not have the address {address.host}", hint=own_address.choices())
+    if (original := machine.original) and original.address and original.address[0] == address.host:
+        raise BadInput(
+            f"this machine still has the address of {original.name}, {address.host}",
+            hint="give the machine an address of its own, or name another with --address",
+        )
     return address
 
 

@@ -14,6 +14,7 @@ from polity_cli.setup.files import Changes, NewFile, is_public
 from polity_cli.setup.machine import AGENT_UNIT, Machine
 from polity_cli.setup.node import NodeSetup
 from polity_cli.system import files, systemd
+from polity_cli.voter.identity import Identity
 
 Command = tuple[str, ...]
 """The arguments of `systemctl`."""
@@ -39,8 +40,10 @@ def plan_steps(machine: Machine, node: NodeSetup, changes: Changes) -> Steps:
     steps = Steps([], [], [], [])
     serf, agent = machine.serf_unit, machine.agent_unit
     needs_start = machine.serf is None or changes.restarts_serf
+    if machine.original is not None:
+        steps.before.extend(_silencing(machine))
     if serf is not None and (serf.pid or machine.serf is None):
-        steps.before.extend(_preparation(SERF_UNIT, serf, stops=needs_start))
+        steps.before.extend(_preparation(SERF_UNIT, serf, stops=needs_start and machine.original is None))
         steps.serf.extend([("restart", SERF_UNIT)] if needs_start else [])
     elif needs_start:
         command = shlex.join(["serf", "agent", f"-config-dir={machine.config.directory}"])
@@ -63,6 +66,18 @@ def plan_steps(machine: Machine, node: NodeSetup, changes: Changes) -> Steps:
     return steps
 
 
+def _silencing(machine: Machine) -> Iterator[Command]:
+    """Stop a copy's services, even those that wait for their next start.
+
+    A Serf that stops in order would tell the cluster that the original has left.
+    """
+    if machine.serf_unit and machine.serf_unit.pid:
+        yield ("kill", "--signal=KILL", SERF_UNIT)
+    for name, unit in ((AGENT_UNIT, machine.agent_unit), (SERF_UNIT, machine.serf_unit)):
+        if unit is not None:
+            yield ("stop", name)
+
+
 def _preparation(name: str, unit: systemd.Unit, *, stops: bool) -> Iterator[Command]:
     if unit.is_masked:
         raise Unfit(f"{name} is masked", hint=f"run `systemctl unmask {name}`, and then this command again")
@@ -70,6 +85,17 @@ def _preparation(name: str, unit: systemd.Unit, *, stops: bool) -> Iterator[Comm
         yield ("enable", name)
     if stops and unit.pid:
         yield ("stop", name)
+
+
+def claim_machine(machine: Machine, node: NodeSetup) -> None:
+    """Record that this machine is the node's. Raises Unfit."""
+    identity = Identity(machine.settings.state_dir, machine.settings.namespace, node.name)
+    try:
+        identity.claim()
+    except OSError as error:
+        raise Unfit(
+            f"cannot write {identity.path}: {error.strerror}", hint="correct that, and run this command again"
+        ) from None
 
 
 def write_files(machine: Machine, changes: Changes) -> None:

@@ -25,6 +25,7 @@ from polity_cli.system.locks import is_locked
 from polity_cli.voter.address_book import AddressBook
 from polity_cli.voter.departures import ASKS_ADDRESS, Departures, query_name
 from polity_cli.voter.handler import respond
+from polity_cli.voter.identity import Identity
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import codec
 
@@ -71,6 +72,7 @@ def _handle_event(state_dir: str, namespace: str, node: str) -> bytes | None:
 
     message, serial_entries = codec.decode_with_serials(_read_stdin(2 * codec.QUERY_BYTES))
     ledger = Ledger.open(ledger_path(state_dir, namespace, node), node)
+    Identity(state_dir, namespace, node).follow()
     reply = respond(ledger, message, serial_entries)
     if kind == "user" and _announces_vacancy(message, ledger):
         _start_failover(state_dir, namespace, kind)

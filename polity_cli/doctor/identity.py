@@ -1,0 +1,60 @@
+"""Whether this machine is the node that its files say, or a copy of that node's disk.
+
+Run as a program, this is the condition under which the package lets Serf start. A Serf that takes any address
+would join under the original's name, and Serf settles that by shutting one of the two down.
+"""
+
+import os
+import socket
+import sys
+
+from polity_cli.config.settings import Settings, load
+from polity_cli.doctor.address import configured_address, join_command
+from polity_cli.errors import PolityError, Unfit
+from polity_cli.serf.config import SerfConfig, read_serf_config
+from polity_cli.system.interfaces import is_local
+from polity_cli.voter.identity import Identity
+
+
+def identity_of(settings: Settings, config: SerfConfig) -> Identity:
+    """Return the record of the node that Serf's configuration makes this machine."""
+    return Identity(settings.state_dir, settings.namespace, config.text("node_name") or socket.gethostname())
+
+
+def has_lost_address(config: SerfConfig) -> bool:
+    address = configured_address(config)
+    return address is not None and not is_local(address[0])
+
+
+def suspicion(settings: Settings, config: SerfConfig) -> Unfit | None:
+    """Return an error if this machine is a copy, or may be one.
+
+    A machine that lacks the node's address may also have moved, or have a dead machine's disk. Only its
+    operator knows, and its Serf does not work until they act.
+    """
+    identity, join = identity_of(settings, config), join_command(config)
+    if error := identity.copy_error(join):
+        return error
+    if has_lost_address(config) and (change := identity.doubt()):
+        return Unfit(
+            f"this machine may be a copy of {identity.node}: it {change}, and lacks that node's address",
+            hint=f"{identity.hint(join)}, and its new --address",
+        )
+    return None
+
+
+def main() -> int:
+    """Exit with EX_CONFIG on a copy. Any other exit code lets Serf start."""
+    try:
+        settings = load(environ={})
+    except PolityError:
+        return 0  # the agent reports that
+    config = read_serf_config(settings.rpc_addr)
+    if error := identity_of(settings, config).copy_error(join_command(config)):
+        sys.stderr.write(f"polity: {error}\n  {error.hint}\n")
+        return os.EX_CONFIG
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,105 @@
+"""Keeps a copied disk from joining as its original, and makes it a new node."""
+
+import os
+import shutil
+import socket
+import tempfile
+from contextlib import suppress
+
+from polity_cli.client.connect import is_agent_up
+from polity_cli.config.paths import escaped
+from polity_cli.doctor.address import configured_address
+from polity_cli.doctor.identity import has_lost_address, identity_of, suspicion
+from polity_cli.errors import BadInput, Unfit
+from polity_cli.setup.machine import Machine, Original
+from polity_cli.system.files import make_private_folder
+from polity_cli.voter import identity
+
+
+def check_identity(machine: Machine, name: str | None) -> None:
+    """Raise Unfit if the machine may be a copy, unless the operator vouches for it by the node's `name`."""
+    if machine.original is not None or name == identity_of(machine.settings, machine.config).node:
+        return
+    if error := suspicion(machine.settings, machine.config):
+        raise error
+
+
+def as_new_node(machine: Machine, name: str | None, *, is_asked: bool) -> Machine:
+    """Return the machine without what it has from its original, if it is to become a new node.
+
+    A suspected copy needs only another `name` for that. The original stays as it is, even if it `is_asked`.
+    Changes nothing on the disk. Raises BadInput and Unfit.
+    """
+    config, settings = machine.config, machine.settings
+    record = identity_of(settings, config)
+    old = record.node
+    is_suspect = suspicion(settings, config) is not None
+    has_other_name = name not in (None, old)
+    if not config.text("node_name") or not (is_asked or (is_suspect and has_other_name)):
+        return machine
+    if not is_suspect and not has_lost_address(config):
+        if has_other_name:
+            raise BadInput(
+                f"this machine is {old} itself, at that node's address",
+                hint="a copy needs a host name and an address of its own first",
+            )
+        return machine
+    if machine.is_foreign:
+        raise BadInput(
+            f"Serf's own configuration calls this node {old}, and polity overwrites none of it",
+            hint=f"stop Serf, change node_name and the address in {config.source_of('node_name')}, move its "
+            "snapshot and tags_file away, start it, and run this command again",
+        )
+    if not has_other_name and (name is not None or not is_suspect or record.is_named_like_host):
+        raise BadInput(
+            f"a new node needs another name than {old}",
+            hint=f"if this machine is a copy, give it another --name. If it is {old} itself, leave "
+            "--new-node out",
+        )
+    runs_by_hand = machine.serf is not None and not (machine.serf_unit and machine.serf_unit.pid)
+    if runs_by_hand or (machine.agent_unit is None and is_agent_up(settings, old)):
+        raise Unfit(
+            f"Serf or polity's agent runs as {old}, and systemd does not run it",
+            hint="end them with `kill`, and run this command again",
+        )
+    kept = {
+        key: value for key, value in config.sources[machine.node_file].items() if key not in ("bind", "tags")
+    }
+    kept["node_name"] = socket.gethostname() if name is None else name
+    return machine._replace(
+        config=config._replace(sources=config.sources | {machine.node_file: kept}),
+        serf=None,
+        original=Original(old, configured_address(config)),
+    )
+
+
+def inherited_files(machine: Machine) -> list[str]:
+    """Return the files that a new node must not take over from its original.
+
+    The record of the original's machine stays, so that a copy is still noticed after an interruption.
+    """
+    if machine.original is None:
+        return []
+    state_dir, names = machine.settings.state_dir, []
+    with suppress(FileNotFoundError):
+        names = sorted(os.listdir(state_dir))
+    # `file_of` puts an @ into the names of a node's files. The terms that a guard has seen stay.
+    paths = [os.path.join(state_dir, n) for n in names if "@" in n and not n.endswith(f".{identity.KIND}")]
+    return paths + list(filter(os.path.exists, map(machine.config.text, ("snapshot_path", "tags_file"))))
+
+
+def move_inherited_files(machine: Machine, original: Original) -> str:
+    """Move them to a new folder, with a copy of the node's settings, and return the folder. Raises Unfit."""
+    state_dir = machine.settings.state_dir
+    try:
+        make_private_folder(state_dir)
+        folder = tempfile.mkdtemp(prefix=f"copy-of-{escaped(original.name)[:64]}.", dir=state_dir)
+        shutil.copy2(machine.node_file, folder)
+        for path in inherited_files(machine):
+            shutil.move(path, folder)
+    except OSError as error:
+        raise Unfit(
+            f"cannot move the files of {original.name} away: {error}",
+            hint="correct that, and run this command again",
+        ) from None
+    return folder
