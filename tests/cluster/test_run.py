@@ -406,7 +406,7 @@ def test_a_dead_holder_is_reported_despite_conflict_exit_code_0(
 def test_a_run_interrupted_before_its_start_gives_the_role_back(nodes: DevCluster, tmp_path: Path) -> None:
     n1, n2, n3 = nodes.nodes
     before, started = tmp_path / "before", tmp_path / "started"
-    with running(n1, "job", "--check", "0.5", "--kill-grace", "8", "--", *clock(before)):
+    with running(n1, "job", "--check", "0.5", "--kill-grace", "120", "--", *clock(before)):
         pid_in(before)
         assert ask(n2, "transfer", "job", "--to", "n2", "--force").code == OK
         with running(n2, "job", "--", *starts(started)) as run:
@@ -419,8 +419,12 @@ def test_a_run_interrupted_before_its_start_gives_the_role_back(nodes: DevCluste
         assert ask(n1, "who", "job").code == VACANT
         # The first command still runs, so the next run has to wait as well.
         with running(n3, "job", "--", *starts(started)) as run:
-            code, _, err = end(run)
-        assert (code, "n3 holds job (term 7); the command starts once" in err) == (OK, True), err
+            assert run.stderr is not None
+            assert "n3 holds job (term 7); the command starts once" in run.stderr.readline()
+            with pytest.raises(subprocess.TimeoutExpired):
+                run.wait(2)
+            os.kill(pid_in(before), signal.SIGKILL)
+            assert end(run)[0] == OK
     assert start_in(started)[1] > last_alive(before)
 
 
@@ -644,7 +648,8 @@ def test_a_waiting_run_also_waits_for_the_founding(cluster: ClusterFactory) -> N
     assert (code, out) == (OK, "mine\n"), err
 
 
-def test_impossible_time_limits_are_refused(nodes: DevCluster) -> None:
+def test_impossible_time_limits_are_refused(shared_cluster: ClusterFactory) -> None:
+    nodes = shared_cluster(1, voters="none")
     with running(nodes["n1"], "job", "--check", "5", "--grace", "6", "--", "true") as run:
         code, _, err = end(run)
     assert code == USAGE
@@ -735,7 +740,7 @@ def test_a_node_that_still_holds_the_role_can_run_the_next_slot(nodes: DevCluste
         (("--slot-id", "7", "--slot", "* * * * *"), "exclude each other"),
     ],
 )
-def test_invalid_slots_are_refused(nodes: DevCluster, words: tuple[str, ...], what: str) -> None:
-    with running(nodes["n1"], "job", *words, "--", "true") as run:
+def test_invalid_slots_are_refused(shared_cluster: ClusterFactory, words: tuple[str, ...], what: str) -> None:
+    with running(shared_cluster(1, voters="none")["n1"], "job", *words, "--", "true") as run:
         code, _, err = end(run)
     assert (code, what in err) == (USAGE, True), err
