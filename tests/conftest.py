@@ -46,6 +46,16 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    """Gives each process that runs tests a session, because the kernel divides the processor among sessions.
+
+    Each agent has its own. In one session, all tests and their commands together would get no more than one
+    agent, and a compiler of one test would starve the others. An idle process would lose its low priority.
+    """
+    if hasattr(config, "workerinput") and os.sched_getscheduler(0) != os.SCHED_IDLE:
+        os.setsid()
+
+
 # Each run draws the same examples, so that a failure can be repeated. To look for new ones, call
 # `scripts/test --hypothesis-profile=random`.
 _PATIENT = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])  # on a busy machine
