@@ -37,9 +37,14 @@ def minutes_ago(count):
     return "--slot", f"{at.minute} {at.hour} * * *"
 
 
-@pytest.mark.parametrize(("count", "roles"), [(1, 10), pytest.param(5, 20, marks=pytest.mark.slow)])
-def test_many_jobs_at_the_same_second_run_once_each_without_a_mail(cluster, tmp_path, count, roles):
-    nodes = founded(cluster(max(3, count), voters="agent")).nodes[:count]
+@pytest.mark.parametrize(
+    ("count", "roles", "runnable"),
+    [(1, 10, 0), pytest.param(5, 20, 100_000, marks=[pytest.mark.slow, pytest.mark.alone])],
+    ids=["idle", "starved"],
+)
+def test_many_jobs_at_the_same_second_run_once_each_without_a_mail(cluster, tmp_path, count, roles, runnable):
+    (tmp_path / "loadavg").write_text(f"0 0 0 {runnable}/200000 1")
+    nodes = founded(cluster(max(3, count), voters="agent", env={"HOST_PROC": str(tmp_path)})).nodes[:count]
     write = f'echo "$POLITY_ROLE $POLITY_NODE" >>{tmp_path}/runs'
     names = [f"job-{number}" for number in range(roles)]
     # One machine does the work of all nodes here.
