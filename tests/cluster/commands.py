@@ -29,7 +29,7 @@ LIMIT_S = 30.0
 KINDS = ["agent", pytest.param("hook", marks=pytest.mark.slow)]
 """Both kinds of voters."""
 CONTENDED_KINDS = ["agent", pytest.param("hook", marks=[pytest.mark.slow, pytest.mark.alone])]
-"""The same for five rivals on five nodes. Their hooks fall behind unless they get both cores."""
+"""The same for many rivals. Their hooks fall behind unless they get both cores."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -73,6 +73,7 @@ def test_a_rolling_reboot_halts_at_nodes_that_stay_sick(cluster, tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
+@pytest.mark.alone
 def test_twenty_nodes_get_through_under_kills_while_the_seats_change(cluster, tmp_path):
     """Five nodes vote. A command locks a file of its seat, and the kernel unlocks it even after a kill."""
     nodes = founded(cluster(5, voters="agent"))
