@@ -1,4 +1,4 @@
-"""The built package, without a machine to install it on: its form, and its modules with Ubuntu's versions."""
+"""The built package, without a machine of its own: its form, its upgrades, and Ubuntu's versions."""
 
 from __future__ import annotations
 
@@ -14,6 +14,8 @@ from pathlib import Path
 import pytest
 
 from polity_cli.devcluster import DevNode, wait_for
+from tests.netns.namespace import ENV
+from tests.samples.machine import SAMPLES, obstacle
 from tests.samples.package import run
 from tests.support.clusters import ClusterFactory
 from tests.support.needs import demand
@@ -33,6 +35,58 @@ def test_lintian_finds_no_error_and_no_warning(package: Path) -> None:
         None if shutil.which("lintian") else "there is no `lintian` here; `scripts/setup --all` installs it"
     )
     run("lintian", "--fail-on", "error,warning", "--no-override", package)
+
+
+# What dpkg writes stays in memory, and with an empty /run no systemd is there. A question fails for lack of
+# an answer.
+_APART = """
+mount -t tmpfs tmpfs /run
+for part in etc usr var; do
+    mkdir -p /run/$part/new /run/$part/work
+    mount -t overlay overlay -o lowerdir=/$part,upperdir=/run/$part/new,workdir=/run/$part/work /$part
+done
+rm -rf /etc/polity
+# As on a new Debian: some machines have force-confold there, which hides the question.
+rm -f /etc/dpkg/dpkg.cfg.d/*
+file=/etc/polity/polity.toml
+install() { dpkg --install --force-depends --force-downgrade --no-triggers "$1" >&2; }
+purge() { dpkg --purge --no-triggers polity >&2; test ! -e /etc/polity; }
+"""
+
+
+def apart(script):
+    demand(obstacle())
+    command = ["unshare", "--mount", "sh", "-exc", _APART + script]
+    done = subprocess.run(command, env=ENV, stdin=subprocess.DEVNULL, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+@pytest.fixture
+def former_package(tmp_path):
+    """A package that has polity.toml as a conffile, as that of eca6b01 has."""
+    root = tmp_path / "root"
+    for name, text in {
+        "DEBIAN/control": "Package: polity\nVersion: 0.1.0\nArchitecture: all\n",
+        "DEBIAN/conffiles": "/etc/polity/polity.toml\n",
+        "etc/polity/polity.toml": "# former\n",
+    }.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(text)
+    (root / "DEBIAN").chmod(0o755)
+    run("dpkg-deb", "--build", root, tmp_path / "former.deb")
+    return tmp_path / "former.deb"
+
+
+def test_an_edited_conffile_outlasts_upgrades(package, former_package):
+    steps = f"install {former_package}; echo '[http]' >>$file; install {package}; install {package}"
+    assert apart(f"{steps}; cat $file; purge") == "# former\n[http]\n"
+
+
+def test_only_a_first_installation_without_a_file_writes_the_sample(package):
+    steps = f"install {package}; cat $file; rm $file; install {package}; test ! -e $file; purge"
+    own = f"mkdir /etc/polity; echo '# mine' >$file; install {package}; cat $file"
+    assert apart(f"{steps}; {own}") == (SAMPLES / "polity.toml").read_text() + "# mine\n"
 
 
 def python_3_12(folder: Path) -> Path:
