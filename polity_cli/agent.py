@@ -21,12 +21,12 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 
-from polity_cli.client.connect import connect_to_agent, open_session
+from polity_cli.client.connect import check_reload, connect_to_agent, open_session
 from polity_cli.client.local import enrolled_nodes, node_name
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
-from polity_cli.errors import BadConfiguration, LedgerError, NotFounded, PolityError, SerfUnreachable
+from polity_cli.errors import LedgerError, NotFounded, PolityError, SerfUnreachable
 from polity_cli.failover.service import FailoverService
 from polity_cli.http.service import HttpService
 from polity_cli.membership.founding import found_if_planned
@@ -126,7 +126,7 @@ class Agent:
     def _reload(self) -> None:
         """Restart, unless the agent could not go on voting with the new configuration."""
         try:
-            _check_reload(self._settings, self._load_settings())
+            check_reload(self._settings, self._load_settings(), "the agent")
         except PolityError as error:
             hint = f". {error.hint}" if error.hint else ""
             logger.error("keeping the old configuration: %s%s", error, hint)
@@ -373,18 +373,6 @@ def serve(load_settings: Callable[[], Settings]) -> None:
     if not agent.is_terminated:
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
     logger.info("stopped")
-
-
-def _check_reload(old: Settings, new: Settings) -> None:
-    """Raise a PolityError if the new settings would make another voter, or cannot reach Serf."""
-    for key in ("state_dir", "namespace"):
-        if getattr(old, key) != getattr(new, key):
-            raise BadConfiguration(
-                f"another {key} makes this node another voter", hint="if you want that, restart the agent"
-            )
-    if (old.rpc_addr, old.rpc_auth, old.rpc_user) != (new.rpc_addr, new.rpc_auth, new.rpc_user):
-        with connect_to_agent(new) as serf:
-            node_name(serf)
 
 
 def _check_address(serf: SerfClient, rpc_addr: str) -> None:

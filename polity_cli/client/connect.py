@@ -5,11 +5,12 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
 
+from polity_cli.client.local import node_name
 from polity_cli.client.session import Session
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.errors import SerfError
+from polity_cli.errors import BadConfiguration, SerfError
 from polity_cli.serf.client import SerfClient
 from polity_cli.transport.access import AgentAddress, token_of
 from polity_cli.transport.direct import DirectNetwork, is_served
@@ -27,6 +28,18 @@ def connect_to_agent(settings: Settings, limit_s: float = 10.0) -> SerfClient:
         connect_timeout_s=min(5.0, limit_s),
         timeout_s=min(10.0, limit_s),
     )
+
+
+def check_reload(old: Settings, new: Settings, process: str, limit_s: float = 10.0) -> None:
+    """Raise a PolityError if new settings would move a `process` to another voter, or cannot reach Serf."""
+    for key in ("state_dir", "namespace"):
+        if getattr(old, key) != getattr(new, key):
+            raise BadConfiguration(
+                f"another {key} makes this node another voter", hint=f"if you want that, restart {process}"
+            )
+    if (old.rpc_addr, old.rpc_auth, old.rpc_user) != (new.rpc_addr, new.rpc_auth, new.rpc_user):
+        with connect_to_agent(new, limit_s) as serf:
+            node_name(serf)
 
 
 @contextmanager

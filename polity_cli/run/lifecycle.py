@@ -40,9 +40,10 @@ from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.only_if import check_fit
 from polity_cli.run.queue import own_address
+from polity_cli.run.reload import LastGoodSettings
 from polity_cli.run.slots import NOT_STARTED, ended_with, not_run
 from polity_cli.run.standby import StandBy
-from polity_cli.run.takeover import FIRST_LEASE_S
+from polity_cli.run.takeover import first_lease_s
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.forks import no_fork
 from polity_cli.system.log import logger
@@ -85,7 +86,7 @@ class Work:
 
 
 class Run:
-    """One run of a job. `load_settings` is called for each attempt, since a run may stand by for months.
+    """One run of a job. `load_settings` is called for each attempt (`reload.py`).
 
     `held` is the role once it is won. `has_started` says whether the run has reached step 5, and `given_back`
     whether it has given the role back.
@@ -103,10 +104,10 @@ class Run:
         self._role = job.role
         """The name of the role and of its first seat. `job` names the seat of the latest attempt."""
         self._work = work
-        self._load_settings = load_settings
+        self._settings = LastGoodSettings(load_settings, frontend)
         self._frontend = frontend
         self._candidacy = Candidacy(frontend)
-        self._standby = StandBy(job, load_settings, frontend)
+        self._standby = StandBy(job, self._settings.current, frontend)
         self._last_session: Session | None = None
         self._ended_up_to: Counter[str] = Counter()
         """For each seat: no command of this node runs in this term or in an earlier term."""
@@ -161,7 +162,7 @@ class Run:
         """Undo `acquire`, however far it has come, in a process that lives on without the work."""
         self._give_back_unused()
         if self.held is None and self.lock is not None and self.lock.read() is not None:
-            with suppress(PolityError), open_session(self._load_settings(), QUERY_TIMEOUT_S) as session:
+            with suppress(PolityError), open_session(self._settings.current(), QUERY_TIMEOUT_S) as session:
                 left_over.clear(session, self.lock, Deadline(QUERY_TIMEOUT_S))  # an election is in doubt
 
     def close(self) -> None:
@@ -194,7 +195,7 @@ class Run:
 
     def _attempt(self) -> HeldRole | None:
         """Take steps 1 to 4 once. Returns None if the role was lost on the way."""
-        settings = self._load_settings()
+        settings = self._settings.reload(has_worked=self._last_session is not None)
         with self._frontend.session(settings, self.job.timeout_s) as session:
             self.node, self._last_session = session.node, session
             if self.held is None and self._await_turn(session, settings):

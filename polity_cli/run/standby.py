@@ -65,10 +65,10 @@ _SESSION_S = 60.0
 class StandBy:
     """Waits between the attempts of one run, unless the user stops the run. `seat` is the next to try."""
 
-    def __init__(self, job: Job, load_settings: Callable[[], Settings], frontend: Frontend) -> None:
+    def __init__(self, job: Job, settings: Callable[[], Settings], frontend: Frontend) -> None:
         self.seat = 1
         self._job = job
-        self._load_settings = load_settings
+        self._settings = settings
         self._frontend = frontend
         self._limit_s = monotonic() + job.wait_for_s
         self._turn: Turn | None = None
@@ -109,7 +109,7 @@ class StandBy:
         """Wait until the other commands of this node let this run ask, or the job may wait no longer."""
         return admitted(
             session,
-            self._load_settings().state_dir,
+            self._settings().state_dir,
             Caller.HURRIED if session.has_agent and self._job.wait else caller,  # a take-over must not wait
             self.limited(self._job.timeout_s),
             wait_s=self._limit_s - monotonic(),
@@ -192,7 +192,7 @@ class StandBy:
     def give_up(self) -> None:
         """Give up this run's place at the end of the run, so that no other waiter loses a turn."""
         if self._own is not None and not self._failures:
-            with suppress(PolityError), open_session(self._load_settings(), _DOUBT_S) as session:
+            with suppress(PolityError), open_session(self._settings(), _DOUBT_S) as session:
                 session.names.remember_name(self._job.role, self._job.role)
                 self.leave_queue(session)
 
@@ -209,7 +209,7 @@ class StandBy:
         self._last_topic = topic
 
     def _follow(self, session: Session) -> Hints:
-        job, settings = self._job, self._load_settings()
+        job, settings = self._job, self._settings()
         if job.seats == 1:
             self._seats[0].role = job.role
             return Hints(settings, session.node, job.role)
@@ -417,7 +417,7 @@ class StandBy:
             return
         try:
             if self._turn is None:
-                self._turn = turn_of(self._load_settings(), role, slot)
+                self._turn = turn_of(self._settings(), role, slot)
             other = self._turn.other()
         except OSError:  # for example a full disk: then several runs may wait
             return

@@ -1,0 +1,103 @@
+"""A run that stands by reads its configuration again, and keeps the last good one."""
+
+from contextlib import closing
+from functools import partial
+from random import Random
+from unittest.mock import Mock
+
+import pytest
+
+from polity_cli.client import connect
+from polity_cli.config.settings import load
+from polity_cli.errors import BadConfiguration, SerfUnreachable
+from polity_cli.run import candidacy, hints, lifecycle, openings, queue, standby, takeover
+from polity_cli.run.frontend import Frontend
+from polity_cli.run.job import Job
+from polity_cli.run.lifecycle import Run
+from polity_cli.run.reload import LastGoodSettings
+from polity_cli.transport import news
+
+GOOD = "[roles.job]\npriority = 1\n"
+
+
+class Listener(Frontend):
+    def __init__(self):
+        self.warnings = []
+
+    def report(self, text, *, hint="", is_urgent=False):
+        if is_urgent:
+            self.warnings.append(text)
+
+
+@pytest.fixture
+def config(tmp_path):
+    path = tmp_path / "polity.toml"
+    path.write_text(GOOD)
+    return path
+
+
+def test_a_waiter_outlives_a_typo_and_gets_the_role(simulated, monkeypatch, config):
+    cluster = simulated(3, 4)
+    cluster.keep_time_of(candidacy, hints, lifecycle, news, openings, queue, standby, takeover)
+    monkeypatch.setattr(standby, "random", Random(1))
+    monkeypatch.setattr(queue, "time", cluster.clock)
+    n2, frontend = cluster.session("n2"), Listener()
+    n2.elect("job")
+    cluster.at(10, lambda: config.write_text(f"{GOOD}[role.web]\n"))
+    cluster.at(200, lambda: n2.recall("job"))
+
+    def settings():
+        return cluster.settings("n1")._replace(roles=load(config=str(config), environ={}).roles)
+
+    run = Run(Job("job", ("true",), wait=True, wait_for_s=300), Mock(), settings, frontend)
+    with closing(run):
+        held = run.acquire()
+    assert (held.tenure.holder, held.settings.failover_of("job").priority) == ("n1", 1)
+    (warning,) = frontend.warnings
+    assert warning.startswith(f"keeping the old configuration: in {config}, line 3")
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ("[roles.job\n", "line 1"),
+        (None, "polity.toml"),
+        ('rpc_auth_file = "missing-token"', "missing-token"),
+        ('namespace = "polty"', "another namespace"),
+        ('state_dir = "elsewhere"', "another state_dir"),
+        ('rpc_addr = "127.0.0.1:7337"', "no Serf agent at 127.0.0.1:7337"),
+    ],
+    ids=["syntax", "no file", "no token", "namespace", "state_dir", "rpc_addr"],
+)
+def test_a_mistake_is_reported_once_and_its_repair_is_used(config, monkeypatch, text, error):
+    def refuse(settings, limit_s):
+        raise SerfUnreachable(f"no Serf agent at {settings.rpc_addr}")
+
+    monkeypatch.setattr(connect, "connect_to_agent", refuse)
+    frontend = Listener()
+    settings = LastGoodSettings(lambda: load(config=str(config), environ={}), frontend)
+    reload = partial(settings.reload, has_worked=True)
+    good = reload()
+    if text is None:
+        config.unlink()
+    else:
+        config.write_text(text)
+    assert reload() == reload() == settings.current() == good
+    (warning,) = frontend.warnings
+    assert error in warning
+    config.write_text(GOOD.replace("1", "2"))
+    assert reload().failover_of("job").priority == 2
+
+
+def test_a_run_that_has_never_reached_serf_follows_the_setup_of_its_node(config):
+    settings = LastGoodSettings(lambda: load(config=str(config), environ={}), Frontend())
+    settings.current()
+    config.write_text('namespace = "blue"')
+    assert settings.reload(has_worked=False).namespace == "blue"
+
+
+def test_a_run_does_not_start_with_a_bad_configuration(config):
+    config.write_text("[role.web]\n")
+    job = Job("job", ("true",), wait=True)
+    with pytest.raises(BadConfiguration):
+        Run(job, Mock(), lambda: load(config=str(config), environ={}), Frontend()).acquire()
