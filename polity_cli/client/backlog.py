@@ -21,7 +21,8 @@ class Backlog:
 
     `has_company` says whether other commands of the node talk to the voters or wait to do so. Without
     company nothing changes, unless a backlog `is_likely`. `on_wait` is called while answers are still to be
-    expected. Unless the limit `is_fixed`, it counts from the last new answer.
+    expected. Unless the limit `is_fixed`, it counts from the last new answer. `has_new_agent` says
+    whether the node's agent has started since the caller came.
     """
 
     def __init__(
@@ -32,6 +33,7 @@ class Backlog:
         *,
         has_company: Callable[[], bool],
         on_wait: Callable[[], None] = lambda: None,
+        has_new_agent: Callable[[], bool] = lambda: False,
         is_likely: bool = False,
         is_fixed: bool = False,
     ) -> None:
@@ -40,6 +42,7 @@ class Backlog:
         self._clock = clock
         self._has_company = has_company
         self._on_wait = on_wait
+        self._has_new_agent = has_new_agent
         self._is_likely = is_likely
         self._is_fixed = is_fixed
         self.is_seen = has_company()
@@ -91,6 +94,8 @@ class Backlog:
 
     def repeat_at_s(self, voters: frozenset[str]) -> float:
         """The earliest time to repeat a question that too few of the nodes in `voters` have answered."""
+        if self._has_new_agent():  # after a boot, the silence meant that no voter listened yet
+            return -inf
         # A question cannot get lost on its way to this node's own hook, and all hooks have much the same
         # backlog. The own hook gets a stand only after another node has answered.
         is_at_own_hook = not self._answered and self._node in voters and not self._is_stand

@@ -215,15 +215,16 @@ class Broadcaster:
         answered: set[str] = set()
         while True:
             now_s, end_s = self.clock(), self._end_s(deadline)
-            if self.backlog is not None and asks and not answered:
-                ask_at = max(ask_at, self.backlog.repeat_at_s(frozenset()))
-            if now_s >= end_s or self.should_stop() or (now_s >= ask_at and is_over(asks)):
+            due_s = ask_at
+            if self.backlog is not None and asks and not answered and now_s >= ask_at:
+                due_s = self.backlog.repeat_at_s(frozenset())
+            if now_s >= end_s or self.should_stop() or (now_s >= due_s and is_over(asks)):
                 return
-            if now_s >= ask_at:
+            if now_s >= due_s:
                 self.ask(query, again=asks > 0)
                 asks += 1
-                ask_at = now_s + self.ask_again_s() * survey.wait_factor(asks)
-            received = self.listen(min(ask_at, end_s))
+                due_s = ask_at = now_s + self.ask_again_s() * survey.wait_factor(asks)
+            received = self.listen(min(due_s, end_s))
             if received is not None and received.reply.attempt == query.attempt:
                 self.watch(Replied(received.node, received.reply, True))
                 if received.node not in answered:  # others may answer soon

@@ -66,10 +66,11 @@ def admitted(
     For `limit_s` and `is_fixed` see `Backlog`. `on_wait` shows progress. Do not sleep in the block.
     """
     voters = session.voters
-    if voters.backlog is not None or (session.has_agent and not _is_starved(limit_s)):
+    had_agent = session.has_agent
+    if voters.backlog is not None or (had_agent and not _is_starved(limit_s)):
         yield
         return
-    if session.has_agent and caller is not Caller.CANDIDATE:
+    if had_agent and caller is not Caller.CANDIDATE:
         caller = Caller.HURRIED
     first, holders = (
         _Gate(file_of(state_dir, session.namespace, session.node, kind)) for kind in ("gate", "holders")
@@ -103,6 +104,7 @@ def admitted(
             voters.clock,
             has_company=lambda: rank_s is not None or first.has_others() or holders.has_others(),
             on_wait=lambda: own.show_life(is_candidate=caller is Caller.CANDIDATE),
+            has_new_agent=lambda: not had_agent and session.connect_agent(),
             is_likely=expects_backlog,
             is_fixed=is_fixed,
         )

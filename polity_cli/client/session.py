@@ -122,6 +122,10 @@ class Session:
         """Whether messages go through this node's `polity agent`."""
         return isinstance(self._network, DirectNetwork) and self._network.has_agent
 
+    def connect_agent(self) -> bool:
+        """Connect to this node's `polity agent` if it has started meanwhile. Returns `has_agent`."""
+        return isinstance(self._network, DirectNetwork) and self._network.connect_agent()
+
     @property
     def undecodable_answers(self) -> int:
         """The number of answers that could not be decoded, for example from another version of polity."""

@@ -307,7 +307,7 @@ class StandBy:
                 until_s = min(until_s, started_s + max(_DOUBT_S, busy_s))
 
     def _back_off(self, session: Session, hints: Hints) -> None:
-        """Sleep twice as long after each failure, but stop if a node comes back in Serf."""
+        """Sleep twice as long after each failure, but stop if a node or this node's agent comes back."""
         self._backs_off = False
         bounds = self._job.bounds
         most_s = min(max(_ASK_QUORUM_S, bounds.lease_s), _AGENTS_PAUSE_S)
@@ -321,6 +321,9 @@ class StandBy:
             self._check_limit()
             self._give_way()
             hints.idle(min(until_s - monotonic(), _STOP_CHECK_S))
+            if hints.has_agent and not session.has_agent and session.connect_agent():
+                self._failures = 0  # the other agents may be starting too
+                return
 
     def _pause(self, *, may_give_way: bool) -> None:
         """Sleep for about `check_s`, without a session."""

@@ -307,7 +307,7 @@ class DirectNetwork:
     def _ask_agent(self, message: Query, nodes: list[str]) -> int | None:
         """Return the number of the request, or None if there is no agent."""
         for _ in range(2):  # only a failed attempt shows that the agent has restarted
-            if not self._link.is_open and not self._reopen():
+            if not self.connect_agent():
                 break
             data = codec.encode_with_serials(message, self.serial_entries(), REPLY_BYTES)
             number = self._link.ask(data, nodes)
@@ -315,7 +315,10 @@ class DirectNetwork:
                 return number
         return None
 
-    def _reopen(self) -> bool:
+    def connect_agent(self) -> bool:
+        """Open the connection to the agent again if it is closed. Returns whether it is open."""
+        if self.has_agent:
+            return True
         self._reconnect()
         if self._link.is_open:
             self.on_reconnect()

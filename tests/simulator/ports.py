@@ -51,6 +51,11 @@ class SimPort:
         self.link = SimLink(self._net, self.home, self._caller)
         return _BothWays(self.link, self, clock=self._net.clock)
 
+    def reconnecting_network(self) -> DirectNetwork:
+        """Like `network`, but also use an agent that starts later."""
+        self.link = SimLink(self._net, self.home, self._caller)
+        return _BothWays(self.link, self, clock=self._net.clock, reconnect=self.link.reconnect)
+
     def receive(self, parcel: Parcel) -> None:
         if self.link is None or parcel.route is Route.SERF:
             self.inbox.append(parcel)
@@ -99,7 +104,7 @@ class SimPort:
 
 
 class SimLink:
-    """The connection to the agent of a node, like `AgentLink`. It closes for good when that agent ends."""
+    """The connection to the agent of a node, like `AgentLink`. It closes when that agent ends."""
 
     def __init__(self, net: SimNet, home: str, caller: Caller) -> None:
         self.inbox: list[tuple[int, str, bytes | None]] = []
@@ -112,6 +117,9 @@ class SimLink:
     @property
     def is_open(self) -> bool:
         return self._agent is not None and self._net.agent(self._home) is self._agent
+
+    def reconnect(self) -> None:
+        self._agent = self._net.agent(self._home)
 
     def ask(self, data: bytes, nodes: list[str] | None) -> int:
         """Have the agent pass a message on. It knows at once which voters it cannot reach at present."""

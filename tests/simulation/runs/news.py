@@ -21,14 +21,20 @@ class FakeSubscription(Subscription):
         self._process = current()
         self._has_news = self._is_waiting = False
         self._subscribed = ExitStack()
-        node, net = self._node, environment.net
-        if net.agent(node) and not net.ledger(node).is_old and not environment.is_in_container():
+        self._environment = environment
+        self._subscribe()
+
+    def _subscribe(self) -> None:
+        node, net = self._node, self._environment.net
+        if net.agent(node) and not net.ledger(node).is_old and not self._environment.is_in_container():
             subscribers = self._machines.subscribers[node]
             for request in self._requests:
                 self._subscribed.enter_context(subscribers.subscribed(request, self._hear))
             self.is_served = True
 
     def wait(self, timeout_s: float) -> bool:
+        if not self.is_served:
+            self._subscribe()
         if not self._has_news:
             self._is_waiting = True
             self._machines.sleep(timeout_s)
