@@ -174,6 +174,8 @@ class Agent:
         if event is not None and self._voter is not None:
             self._voter.take(event, client.respond)
             self._wake_readers(event)
+        if self._voter is not None:
+            self._voter.age_leases()
         if isinstance(event, MemberEvent):
             self._note_new_members()
 

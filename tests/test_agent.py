@@ -12,10 +12,11 @@ import pytest
 from polity_cli import agent
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import LedgerError
-from polity_cli.voter.ledger import Ledger
+from polity_cli.voter.ledger import Ledger, ledger_path
 from tests.cluster.commands import OK, ask, founded, register_of
 from tests.support.agents import end
 from tests.support.clusters import ClusterFactory
+from tests.voter.old_leases import store_lease_that_is_over, stored_seconds
 
 
 def test_agents_log_that_voters_of_another_polity_are_in_the_cluster(cluster: ClusterFactory) -> None:
@@ -46,6 +47,14 @@ def test_an_agent_survives_restarts_of_serf(cluster: ClusterFactory) -> None:
     log = read_log()
     assert "trying again in" in log
     assert "Traceback" not in log
+
+
+def test_an_idle_agent_records_that_a_lease_is_over(cluster: ClusterFactory) -> None:
+    node = cluster(1, voters="agent")["n1"]
+    wait_for(lambda: "voting as n1" in node.voter_log.read_text(), 60, "the agent to vote")
+    path = ledger_path(str(node.state_dir), "polity", "n1")
+    store_lease_that_is_over(path)
+    wait_for(lambda: stored_seconds(path) == 0, 60, "the agent to record the end of the lease")
 
 
 def test_an_agent_started_before_serf_waits_for_it(cluster: ClusterFactory) -> None:

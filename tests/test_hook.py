@@ -33,6 +33,7 @@ from polity_cli.wire import codec, electorate_codec
 from tests.voter.hooks import NODE, HookNode, Result
 from tests.voter.hooks import node as node
 from tests.voter.hooks import restored_logger as restored_logger
+from tests.voter.old_leases import store_lease_that_is_over, stored_seconds
 
 POLITY = b"pol-ity1"
 ATTEMPT = b"attempt1"
@@ -62,6 +63,14 @@ def test_the_answer_is_the_only_output_and_is_in_the_ledger(founded: HookNode) -
     assert reply.promised == Ballot(1, ATTEMPT)
     assert founded.register() == Register(promised=Ballot(1, ATTEMPT))
     assert founded.log_text() == ""
+
+
+@pytest.mark.parametrize("event", ["query", "member-join"])
+def test_any_event_makes_the_hook_record_that_a_lease_is_over(founded: HookNode, event: str) -> None:
+    store_lease_that_is_over(founded.ledger_file)
+    payload = codec.encode(prepare(1)) if event == "query" else b"n1\t127.0.0.1\t\tpolity=voter"
+    assert founded.run(payload, SERF_EVENT=event).code == 0
+    assert stored_seconds(founded.ledger_file) == 0
 
 
 def test_the_first_query_creates_the_ledger_and_the_voter(node: HookNode) -> None:

@@ -129,7 +129,7 @@ class Candidacy:
         may_spare_slot = bool(job.slot) and held.slot == held.after_slot
         is_new = job.role not in self._watches or held.term != self._watches[job.role].term
         if is_new:
-            self._watches[job.role] = HolderWatch(held.term)
+            self._watches[job.role] = HolderWatch(held.term, job.bounds)
         if may_spare_slot and is_new:
             holder = Holder.UNKNOWN  # most holders use their slot in a moment, so a question would be wasted
         elif may_take or (may_spare_slot and not job.wait):

@@ -43,7 +43,7 @@ from typing import NamedTuple
 from polity_cli.client.session import Session
 from polity_cli.consensus.messages import Lease
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, boottime_s
 
 _ASK_VOTER_S = 2.0
 
@@ -71,11 +71,13 @@ def wait_for_runs(
     older_s = max(lease.older_s for lease in leases)
     if latest.term > tenure.term:
         return Wait()  # this tenure is over, as the next query will show
-    if latest.node is None or not max(latest.left_s, older_s):
+    left_s, answered_s = max(latest.left_s, older_s), boottime_s()
+    if latest.node is None or not left_s:
         return Wait(older_s)
     has_ended = latest.node == session.node and latest.term <= ended_up_to
-    if not has_ended and not _has_ended(session, role, latest):
-        return Wait(max(latest.left_s, older_s), latest.node, latest.term)
+    # A dead node must not delay the first lease beyond the wait, or other runs take the role over.
+    if not has_ended and not _has_ended(session, role, latest, min(left_s, _ASK_VOTER_S)):
+        return Wait(max(0, left_s - int(boottime_s() - answered_s)), latest.node, latest.term)
     return Wait(older_s if latest.term < tenure.term - 2 else 0)
 
 
@@ -86,15 +88,15 @@ def is_run_here(session: Session, role: str, tenure: Tenure, deadline: Deadline)
     """
     latest = _latest(session.leases(role, deadline=deadline))
     is_its_lease = (latest.node, latest.term) == (session.node, tenure.term)
-    return is_its_lease and latest.left_s > 0 and not _has_ended(session, role, latest)
+    return is_its_lease and latest.left_s > 0 and not _has_ended(session, role, latest, _ASK_VOTER_S)
 
 
 def _latest(leases: list[Lease]) -> Lease:
     return max(leases, key=lambda lease: (lease.term, lease.left_s))
 
 
-def _has_ended(session: Session, role: str, lease: Lease) -> bool:
+def _has_ended(session: Session, role: str, lease: Lease, limit_s: float) -> bool:
     """Whether the voter on the lease's node reports that the command has ended."""
     assert lease.node is not None
-    ended = session.ended(role, lease.node, deadline=Deadline(_ASK_VOTER_S))
+    ended = session.ended(role, lease.node, deadline=Deadline(limit_s))
     return ended is not None and ended >= lease.term

@@ -214,8 +214,9 @@ class Run:
 
     def _as_holder(self, session: Session, held: HeldRole) -> AbstractContextManager[None]:
         # Other runs take the role over if its first lease is long in coming.
+        bounds = self.job.bounds
         return held.admitted(
-            session, self.job.query_timeout_s, min(self.job.bounds.spare_s, FIRST_LEASE_S / 3)
+            session, self.job.query_timeout_s, min(bounds.spare_s, first_lease_s(bounds) / 3)
         )
 
     def _await_turn(self, session: Session, settings: Settings) -> bool:

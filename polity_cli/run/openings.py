@@ -58,8 +58,12 @@ class SeatNews:
         elif tenure.holder == session.node:
             is_open = not is_in_use(session, self.role)
         elif job.takes_over and tenure.is_of_a_run and hint is not None:
-            is_starting = hint.lease_term < tenure.term and now_s < self._tenure_since_s + hints.turn_s
-            is_open = not hint.lease_ms and not is_starting
+            if hint.lease_term >= tenure.term:
+                is_open = not hint.lease_ms
+            else:  # the holder is starting, or waits for that lease; or this voter has missed the holder's
+                is_open = now_s >= self._tenure_since_s + (
+                    job.bounds.lease_s if hint.lease_ms else hints.turn_s
+                )
         else:
             is_open = tenure.is_vacant or (job.takes_over and tenure.is_of_a_run)
         self.open_since_s = min(self.open_since_s, now_s) if is_open else inf

@@ -6,11 +6,11 @@ waits like any other (`handover.py`). These rules only keep a run from disturbin
 By the leases that a quorum knows, the first line that fits applies:
 
     a voter shows more of the holder's lease than can be left of what it showed before   STAYS
-    a lease still runs, or belongs to a later term                                       UNKNOWN
+    the latest lease still runs, or belongs to a later term                              UNKNOWN
     the holder's lease is over                                                           LAPSED for a run
-    the holder has no lease yet                        UNKNOWN for some seconds, then LAPSED for a run
+    the holder has no lease yet                     UNKNOWN for `first_lease_s`, then LAPSED for a run
 
-A single answer never shows that a holder lives, because a voter restarts its leases after a reboot. A reboot
+A single answer never shows that a holder lives, because a voter resumes its leases after a reboot. A reboot
 between two answers even looks like a renewal. So a holder that Serf does not show alive must renew twice.
 
 A run without `--keep` starts its claim with four fixed bytes. This *mark* says that the tenure is of no use
@@ -27,19 +27,29 @@ from enum import Enum
 from polity_cli.client.session import Session
 from polity_cli.consensus.messages import Lease
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.run.job import CLOCKS_DIFFER
+from polity_cli.run.job import CLOCKS_DIFFER, Bounds
 from polity_cli.system.clock import Deadline, boottime_s
 
 FIRST_LEASE_S = 15.0
-"""How long a run may take for its first lease, after all earlier leases are over."""
+"""The longest `first_lease_s`: enough for a winner to wait at the gate twice, and then for busy hooks."""
 _UNMARKED_FIRST_LEASE_S = 5.0
-"""The same for a holder without the mark. It is never deposed, but may be a run of an earlier version."""
+"""For a holder without the mark. It is never deposed, but may be a run of an earlier version."""
 
 
 class Holder(Enum):
     UNKNOWN = "ask again later"
     STAYS = "it renews its lease, or needs none"
     LAPSED = "it is a run, and its lease is over"
+
+
+def first_lease_s(bounds: Bounds) -> float:
+    """How long a winner may take for its first lease, after all earlier leases are over.
+
+    No voter knows the winner's bounds yet, so a waiter goes by its own: the runs of a role usually have the
+    same. A winner that cannot reach a quorum within its grace could not keep a command running either. A
+    winner with longer bounds may be deposed too early, and loses a term in which it has started nothing.
+    """
+    return min(bounds.grace_s, FIRST_LEASE_S)
 
 
 def lease_is_over(tenure: Tenure, leases: Collection[Lease]) -> bool:
@@ -49,14 +59,17 @@ def lease_is_over(tenure: Tenure, leases: Collection[Lease]) -> bool:
 
 
 def _may_run(tenure: Tenure, leases: Collection[Lease]) -> bool:
-    return any(lease.left_s or lease.older_s or lease.term > tenure.term for lease in leases)
+    """As in `handover.py`, only the latest term counts: a voter that was away may show an earlier one."""
+    term = max((lease.term for lease in leases), default=0)
+    return term > tenure.term or any(it.older_s or (it.left_s and it.term == term) for it in leases)
 
 
 class HolderWatch:
-    """What a run has seen of the leases in one tenure of its role."""
+    """What a run has seen of the leases in one tenure of its role. `bounds` are the run's own."""
 
-    def __init__(self, term: int) -> None:
+    def __init__(self, term: int, bounds: Bounds) -> None:
         self.term = term
+        self._first_lease_s = first_lease_s(bounds)
         self._first: dict[bytes, tuple[int, float]] = {}
         """For each voter: the seconds that it first showed of the latest renewal, and when that arrived."""
         self._renewals: Counter[bytes] = Counter()
@@ -77,7 +90,8 @@ class HolderWatch:
             return Holder.LAPSED if lease_is_over(tenure, leases) else Holder.STAYS
         if self._idle_since_s is None:
             self._idle_since_s = boottime_s()
-        if asked_s - self._idle_since_s < (FIRST_LEASE_S if tenure.is_leased else _UNMARKED_FIRST_LEASE_S):
+        patience_s = self._first_lease_s if tenure.is_leased else _UNMARKED_FIRST_LEASE_S
+        if asked_s - self._idle_since_s < patience_s:
             return Holder.UNKNOWN
         return Holder.LAPSED if tenure.is_leased else Holder.STAYS
 

@@ -124,6 +124,10 @@ class LedgerDb:
                 self.has_group_changed = False
 
     @property
+    def is_in_transaction(self) -> bool:
+        return self._connection.in_transaction
+
+    @property
     def is_in_group(self) -> bool:
         return self._is_in_group
 

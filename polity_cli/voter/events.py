@@ -3,6 +3,7 @@
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from time import monotonic
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import places
@@ -16,6 +17,8 @@ from polity_cli.wire import codec
 
 _LATE_REPLY_ERRORS = ("response already sent", "past the deadline", "No pending queries matching ID")
 """Serf's errors for a reply that is no longer needed: the hook was faster, or the query has timed out."""
+_AGE_LEASES_S = 1.0
+"""Leases are whole seconds, so a voter that looked at them more often would gain nothing."""
 
 
 class Voter:
@@ -42,6 +45,7 @@ class Voter:
         self.answered = 0
         self.garbled = 0
         self.failed = 0
+        self._age_leases_at_s = 0.0
 
     def take(self, event: Event, respond: Callable[[int, bytes], None]) -> None:
         """Handle one event. Events of other programs and malformed messages get no answer.
@@ -65,6 +69,12 @@ class Voter:
         except SerfRequestError as error:
             if not any(text in str(error) for text in _LATE_REPLY_ERRORS):
                 self._logger.warning("serf refused an answer: %s", error)
+
+    def age_leases(self) -> None:
+        """Call `Ledger.age_leases` if that is due. Call this after each event, and while none arrives."""
+        if monotonic() >= self._age_leases_at_s:
+            self._age_leases_at_s = monotonic() + _AGE_LEASES_S
+            self._ledger.age_leases()
 
     def answer(self, message: bytes, reply_bytes: int = codec.RESPONSE_BYTES) -> bytes | None:
         """Return the answer to a message; None if it needs no answer, is malformed, or the ledger fails."""

@@ -20,6 +20,7 @@ from polity_cli.config.environment import load_for_voter
 from polity_cli.config.paths import file_of
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.rollback import NO_CHECK
+from polity_cli.errors import LedgerError
 from polity_cli.system.files import make_private_folder
 from polity_cli.system.locks import is_locked
 from polity_cli.voter.address_book import AddressBook
@@ -61,6 +62,7 @@ def _handle_event(state_dir: str, namespace: str, node: str) -> bytes | None:
         finally:  # a bad configuration file must not hide that a node is back
             Departures(state_dir, namespace, node).note(kind, sys.stdin.buffer)
             _start_rejoining(state_dir, namespace, node)
+            _age_leases(state_dir, namespace, node)
         return None
     name = os.environ.get(_NAME_VARIABLES.get(kind, ""), "")
     if kind == "query" and name == query_name(namespace):
@@ -74,11 +76,19 @@ def _handle_event(state_dir: str, namespace: str, node: str) -> bytes | None:
     ledger = Ledger.open(ledger_path(state_dir, namespace, node), node)
     Identity(state_dir, namespace, node).follow()
     reply = respond(ledger, message, serial_entries)
+    ledger.age_leases()
     if kind == "user" and _announces_vacancy(message, ledger):
         _start_failover(state_dir, namespace, kind)
     if kind == "query" and _triggers_reconciling(message, serial_entries):
         _reconcile_if_due(state_dir, namespace, node)
     return reply
+
+
+def _age_leases(state_dir: str, namespace: str, node: str) -> None:
+    """Let the leases resume when the node joins after a boot, since the first query may come days later."""
+    with suppress(LedgerError):  # the next query reports the error
+        if ledger := Ledger.open_existing(ledger_path(state_dir, namespace, node), node):
+            ledger.age_leases()
 
 
 def _read_stdin(limit: int) -> bytes:

@@ -1,14 +1,21 @@
 """The leases in a voter's ledger: for how long commands of a role may still run. See `run/handover.py`.
 
-A lease is stored with the time at which it was granted, in milliseconds since the machine booted. After a
-reboot, or after the ledger was moved to another machine, the age of the lease is unknown. The lease then
-restarts at its full length when it is first read.
+A lease is stored with its length and its start, in milliseconds since the machine booted. After a reboot, or
+after the ledger was moved to another machine, no clock tells how much time has passed: the wall clock may be
+wrong. The lease then *resumes* with what was left of it at the last time of its boot that the ledger shows.
+That time has certainly passed, so the lease never ends early, and a lease that was over stays over.
+
+Any stored lease shows such a time, so a ledger that gets renewals needs nothing more. For quiet times the
+agent and the hook call `age`. That also ends the lease of a role that was released since, which would
+otherwise delay a take-over from a later holder.
 
 The places of waiting runs (`consensus/places.py`) are leases too. No command depends on a place, so a place
 simply ends with a reboot.
 """
 
 import math
+from contextlib import nullcontext
+from typing import NamedTuple
 
 from polity_cli.consensus import places
 from polity_cli.consensus.messages import Leased, Renew
@@ -20,16 +27,36 @@ _Leases = dict[str, tuple[str | None, int, int]]
 """Node, term and the remaining milliseconds of each lease, by role."""
 
 # A node that released a role has stated that no command runs for it any more.
-_SELECT_RELEASED = """
-SELECT role FROM lease JOIN register USING (role) WHERE confirmed_released AND confirmed_term > lease.term
+_IS_RELEASED = """
+EXISTS (SELECT 1 FROM register WHERE role = lease.role AND confirmed_released AND confirmed_term > lease.term)
 """
-# Some services cannot read the boot ID. They detect a reboot only by a stored time that lies in the future.
-_RESTART = """
-UPDATE lease SET at_ms = ?1, boot = ?2
-WHERE (at_ms > ?1 OR (boot != '' AND boot != ?2 AND ?2 != '')) AND role NOT BETWEEN ?3 AND ?4
-"""
+_SAVE = "INSERT OR REPLACE INTO lease VALUES (?, ?, ?, ?, ?, ?)"
 _DELETE_OLD_PLACES = "DELETE FROM lease WHERE role BETWEEN ?1 AND ?2 AND abs(at_ms - ?3) > 86400000"
 _PLACES = places.PREFIX, places.AFTER_ALL
+_AGE_EVERY_S = 60
+"""A reboot adds at most this to a long lease. A shorter time would cost a quiet voter more commits."""
+_IS_OUTDATED = f"""
+at_ms > ?1 OR (boot != '' AND boot != ?2 AND ?2 != '')
+OR (lasts_s > 0 AND (at_ms + 1000 * min(lasts_s, {_AGE_EVERY_S}) <= ?1 OR {_IS_RELEASED}))
+"""
+"""The leases that `age` rewrites: those of an earlier boot, and those that have ended or aged unrecorded."""
+
+
+class _Row(NamedTuple):
+    role: str
+    node: str
+    term: int
+    lasts_s: int
+    at_ms: int
+    boot: str
+
+    def is_from_earlier_boot(self, now_ms: int, boot: str) -> bool:
+        # Some services cannot read the boot ID. They detect a reboot only by a time that lies in the future.
+        return self.at_ms > now_ms or bool(boot and self.boot and self.boot != boot)
+
+    def left_ms(self, now_ms: int) -> int:
+        """What is left of the lease at this time of its own boot."""
+        return max(0, self.at_ms + self.lasts_s * 1000 - now_ms)
 
 
 def give(db: LedgerDb, query: Renew) -> None:
@@ -41,8 +68,7 @@ def give(db: LedgerDb, query: Renew) -> None:
             if node is None and places.is_place(query.role):
                 db.execute(_DELETE_OLD_PLACES, (*_PLACES, _now_ms()))
             if replaces(query, term, left_ms):
-                values = query.role, query.node, query.term, query.lasts_s, _now_ms(), boot_id()
-                db.execute("INSERT OR REPLACE INTO lease VALUES (?, ?, ?, ?, ?, ?)", values)
+                db.execute(_SAVE, (query.role, query.node, query.term, query.lasts_s, _now_ms(), boot_id()))
 
 
 def replaces(query: Renew, term: int, left_ms: int) -> bool:
@@ -89,8 +115,8 @@ def longest_s(db: LedgerDb) -> int:
     """Return the seconds until all leases have expired, ignoring roles that were released since."""
     leases = _load(db, "role NOT BETWEEN ? AND ?", *_PLACES)
     # Read the leases first: in the other order, a role could get a new lease after we saw it released.
-    released = db.execute(_SELECT_RELEASED, types=(str,))
-    left_ms = [left_ms for role, (_, _, left_ms) in leases.items() if (role,) not in released]
+    released = _released(db)
+    left_ms = [left_ms for role, (_, _, left_ms) in leases.items() if role not in released]
     return _seconds(max(left_ms, default=0))
 
 
@@ -102,18 +128,61 @@ def anonymize(db: LedgerDb) -> None:
     db.execute("INSERT INTO lease SELECT ?, node, 0, ?, ?, ? FROM self", values)
 
 
+def age(db: LedgerDb) -> None:
+    """Resume the leases of an earlier boot, and record which leases are over. Writes only if that is due."""
+    if db.execute(f"SELECT 1 FROM lease WHERE {_IS_OUTDATED} LIMIT 1", (_now_ms(), boot_id())):
+        _save_remainders(db)
+
+
+def _save_remainders(db: LedgerDb) -> None:
+    """Replace each outdated lease by what is left of it. Earlier versions read the result like any lease."""
+    with nullcontext() if db.is_in_transaction else db.transaction():
+        # Read the clock under the write lock: a renewal in between would seem to be from the future.
+        now_ms, boot = _now_ms(), boot_id()
+        last_ms, released = _last_times(db, boot), _released(db)
+        remainders = []
+        for row in _rows(db, _IS_OUTDATED, now_ms, boot):
+            if row.role in released:
+                left_ms = 0
+            elif not row.is_from_earlier_boot(now_ms, boot):
+                left_ms = row.left_ms(now_ms)
+            else:
+                left_ms = 0 if places.is_place(row.role) else row.left_ms(last_ms.get(row.boot, row.at_ms))
+            lasts_s = _seconds(left_ms)
+            remainders.append(
+                row._replace(lasts_s=lasts_s, at_ms=now_ms + left_ms - lasts_s * 1000, boot=boot)
+            )
+        db.execute_many(_SAVE, remainders)
+
+
+def _released(db: LedgerDb) -> set[str]:
+    """Return the roles that were released after their latest lease."""
+    return {role for (role,) in db.execute(f"SELECT role FROM lease WHERE {_IS_RELEASED}", types=(str,))}
+
+
+def _last_times(db: LedgerDb, boot: str) -> dict[str, int]:
+    """Return the latest stored time of each earlier boot. Times without a boot ID are not comparable."""
+    sql = "SELECT boot, max(at_ms) FROM lease WHERE boot NOT IN ('', ?) GROUP BY boot"
+    return dict(db.execute(sql, (boot,), (str, int)))
+
+
 def _load(db: LedgerDb, condition: str, *values: str) -> _Leases:
     """Return the leases that meet an SQL condition."""
-    rows = db.execute(f"SELECT * FROM lease WHERE {condition}", values, (str, str, int, int, int, str))
+    rows = _rows(db, condition, *values)
     now_ms, boot = _now_ms(), boot_id()
     leases: _Leases = {}
-    for role, node, term, lasts_s, at_ms, saved_boot in rows:
-        is_from_earlier_boot = at_ms > now_ms or (boot and saved_boot and saved_boot != boot)
-        if is_from_earlier_boot and not places.is_place(role):
-            db.execute(_RESTART, (now_ms, boot, *_PLACES))
+    for row in rows:
+        is_from_earlier_boot = row.is_from_earlier_boot(now_ms, boot)
+        if is_from_earlier_boot and not places.is_place(row.role):
+            _save_remainders(db)
             return _load(db, condition, *values)
-        leases[role] = node, term, 0 if is_from_earlier_boot else max(0, lasts_s * 1000 - (now_ms - at_ms))
+        leases[row.role] = row.node, row.term, 0 if is_from_earlier_boot else row.left_ms(now_ms)
     return leases
+
+
+def _rows(db: LedgerDb, condition: str, *values: str | int) -> list[_Row]:
+    rows = db.execute(f"SELECT * FROM lease WHERE {condition}", values, (str, str, int, int, int, str))
+    return [_Row(*row) for row in rows]
 
 
 def _now_ms() -> int:

@@ -15,7 +15,7 @@ newer schema are refused. Nothing here repairs or replaces a damaged file.
 
 import os
 from collections.abc import Callable, Collection, Mapping
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from types import TracebackType
 from typing import Self
 
@@ -27,6 +27,7 @@ from polity_cli.consensus.messages import NO_POLITY, Leased, Register, Renew, Ro
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.rollback import ROLLED_BACK, serials_for
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.errors import LedgerError
 from polity_cli.voter import leases
 from polity_cli.voter import pages as page_table
 from polity_cli.voter import registers as register_table
@@ -239,6 +240,14 @@ class Ledger:
         No vote depends on a lease, so the serial stays the same.
         """
         leases.give(self._db, query)
+
+    def age_leases(self) -> None:
+        """Record how far the leases have run, so that a reboot does not revive them; see `leases.py`.
+
+        No answer depends on it, so errors are ignored: a lease then only lasts longer after a reboot.
+        """
+        with suppress(LedgerError):
+            leases.age(self._db)
 
     def lease(self, role: str) -> Leased:
         """Return the latest known lease of `role`."""

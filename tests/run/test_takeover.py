@@ -126,9 +126,11 @@ def test_a_run_for_a_slot_gives_up_once_it_sees_a_renewal(cluster):
     assert cluster.now_s < 6.5
 
 
-def test_a_holder_without_a_lease_gets_time_for_its_first(cluster):
+@pytest.mark.parametrize(("lease_s", "patience_s"), [(2, 1.2), (10, 6.0), (51, 15.0)])
+def test_a_holder_without_a_lease_gets_time_for_its_first(cluster, lease_s, patience_s):
     n2_holds(cluster)
-    assert 15.0 < acquire(cluster, NIGHTLY).confirmed_s < 18.5
+    job = NIGHTLY._replace(bounds=Bounds.of_lease(lease_s))
+    assert patience_s < acquire(cluster, job).confirmed_s < patience_s + 3.5
 
 
 def test_a_holder_that_uses_its_slot_at_the_last_moment_keeps_the_role(cluster):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+
 import pytest
 
 from polity_cli.consensus import messages as m
@@ -9,7 +11,7 @@ from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.places import Place, key_of
-from polity_cli.consensus.tenure import ELECTORATE, VACANT
+from polity_cli.consensus.tenure import ELECTORATE, VACANT, Tenure
 from polity_cli.system import clock
 from polity_cli.voter import handler, leases
 from polity_cli.wire import codec
@@ -137,6 +139,116 @@ def test_a_lease_of_unknown_age_restarts(tmp_path, monkeypatch, reads):
     for uptime_s[0], boot[0], left_s in reads:
         assert ledger.lease("job").left_s == left_s
     ledger.close()
+
+
+class Machine:
+    """A ledger on a machine whose clock and boot ID a test sets."""
+
+    def __init__(self, ledger):
+        self.ledger, self.uptime_s, self.boots, self.shows_boot = ledger, 1000.0, 0, True
+
+    def boot_id(self):
+        return f"boot {self.boots}" if self.shows_boot else ""
+
+    def reboot(self, uptime_s=5.0):
+        self.uptime_s, self.boots = uptime_s, self.boots + 1
+
+    def left_s(self):
+        lease = self.ledger.lease("job")
+        return lease.left_s, lease.older_s
+
+
+@pytest.fixture
+def machine(tmp_path, monkeypatch):
+    """Its ledger has a lease of 41 s for `job`, and one of 50 s from a change of the voters."""
+    with closing(open_ledger(tmp_path / "x.ledger")) as ledger:
+        made = Machine(ledger)
+        monkeypatch.setattr(leases, "boottime_s", lambda: made.uptime_s)
+        monkeypatch.setattr(leases, "boot_id", made.boot_id)
+        found(ledger)
+        ask(ledger, renew("n1", 3, 41))
+        ask(ledger, renew("n1", 0, 50, ELECTORATE))
+        yield made
+
+
+@pytest.mark.parametrize("uptime_s", [5.0, 9000.0])
+@pytest.mark.parametrize(("passed_s", "left_s"), [(10.5, (31, 40)), (45, (0, 5)), (86400, (0, 0))])
+def test_a_lease_resumes_with_what_was_left_at_the_last_renewal_of_any_role(
+    machine, uptime_s, passed_s, left_s
+):
+    """Earlier versions leave such ledgers behind too."""
+    machine.uptime_s += passed_s
+    ask(machine.ledger, renew("n2", 1, 3, "another"))
+    for _ in range(3):
+        machine.reboot(uptime_s)
+        assert machine.left_s() == left_s
+        assert machine.ledger.lease("another").left_s == 3
+
+
+@pytest.mark.parametrize("shows_boot", [True, False])
+def test_a_quiet_voter_records_that_a_lease_is_over(machine, shows_boot):
+    machine.shows_boot = shows_boot
+    machine.uptime_s += 50
+    machine.ledger.age_leases()
+    machine.reboot()
+    assert (machine.left_s(), machine.ledger.leased_s()) == ((0, 0), 0)
+    assert machine.ledger.lease("job")[:2] == ("n1", 3), "a run is deposed only if it has had a lease"
+
+
+def test_a_long_lease_ends_on_time_in_spite_of_records_and_reboots(machine):
+    ask(machine.ledger, renew("n1", 3, 600))
+    for _ in range(3):
+        for _ in range(2):
+            machine.uptime_s += 60.25
+            machine.ledger.age_leases()
+        machine.reboot(0.0)
+        machine.ledger.age_leases()
+    assert machine.left_s() == (240, 0), "361.5 s have passed, and a reboot may add a second"
+
+
+def test_times_without_a_boot_id_shorten_no_lease(machine):
+    """The later time may be from another boot."""
+    machine.shows_boot = False
+    ask(machine.ledger, renew("n1", 5, 41))
+    machine.reboot(9000.0)
+    ask(machine.ledger, renew("n2", 1, 3, "another"))
+    machine.reboot()
+    assert machine.left_s() == (41, 50)
+
+
+def test_a_renewal_that_comes_first_is_not_aged(machine, monkeypatch):
+    """Another process renews a lease after `age` has found it over, and before `age` has the write lock."""
+    transaction = machine.ledger._db.transaction
+
+    def overtaken():
+        machine.uptime_s += 2
+        with closing(open_ledger(machine.ledger.path)) as other:
+            ask(other, renew("n1", 3, 41))
+        return transaction()
+
+    machine.uptime_s += 45
+    monkeypatch.setattr(machine.ledger._db, "transaction", overtaken)
+    machine.ledger.age_leases()
+    assert machine.left_s() == (41, 3)
+
+
+def test_leases_that_run_or_are_recorded_cost_no_commit(machine, monkeypatch):
+    machine.uptime_s += 45
+    machine.ledger.age_leases()
+    machine.uptime_s += 1
+    monkeypatch.setattr(machine.ledger._db, "begin", lambda: pytest.fail("it takes the write lock"))
+    machine.ledger.age_leases()
+
+
+@pytest.mark.parametrize(("released", "left_s"), [(True, 0), (False, 41)])
+def test_a_release_ends_the_lease_for_good(machine, released, left_s):
+    vacant = Tenure(3, "n1", b"claim--3").emptied(b"claim--4", released=released)
+    taken = vacant.filled_by("n2", b"claim--5").transferred("n3", b"claim--7")
+    for number, tenure in enumerate((vacant, taken), 9):
+        news = m.Announce(POLITY, 1, "job", Ballot(number, b"attempt9"), tenure)
+        handler.answer(machine.ledger, codec.encode(news))
+        machine.ledger.age_leases()
+    assert machine.left_s() == (left_s, 50)
 
 
 def test_leases_work_without_the_boot_id(tmp_path, monkeypatch):

@@ -5,19 +5,21 @@ from __future__ import annotations
 from tests.model.takeover.rules import Bug, Case
 
 SMALL = {
-    Case("two runs", terms=2): 4_062,
+    Case("two runs", terms=2): 4_328,
     Case("--keep, and users", keeps=True, by_hand=True): 13_054,
-    Case("slots", slots=True, terms=2): 3_451,
-    Case("a change", (1, 1), changes=True, terms=2): 8_907,
+    Case("slots", slots=True, terms=2): 3_576,
+    Case("a change", (1, 1), changes=True, terms=2): 9_054,
+    Case("leases age", terms=2, ages=True): 16_453,
 }
 """Each case with the number of its states. Fewer would mean that a step is missing."""
 
 LARGE = {
-    Case("a change, and users", changes=True, by_hand=True): 162_026,
-    Case("slots, a change, and users", slots=True, changes=True, by_hand=True): 168_715,
-    Case("three runs", (2, 1, 1)): 187_263,
-    Case("three runs with slots", (2, 1, 1), slots=True): 174_237,
-    Case("long leases, and users", (4, 3), by_hand=True): 205_743,
+    Case("a change, and users", changes=True, by_hand=True): 166_621,
+    Case("slots, a change, and users", slots=True, changes=True, by_hand=True): 171_764,
+    Case("three runs", (2, 1, 1)): 215_043,
+    Case("three runs with slots", (2, 1, 1), slots=True): 186_622,
+    Case("long leases, and users", (4, 3), by_hand=True): 216_553,
+    Case("leases age, and a change", (1, 1), changes=True, terms=2, ages=True): 66_192,
 }
 
 
@@ -39,5 +41,11 @@ BUGS = {
     _with(Bug.ONE_VOTER, slots=True): "T3",
     _with(Bug.CONFIRMS_FIRST): "T1",
     _with(Bug.DEADLINE_FROM_ANSWER): "T1",
+    _with(Bug.REBOOT_REVIVES, ages=True): "T5",
+    _with(Bug.REBOOT_FORGETS_OLDER, 1, 1, changes=True, ages=True): "T1",
+    _with(Bug.REBOOT_TAKES_TIME, 1, 1, ages=True): "T1",
+    _with(Bug.AGES_TOO_FAST, ages=True): "T1",
+    _with(Bug.ENDS_RECALLED, ages=True, by_hand=True): "T1",
+    _with(Bug.EARLIEST_LEASE, slots=True): "T3",
 }
 """For each bug a small case that finds it, and the promise that it breaks there."""

@@ -33,6 +33,12 @@ class Bug(Enum):
     ONE_VOTER = "a taker believes one voter"
     CONFIRMS_FIRST = "a holder confirms first, and renews afterwards"
     DEADLINE_FROM_ANSWER = "a holder counts its time from the answer"
+    REBOOT_REVIVES = "a reboot revives a lease that is over"
+    REBOOT_FORGETS_OLDER = "a reboot ends the leases of earlier electorates"
+    REBOOT_TAKES_TIME = "a voter assumes that its reboot took time"
+    AGES_TOO_FAST = "a voter records a running lease as over"
+    ENDS_RECALLED = "a voter ends the lease of a role that was recalled, not released"
+    EARLIEST_LEASE = "a taker goes by the earliest term that the voters show"
 
 
 class Case(NamedTuple):
@@ -40,7 +46,8 @@ class Case(NamedTuple):
 
     If `keeps`, run 0 has `--keep`. If `by_hand`, users recall and transfer the role. If `changes`, the
     electorate changes once. With `slots`, each run has a slot, and a taker's poll takes less than a tick.
-    If `is_calm`, no voter reboots and no renewal arrives again.
+    If `is_calm`, no voter reboots and no renewal arrives again. If `ages`, voters may record at any time what
+    is left of their leases; otherwise they behave like earlier versions, which never do.
     """
 
     name: str
@@ -51,6 +58,7 @@ class Case(NamedTuple):
     changes: bool = False
     slots: bool = False
     is_calm: bool = False
+    ages: bool = False
     bug: Bug | None = None
 
 
@@ -78,7 +86,8 @@ class Run(NamedTuple):
     """`term` is the run's own term, or the term that it wants to take over. Its command may run for
     `runs_for` more ticks. The other fields belong to one phase:
 
-    polling, taking         `has_slot` as the run saw it; `heard` is (1,) if a voter showed the term's lease
+    polling, taking         `has_slot` as the run saw it; `heard` is (1,) if a voter showed the term's lease,
+                            and (0,) if it showed a running lease of an earlier term
     handing over            `heard` is the first answer: term, ticks left, older ticks
     waiting                 `ticks` until the earlier command must have ended
     renewing, confirming    `ticks` for which the command may run if the role is confirmed
@@ -95,6 +104,8 @@ class Run(NamedTuple):
 class Voter(NamedTuple):
     """The latest lease, and the ticks that are left of the leases of earlier electorates.
 
+    After a reboot, `left` and `older` resume with `saved` and `older_saved`, which the ledger shows.
+
     `answered` has a bit for each run whose current query only this voter has answered. Runs thus name no
     voter, and sorting the voters merges all states that differ only in the voters' order.
     """
@@ -103,6 +114,8 @@ class Voter(NamedTuple):
     left: int = 0
     length: int = 0
     older: int = 0
+    saved: int = 0
+    older_saved: int = 0
     answered: int = 0
 
 
@@ -178,16 +191,37 @@ class Rules:
             for term, length in sent:
                 if (copied := _leased(voter, term, length)) != voter:
                     yield f"a renewal of term {term} arrives late, or again", _put(world, at, copied)
-            left = 0 if self._bug is Bug.REBOOT_FORGETS else voter.length
-            if left != voter.left:
-                yield "a voter reboots", _put(world, at, voter._replace(left=left))
+            if (rebooted := self.rebooted(voter)) != voter:
+                yield "a voter reboots", _put(world, at, rebooted)
+            if self.case.ages and (aged := self.aged(voter)) != voter:
+                yield "a voter records what is left of its leases", _put(world, at, aged)
+            is_released = role.is_released or (role.holder == VACANT and self._bug is Bug.ENDS_RECALLED)
+            if self.case.ages and is_released and voter.saved:
+                yield "a voter learns of the release", _put(world, at, voter._replace(left=0, saved=0))
         if self.case.by_hand and role.holder != VACANT and role.term < self.case.terms:
             yield "a user recalls the role", world._replace(role=Role(role.term, is_released=False))
             given = Role(role.term + 1, BY_HAND, is_released=False)
             yield "a user transfers the role", world._replace(role=given)
         if world.may_change and role.term:
-            for changed in _changes(world):
+            for changed in _changes(world, ages=self.case.ages):
                 yield "the electorate changes", changed
+
+    def aged(self, voter: Voter) -> Voter:
+        saved = 0 if self._bug is Bug.AGES_TOO_FAST else voter.left
+        return voter._replace(saved=saved, older_saved=voter.older)
+
+    def rebooted(self, voter: Voter) -> Voter:
+        """A reboot takes no time, which is the worst case for safety."""
+        left, older = voter.saved, max(voter.older, voter.older_saved)
+        if self._bug is Bug.REBOOT_FORGETS:
+            left = 0
+        elif self._bug is Bug.REBOOT_REVIVES:
+            left = voter.length
+        elif self._bug is Bug.REBOOT_TAKES_TIME:
+            left = max(0, left - 1)
+        elif self._bug is Bug.REBOOT_FORGETS_OLDER:
+            older = 0
+        return Voter(voter.term, left, voter.length, older, *voter[4:])
 
     def tick(self, world: World) -> World:
         runs, expired = [], 0
@@ -203,8 +237,8 @@ class Rules:
             else:
                 runs.append(run._replace(runs_for=max(0, run.runs_for - 1), ticks=max(0, run.ticks - 1)))
         voters = tuple(
-            Voter(term, max(0, left - 1), length, max(0, older - 1), answered & ~expired)
-            for term, left, length, older, answered in world.voters
+            Voter(term, max(0, left - 1), length, max(0, older - 1), saved, older_saved, answered & ~expired)
+            for term, left, length, older, saved, older_saved, answered in world.voters
         )
         return World(world.role, tuple(runs), voters, world.may_change)
 
@@ -227,16 +261,18 @@ class Rules:
         )
 
     def _poll(self, world: World, who: int, at: int, is_second: bool) -> Iterator[Step]:
-        """Only an answer that shows no running lease counts. After any other the run asks again."""
+        """Only answers whose latest lease is over count. After any others the run asks again."""
         run, voter = world.runs[who], world.voters[at]
-        if voter.left or voter.term > run.term or (voter.older and self._bug is not Bug.POLL_IGNORES_OLDER):
+        if voter.term > run.term or (voter.older and self._bug is not Bug.POLL_IGNORES_OLDER):
             return
+        if voter.left and voter.term == run.term and not (is_second and self._bug is Bug.EARLIEST_LEASE):
+            return
+        if voter.term == run.term or voter.left:
+            run = run._replace(heard=max(run.heard, (int(voter.term == run.term),)))
         needs_lease = self._bug in (Bug.NO_MARK, Bug.NEEDS_A_LEASE)
-        if needs_lease and voter.term == run.term:
-            run = run._replace(heard=(1,))
         if not is_second and self._bug is not Bug.ONE_VOTER:
-            yield "hears that the lease is over", _answer(world, who, run, at)
-        elif run.heard or not needs_lease:
+            yield "hears of no running lease of the holder", _answer(world, who, run, at)
+        elif run.heard == (1,) or not (run.heard or needs_lease):
             taking = Run(Phase.TAKING, run.term, has_slot=run.has_slot)
             yield "knows that the lease is over", _move(world, who, taking)
 
@@ -288,7 +324,7 @@ def _holds(world: World, who: int) -> bool:
 
 
 def _leased(voter: Voter, term: int, length: int) -> Voter:
-    return voter if term < voter.term else Voter(term, length, length, voter.older, voter.answered)
+    return voter if term < voter.term else Voter(term, length, length, voter.older, length, *voter[-2:])
 
 
 def _put(world: World, at: int, voter: Voter) -> World:
@@ -300,26 +336,30 @@ def _move(world: World, who: int, run: Run) -> World:
     """The run goes to another phase, and forgets who has answered it."""
     role, runs, voters, may_change = world
     bit = 1 << who
-    voters = tuple([Voter(*it[:4], it.answered ^ bit) if it.answered & bit else it for it in voters])
+    voters = tuple([Voter(*it[:-1], it.answered ^ bit) if it.answered & bit else it for it in voters])
     return World(role, (*runs[:who], run, *runs[who + 1 :]), voters, may_change)
 
 
 def _answer(world: World, who: int, run: Run, at: int) -> World:
     """The run has the first answer to its query, from the voter in this place."""
     voter = world.voters[at]
-    return _put(_move(world, who, run), at, Voter(*voter[:4], voter.answered | 1 << who))
+    return _put(_move(world, who, run), at, Voter(*voter[:-1], voter.answered | 1 << who))
 
 
-def _changes(world: World) -> Iterator[World]:
+def _changes(world: World, *, ages: bool) -> Iterator[World]:
     """A quorum reports its longest lease, any voters are replaced, and a new quorum records that time.
 
     Answers of the old electorate count no longer.
     """
+
+    def recorded(voter: Voter, longest: int) -> Voter:
+        return voter._replace(older=longest, older_saved=longest if ages else 0)
+
     runs = tuple(run._replace(heard=()) for run in world.runs)
     times = sorted(max(voter.left, voter.older) for voter in world.voters)
-    choices = [(Voter(*voter[:4]), Voter()) for voter in world.voters]
+    choices = [(Voter(*voter[:-1]), Voter()) for voter in world.voters]
     found = {
-        tuple(sorted(it if at == missed else Voter(*it[:3], longest) for at, it in enumerate(voters)))
+        tuple(sorted(it if at == missed else recorded(it, longest) for at, it in enumerate(voters)))
         for longest in set(times[1:])
         for voters in product(*choices)
         for missed in range(3)

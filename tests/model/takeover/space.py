@@ -1,15 +1,17 @@
-"""Checks four promises in every state of a case:
+"""Checks five promises in every state of a case:
 
 T1  no two commands run at once
 T2  no run takes over a role that a user has given to a node, or that a run keeps
 T3  no run takes over a role while the command of a slot runs, if a poll takes less than a tick
 T4  if all other runs and one voter die, a run starts its command within the longest lease, unless T2 forbids
 it
+T5  that run starts no later if all voters record what is left of their leases, and reboot
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from math import inf
 
 from tests.judges.operation import Violation
 from tests.model.search import Path, Result, Search, explore
@@ -70,20 +72,27 @@ class TakeoverSpace:
 
     def _check_survivor(self, world: World, who: int) -> None:
         runs = tuple(run if each == who else Run(Phase.OVER) for each, run in enumerate(world.runs))
-        voters = tuple(sorted(Voter(*voter[:4], voter.answered & 1 << who) for voter in world.voters))
+        voters = tuple(sorted(Voter(*voter[:-1], voter.answered & 1 << who) for voter in world.voters))
         alone = World(world.role, runs, voters, may_change=False)
         if alone not in self._survivors:
             self._survivors.add(alone)
-            if not all(self._starts(alone, who, silent) for silent in range(3)):
-                raise Violation(f"T4: if all other runs die now, run {who} does not start in time")
+            for silent in range(3):
+                ticks = self._ticks_to_start(alone, who, silent)
+                if ticks > max(self._case.leases):
+                    raise Violation(f"T4: if all other runs die now, run {who} does not start in time")
+                if self._case.ages and self._ticks_to_start(self._rebooted(alone), who, silent) > ticks:
+                    raise Violation(f"T5: if all voters reboot now, run {who} starts later")
 
-    def _starts(self, world: World, who: int, silent: int) -> bool:
-        """Whether the run starts in time if only its waiting takes time. After each wait it polls anew."""
+    def _rebooted(self, world: World) -> World:
+        return world._replace(voters=tuple(self._rules.rebooted(self._rules.aged(it)) for it in world.voters))
+
+    def _ticks_to_start(self, world: World, who: int, silent: int) -> float:
+        """When the run starts if only its waiting takes time. After each wait it polls anew."""
         rules, ticks = self._rules, 0
         for _ in range(_MOST_STEPS):
             run = world.runs[who]
             if run.runs_for:
-                return ticks <= max(self._case.leases)
+                return ticks
             if step := next(rules.progress(world, who, silent), None):
                 world = step[1]
                 continue
@@ -92,7 +101,7 @@ class TakeoverSpace:
                 if run.term != world.role.term:
                     continue  # the ledger of its node shows the new term at once
             world, ticks = rules.tick(world), ticks + 1
-        return False
+        return inf
 
 
 def _sorted(world: World) -> World:

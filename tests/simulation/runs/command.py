@@ -41,6 +41,7 @@ class FakeWatchdog:
         self._net = environment.net
         self._held = held
         self._rate = environment.machines.rate(plan.node)
+        self._booted_s = environment.machines.booted_s[plan.node]
         self._plan = plan
         self._record = record
         self._deadline_s = 0.0
@@ -54,7 +55,7 @@ class FakeWatchdog:
 
     def obey(self, order: str, until_s: str = "") -> None:
         if order == "until":
-            self._deadline_s = float(until_s) / self._rate
+            self._deadline_s = self._booted_s + float(until_s) / self._rate
         self._orders.add(order)
         self.process.wake()
 

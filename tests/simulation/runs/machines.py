@@ -48,6 +48,10 @@ class NodeLedger(Ledger):
     def shut_down(self) -> None:
         super().close()
 
+    def age_leases(self) -> None:
+        if not self.is_old:
+            super().age_leases()
+
     def leased_s(self) -> int:
         """An old voter takes the places of waiters for leases of commands."""
         found = leases._load(self._db, "1").values() if self.is_old else ()
@@ -60,6 +64,7 @@ class Machines:
     def __init__(self, true_clock: Callable[[], float]) -> None:
         self.rates: dict[str, float] = {}
         self.boots: Counter[str] = Counter()
+        self.booted_s: dict[str, float] = defaultdict(float)
         self.subscribers: dict[str, Subscribers] = defaultdict(Subscribers)
         self._true_clock = true_clock
         self._answering = ""
@@ -73,10 +78,18 @@ class Machines:
         return self.rates.get(node, 1.0)
 
     def boottime_s(self) -> float:
-        return self._true_clock() * self.rate(self.here())
+        node = self.here()
+        return (self._true_clock() - self.booted_s[node]) * self.rate(node)
 
     def boot_id(self) -> str:
         return f"boot {self.boots[self.here()]}"
+
+    def boot(self, ledger: NodeLedger) -> None:
+        """Start the clock of a node again. Its voter then gets Serf's event that the node has joined."""
+        self._answering = ledger.node
+        self.boots[ledger.node] += 1
+        self.booted_s[ledger.node] = self._true_clock()
+        ledger.age_leases()
 
     def sleep(self, seconds: float) -> None:
         current().sleep(max(_LEAST_SLEEP_S, seconds / self.rate(self.here())))
@@ -88,4 +101,6 @@ class Machines:
             return None
         notify = self.subscribers[ledger.node].notify
         voter = Voter(ledger, DEFAULT_NAMESPACE, on_change=lambda key: notify(key.encode()))
-        return voter.answer(data, *reply_bytes)
+        reply = voter.answer(data, *reply_bytes)
+        ledger.age_leases()  # as a hook does; an agent does so without a message too
+        return reply

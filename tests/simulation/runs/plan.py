@@ -120,7 +120,8 @@ class Schedule(NamedTuple):
 
     `policy` is the failover policy of all agents, if any. Messages travel directly too if `has_direct_way`.
     `rates` has the speeds of the first nodes' clocks, and `old_voters` the nodes with voters of 290e780. If
-    `has_survivor`, all runs but one die at the end, with the holder's node.
+    `has_survivor`, all runs but one die at the end, with the holder's node. A command must start between the
+    two times of `due`.
     """
 
     seed: int
@@ -133,6 +134,7 @@ class Schedule(NamedTuple):
     rates: tuple[float, ...] = ()
     old_voters: tuple[str, ...] = ()
     has_survivor: bool = False
+    due: tuple[float, float] | None = None
 
 
 _NETWORK = (Kind.CLEAR,) * 4 + (Kind.PART,) * 6 + (Kind.SCATTER, Kind.SCATTER, Kind.REACH_FEW, Kind.LOSE)

@@ -5,6 +5,7 @@
   agents have given back what was left. Then the next run must get the role. This is checked only for
   schedules in which nobody gives the role to a node by hand.
 - Take-over: it leaves alone what it should (`takeovers.py`), and a lone survivor gets the role in time (T4).
+  Where a schedule says when the role is due, neither reboots nor earlier leases delay it (T5).
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
 from tests.judges.operation import Violation
-from tests.judges.runs import Event, judge_runs
+from tests.judges.runs import Event, judge_runs, spans
 from tests.simulation.runs.call import Call
 from tests.simulation.runs.environment import Environment
 from tests.simulation.runs.old_runs import play_old_runs
@@ -228,7 +229,7 @@ class Simulation:
                 for holder in self._holders():
                     self._apply_incident(Incident(0.0, holder, Kind.CRASH))
             case Kind.RESTART if not net.is_up(node):
-                environment.machines.boots[node] += 1
+                environment.machines.boot(net.ledger(node))
                 net.restart(node)
                 self._start_agent(node)
             case Kind.PAUSE:
@@ -318,6 +319,10 @@ class Simulation:
     def _judge_events(self) -> None:
         judge_runs(self.events)
         self.takeovers = self._judge_of_takeovers.judge(self.events)
+        if (due := self.schedule.due) is not None:
+            starts = [span.began for span in spans(self.events) if span.role == ROLE and span.began > due[0]]
+            if min(starts, default=inf) > due[1]:
+                raise Violation(f"T5: a command is due by {due[1]:.1f} s, but commands start at {starts}")
 
     def _survivor_starts(self) -> bool:
         """Take the holder's node down, and kill all runs but one. False if that run fails to get the role.
@@ -337,7 +342,7 @@ class Simulation:
         for call in self.calls:
             if call is not survivor:
                 call.kill_with_watchdog()
-        # A reboot starts a lease again, and so may a change of the electorate that is under way.
+        # A lease may resume after a reboot, and start again in a change of the electorate that is under way.
         lease_s = max(_PLACE_S, *(plan.bounds.lease_s for plan in self.schedule.runs))
         limit_s = (2 * lease_s + FIRST_LEASE_S) / 0.9
         if survivor is None:

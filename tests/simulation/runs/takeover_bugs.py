@@ -50,7 +50,7 @@ def service(at_s: float, node: str, lease_s: int = 10, **rest: object) -> RunPla
 def _late_holder(slot: str = "") -> Schedule:
     """The holder's first lease comes after the taker has given up on it, and before the transfer."""
     return plan_of(
-        RunPlan(1.0, "n0", 60.0, 60.0, slot=slot, bounds=Bounds(), stalls=(Stall("renew", 25.0),)),
+        RunPlan(1.0, "n0", 60.0, 60.0, slot=slot, bounds=Bounds(), stalls=(Stall("renew", 18.0),)),
         service(2.0, "n1", slot=slot, stalls=(Stall("transfer", 12.0),)),
     )
 
@@ -166,18 +166,95 @@ def _(patch: Patch) -> None:
     patch.setattr(lifecycle, "wait_for_runs", wait)
 
 
+def reboot(at_s: float, *nodes: str) -> list[Incident]:
+    return [Incident(at_s, node, kind) for node in nodes for kind in (Kind.CRASH, Kind.RESTART)]
+
+
+def _after_reboot(patch: Patch, change: str) -> None:
+    """Let a voter apply the rest of an SQL update to the leases of an earlier boot."""
+    shipped = leases._save_remainders
+
+    def save(db) -> None:
+        db.execute(f"UPDATE lease SET {change} AND boot != ?", (leases.boot_id(),))
+        shipped(db)
+
+    patch.setattr(leases, "_save_remainders", save)
+
+
+_REBOOTS_UNDER_A_COMMAND = plan_of(
+    RunPlan(1.0, "n0", 60.0, 60.0, bounds=LONG_BOUNDS),
+    Incident(5.0, "n0", Kind.PART, ("n0",)),
+    *reboot(6.0, "n1", "n2"),
+    service(7.0, "n1"),
+)
+
+
+@_breaks(Bug.REBOOT_FORGETS, "R2", _REBOOTS_UNDER_A_COMMAND)
+def _(patch: Patch) -> None:
+    _after_reboot(patch, "lasts_s = 0 WHERE role != ''")
+
+
+@_breaks(Bug.REBOOT_TAKES_TIME, "R2", _REBOOTS_UNDER_A_COMMAND)
+def _(patch: Patch) -> None:
+    _after_reboot(patch, "lasts_s = max(0, lasts_s - 15) WHERE 1")
+
+
+@_breaks(Bug.AGES_TOO_FAST, "R2", _REBOOTS_UNDER_A_COMMAND)
+def _(patch: Patch) -> None:
+    sql = "UPDATE lease SET lasts_s = 0 WHERE at_ms + 5000 <= ?"
+    patch.setattr(leases, "age", lambda db: db.execute(sql, (leases._now_ms(),)))
+
+
 @_breaks(
-    Bug.REBOOT_FORGETS,
+    Bug.REBOOT_FORGETS_OLDER,
     "R2",
     plan_of(
-        RunPlan(1.0, "n0", 60.0, 60.0, bounds=LONG_BOUNDS),
-        Incident(5.0, "n0", Kind.PART, ("n0",)),
-        *(Incident(6.0, node, kind) for node in ("n1", "n2") for kind in (Kind.CRASH, Kind.RESTART)),
-        service(7.0, "n1"),
+        *DIRECTED["new_voters_do_not_learn_of_leases"].runs,
+        *DIRECTED["new_voters_do_not_learn_of_leases"].incidents,
+        *reboot(10.8, "n3", "n4"),
+        shape="5",
     ),
 )
 def _(patch: Patch) -> None:
-    patch.setattr(leases, "_RESTART", leases._RESTART.replace("SET ", "SET lasts_s = 0, "))
+    _after_reboot(patch, "lasts_s = 0 WHERE role = ''")
+
+
+@_breaks(
+    Bug.REBOOT_REVIVES,
+    "T5",
+    plan_of(
+        RunPlan(1.0, "n0", 3.0, role="nightly", bounds=LONG_BOUNDS),
+        Incident(2.0, "n1", Kind.REPLACE, ("n0", "n1", "n2")),
+        service(32.0, "n0", 3),
+        service(33.0, "n1", 3, seconds=1.0),
+        *reboot(34.0, "n2"),
+        Incident(36.0, "n0", Kind.CRASH),
+        shape="5",
+    )._replace(has_direct_way=True, due=(36.0, 39.5)),
+)
+def _(patch: Patch) -> None:
+    patch.setattr(leases, "age", lambda db: None)
+    patch.setattr(leases, "_last_times", lambda db, boot: {})
+
+
+@_breaks(Bug.ENDS_RECALLED, "R2", DIRECTED["a_new_holder_does_not_wait"])
+def _(patch: Patch) -> None:
+    for name in ("_IS_RELEASED", "_IS_OUTDATED"):
+        patch.setattr(leases, name, getattr(leases, name).replace("confirmed_released AND", ""))
+
+
+@_breaks(
+    Bug.EARLIEST_LEASE,
+    "T3",
+    plan_of(
+        # The voter on n1 misses all leases, and the taker hears only n1 and n2.
+        Incident(0.5, "n0", Kind.UNLINK, ("n1",)),
+        service(1.0, "n0", slot="monday"),
+        RunPlan(5.0, "n1", slot="tuesday", wait=True, takes_over=True),
+    ),
+)
+def _(patch: Patch) -> None:
+    _mislead_taker(patch, lambda found: [min(found, key=lambda lease: lease.term)])
 
 
 @_breaks(
@@ -220,7 +297,7 @@ def _(patch: Patch) -> None:
     ),
 )
 def _(patch: Patch) -> None:
-    patch.setattr(takeover, "FIRST_LEASE_S", inf)
+    patch.setattr(takeover, "first_lease_s", lambda bounds: inf)
 
 
 @_breaks(

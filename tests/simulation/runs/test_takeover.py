@@ -50,7 +50,7 @@ def test_waiters_are_woken_in_the_order_of_their_arrival(has_agents: bool, gap_s
     assert max(after.began - before.ended for before, after in pairwise(ran)) < gap_s
 
 
-def test_after_all_voters_have_rebooted_a_slot_is_late_by_one_lease() -> None:
+def test_a_lease_that_ran_when_all_voters_went_down_resumes_at_their_boot() -> None:
     ran = commands(
         plan_of(
             RunPlan(1.0, "n0", 60.0, slot="monday"),
@@ -59,7 +59,7 @@ def test_after_all_voters_have_rebooted_a_slot_is_late_by_one_lease() -> None:
             RunPlan(50.0, "n1", slot="tuesday", takes_over=True),
         )
     )
-    assert 17.0 <= ran[1].began - 50.0 < 19.0
+    assert 17.0 <= ran[1].began - 40.0 < 19.0
 
 
 @pytest.mark.parametrize(("slot", "takeovers"), [("monday", 1), ("", 0)])
