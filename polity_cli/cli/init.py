@@ -45,6 +45,11 @@ def init(expect: int | None, key_file: str | None, options: SetupOptions) -> int
                 "with two voters, neither may fail",
                 hint="use three. Or start with --expect 1: each voter that joins is then enrolled at once",
             )
+        if expect == 1 and key_file:
+            raise BadInput(
+                "--expect 1 founds a polity at once, and the cluster of the --key-file may have one already",
+                hint="leave --key-file out. To bring a node back into its cluster, use `polity join ADDRESS`",
+            )
         given = read_keys(key_file) if key_file else []
         machine = this_machine()
         node = decide_node(machine, options.request, None)

@@ -2,7 +2,7 @@
 
 import json
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 
 from polity_cli.client.explain import shell_word
 from polity_cli.config.paths import file_of
@@ -11,11 +11,12 @@ from polity_cli.consensus.names import composed, invisible_in
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.errors import BadInput
 from polity_cli.system.locks import is_locked
+from polity_cli.voter.serf_handlers import WITHOUT_ROLES
 from polity_cli.watch.webhook import read_secrets
 
 
-def check_tables(settings: Settings, node: str, handlers: Collection[str]) -> Iterator[Finding]:
-    """Findings about [watch] and [roles.NAME]. `handlers` are the events that Serf has handlers for."""
+def check_tables(settings: Settings, node: str, handlers: Mapping[str, str]) -> Iterator[Finding]:
+    """Findings about [watch] and [roles.NAME]. `handlers` has the command that Serf runs for each event."""
     has_hook = f"query:{settings.namespace}" in handlers
 
     def has_agent(kind: str) -> bool:
@@ -36,13 +37,16 @@ def check_tables(settings: Settings, node: str, handlers: Collection[str]) -> It
             "if the hook votes on this node, run `polity watch` with the same options as a service",
         )
     # Serf names only one handler for each event, and that handler may not be the hook.
-    has_member_events = any(event.startswith(("member-failed", "*")) for event in handlers)
+    has_member_events = any(
+        event.startswith(("member-failed", "*")) and WITHOUT_ROLES not in command
+        for event, command in handlers.items()
+    )
     if settings.roles and not has_member_events and not has_agent("succession"):
         yield Finding(
             "succession",
             WARN,
             f"no program on this node uses [roles.{settings.roles[0].role}] in {settings.config}, because "
-            "serf does not start polity-hook when a node fails",
+            "serf does not start polity-hook with that file when a node fails",
             f"update serf's configuration with the output of "
             f"`polity serf-config{namespace_words(settings.namespace)}`, and restart serf",
         )

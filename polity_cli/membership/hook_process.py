@@ -11,7 +11,7 @@ from contextlib import closing, suppress
 
 from polity_cli.client.connect import connect_to_agent
 from polity_cli.config.settings import Settings, load
-from polity_cli.errors import BadConfiguration, PolityError, SerfUnreachable
+from polity_cli.errors import BadConfiguration, PolityError, SerfTimeout, SerfUnreachable
 from polity_cli.membership.rejoin import RETRY_S, Rejoiner
 from polity_cli.system.log import logger
 from polity_cli.system.signals import StopSignal
@@ -21,8 +21,7 @@ from polity_cli.voter.hook_log import log_as_hook
 def main(state_dir: str, namespace: str) -> None:
     log_as_hook()
     try:
-        # A Serf that starts again starts the hook too.
-        with suppress(SerfUnreachable):
+        with suppress(SerfUnreachable):  # a Serf that starts again starts the hook too
             rejoin_until_quorum(_settings(state_dir, namespace), StopSignal().wait)
     except (PolityError, OSError) as error:
         logger.error("cannot call the absent voters: %s", error)
@@ -31,17 +30,23 @@ def main(state_dir: str, namespace: str) -> None:
 
 def rejoin_until_quorum(settings: Settings, wait: Callable[[float], bool]) -> None:
     """`wait(seconds)` sleeps, and returns True if the caller wants to stop. Raises SerfError and OSError."""
-    if not settings.reconcile.tend_every_s or not os.path.isdir(settings.state_dir):
-        return
-    with (
-        connect_to_agent(settings) as serf,
-        closing(Rejoiner(serf, settings.state_dir, settings.namespace)) as rejoiner,
-    ):
-        # The round that finds a quorum also writes its addresses into the book.
-        while rejoiner.take_charge():
-            had_quorum = rejoiner.view().has_quorum
-            if not rejoiner.call_absent() or had_quorum or wait(RETRY_S):
-                return
+    # Without its state directory the node was removed, and another cluster's Serf may have its address.
+    while settings.reconcile.tend_every_s and os.path.isdir(settings.state_dir):
+        with (
+            suppress(SerfTimeout),
+            connect_to_agent(settings) as serf,
+            # Serf may have restarted while this process had the lock, so that the hook started no other.
+            suppress(SerfUnreachable),
+            closing(Rejoiner(serf, settings.state_dir, settings.namespace)) as rejoiner,
+        ):
+            while rejoiner.take_charge():
+                had_quorum = rejoiner.view().has_quorum
+                # The round that finds a quorum also writes its addresses into the book.
+                if not rejoiner.call_absent() or had_quorum or wait(RETRY_S):
+                    break
+            return
+        if wait(RETRY_S):
+            return
 
 
 def _settings(state_dir: str, namespace: str) -> Settings:

@@ -15,6 +15,7 @@ import os
 import random
 import socket
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from concurrent import futures
 from contextlib import suppress
 from functools import cached_property, partial
 from time import monotonic
@@ -24,7 +25,7 @@ from polity_cli.client.local import node_name, stored_electorate
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.errors import BadInput, SerfRequestError, SerfTimeout
 from polity_cli.serf.client import SerfClient
-from polity_cli.serf.config import read_serf_config
+from polity_cli.serf.config import SerfConfig, read_serf_config
 from polity_cli.serf.connection import format_address, parse_address
 from polity_cli.serf.snapshot import Snapshot, read_snapshot
 from polity_cli.serf.types import Member, Response
@@ -112,6 +113,7 @@ class Rejoiner:
         self._lock: int | None = None
         self._book: dict[str, str] = {}
         self._asked_s: dict[str, float] = {}
+        self._probes: dict[str, futures.Future[list[str]]] = {}
         self._refusals = 0
 
     def close(self) -> None:
@@ -139,7 +141,7 @@ class Rejoiner:
         self._book = updated(self._book, view)
         if view.is_caller:
             for name in view.enrolled - self._book.keys():
-                if address := self._snapshot.addresses.get(name) or self._ask_for_address(name, view):
+                if address := self._ask_for_address(name, view) or self._snapshot.addresses.get(name):
                     self._book[name] = address
         if self._book != self._file.read():
             with suppress(OSError):  # on a full disk, the book in memory still serves
@@ -148,25 +150,30 @@ class Rejoiner:
         self._join_any(absent, view.alive.values())
         return bool(absent)
 
-    def _absent(self, view: View) -> set[str]:
+    def _absent(self, view: View) -> list[str]:
+        """Return the addresses to call. Each kind has its own sample, so many nodes hide no voter."""
         if not view.is_caller:
-            return set()
+            return []
         alive = view.alive
-        addresses = {address for name, address in self._book.items() if name not in alive}
-        if not view.has_quorum and (addresses or view.enrolled or len(alive) == 1):
-            addresses |= {*self._snapshot.alive, *self._serf_files[1]}
-        return addresses - set(alive.values())
+        kinds = [[address for name, address in self._book.items() if name not in alive]]
+        if not view.has_quorum and (kinds[0] or view.enrolled or len(alive) == 1):
+            # A seed may be a host name, which follows a node to a new address.
+            kinds += [
+                self._config.entries("retry_join"),
+                self._config.entries("start_join"),
+                self._snapshot.alive,
+            ]
+        others = [sorted(set(kind) - set(alive.values())) for kind in kinds]
+        return [address for kind in others for address in random.sample(kind, min(len(kind), _MOST_CALLS))]
 
     @cached_property
-    def _serf_files(self) -> tuple[str, list[str]]:
-        """The path of Serf's snapshot, and its seeds. A seed may be a name that follows a node's address."""
-        config = read_serf_config(self._serf.addr)
-        return config.text("snapshot_path"), [*config.entries("retry_join"), *config.entries("start_join")]
+    def _config(self) -> SerfConfig:
+        return read_serf_config(self._serf.addr)
 
     @cached_property
     def _snapshot(self) -> Snapshot:
         """Has the addresses that Serf knew before polity kept a book."""
-        return read_snapshot(self._serf_files[0])
+        return read_snapshot(self._config.text("snapshot_path"))
 
     def _ask_for_address(self, name: str, view: View) -> str:
         if len(view.alive) == 1 or monotonic() < self._asked_s.get(name, -_ASK_EVERY_S) + _ASK_EVERY_S:
@@ -182,9 +189,12 @@ class Rejoiner:
 
         Serf joins one address at a time and waits 10 s for each, so silent addresses would hold up the rest.
         """
-        sample = random.sample(sorted(addresses), min(len(addresses), _MOST_CALLS))
-        probes = [run_in_thread("probe", partial(_listening, address, alive)) for address in sample]
-        for address in {found for probe in probes for found in probe.result()}:
+        for address in set(addresses) - self._probes.keys():
+            self._probes[address] = run_in_thread("probe", partial(_listening, address, alive))
+        # A name may take half a minute to look up. Its probe then counts in a later round.
+        done = futures.wait(self._probes.values(), _ANSWER_S).done
+        self._probes = {address: probe for address, probe in self._probes.items() if probe not in done}
+        for address in {found for probe in done for found in probe.result()}.difference(alive):
             try:
                 self._serf.join([address], timeout_s=_JOIN_S)
             except (SerfRequestError, SerfTimeout) as error:

@@ -7,6 +7,8 @@ from polity_cli.config.serf_handler import handler_command
 from polity_cli.config.settings import Settings
 from polity_cli.voter.departures import query_name
 
+WITHOUT_ROLES = f"POLITY_CONFIG={os.devnull} "
+"""Starts a handler that reads no configuration: the default file may list the roles of another namespace."""
 _MEMBER_EVENTS = "member-join,member-failed,member-leave,member-reap"
 
 
@@ -26,10 +28,9 @@ def event_handlers(settings: Settings) -> list[str]:
 
 
 def member_handler(settings: Settings) -> str:
-    """Return the entry that notes who has left, and calls absent voters once Serf no longer does."""
-    events = f"member-join,member-leave,member-reap,query:{query_name(settings.namespace)}"
-    # Read no configuration file: the default file may list the roles of another namespace.
-    return f"{events}=POLITY_CONFIG={os.devnull} {handler_command(settings)}"
+    """Return the entry that notes who has left, and calls absent voters."""
+    events = f"member-join,member-failed,member-leave,query:{query_name(settings.namespace)}"
+    return f"{events}={WITHOUT_ROLES}{handler_command(settings)}"
 
 
 def is_hook_handler(handler: str, namespace: str) -> bool:

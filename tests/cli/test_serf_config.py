@@ -17,7 +17,7 @@ def test_the_handler_is_a_command_that_serf_can_run(tmp_path: Path) -> None:
     config = json.loads(done.stdout)
     assert config["tags"] == {"db": "voter"}
     events = [handler.split("=")[0] for handler in config["event_handlers"]]
-    assert events == ["query:db", "user:db", "member-join,member-leave,member-reap,query:db/left"]
+    assert events == ["query:db", "user:db", "member-join,member-failed,member-leave,query:db/left"]
     command = config["event_handlers"][0].split("=", 1)[1]
     hook = command.split()[-1]
     assert os.path.isabs(hook)

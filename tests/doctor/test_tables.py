@@ -16,8 +16,9 @@ from polity_cli.doctor.tables import check_roles, check_tables, check_voters_tab
 from polity_cli.voter.run_locks import lock_failover
 from polity_cli.watch.outbox import Outbox
 
-HOOK = ("query:polity", "user:polity")
-HEARS = (*HOOK, "member-join:", "member-failed:")
+HOOK = dict.fromkeys(("query:polity", "user:polity"), "polity-hook")
+HEARS = HOOK | dict.fromkeys(("member-join:", "member-failed:"), "polity-hook")
+ONLY_CALLS = HOOK | {"member-failed:": "POLITY_CONFIG=/dev/null polity-hook"}
 
 
 def settings(folder: Path, text: str) -> Settings:
@@ -26,9 +27,11 @@ def settings(folder: Path, text: str) -> Settings:
     return load(config=str(path), environ={"POLITY_STATE_DIR": str(folder)})
 
 
-@pytest.mark.parametrize(("handlers", "is_used"), [(HOOK, False), (HEARS, True), ((), True)])
+@pytest.mark.parametrize(
+    ("handlers", "is_used"), [(HOOK, False), (ONLY_CALLS, False), (HEARS, True), ({}, True)]
+)
 def test_a_role_that_no_hook_takes_over_is_a_finding(
-    tmp_path: Path, handlers: tuple[str, ...], is_used: bool
+    tmp_path: Path, handlers: dict[str, str], is_used: bool
 ) -> None:
     """Without a hook, an agent is expected to do it."""
     found = list(check_tables(settings(tmp_path, "[roles.primary]\n"), "n1", handlers))
@@ -39,15 +42,15 @@ def test_a_role_that_no_hook_takes_over_is_a_finding(
 def test_a_watcher_that_no_agent_runs_is_a_finding(tmp_path: Path) -> None:
     table = settings(tmp_path, '[watch]\nexec = "true"\n')
     assert [finding.check for finding in check_tables(table, "n1", HEARS)] == ["watch"]
-    assert not list(check_tables(table, "n1", ()))
+    assert not list(check_tables(table, "n1", {}))
 
 
 def test_a_missing_webhook_secret_is_a_finding(tmp_path: Path) -> None:
     text = f'[watch]\nwebhook = "https://example.org/"\nsecret_file = "{tmp_path}/secret"\n'
-    (found,) = check_tables(settings(tmp_path, text), "n1", ())
+    (found,) = check_tables(settings(tmp_path, text), "n1", {})
     assert "cannot read the webhook's secret" in found.text
     (tmp_path / "secret").write_text("s" * 64)
-    assert not list(check_tables(settings(tmp_path, text), "n1", ()))
+    assert not list(check_tables(settings(tmp_path, text), "n1", {}))
 
 
 def test_an_agent_beside_the_hook_uses_the_tables(tmp_path: Path) -> None:

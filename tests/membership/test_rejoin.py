@@ -2,14 +2,16 @@
 
 import json
 import socket
+import threading
 from contextlib import ExitStack, closing, nullcontext
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from polity_cli.config.settings import load
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.errors import SerfRequestError
+from polity_cli.errors import SerfRequestError, SerfTimeout, SerfUnreachable
 from polity_cli.membership import hook_process, rejoin
 from polity_cli.serf.config import SerfConfig
 from polity_cli.serf.types import Member, Response
@@ -171,6 +173,48 @@ def test_an_address_that_nobody_knows_is_not_asked_for_in_each_round(serf):
         rejoiner.take_charge()
         assert [rejoiner.call_absent() for _ in range(3)] == [False] * 3
     assert len(serf.asked) == 1
+
+
+def test_many_nodes_in_the_snapshot_hide_no_voter(serf):
+    serf.calls("n1 n2 n3")
+    closed = serf.port("n6")
+    Path(serf.settings["snapshot_path"]).write_text(
+        "".join(f"alive: w{n} 127.0.0.{n}:{closed}\n" for n in range(2, 200))
+    )
+    assert serf.calls("n1") == "n2 n3"
+
+
+def test_a_slow_name_holds_up_no_other_call_and_counts_in_a_later_round(serf, monkeypatch):
+    serf.calls("n1 n2 n3")
+    serf.settings["retry_join"] = [f"slow.test:{serf.port('n4')}"]
+    answered, lookups, look_up = threading.Event(), [], socket.getaddrinfo
+
+    def slowly(host, *rest, **options):
+        if host == "slow.test":
+            lookups.append(host)
+            answered.wait(60)
+        return look_up("127.0.0.1", *rest, **options)
+
+    monkeypatch.setattr(socket, "getaddrinfo", slowly)
+    serf.show("n1")
+    with closing(rejoin.Rejoiner(serf, str(serf.folder), "polity")) as rejoiner:
+        rejoiner.take_charge()
+        rejoiner.call_absent()
+        assert sorted(serf.joined) == ["n2", "n3"]
+        answered.set()
+        rejoiner.call_absent()
+    assert ("n4" in serf.joined, len(lookups)) == (True, 1)
+
+
+@pytest.mark.parametrize("error", [SerfTimeout("busy"), SerfUnreachable("restarted")], ids=str)
+def test_the_process_of_the_hook_outlasts_a_busy_or_restarted_serf(serf, monkeypatch, error):
+    serf.calls("n1 n2 n3")
+    serf.show("n1 n2")
+    monkeypatch.setattr(hook_process, "connect_to_agent", lambda settings: serf)
+    monkeypatch.setattr(serf, "members", Mock(side_effect=[error, serf.members(), serf.members()]))
+    settings = load(state_dir=str(serf.folder), config="/dev/null", environ={})
+    hook_process.rejoin_until_quorum(settings, lambda seconds: False)
+    assert serf.joined == ["n3"]
 
 
 def test_a_damaged_book_is_written_again(serf):

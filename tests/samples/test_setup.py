@@ -76,6 +76,7 @@ def test_each_mistake_gets_its_message_and_the_third_voter_founds_the_polity(new
     assert (again["outcome"], again["files"], again["commands"]) == ("ready", [], [])
     assert db1.property("serf", "MainPID") == serf
     assert answer(db1, "polity init --key-file /run/shared/key")["files"] == []
+    assert "may have one already" in refusal(db1, "polity init --expect 1 --key-file /run/shared/key", 2)
     assert "has another key" in refusal(db1, "serf keygen | polity init --key-file -", 2)
 
 

@@ -53,7 +53,7 @@ def test_a_second_run_keeps_the_choices_of_the_first(set_up, tmp_path):
     assert len(read(tmp_path / "polity.json")["event_handlers"]) == 3
     assert set_up(votes=False).restarts_serf
     (calls_voters,) = read(tmp_path / "polity.json").pop("event_handlers")
-    assert calls_voters.startswith("member-join,member-leave,member-reap,")
+    assert calls_voters.startswith("member-join,member-failed,member-leave,")
     assert "tags" not in read(tmp_path / "polity.json")
     assert set_up().files == []
 
