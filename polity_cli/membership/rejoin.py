@@ -35,6 +35,7 @@ from polity_cli.system.threads import run_in_thread
 from polity_cli.transport.serf_queries import VOTER_TAG
 from polity_cli.voter.address_book import AddressBook
 from polity_cli.voter.departures import ASKS_ADDRESS, NO, query_name
+from polity_cli.voter.identity import Identity
 from polity_cli.voter.ledger import ledger_path
 
 RETRY_S = 2.0
@@ -108,6 +109,7 @@ class Rejoiner:
         self._serf = serf
         self._namespace = namespace
         self._node = node_name(serf)
+        Identity(state_dir, namespace, self._node).refuse_copy()  # a copy would oust its original
         self._ledger_path = ledger_path(state_dir, namespace, self._node)
         self._file = AddressBook(state_dir, namespace, self._node)
         self._lock: int | None = None

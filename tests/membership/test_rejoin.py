@@ -11,14 +11,16 @@ import pytest
 
 from polity_cli.config.settings import load
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.errors import SerfRequestError, SerfTimeout, SerfUnreachable
+from polity_cli.errors import SerfRequestError, SerfTimeout, SerfUnreachable, Unfit
 from polity_cli.membership import hook_process, rejoin
 from polity_cli.serf.config import SerfConfig
 from polity_cli.serf.types import Member, Response
 from polity_cli.voter.address_book import AddressBook
 from polity_cli.voter.departures import NO, Departures
+from polity_cli.voter.identity import Identity
 from tests.simulator.cluster import roll
 from tests.simulator.electorates import MAJORITY, POLITY
+from tests.voter.marks import hardware as hardware
 
 
 class Serf:
@@ -241,3 +243,11 @@ def test_one_process_of_a_node_calls(serf):
         closing(rejoin.Rejoiner(serf, str(serf.folder), "polity")) as second,
     ):
         assert (first.take_charge(), second.take_charge()) == (True, False)
+
+
+def test_a_copied_disk_calls_nobody(serf, hardware):
+    Identity(str(serf.folder), "polity", "n1").follow()
+    serf.calls("n1 n2 n3")
+    hardware(host="db4", machine_id="b" * 32)
+    with pytest.raises(Unfit, match="is a copy"):
+        serf.calls("n1")
