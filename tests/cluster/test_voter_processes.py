@@ -54,6 +54,7 @@ def test_hook_and_agent_of_a_node_are_one_voter(cluster: ClusterFactory) -> None
 
 
 @pytest.mark.slow
+@pytest.mark.alone
 def test_stopping_an_agent_during_many_queries_does_not_crash_serf(cluster: ClusterFactory) -> None:
     """Serf panics if a streaming client disconnects at the wrong moment; see `transport/subscription.py`."""
     nodes = founded(cluster(3, voters="hook"))
@@ -69,6 +70,7 @@ def test_stopping_an_agent_during_many_queries_does_not_crash_serf(cluster: Clus
 
 
 @pytest.mark.slow
+@pytest.mark.alone
 def test_closing_the_library_during_many_queries_does_not_crash_serf(
     cluster: ClusterFactory,
 ) -> None:

@@ -6,6 +6,7 @@ import base64
 import json
 
 from polity_cli.devcluster import wait_for
+from polity_cli.doctor.keys import check_keys
 from tests.cluster.commands import ask, wait_until_gossiped
 from tests.doctor.on_nodes import TIMEOUT_S, found
 from tests.support.clusters import ClusterFactory
@@ -33,5 +34,9 @@ def test_a_half_rotated_key_is_found_and_not_shown(cluster: ClusterFactory) -> N
     n2.restart()  # without a keyring file it forgets the new key
     made.wait_converged()
     wait_for_keys("warn", "-install NEW")
-    n2.pause_serf()
-    wait_for_keys("ok", "not compared")
+    # Serf calls n2 failed after some seconds, and the doctor's other checks may take longer than that.
+    with n1.serf() as serf:
+        n2.pause_serf()
+        (finding,) = check_keys(serf)
+    assert (finding.level, "not compared" in finding.text) == ("ok", True), finding
+    wait_for_keys("warn", "on all nodes")
