@@ -44,7 +44,7 @@ def join_command(config: SerfConfig, others: Sequence[Member] = ()) -> str:
         *(_endpoint(member.addr, member.port) for member in others if member.status == "failed"),
     ]
     own = _endpoint(*address) if (address := configured_address(config)) else ""
-    seed = next((each for each in known if each != own), "").removesuffix(f":{_SERF_PORT}")
+    seed = next((each for each in known if each not in ("", own)), "").removesuffix(f":{_SERF_PORT}")
     return seed and f"polity join {shlex.quote(seed)}"
 
 

@@ -1,9 +1,11 @@
 """Decides what node a machine becomes: from the options, else from its files, else from the host."""
 
 import socket
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
+from polity_cli.doctor.address import configured_address
 from polity_cli.errors import BadInput
 from polity_cli.serf.process import ALL_ADDRESSES
 from polity_cli.setup import addresses, own_address
@@ -55,7 +57,20 @@ def decide_node(machine: Machine, request: Request, seed: Address | None) -> Nod
     current = _current_address(machine)
     address = _address(machine, request.address, current, seed)
     remark = own_address.remark(address.host, is_guess=request.address is None and current is None)
-    return NodeSetup(name, address, has_agent, votes, request.has_http, (remark,) if remark else ())
+    remarks = (*([remark] if remark else []), *_stale_listeners(machine, address))
+    return NodeSetup(name, address, has_agent, votes, request.has_http, remarks)
+
+
+def _stale_listeners(machine: Machine, address: Address) -> Iterator[str]:
+    """polity leaves the operator's settings alone, even those that still have the node's former address."""
+    former = machine.original.address if machine.original else configured_address(machine.config)
+    if former and former[0] != address.host:
+        for name, table in (("http", machine.settings.http), ("direct", machine.settings.direct)):
+            if table and table.host == former[0]:
+                yield (
+                    f"[{name}] in {machine.paths.config} still has {table.host}: write {address.host} there, "
+                    "and run `systemctl reload polity`"
+                )
 
 
 def _name(machine: Machine, given: str | None) -> str:

@@ -40,6 +40,7 @@ def join(tmp_path, monkeypatch, hardware):
             clone.move_inherited_files(machine, machine.original)
         services.write_files(machine, changes)
         services.claim_machine(machine, node)
+        run.remarks = node.remarks
         return node.name
 
     assert run("127.0.0.3") == "db3"
@@ -135,3 +136,12 @@ def test_the_operators_name_for_serf_is_not_overwritten(join, hardware, tmp_path
     hardware(**COPY)
     with pytest.raises(BadInput, match="own configuration calls this node db3"):
         join(new_node=True)
+
+
+@pytest.mark.parametrize("change", [{}, COPY], ids=["moved", "copied"])
+def test_a_table_with_the_former_address_is_pointed_out(join, hardware, tmp_path, change):
+    (tmp_path / "polity.toml").write_text('state_dir = "state"\n[http]\nlisten = "127.0.0.3:7380"\n')
+    hardware(**change)
+    join(new_node=bool(change))
+    (remark,) = join.remarks
+    assert "still has 127.0.0.3: write 127.0.0.4 there" in remark
