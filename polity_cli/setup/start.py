@@ -27,20 +27,35 @@ def start_node(
         systemctl(*words)
     with ready.connect() as serf:
         _set_tags(serf, machine, node, changes)
-        for words in steps.agent:
-            systemctl(*words)
-        if seed is not None:
-            ready.join(serf, [str(seed)])
-            if steps.serf:
-                _check_no_twin(serf, node)
-            with suppress(SerfRequestError):  # Serf reports a slow broadcast as an error
-                serf.force_leave(scout_name(seed), prune=True)
-        elif machine.peers:  # a restart forgets the nodes that the operator has joined by hand
-            ready.join(serf, [str(Address(peer.addr, peer.port)) for peer in machine.peers[:3]])
+        try:
+            # This comes first, because the Serf of a twin quits within seconds, and its log with it.
+            _meet_others(serf, machine, node, seed, ready, has_restarted=bool(steps.serf))
+        finally:
+            for words in steps.agent:
+                systemctl(*words)
         if node.votes:
             ready.await_voter(serf)
         standing = ready.await_polity()
         return standing, ready.warnings(serf) if node.has_agent else []
+
+
+def _meet_others(
+    serf: SerfClient,
+    machine: Machine,
+    node: NodeSetup,
+    seed: Address | None,
+    ready: Readiness,
+    *,
+    has_restarted: bool,
+) -> None:
+    if seed is not None:
+        ready.join(serf, [str(seed)])
+        if has_restarted:
+            _check_no_twin(serf, node)
+        with suppress(SerfRequestError):  # Serf reports a slow broadcast as an error
+            serf.force_leave(scout_name(seed), prune=True)
+    elif machine.peers:  # a restart forgets the nodes that the operator has joined by hand
+        ready.join(serf, [str(Address(peer.addr, peer.port)) for peer in machine.peers[:3]])
 
 
 def _check_no_twin(serf: SerfClient, node: NodeSetup) -> None:
