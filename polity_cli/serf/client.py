@@ -45,8 +45,8 @@ _MAX_DEFAULT_QUERY_S = 30.0
 class SerfClient:
     """A connection to the Serf agent at `addr`, which `connect` or a `with` block opens. Thread-safe.
 
-    The address is HOST:PORT, with IPv6 in brackets. A local program gets `auth_key` only if it runs as root,
-    as this user, or as `serf_user`, a name or an ID. Without `serf_user`, any system user will do.
+    The address is HOST:PORT, with IPv6 in brackets. With a `serf_user`, a name or an ID, a local program
+    gets `auth_key` only if it runs as that user, as root or as this user. `listener.py` has the default.
 
     All methods raise these errors:
 

@@ -1,7 +1,8 @@
 """Decides whether the program at Serf's RPC address may have the token.
 
 Serf's RPC takes the token in the clear, and Serf proves nothing first. While Serf is down, any local user can
-listen at its port. So the client asks the kernel which user has accepted the connection.
+listen at its port. So the client asks the kernel which user has accepted the connection. A Serf may run as an
+ordinary user, so without `serf_user` such a user is refused only if the port is known to be another user's.
 """
 
 import errno
@@ -36,6 +37,8 @@ _NOT_OFFERED = (
     errno.EACCES,
 )
 """The errors of a kernel without sock_diag, and of a sandbox that forbids it."""
+_last_users: dict[str, int] = {}
+"""For each address, the user whose program last got the token from this process."""
 
 
 def check_listener(sock: socket.socket, addr: str, serf_user: str | None) -> None:
@@ -48,9 +51,10 @@ def check_listener(sock: socket.socket, addr: str, serf_user: str | None) -> Non
 
 def check_user(uid: int | None, addr: str, serf_user: str | None) -> None:
     """Raise SerfUntrusted unless a program of this user may have the token. None is an unknown user."""
-    if uid is None or uid in (0, os.geteuid()):
+    if uid is None:
         return
-    if _is_user(uid, serf_user) if serf_user else _may_be_serf(uid):
+    if uid in (0, os.geteuid()) or (_is_user(uid, serf_user) if serf_user else _may_be_serf(uid, addr)):
+        _last_users[addr] = uid
         return
     raise SerfUntrusted(
         f"the program at {addr} runs as the user {_account(uid) or uid}, and does not get Serf's token",
@@ -59,14 +63,17 @@ def check_user(uid: int | None, addr: str, serf_user: str | None) -> None:
     )
 
 
-def _may_be_serf(uid: int) -> bool:
-    if _is_service(uid) or _is_outside(uid) or _is_user(uid, "serf"):
+def _may_be_serf(uid: int, addr: str) -> bool:
+    if uid == _last_users.get(addr) or _is_service(uid) or _is_outside(uid) or _is_user(uid, "serf"):
         return True
     # Few processes get here, and importing subprocess would slow down every command.
     from polity_cli.system import systemd  # noqa: PLC0415
 
     unit = systemd.find_unit("serf.service")
-    return unit is not None and _is_user(uid, unit.user)
+    if unit is not None and _is_user(uid, unit.user):
+        return True
+    is_unit_down = unit is not None and unit.state in ("auto-restart", "failed")
+    return addr not in _last_users and not is_unit_down
 
 
 def _is_user(uid: int, user: str) -> bool:

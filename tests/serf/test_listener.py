@@ -28,7 +28,7 @@ USERS = {"root": 0, "www-data": 33, "dockremap": 110, "ann": 1000, "serf": 1001,
 
 @pytest.fixture(autouse=True)
 def machine(monkeypatch, tmp_path):
-    """A machine with these users, whose unit starts Serf as ops."""
+    """A machine with these users, whose unit waits to start Serf again as ops."""
     demand(None if os.geteuid() == 0 else "only root gives a socket to another user")
     by_name = {name: SimpleNamespace(pw_name=name, pw_uid=uid) for name, uid in USERS.items()}
     by_uid = {user.pw_uid: user for user in by_name.values()}
@@ -36,7 +36,10 @@ def machine(monkeypatch, tmp_path):
     monkeypatch.setattr(listener, "pwd", accounts)
     (tmp_path / "subuid").write_text("ann:100000:65536\n\ndockremap:165536:65536\n1000:300000:1\n")
     monkeypatch.setattr(listener, "_SUBORDINATE_IDS", str(tmp_path / "subuid"))
-    monkeypatch.setattr(systemd, "find_unit", {"serf.service": SimpleNamespace(user="ops")}.get)
+    monkeypatch.setattr(listener, "_last_users", {})
+    unit = SimpleNamespace(user="ops", state="auto-restart")
+    monkeypatch.setattr(systemd, "find_unit", {"serf.service": unit}.get)
+    return unit
 
 
 @contextmanager
@@ -66,6 +69,7 @@ def program(uid, bind="127.0.0.1", host="127.0.0.1", device=b""):
 
 
 def gets_token(uid, rpc_user="", **where):
+    listener._last_users.clear()  # the kernel may choose an earlier port again
     with program(uid, **where) as (addr, heard), suppress(SerfUntrusted):
         environ = {"SERF_RPC_ADDR": addr, "SERF_RPC_AUTH": KEY, "POLITY_RPC_USER": rpc_user}
         connect_to_agent(load(config=os.devnull, environ=environ)).close()
@@ -84,6 +88,15 @@ def test_another_user_gets_no_token(uid):
 )
 def test_serf_may_run_as_a_service(uid):
     assert gets_token(uid)
+
+
+def test_an_ordinary_user_may_run_serf_but_not_take_the_place_of_a_known_serf(machine):
+    machine.state = "dead"
+    assert gets_token(1000)
+    for uid in (1000, 1000, 0):
+        listener.check_user(uid, "127.0.0.1:7373", None)
+    with pytest.raises(SerfUntrusted):
+        listener.check_user(1000, "127.0.0.1:7373", None)
 
 
 def test_serf_may_run_as_the_clients_user(monkeypatch):
