@@ -32,6 +32,7 @@ SCRIPT = "/usr/local/bin/polity-postgresql"
 EARLIER_SCRIPT = ROOT / "tests" / "data" / "polity-postgresql-eca6b01"
 ARCHIVE, BACKUPS = "/run/shared/archive", "/run/shared/backups"
 SOURCE = "user=admin password=secret dbname=postgres host="
+CHECKPOINTER = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"
 MAY_BE_PRIMARY = "this node may be the primary\n"
 OTHER_DATA = "the last primary had other data"
 NO_SERVER = 2
@@ -77,9 +78,12 @@ def follow_page(site: Site, heading: str) -> None:
         script = PACKAGES.get(command.removeprefix("apt-get install "), command)
         # Without a terminal PostgreSQL's programs read the password from stdin.
         typed = "setsid -w sh -e /run/typed <<END\nsecret\nsecret\nEND"
-        for name in names.split(","):
-            site[name].install("/run/typed", script)
-            site[name].do(typed)
+        hosts = [site[name] for name in names.split(",")]
+        for host in hosts:
+            host.install("/run/typed", script)
+        with ThreadPoolExecutor() as pool:
+            for typing in [pool.submit(host.do, typed) for host in hosts]:
+                typing.result()
 
 
 def sql(site: Site, statement: str) -> str | None:
@@ -219,6 +223,19 @@ def test_the_check_says_how_to_start_a_dead_standby(site: Site) -> None:
     db2.do(f"{advice}until {BIN}/pg_isready; do sleep 0.2; done")
 
 
+def test_a_standby_stops_waiting_for_the_role_before_its_slow_stop(site: Site) -> None:
+    db2 = site["db2"]
+    checkpointer = local_sql(db2, CHECKPOINTER)
+    db2.do(f"kill -STOP {checkpointer}; systemctl stop --no-block {UNIT}")
+    try:
+        wait_for(lambda: db2.property(UNIT, "MainPID") == "0", 30, "polity to end")
+    finally:
+        db2.do(f"kill -CONT {checkpointer}")
+    stop(db2)
+    assert re.search("state: +shut down in recovery", as_postgres(db2, f"pg_controldata {DATA}"))
+    start(db2)
+
+
 def test_no_standby_is_promoted_beside_a_primary_that_does_not_answer(site: Site) -> None:
     db1, db2 = site["db1"], site["db2"]
     postmaster = db1.read(f"{DATA}/postmaster.pid").split()[0]
@@ -279,7 +296,7 @@ def test_the_former_primary_serves_nothing_until_it_is_a_standby(site: Site) -> 
 
 def test_a_switch_over_with_a_slow_last_checkpoint_loses_no_commit(site: Site) -> None:
     db1, db2 = site["db1"], site["db2"]
-    checkpointer = local_sql(db2, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
+    checkpointer = local_sql(db2, CHECKPOINTER)
     committed, is_over = set(), Event()
 
     def keep_writing() -> None:
