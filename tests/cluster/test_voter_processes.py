@@ -85,17 +85,15 @@ def test_closing_the_library_during_many_queries_does_not_crash_serf(
 
 @contextmanager
 def many_queries(nodes: DevCluster, *, senders: int = 3) -> Iterator[None]:
-    """Keeps `senders` queries under way at every voter; an answered query is followed by the next one."""
+    """Keeps `senders` queries under way at n1, and no more: behind a backlog, a safe disconnect gives up."""
     stop = threading.Event()
 
     def send() -> None:
         payload = codec.encode(m.Fetch(ATTEMPT, b"", 0))
-        with nodes["n2"].serf() as serf:
+        with nodes["n1"].serf() as serf:
             while not stop.is_set():
-                answers = serf.query("polity", payload, timeout_s=1.0)
-                for _ in nodes.nodes:
-                    if not isinstance(answers.next(2.0), Response):
-                        break
+                answers = serf.query("polity", payload, filter_nodes=["n1"], timeout_s=20.0)
+                answers.next(20.0)
                 answers.stop()
 
     threads = [threading.Thread(target=send) for _ in range(senders)]

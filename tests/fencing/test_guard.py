@@ -104,10 +104,12 @@ def test_all_valid_role_names_can_be_stored(place: Place) -> None:
 
 
 def test_a_higher_term_waits_for_the_command_of_a_lower_one(place: Place) -> None:
-    place.sleeper(7, "sleep 2; echo end >> '" + str(place.log) + "'")
-    done = place.run(9, "cat", str(place.log))
-    assert (done.returncode, done.stdout) == (0, "end\n")
-    assert done.stderr.startswith("waiting up to 60 s for a command of term 7 (process ")
+    enough = place.folder / "enough"
+    place.sleeper(7, f"until [ -e '{enough}' ]; do sleep 0.05; done; echo end >> '{place.log}'")
+    second = place.start(9, "cat", str(place.log))
+    assert second.stderr.readline().startswith("waiting up to 60 s for a command of term 7 (process ")
+    enough.touch()
+    assert (second.wait(TIMEOUT_S), second.stdout.read()) == (0, "end\n")
 
 
 def test_after_a_timeout_the_higher_term_stays_recorded(place: Place) -> None:
@@ -247,9 +249,13 @@ def test_the_lock_stays_if_the_command_closes_inherited_descriptors(place: Place
 
 
 def test_background_processes_of_a_command_keep_the_lock(place: Place) -> None:
-    first = place.sleeper(7, "sleep 2 >&- 2>&- & exit 4")
-    assert first.wait(10) == 4
-    assert place.run(9, "true", options=("--wait", "0")).returncode == 5
+    place.log.touch()
+    first = place.sleeper(7, f"while [ -e '{place.log}' ]; do sleep 0.05; done >&- 2>&- & exit 4")
+    try:
+        assert first.wait(10) == 4
+        assert place.run(9, "true", options=("--wait", "0")).returncode == 5
+    finally:
+        place.log.unlink()
     assert place.run(9, "true").returncode == 0
 
 
