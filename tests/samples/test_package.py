@@ -147,6 +147,7 @@ def listen(node: DevNode) -> str:
     return f"{node.rpc_addr.rpartition(':')[0]}:7380"
 
 
+@pytest.mark.timeout(900)  # it downloads and compiles
 def test_a_cluster_works_with_the_versions_of_ubuntu_24_04(
     programs: Path, cluster: ClusterFactory, tmp_path: Path
 ) -> None:
