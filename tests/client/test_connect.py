@@ -24,7 +24,7 @@ def connect(monkeypatch):
 def test_a_silent_agent_gets_the_time_limit_but_some_seconds_at_most(connect, limit_s, connect_s, call_s):
     connect_to_agent(SETTINGS, limit_s)
     connect.assert_called_once_with(
-        "127.0.0.1:1", auth_key="a token", connect_timeout_s=connect_s, timeout_s=call_s
+        "127.0.0.1:1", auth_key="a token", serf_user=None, connect_timeout_s=connect_s, timeout_s=call_s
     )
 
 

@@ -14,7 +14,8 @@ TEXTS = [
     ROOT / "README.md",
     *(path for path in (ROOT / "docs").rglob("*") if path.is_file() and path.suffix not in (".pyc", ".png")),
 ]
-NAME = re.compile(r"\$\{?POLITY_(ROLE|HOLDER|NODE)|\$\(polity who")
+NAME = re.compile(r"\$\{?POLITY_(ROLE|HOLDER|NODE)|(?!(?<==)\$\(polity who --json )\$\(polity who")
+"""A variable that receives JSON gets no bare name."""
 QUOTED_OPERAND = re.compile(r"""( -- |printf "[^"$]*" )("[^"]*" )*"[^"]*$""")
 COMMAND = re.compile(
     r"(?:`|^|: )(polity (?:agent|elect|forget|log|recall|resign|run|slots|transfer|voters|who)\b[^`]*)"
