@@ -125,3 +125,18 @@ def test_leases_of_earlier_epochs_are_waited_for_as_well() -> None:
 def test_without_a_quorum_the_wait_is_unknown() -> None:
     with pytest.raises(NoQuorum):
         wait(Quorum())
+
+
+@pytest.mark.parametrize(("left_s", "wait_s"), [(1, 0), (9, 7)])
+def test_the_question_to_a_dead_node_does_not_lengthen_the_wait(monkeypatch, left_s, wait_s):
+    """Other runs would take the role from a winner that is late with its first lease."""
+    now_s, quorum = [0.0], Quorum(lease("n1", 1, left_s))
+
+    def stay_silent(role, node, *, deadline):
+        now_s[0] += deadline.left_s()
+
+    monkeypatch.setattr("polity_cli.system.clock.monotonic", lambda: now_s[0])
+    monkeypatch.setattr("polity_cli.run.handover.boottime_s", lambda: now_s[0])
+    monkeypatch.setattr(quorum, "ended", stay_silent)
+    assert wait(quorum).left_s == wait_s
+    assert now_s[0] == left_s - wait_s

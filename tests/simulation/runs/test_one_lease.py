@@ -97,8 +97,9 @@ def test_a_winner_without_a_lease_does_not_block_for_the_lease_of_a_released_ter
 @pytest.mark.parametrize("waiter", ["n1", "n2"])
 def test_a_voter_that_returns_with_a_long_lease_of_an_earlier_term_delays_nothing(waiter):
     schedule = plan_of(
-        RunPlan(1.0, "n0", 2.0, bounds=Bounds()),
+        RunPlan(1.0, "n0", 60.0, bounds=Bounds(check_s=1.0)),
         Incident(2.0, "n2", Kind.CRASH),
+        Incident(2.5, "n1", Kind.RECALL),
         service(5.0, "n0", 3),
         Incident(10.0, "n0", Kind.CRASH),
         Incident(10.1, "n2", Kind.RESTART),
@@ -107,26 +108,16 @@ def test_a_voter_that_returns_with_a_long_lease_of_an_earlier_term_delays_nothin
     assert simulate(0, schedule._replace(has_direct_way=True, due=(10.0, 14.5))).takeovers == 1
 
 
-@pytest.mark.parametrize("late_s", [0.0, 0.3, 0.6])
-def test_a_winner_that_waits_for_a_dead_holder_is_not_deposed(late_s):
-    """It must record its first lease as soon as the earlier lease is over."""
-    schedule = plan_of(
-        service(1.0, "n0", 5),
-        service(2.0, "n1", 2, seconds=1.0),
-        service(2.5, "n2", 2, seconds=1.0),
-        Incident(4.0, "n0", Kind.CRASH),
-        Incident(4.1 + late_s, "n2", Kind.RECALL),
-    )
-    done = simulate(0, schedule._replace(has_direct_way=True, ends_vacant=False))
-    assert done.takeovers == 0
-    assert spans(done.events)[1].began < 4.0 + 5 + 1.1
-
-
-@pytest.mark.parametrize("agents_s", [3.0, 12.0, 70.0])
-def test_runs_that_start_before_the_agents_go_on_as_soon_as_these_vote(monkeypatch, agents_s):
+@pytest.mark.parametrize(
+    ("agents_s", "bounds"),
+    [(3.0, Bounds.of_lease(3)), (12.0, Bounds.of_lease(3)), (80.0, Bounds())],
+)
+def test_runs_that_start_before_the_agents_go_on_as_soon_as_these_vote(monkeypatch, agents_s, bounds):
     """There are no hooks, so no voter answers until then. Two runs on a node are company for each other."""
     monkeypatch.setattr(_Port, "network", _Port.reconnecting_network)
-    runs = [service(1.0, "n0", 3, seconds=1.0, role=role, timeout_s=15.0) for role in ("web", "mail")]
+    runs = [
+        service(1.0, "n0", seconds=1.0, role=role, bounds=bounds, timeout_s=15.0) for role in ("web", "mail")
+    ]
     with TemporaryDirectory(dir=IN_MEMORY) as folder:
         simulation = Simulation(plan_of(*runs)._replace(ends_vacant=False), folder)
         net = simulation.environment.net
