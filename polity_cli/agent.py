@@ -303,6 +303,8 @@ class Agent:
             try:
                 with open_session(self._settings, should_stop=self._stopping.is_set) as session:
                     lock = lock or take_charge(session, self._settings.state_dir)
+                    # A new host name now and a new card at the next boot must not add up to a copy.
+                    Identity(self._settings.state_dir, self._settings.namespace, session.node).follow()
                     try:
                         reconcile(
                             session,

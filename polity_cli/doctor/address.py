@@ -2,25 +2,24 @@
 
 import shlex
 from collections.abc import Iterator, Sequence
-from ipaddress import ip_address
+from ipaddress import ip_address, ip_network
 
 from polity_cli.doctor.finding import FAIL, WARN, Finding
 from polity_cli.errors import BadInput
-from polity_cli.serf.config import SerfConfig
-from polity_cli.serf.connection import parse_address
+from polity_cli.serf.config import GOSSIP_PORT, SerfConfig
+from polity_cli.serf.connection import format_address, parse_address
 from polity_cli.serf.process import ALL_ADDRESSES, bound_host, process_at
 from polity_cli.serf.snapshot import read_snapshot
 from polity_cli.serf.types import Member
 from polity_cli.system.interfaces import OwnAddress, alternatives, is_local, lasting, own_addresses
 
-_SERF_PORT = 7946
 _NODE_FILE = "polity-node.json"
 
 
 def configured_address(config: SerfConfig) -> tuple[str, int] | None:
     """Return the IP address and port that Serf is told to bind; None if it takes any address."""
     try:
-        host, port = parse_address(config.text("bind"), _SERF_PORT)
+        host, port = parse_address(config.text("bind"), GOSSIP_PORT)
         return None if ip_address(host).is_unspecified else (str(ip_address(host)), port)
     except (BadInput, ValueError):
         return None
@@ -38,13 +37,13 @@ def running_address(config: SerfConfig, rpc_addr: str, me: Member) -> tuple[str,
 def join_command(config: SerfConfig, others: Sequence[Member] = ()) -> str:
     """Return `polity join` with the address of another node; "" if this node knows none."""
     known = [
-        *(_endpoint(member.addr, member.port) for member in others if member.status == "alive"),
+        *(format_address(member.addr, member.port) for member in others if member.status == "alive"),
         *read_snapshot(config.text("snapshot_path")).alive,
         *config.entries("retry_join"),
-        *(_endpoint(member.addr, member.port) for member in others if member.status == "failed"),
+        *(format_address(member.addr, member.port) for member in others if member.status == "failed"),
     ]
-    own = _endpoint(*address) if (address := configured_address(config)) else ""
-    seed = next((each for each in known if each not in ("", own)), "").removesuffix(f":{_SERF_PORT}")
+    own = format_address(*address) if (address := configured_address(config)) else ""
+    seed = next((each for each in known if each not in ("", own)), "").removesuffix(f":{GOSSIP_PORT}")
     return seed and f"polity join {shlex.quote(seed)}"
 
 
@@ -54,6 +53,9 @@ def check_address(
     """`is_alone` says that the node waits for other nodes, and has never met one."""
     host, port = address
     own = own_addresses()
+    # An address of another network may be that of a NAT card or of Docker, where no node reaches this one.
+    network = ip_network((host, 64 if ":" in host else 24), strict=False)
+    successors = lasting([each for each in own if ip_address(each.host) in network])
 
     def cure(choices: list[OwnAddress]) -> str:
         source = config.source_of("bind")
@@ -61,20 +63,16 @@ def check_address(
             return f"correct `bind` in {source or 'the configuration of Serf'}, and restart Serf"
         alike = [each.host for each in choices if (":" in each.host) == (":" in host)]
         new = alike[0] if len(alike) == 1 else "ADDRESS"
-        option = new if port == _SERF_PORT else _endpoint(new, port)
+        option = new if port == GOSSIP_PORT else format_address(new, port)
         return f"run `{join_command(config, others) or 'polity init'} --address {shlex.quote(option)}`"
 
     if not is_local(host):
-        has = ", ".join(map(str, lasting(own))) or "none"
+        has = ", ".join(str(each) for each in own if not each.is_temporary) or "none"
         text = f"this machine no longer has Serf's address {host}; it has {has}"
-        yield Finding("address", FAIL, text, f"give the machine that address again, or {cure(lasting(own))}")
+        yield Finding("address", FAIL, text, f"give the machine that address again, or {cure(successors)}")
     elif any(each.host == host and each.is_temporary for each in own):
         text = f"Serf's address {host} is temporary, and the node fails when it is gone"
-        yield Finding("address", WARN, text, cure(lasting(own)))
+        yield Finding("address", WARN, text, cure(successors))
     elif is_alone and any(each.host == host for each in own) and (choices := alternatives(host, own)):
         text = f"no node has joined at {host}, and this machine also has {', '.join(map(str, choices))}"
         yield Finding("address", WARN, text, f"if the other nodes reach it only there, {cure(choices)}")
-
-
-def _endpoint(host: str, port: int) -> str:
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

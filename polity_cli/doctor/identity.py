@@ -38,7 +38,7 @@ def suspicion(settings: Settings, config: SerfConfig) -> Unfit | None:
     if has_lost_address(config) and (change := identity.doubt()):
         return Unfit(
             f"this machine may be a copy of {identity.node}: it {change}, and lacks that node's address",
-            hint=f"{identity.hint(join)}, and its new --address",
+            hint=f"{identity.hint(join)}. Give the new --address too",
         )
     return None
 
@@ -50,8 +50,10 @@ def main() -> int:
     except PolityError:
         return 0  # the agent reports that
     config = read_serf_config(settings.rpc_addr)
-    if error := identity_of(settings, config).copy_error(join_command(config)):
-        sys.stderr.write(f"polity: {error}\n  {error.hint}\n")
+    identity = identity_of(settings, config)
+    if error := identity.copy_error(join_command(config)):
+        by_hand = f"If it is no copy, and you have set Serf up by hand, move {identity.path} away"
+        sys.stderr.write(f"polity: {error}\n  {error.hint}. {by_hand}\n")
         return os.EX_CONFIG
     return 0
 

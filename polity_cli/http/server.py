@@ -34,6 +34,7 @@ from urllib.parse import quote_from_bytes, unquote, urlsplit
 
 import h11
 
+from polity_cli.serf.connection import format_address
 from polity_cli.system.log import logger, occurrence
 
 _METHODS = ("GET", "HEAD", "OPTIONS")
@@ -101,14 +102,14 @@ class Server:
             except OSError as error:
                 logger.warning(
                     "cannot answer HTTP at %s, trying again: %s",
-                    _format_address(*self._address),
+                    format_address(*self._address),
                     error.strerror or error,
                     extra=occurrence(next(failures)),
                 )
                 concurrent.futures.wait([self._stopped], _BIND_RETRY_S)
                 continue
             with listener, suppress(asyncio.CancelledError):
-                logger.info("answering HTTP at http://%s/", _format_address(*listener.getsockname()[:2]))
+                logger.info("answering HTTP at http://%s/", format_address(*listener.getsockname()[:2]))
                 asyncio.run(self._serve(listener))
 
     def stop(self) -> None:
@@ -230,10 +231,6 @@ def _listen(host: str, port: int) -> socket.socket:
     # towards _MAX_CLIENTS.
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 1)
     return listener
-
-
-def _format_address(host: str, port: int) -> str:
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def _is_complete(head: bytes) -> bool:

@@ -25,7 +25,7 @@ from polity_cli.client.local import node_name, stored_electorate
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.errors import BadInput, SerfRequestError, SerfTimeout
 from polity_cli.serf.client import SerfClient
-from polity_cli.serf.config import SerfConfig, read_serf_config
+from polity_cli.serf.config import GOSSIP_PORT, SerfConfig, read_serf_config
 from polity_cli.serf.connection import format_address, parse_address
 from polity_cli.serf.snapshot import Snapshot, read_snapshot
 from polity_cli.serf.types import Member, Response
@@ -40,7 +40,6 @@ from polity_cli.voter.ledger import ledger_path
 
 RETRY_S = 2.0
 """The pause between two rounds of calls: the interval that `polity init` gives Serf's own retries."""
-_GOSSIP_PORT = 7946
 _MOST_CALLS = 16
 """Each call takes a thread, so a round in a large cluster calls only a random sample."""
 _ANSWER_S = 1.5
@@ -219,6 +218,6 @@ def _listening(address: str, alive: Collection[str]) -> list[str]:
 
 def _resolved(address: str) -> Iterator[tuple[str, int]]:
     with suppress(BadInput, OSError, UnicodeError):
-        host, port = parse_address(address.rpartition("/")[2], _GOSSIP_PORT)  # Serf allows NODE/ADDRESS
+        host, port = parse_address(address.rpartition("/")[2], GOSSIP_PORT)  # Serf allows NODE/ADDRESS
         for *_, found in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM):
             yield str(found[0]), port

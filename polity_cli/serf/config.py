@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from polity_cli.serf.process import process_at, user_of
 
 DEFAULT_DIRECTORY = "/etc/serf"
+GOSSIP_PORT = 7946
 COMMAND_LINE = "Serf's command line"
 _TEXTS = {
     "node": "node_name",

@@ -4,28 +4,27 @@ import socket
 from typing import NamedTuple
 
 from polity_cli.errors import BadInput
-from polity_cli.serf.connection import parse_address
-
-SERF_PORT = 7946
+from polity_cli.serf.config import GOSSIP_PORT
+from polity_cli.serf.connection import format_address, parse_address
 
 
 class Address(NamedTuple):
     host: str
-    port: int = SERF_PORT
+    port: int = GOSSIP_PORT
 
     def __str__(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        return format_address(self.host, self.port)
 
     @property
     def short(self) -> str:
         """The address as a user would type it."""
-        return self.host if self.port == SERF_PORT else str(self)
+        return self.host if self.port == GOSSIP_PORT else str(self)
 
 
 def parse(text: str) -> Address:
     """Parse HOST or HOST:PORT. Raises BadInput."""
     try:
-        return Address(*parse_address(text, SERF_PORT))
+        return Address(*parse_address(text, GOSSIP_PORT))
     except BadInput:
         raise BadInput(
             f"{text!r} is not an address", hint="write 10.0.0.1, 10.0.0.1:7946, [fd00::1]:7946 or a host name"

@@ -47,8 +47,9 @@ def as_new_node(machine: Machine, name: str | None, *, is_asked: bool) -> Machin
     if machine.is_foreign:
         raise BadInput(
             f"Serf's own configuration calls this node {old}, and polity overwrites none of it",
-            hint=f"stop Serf, change node_name and the address in {config.source_of('node_name')}, move its "
-            "snapshot and tags_file away, start it, and run this command again",
+            hint=f"end Serf before it can leave as {old} (`systemctl kill -s KILL serf; systemctl stop "
+            f"serf`), change node_name and the address in {config.source_of('node_name')}, move its snapshot "
+            "and tags_file away, start it, and run this command again",
         )
     if not has_other_name and (name is not None or not is_suspect or record.is_named_like_host):
         raise BadInput(

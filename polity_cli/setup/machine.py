@@ -103,7 +103,8 @@ def inspect_machine(paths: Paths) -> Machine:
     settings = load(config=path, environ={})
     unit = systemd.find_unit(SERF_UNIT)
     config = read_serf_config(settings.rpc_addr, unit.pid if unit else 0, paths.serf_directory)
-    if settings.rpc_auth:  # that process decides where the token is sent and written
+    if settings.rpc_auth or config.text("rpc_auth"):
+        # That process decides where the token is sent and written.
         check_user(config.uid, settings.rpc_addr, settings.rpc_user)
     for file, error in config.unreadable.items():
         raise BadConfiguration(f"cannot read Serf's file {file}: {error}", hint="correct it or move it away")

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from ipaddress import ip_address, ip_network
 
 from polity_cli.errors import BadInput
+from polity_cli.serf.config import GOSSIP_PORT
 from polity_cli.setup import addresses
 from polity_cli.setup.addresses import Address
 from polity_cli.system.interfaces import OwnAddress, alternatives, lasting, own_addresses, source_towards
@@ -103,7 +104,7 @@ def _split_port(text: str, own: list[OwnAddress]) -> tuple[str, int]:
     """Split a subnet or an interface from its port. Both can have colons: fd00::/64, and the alias eth0:1."""
     place, colon, port = text.rpartition(":")
     if not colon or text in _interfaces(own) or not ("/" in place or place in _interfaces(own)):
-        return text.strip("[]"), addresses.SERF_PORT
+        return text.strip("[]"), GOSSIP_PORT
     if not (port.isascii() and port.isdigit() and len(port) <= 5 and 0 < int(port) < 65536):
         raise BadInput(f"{port!r} is not a port", hint=_FORMS)
     return place.strip("[]"), int(port)

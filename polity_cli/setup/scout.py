@@ -16,8 +16,9 @@ from contextlib import contextmanager, suppress
 from polity_cli.doctor.serf_unit import last_error
 from polity_cli.errors import BadInput, SerfError, SerfRequestError, SerfUnreachable, Unfit
 from polity_cli.serf.client import SerfClient
+from polity_cli.serf.config import GOSSIP_PORT
 from polity_cli.serf.types import Member
-from polity_cli.setup.addresses import SERF_PORT, Address
+from polity_cli.setup.addresses import Address
 from polity_cli.setup.keys import WHERE
 from polity_cli.system.interfaces import source_towards
 
@@ -88,7 +89,7 @@ def join_error(seed: Address, error: SerfRequestError) -> BadInput | SerfError:
         )
     return SerfUnreachable(
         f'cannot join {seed}, and Serf says: "{text}"',
-        hint=f"give the address of a node with Serf's gossip port, which is usually {SERF_PORT}",
+        hint=f"give the address of a node with Serf's gossip port, which is usually {GOSSIP_PORT}",
     )
 
 

@@ -92,8 +92,8 @@ class Identity:
         """Return the two ways out. `join` is `polity join` with the address of another node, if known."""
         command = f"{join or 'polity join ADDRESS'} --new-node{' --name NAME' * self.is_named_like_host}"
         return (
-            f"run `{command}` to make it a node of its own. Only if no other machine is {self.node}, join "
-            f"with {shell_option('--name', self.node)} instead"
+            f"if no other machine is {self.node}, join with {shell_option('--name', self.node)}. If this is "
+            f"a copy, `{command}` makes it a node of its own"
         )
 
     def _is_other_host(self, recorded: str) -> bool:

@@ -163,6 +163,13 @@ def test_doctor_gives_the_command_for_an_address_that_is_gone(machine):
     assert "correct `bind` in /etc/serf/mine.json" in findings(Address("10.0.0.9"), file="mine.json")[0][1]
 
 
+def test_doctor_suggests_no_address_of_another_network(machine):
+    machine([NAT])
+    assert findings(Address("10.0.0.9"))[0][1].endswith("--address ADDRESS`")
+    machine([NAT, FLOATING._replace(interface="card0")])  # as in clouds, whose addresses have no subnet
+    assert findings(Address("10.0.0.9"))[0][1].endswith("--address 10.0.0.100`")
+
+
 def test_doctor_warns_of_a_temporary_address_and_of_a_card_where_nobody_joins(machine):
     machine([NAT, CARD, TEMPORARY, STABLE])
     assert findings(Address(NAT.host)) == []
