@@ -47,7 +47,7 @@ def first_lease_s(bounds: Bounds) -> float:
 
     No voter knows the winner's bounds yet, so a waiter goes by its own: the runs of a role usually have the
     same. A winner that cannot reach a quorum within its grace could not keep a command running either. A
-    winner with longer bounds may be deposed too early, and loses a term in which it has started nothing.
+    winner with longer bounds or a slow `only_if` may be deposed too early. That costs time, but no safety.
     """
     return min(bounds.grace_s, FIRST_LEASE_S)
 

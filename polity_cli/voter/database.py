@@ -110,6 +110,19 @@ class LedgerDb:
             raise
 
     @contextmanager
+    def without_waiting(self) -> Iterator[None]:
+        """Within a `with` block, a transaction fails at once if another has the write lock."""
+        usual_s, self._busy_timeout_s = self._busy_timeout_s, 0.0
+        try:
+            with as_ledger_error(self.path):
+                self._set_busy_timeout(0.0)
+            yield
+        finally:
+            self._busy_timeout_s = usual_s
+            with as_ledger_error(self.path):
+                self._set_busy_timeout(usual_s)
+
+    @contextmanager
     def group(self) -> Iterator[None]:
         """Join all transactions of a `with` block into one. None of them is durable before the block ends.
 

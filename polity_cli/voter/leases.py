@@ -131,7 +131,8 @@ def anonymize(db: LedgerDb) -> None:
 def age(db: LedgerDb) -> None:
     """Resume the leases of an earlier boot, and record which leases are over. Writes only if that is due."""
     if db.execute(f"SELECT 1 FROM lease WHERE {_IS_OUTDATED} LIMIT 1", (_now_ms(), boot_id())):
-        _save_remainders(db)
+        with db.without_waiting():  # a stalled writer must not delay the answers to reads
+            _save_remainders(db)
 
 
 def _save_remainders(db: LedgerDb) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sqlite3
+import threading
 from contextlib import closing
 
 import pytest
@@ -230,6 +232,19 @@ def test_a_renewal_that_comes_first_is_not_aged(machine, monkeypatch):
     monkeypatch.setattr(machine.ledger._db, "transaction", overtaken)
     machine.ledger.age_leases()
     assert machine.left_s() == (41, 3)
+
+
+def test_recording_does_not_wait_for_another_writer_but_a_renewal_does(machine):
+    machine.uptime_s += 45
+    with closing(sqlite3.connect(machine.ledger.path, check_same_thread=False)) as other:
+        other.execute("BEGIN IMMEDIATE")
+        ending = threading.Timer(2, other.rollback)
+        ending.start()
+        machine.ledger.age_leases()
+        assert other.in_transaction
+        ask(machine.ledger, renew("n1", 3, 41))
+        ending.join()
+    assert machine.left_s() == (41, 5)
 
 
 def test_leases_that_run_or_are_recorded_cost_no_commit(machine, monkeypatch):
