@@ -77,7 +77,8 @@ def follow_page(site: Site, heading: str) -> None:
     for names, command in lines:
         script = PACKAGES.get(command.removeprefix("apt-get install "), command)
         # Without a terminal PostgreSQL's programs read the password from stdin.
-        typed = "setsid -w sh -e /run/typed <<END\nsecret\nsecret\nEND"
+        # The time limit of `do` does not reach into the new session.
+        typed = "setsid -w timeout 55 sh -e /run/typed <<END\nsecret\nsecret\nEND"
         hosts = [site[name] for name in names.split(",")]
         for host in hosts:
             host.install("/run/typed", script)
