@@ -158,7 +158,7 @@ class SerfUnreachable(SerfError, ConnectionError):
 
 
 class SerfUntrusted(SerfUnreachable):
-    """Whoever waits for Serf goes on waiting, so that no local user can end a service this way."""
+    """A process that waits for Serf goes on waiting, so that no local user can end a service this way."""
 
 
 class SerfTimeout(SerfError, TimeoutError):

@@ -50,7 +50,9 @@ def test_a_copy_never_acts_as_its_original_and_one_command_makes_it_a_node(new_s
     db3.do("systemctl daemon-reload; systemctl kill -s KILL serf; systemctl restart serf")
     assert db3.property("serf", "ActiveState") == "inactive"
     assert "is a copy of db2" in db3.run("polity init").stderr
-    command = re.search(r"FAIL  machine: .*\n +run `(.*?)`", db3.run("polity doctor").stdout)[1]
+    command = re.search(
+        r"FAIL  machine: .*\n +.*If this is a copy, `(.*?)`", db3.run("polity doctor").stdout
+    )[1]
 
     db2.do("systemctl start serf")
     assert "db3 is up at 10.0.0.3" in db3.do(command, timeout_s=90)
