@@ -70,8 +70,10 @@ def test_one_gunicorn_worker_schedules_through_a_kill_a_reload_and_a_stop(nodes,
     term, _ = next_scheduler(term)
     masters[holder(nodes, "scheduler")].send_signal(signal.SIGHUP)
     term, _ = next_scheduler(term)
-    masters[holder(nodes, "scheduler")].terminate()
+    stopped = masters[holder(nodes, "scheduler")]
+    stopped.terminate()
     next_scheduler(term)
+    stopped.wait(_LIMIT_S)  # a second TERM would kill it while Python exits and has no handlers any more
     for master in masters.values():
         master.terminate()
     assert [master.wait(_LIMIT_S) for master in masters.values()] == [0, 0, 0]
