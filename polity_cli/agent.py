@@ -21,7 +21,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 
-from polity_cli.client.connect import check_reload, connect_to_agent, open_session
+from polity_cli.client.connect import check_reload, connect_to_serf, open_session
 from polity_cli.client.local import enrolled_nodes, node_name
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.paths import file_of
@@ -32,7 +32,7 @@ from polity_cli.http.service import HttpService
 from polity_cli.membership.founding import found_if_planned
 from polity_cli.membership.reconcile import reconcile, take_charge
 from polity_cli.membership.rejoin import RETRY_S, Rejoiner
-from polity_cli.run.left_over import Orphans, give_back
+from polity_cli.run.left_over import AbandonedRoles, give_back
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
 from polity_cli.serf.process import bound_host
@@ -44,8 +44,8 @@ from polity_cli.system.shortage import end_on_shortage
 from polity_cli.system.signals import on_stop_signal
 from polity_cli.system.threads import start_thread
 from polity_cli.transport.endpoint import withdraw
-from polity_cli.transport.exchange import Exchange
-from polity_cli.transport.keyring import KeyWatch
+from polity_cli.transport.exchange.keyring import KeyWatch
+from polity_cli.transport.exchange.server import Exchange
 from polity_cli.transport.serf_queries import leave_no_lock_file
 from polity_cli.transport.subscription import subscribe
 from polity_cli.voter.departures import Departures, query_name
@@ -329,7 +329,7 @@ class Agent:
     def _give_back_orphans(self, node: str) -> None:
         """Give back the roles of runs that were killed."""
         delay_s = min(self._settings.reconcile.tend_every_s or _ORPHAN_DELAY_S, _ORPHAN_DELAY_S)
-        orphans = Orphans(self._settings, node, delay_s)
+        orphans = AbandonedRoles(self._settings, node, delay_s)
         failures = 0
         while not self._stopping.wait(_TICK_S):
             try:
@@ -356,7 +356,7 @@ class Agent:
         return serf
 
     def _connect(self) -> SerfClient:
-        return connect_to_agent(self._settings)
+        return connect_to_serf(self._settings)
 
 
 def serve(load_settings: Callable[[], Settings]) -> None:

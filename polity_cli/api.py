@@ -17,7 +17,7 @@ from math import inf
 from types import TracebackType
 from typing import Any
 
-from polity_cli.client.connect import connect_to_agent
+from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.explain import error_of
 from polity_cli.client.local import node_name
 from polity_cli.client.pool import SessionPool
@@ -157,10 +157,10 @@ class Polity:
         given = settings.load(
             rpc_addr=rpc_addr, rpc_auth_file=rpc_auth_file, namespace=namespace, state_dir=state_dir
         )
-        serf = connect_to_agent(given)
+        serf = connect_to_serf(given)
         polity = cls(serf, namespace=given.namespace, state_dir=given.state_dir, quorum_func=quorum_func)
         polity._settings = given
-        polity._connect = partial(connect_to_agent, given)
+        polity._connect = partial(connect_to_serf, given)
         try:
             if vote:
                 polity._start_voting()

@@ -16,6 +16,7 @@ LAYERS = [
     ["__init__", "agent", "hook", "devcluster", "edges", "runner", "successor", "caretaker", "settings"],
     ["setup"],
     ["api", "doctor", "http"],
+    ["status"],
     ["failover", "fencing", "run", "watch"],
     ["membership"],
     ["client"],

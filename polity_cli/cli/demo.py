@@ -26,7 +26,7 @@ from polity_cli.cli.terminal import say
 from polity_cli.config.http import DEFAULT_PORT
 from polity_cli.devcluster import DevCluster, DevNode
 from polity_cli.errors import BadInput
-from polity_cli.run.cron import cron_zone
+from polity_cli.run.slots.cron import cron_zone
 from polity_cli.system import processes
 from polity_cli.system.clock import Deadline
 from polity_cli.system.threads import start_thread

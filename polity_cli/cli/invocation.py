@@ -22,7 +22,7 @@ from polity_cli.cli.answer import Answer, failure, report
 from polity_cli.cli.interruption import Interrupted, Interruption
 from polity_cli.cli.options import Options
 from polity_cli.cli.progress import Progress
-from polity_cli.client.connect import connect_to_agent, open_session
+from polity_cli.client.connect import connect_to_serf, open_session
 from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.local import node_name, open_ledger
 from polity_cli.client.session import Session
@@ -98,7 +98,7 @@ class Invocation:
         The name comes from the local Serf agent. No voter is asked.
         """
         self._await_agent()
-        with connect_to_agent(self.settings, self.options.timeout) as serf:
+        with connect_to_serf(self.settings, self.options.timeout) as serf:
             node = node_name(serf)
         self._progress.clear()
         self.interruption.defer_signals()

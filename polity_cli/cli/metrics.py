@@ -6,7 +6,7 @@ from polity_cli.cli.options import Command, Location, from_home, with_location
 from polity_cli.cli.terminal import write_answer
 from polity_cli.errors import BadInput
 from polity_cli.http.metrics import Metrics
-from polity_cli.http.status import Status
+from polity_cli.status.status import Status
 from polity_cli.system import files
 
 

@@ -22,9 +22,9 @@ from polity_cli.cli.options import (
 )
 from polity_cli.consensus.slot import NO_SLOT, check_slot
 from polity_cli.errors import BadInput
-from polity_cli.run.cron import slot_of
 from polity_cli.run.job import Bounds, Job
-from polity_cli.run.privileges import renounce
+from polity_cli.run.process.privileges import renounce
+from polity_cli.run.slots.cron import slot_of
 
 
 class _Run(Command):

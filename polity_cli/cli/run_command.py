@@ -11,10 +11,10 @@ from polity_cli.client.explain import shell_word
 from polity_cli.client.seats import check_seats
 from polity_cli.consensus.names import invisible_in
 from polity_cli.errors import BadConfiguration, LostElection, OutcomeUnknown, PolityError, SlotTaken
-from polity_cli.run.cron import warnings_about
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Run, not_started
 from polity_cli.run.runner import ROLE_LOST, SupervisedCommand
+from polity_cli.run.slots.cron import warnings_about
 from polity_cli.system import processes
 
 

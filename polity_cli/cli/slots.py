@@ -11,8 +11,8 @@ from polity_cli.cli.results import local_time
 from polity_cli.cli.terminal import printable, say
 from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import RoleUnfilled, SlotFailed
-from polity_cli.run.cron import warnings_about
-from polity_cli.run.slots import SHARED_ROLE_HINT, Fate, SlotRun, due_slots, read_runs, with_missed
+from polity_cli.run.slots.cron import warnings_about
+from polity_cli.run.slots.runs import SHARED_ROLE_HINT, Fate, SlotRun, due_slots, read_runs, with_missed
 
 
 @click.command(

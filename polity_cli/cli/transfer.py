@@ -15,7 +15,7 @@ from polity_cli.consensus.names import known_as
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name, check_role
 from polity_cli.errors import BadInput, NoQuorum
-from polity_cli.run.transfer_target import Standby, standby_on
+from polity_cli.run.transfer_target import WaiterPresence, standby_on
 from polity_cli.system.clock import Deadline
 
 
@@ -87,12 +87,12 @@ def _check_target(
         return ""  # the transfer has its own answer
     standby = standby_on(session, name, tenure, to, deadline)
     start = f"start `polity run --wait {shell_word(role)}` on {to}"
-    if standby is Standby.ABSENT:
+    if standby is WaiterPresence.ABSENT:
         raise BadInput(
             f"no run stands by for {role} on {to}, so a transfer would stop the command on {tenure.holder} "
             "and start none",
             hint=f"{start} first, or transfer the role anyway with --force",
         )
-    if standby is Standby.UNKNOWN:
+    if standby is WaiterPresence.UNKNOWN:
         return f"no run is known to stand by for {role} on {to}; if the command does not start, {start}"
     return ""

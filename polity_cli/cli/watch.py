@@ -10,7 +10,7 @@ import click
 from polity_cli.cli.options import Command, Location, from_home, seconds_option, with_location
 from polity_cli.cli.results import sentence
 from polity_cli.cli.terminal import log_to_terminal
-from polity_cli.client.connect import connect_to_agent
+from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.local import node_name
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
@@ -112,7 +112,7 @@ def watch(
         return 0
     stop_signal = StopSignal()
     # Fail now if the address is wrong. Once it runs, the watcher waits for a Serf agent that is down.
-    with connect_to_agent(settings) as serf:
+    with connect_to_serf(settings) as serf:
         node = node_name(serf)
     if state is None and (command or webhook):
         state = _default_state_file(watch_settings, settings, node)

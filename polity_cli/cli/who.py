@@ -14,7 +14,7 @@ from polity_cli.cli.results import FROM_LEDGER, holder_and_term, holder_status, 
 from polity_cli.cli.seats import as_json
 from polity_cli.cli.terminal import printable
 from polity_cli.client.addresses import contacts, no_contact
-from polity_cli.client.connect import connect_to_agent
+from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.explain import how_to_fill, never_held
 from polity_cli.client.gate import Caller
 from polity_cli.client.local import known_tenure, stored_name
@@ -115,7 +115,7 @@ def _with_contact(invocation: Invocation, answer: Answer, *, cached: bool, is_re
     if isinstance(holder, str):
         try:
             if cached:
-                with connect_to_agent(invocation.settings, invocation.options.timeout) as serf:
+                with connect_to_serf(invocation.settings, invocation.options.timeout) as serf:
                     contact = contacts(serf).get(holder, contact)
             else:
                 contact = contacts(invocation.session.serf).get(holder, contact)

@@ -19,7 +19,7 @@ _TOKEN_LIMIT_S = 0.25
 """Short, because a holder may be waiting. The next attempt reads the token again."""
 
 
-def connect_to_agent(settings: Settings, limit_s: float = 10.0) -> SerfClient:
+def connect_to_serf(settings: Settings, limit_s: float = 10.0) -> SerfClient:
     """Connect to the Serf agent. `limit_s` limits this and each later call, to 5 and 10 seconds at most."""
     return SerfClient.connect(
         settings.rpc_addr,
@@ -38,7 +38,7 @@ def check_reload(old: Settings, new: Settings, process: str, limit_s: float = 10
                 f"another {key} makes this node another voter", hint=f"if you want that, restart {process}"
             )
     if (old.rpc_addr, old.rpc_auth, old.rpc_user) != (new.rpc_addr, new.rpc_auth, new.rpc_user):
-        with connect_to_agent(new, limit_s) as serf:
+        with connect_to_serf(new, limit_s) as serf:
             node_name(serf)
 
 
@@ -46,7 +46,7 @@ def check_reload(old: Settings, new: Settings, process: str, limit_s: float = 10
 def open_session(settings: Settings, limit_s: float = 10.0, **options: Any) -> Iterator[Session]:
     """Open a session for a `with` block, on a connection of its own. `options` are those of `Session`."""
     with (
-        connect_to_agent(settings, limit_s) as serf,
+        connect_to_serf(settings, limit_s) as serf,
         Session(serf, namespace=settings.namespace, state_dir=settings.state_dir, **options) as session,
     ):
         yield session
@@ -69,7 +69,7 @@ def open_holder_session(
     has_agent = electorate is not None and is_agent_up(settings, node)
     with ExitStack() as stack:
         try:
-            serf = stack.enter_context(connect_to_agent(settings, fallback_limit_s if has_agent else limit_s))
+            serf = stack.enter_context(connect_to_serf(settings, fallback_limit_s if has_agent else limit_s))
         except SerfError:
             if not has_agent:
                 raise
@@ -98,7 +98,7 @@ def agent_address(settings: Settings, node: str) -> AgentAddress:
     """The address of this node's `polity agent`. It connects to Serf whenever it needs the agent's token."""
 
     def read_token() -> str:
-        with connect_to_agent(settings, _TOKEN_LIMIT_S) as serf:
+        with connect_to_serf(settings, _TOKEN_LIMIT_S) as serf:
             return token_of(serf.members(), settings.namespace, node)
 
     path = file_of(settings.state_dir, settings.namespace, node, "socket")

@@ -2,14 +2,14 @@
 
 If all jobs of a crontab asked at once, the hooks would answer after the time limits (`backlog.py`). So the
 jobs wait at a gate, where waiting costs nothing. Holders have a gate of their own, so that no new job stands
-in line before a running one. While they are behind, candidates leave the hooks to them.
+in line before a running one. While renewals are late, new jobs send nothing.
 
 With an agent there is no such backlog. But if hundreds of jobs start at once, they starve each other of the
 processor, and miss their time limits too. So on such a machine the candidates wait at the gate as well.
 
 A gate is a file. The command that is inside locks byte 0, and each waiting command locks the byte whose
 position is its rank. The kernel releases the locks of a process that dies. The command inside keeps writing
-a `_Sign` to the file; if that stops, the others replace the file, which lets one more command in.
+a `_Heartbeat` to the file; if that stops, the others replace the file, which lets one more command in.
 
 A gate decides only when a message is sent. A command that cannot use the file goes on without it.
 """
@@ -82,7 +82,7 @@ def admitted(
     try:
         with suppress(OSError):
             while caller is not Caller.HURRIED:
-                is_yielding = caller is Caller.CANDIDATE and precedence.is_with_holders()
+                is_yielding = caller is Caller.CANDIDATE and precedence.must_yield()
                 if not is_yielding and own.enter():
                     break
                 if rank_s is None:
@@ -103,12 +103,12 @@ def admitted(
             min(limit_s, DEFAULT_TIMEOUT_S),
             voters.clock,
             has_company=lambda: rank_s is not None or first.has_others() or holders.has_others(),
-            on_wait=lambda: own.show_life(is_candidate=caller is Caller.CANDIDATE),
+            on_wait=lambda: own.beat(is_candidate=caller is Caller.CANDIDATE),
             has_new_agent=lambda: not had_agent and session.connect_agent(),
             is_likely=expects_backlog,
             is_fixed=is_fixed,
         )
-        own.show_life(is_candidate=caller is Caller.CANDIDATE)
+        own.beat(is_candidate=caller is Caller.CANDIDATE)
         yield
     finally:
         voters.backlog = None
@@ -131,7 +131,7 @@ def _is_starved(limit_s: float) -> bool:
     return runnable > _RUNNABLE_PER_CORE * (os.cpu_count() or 1)
 
 
-class _Sign(NamedTuple):
+class _Heartbeat(NamedTuple):
     """A sign of life: when it was written, how long its command had been at the gate, and what that is."""
 
     at_s: float = 0.0
@@ -148,7 +148,7 @@ class _Gate:
         self._fd: int | None = None
         self._rank = 0
         self._is_inside = False
-        self._sign = _Sign()
+        self._sign = _Heartbeat()
         self._came_s = self._sign_seen_s = monotonic()
 
     def line_up(self, rank_s: float) -> None:
@@ -171,15 +171,15 @@ class _Gate:
             self.step_aside()
         return self._is_inside
 
-    def show_life(self, *, is_candidate: bool = False) -> None:
+    def beat(self, *, is_candidate: bool = False) -> None:
         """A command that could wait no longer keeps its rank while it asks, so it shows life too."""
         if self._is_inside or self._rank:
             with suppress(OSError):  # on a full disk, one more command gets in every few seconds
                 os.pwrite(self._file(), _SIGN.pack(monotonic(), monotonic() - self._came_s, is_candidate), 0)
 
-    def sign(self) -> _Sign:
+    def sign(self) -> _Heartbeat:
         """The latest sign of life. Raises OSError."""
-        return _Sign(*_SIGN.unpack(os.pread(self._file(), _SIGN.size, 0).ljust(_SIGN.size, b"\0")))
+        return _Heartbeat(*_SIGN.unpack(os.pread(self._file(), _SIGN.size, 0).ljust(_SIGN.size, b"\0")))
 
     def replace_if_stalled(self) -> None:
         """Leave a stopped command behind in the old file, and line up in the new one. Raises OSError."""
@@ -240,9 +240,9 @@ class _Precedence:
         self._first, self._holders = first, holders
         self._came_s = self._candidate_s = monotonic()
         self._behind_s = -inf
-        self._first_sign = self._holders_sign = _Sign()
+        self._first_sign = self._holders_sign = _Heartbeat()
 
-    def is_with_holders(self) -> bool:
+    def must_yield(self) -> bool:
         """Whether the candidate must let the holders go first. Call this at each poll. Raises OSError."""
         now_s = monotonic()
         if (sign := self._first.sign()) != self._first_sign and sign.is_candidate:

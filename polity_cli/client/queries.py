@@ -225,7 +225,7 @@ def list_tenures(
 
 
 def ask_end(voters: Broadcaster, role: str, node: str, *, polity: bytes, deadline: Deadline) -> int | None:
-    """Return the term in which a command for the role last last on `node`.
+    """Return the term in which a command for the role last ended on `node`.
 
     0 if none has last there or its voter belongs to another polity, whose terms mean nothing here; None
     if the voter does not answer.

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 
 from polity_cli.client.broadcast import Broadcaster
-from polity_cli.client.connect import connect_to_agent
+from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.local import find_agent, known_roles, node_name, tenure_in
 from polity_cli.client.session import Session
 from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings, namespace_words
@@ -46,7 +46,7 @@ def run_checks(load: Callable[[], Settings]) -> list[Finding]:
     findings = [Finding("configuration", OK, settings.config or "no file; flags, environment and defaults")]
     findings += check_state_dir(settings)
     try:
-        with connect_to_agent(settings) as serf:
+        with connect_to_serf(settings) as serf:
             findings += _check_cluster(settings, serf)
             findings += check_keys(serf)
     except SerfError as error:

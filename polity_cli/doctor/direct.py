@@ -16,12 +16,12 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.serf.process import ALL_ADDRESSES, bound_host
 from polity_cli.serf.types import Member
 from polity_cli.system.clock import Deadline
-from polity_cli.transport.connection import PEER_ERRORS, connect_to_peer
 from polity_cli.transport.direct import AgentLink
-from polity_cli.transport.directory import ASK_STATUS
 from polity_cli.transport.endpoint import Endpoint, tag_name
+from polity_cli.transport.exchange.connection import PEER_ERRORS, connect_to_peer
+from polity_cli.transport.exchange.directory import ASK_STATUS
+from polity_cli.transport.exchange.tls import client_context
 from polity_cli.transport.serf_queries import VOTER_TAG
-from polity_cli.transport.tls import client_context
 from polity_cli.wire import codec
 
 _TIMEOUT_S = 2.0

@@ -9,7 +9,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.doctor.finding import WARN, Finding
 from polity_cli.errors import NoQuorum, Unfit
-from polity_cli.run.idle import LEASE_OVER, IdleRoles
+from polity_cli.status.idle import LEASE_OVER, IdleRoles
 from polity_cli.system.clock import Deadline
 
 _TIMEOUT_S = 10.0

@@ -161,10 +161,8 @@ class FailoverManager:
         due = {}
         for role, view in views.items():
             policy = self._policies[role]
-            turn_delay_s = rules.turn_delay_s(session.node, self._alive, role, policy.priority)
-            action = rules.next_action(
-                view, policy, turn_delay_s=turn_delay_s, quorum_since_s=self._quorum_since_s
-            )
+            stagger_s = rules.stagger_s(session.node, self._alive, role, policy.priority)
+            action = rules.next_action(view, policy, stagger_s=stagger_s, quorum_since_s=self._quorum_since_s)
             if action is not None:
                 due[role] = action
         return due
@@ -339,7 +337,7 @@ class FailoverManager:
                 continue
             if view is None or (decided is not None and view.tenure.term < decided.term):
                 return False  # the decision is newer than the last observation
-            if rules.next_action(view, policy, turn_delay_s=0.0, quorum_since_s=0.0) is not None:
+            if rules.next_action(view, policy, stagger_s=0.0, quorum_since_s=0.0) is not None:
                 return False
         return True
 

@@ -12,7 +12,7 @@ from acting too early, or all at once:
     the role is vacant                      stand for it after 2 seconds, so that an operator who recalls a
                                             role can elect another node first
 
-Candidates take turns (`turn_delay_s`). A node whose turn has come learns from its own voter whether another
+Candidates take turns (`stagger_s`). A node whose turn has come learns from its own voter whether another
 node is already acting, and gives that node time to finish.
 """
 
@@ -105,7 +105,7 @@ def update(before: RoleView | None, seen: Observation, node: str, now_s: float) 
 
 
 def next_action(
-    view: RoleView, policy: FailoverPolicy, *, turn_delay_s: float, quorum_since_s: float
+    view: RoleView, policy: FailoverPolicy, *, stagger_s: float, quorum_since_s: float
 ) -> tuple[Action, float] | None:
     """Return what this node has to do about the role, and when; None if nothing.
 
@@ -128,7 +128,7 @@ def next_action(
             if view.state is State.UNLISTED:
                 delay_s = max(delay_s, UNLISTED_DELAY_S)
             due_s = max(view.since_s + delay_s, quorum_since_s + SETTLE_S)
-    return action, max(turn_delay_s + max(due_s, view.attempt_s + ATTEMPT_S), view.retry_s)
+    return action, max(stagger_s + max(due_s, view.attempt_s + ATTEMPT_S), view.retry_s)
 
 
 def back_off(view: RoleView, now_s: float) -> RoleView:
@@ -137,7 +137,7 @@ def back_off(view: RoleView, now_s: float) -> RoleView:
     return view._replace(failures=view.failures + 1, retry_s=now_s + pause_s)
 
 
-def turn_delay_s(node: str, alive: Collection[str], role: str, priority: int) -> float:
+def stagger_s(node: str, alive: Collection[str], role: str, priority: int) -> float:
     """Return how long `node` waits for the other candidates. A lower `priority` goes first.
 
     Nodes of the same priority go in the order of their names. That order starts at a different node for each

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import closing
 from enum import Enum
 
-from polity_cli.client.connect import connect_to_agent
+from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.local import node_name
 from polity_cli.config.settings import Settings
 from polity_cli.errors import NotFounded, PolityError, SerfAuthError, SerfTimeout, SerfUnreachable
@@ -109,7 +109,7 @@ class FailoverService:
     def _run_session(self) -> Result:
         """Take the lock if necessary, and manage the roles for some seconds. Raises PolityError."""
         settings = self._settings
-        with connect_to_agent(settings) as serf:
+        with connect_to_serf(settings) as serf:
             if self._lock is None:
                 self._lock = lock_failover(settings.state_dir, settings.namespace, node_name(serf))
                 if self._lock is None:

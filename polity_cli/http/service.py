@@ -21,7 +21,7 @@ from polity_cli.http.unknown_names import UnknownNames
 from polity_cli.serf.types import Event, UserEvent
 from polity_cli.system.log import logger
 from polity_cli.system.threads import start_thread
-from polity_cli.transport.listener import listen_locally
+from polity_cli.transport.exchange.listener import listen_locally
 from polity_cli.transport.outcomes import reports
 from polity_cli.wire import codec
 

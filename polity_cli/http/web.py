@@ -8,7 +8,7 @@ from pathlib import Path
 from polity_cli.config.settings import Settings
 from polity_cli.http.durations import Durations
 from polity_cli.http.server import Response, Route
-from polity_cli.http.status import Status
+from polity_cli.status.status import Status
 from polity_cli.system.threads import run_in_thread
 
 _METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"

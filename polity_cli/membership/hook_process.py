@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable
 from contextlib import closing, suppress
 
-from polity_cli.client.connect import connect_to_agent
+from polity_cli.client.connect import connect_to_serf
 from polity_cli.config.settings import Settings, load
 from polity_cli.errors import BadConfiguration, PolityError, SerfTimeout, SerfUnreachable
 from polity_cli.membership.rejoin import RETRY_S, Rejoiner
@@ -34,7 +34,7 @@ def rejoin_until_quorum(settings: Settings, wait: Callable[[float], bool]) -> No
     while settings.reconcile.tend_every_s and os.path.isdir(settings.state_dir):
         with (
             suppress(SerfTimeout),
-            connect_to_agent(settings) as serf,
+            connect_to_serf(settings) as serf,
             # Serf may have restarted while this process had the lock, so that the hook started no other.
             suppress(SerfUnreachable),
             closing(Rejoiner(serf, settings.state_dir, settings.namespace)) as rejoiner,

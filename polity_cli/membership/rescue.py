@@ -119,7 +119,7 @@ def carry_out(
 ) -> Rescued:
     """Make the voter of this ledger the only voter of a new polity. Raises Unfit and BadInput."""
     also = [check_role(role) for role in also]
-    with closing(_open(path, node)) as ledger, ledger.transaction(ELECTORATE) as turn:
+    with closing(_open(path, node)) as ledger, ledger.transaction(ELECTORATE) as transaction:
         before = _read_memory(ledger, node)
         if before.electorate.node_of(before.me.voter) != node:
             voters = ", ".join(e.node for e in before.electorate.voters)
@@ -147,7 +147,7 @@ def carry_out(
         kept, record = f"{path}.before-{mark}", f"{path.removesuffix('.ledger')}.{mark}.json"
         try:
             copy_ledger(path, kept)
-            turn.become(new.me, new.record, dict(new.registers))
+            transaction.become(new.me, new.record, dict(new.registers))
             done = Rescued(before, _read_memory(ledger, node), kept, record)
             _write(record, _report(done, strftime("%Y-%m-%dT%H:%M:%SZ", now)))
         except PolityError:

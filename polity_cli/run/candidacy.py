@@ -14,8 +14,8 @@ from polity_cli.membership.first_election import elect_or_found
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import is_run_here
 from polity_cli.run.job import Job
-from polity_cli.run.slot_user import noted
-from polity_cli.run.slots import known_as_done, not_run
+from polity_cli.run.slots.runs import known_as_done, not_run
+from polity_cli.run.slots.slot_user import noted
 from polity_cli.run.takeover import Holder, HolderWatch
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.run_locks import RunLock

@@ -20,7 +20,7 @@ _REASON = "left held by an earlier run"
 _FIRST_RETRY_S, _LONGEST_RETRY_S = 1.0, 10.0
 
 
-class Orphans:
+class AbandonedRoles:
     """Tells an agent which roles to give back now.
 
     The role of a command waits for `delay_s`. A run that is restarted meanwhile may find that the command has

@@ -8,7 +8,7 @@
 6. Give the role back.
 
 A run that loses the role before step 5 starts over. A job that may wait also retries after a lost election or
-a missing quorum, when its turn in the role's queue has come (`standby.py`). If the role has several seats,
+a missing quorum, when its turn in the role's queue has come (`waiter.py`). If the role has several seats,
 each attempt takes these steps for one seat, which is an ordinary role (`client/seats.py`).
 
 Whenever this process may hold the role, the run file (`voter/run_locks.py`) names the role. So an agent or
@@ -41,9 +41,9 @@ from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.only_if import check_fit
 from polity_cli.run.queue import own_address
 from polity_cli.run.reload import LastGoodSettings
-from polity_cli.run.slots import NOT_STARTED, ended_with, not_run
-from polity_cli.run.standby import StandBy
+from polity_cli.run.slots.runs import NOT_STARTED, ended_with, not_run
 from polity_cli.run.takeover import first_lease_s
+from polity_cli.run.waiter import Waiter
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.forks import no_fork
 from polity_cli.system.log import logger
@@ -107,7 +107,7 @@ class Run:
         self._settings = LastGoodSettings(load_settings, frontend)
         self._frontend = frontend
         self._candidacy = Candidacy(frontend)
-        self._standby = StandBy(job, self._settings.current, frontend)
+        self._standby = Waiter(job, self._settings.current, frontend)
         self._last_session: Session | None = None
         self._ended_up_to: Counter[str] = Counter()
         """For each seat: no command of this node runs in this term or in an earlier term."""
@@ -202,7 +202,7 @@ class Run:
                 lock = self._lock(session, settings)
                 with self._standby.admitted(session, Caller.CANDIDATE):
                     won = self._win(session, settings, lock)
-                    # A winner that lined up again would keep all losers in doubt about its slot.
+                    # Confirm before leaving the gate: the losers wait until the slot is used.
                     if won is not None and not self._is_earlier_running(session, won):
                         return self._confirm(session, won)
             if (held := self.held) is None:
@@ -260,7 +260,9 @@ class Run:
         if self.job.wait:
             may_wait = self._standby.has_time or self.held is not None
         else:
-            may_wait = is_handing_over or isinstance(error, HolderInDoubt) or self._standby.tries_on(error)
+            may_wait = (
+                is_handing_over or isinstance(error, HolderInDoubt) or self._standby.may_try_next_seat(error)
+            )
         return may_wait and not is_final and not self._frontend.should_stop()
 
     def _lock(self, session: Session, settings: Settings) -> RunLock:

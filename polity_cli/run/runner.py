@@ -8,7 +8,7 @@ confirms the role as of the moment of the query. The command is stopped in two c
 
 The command gets its stop signal first, and KILL `kill_grace_s` seconds later. So none of its processes runs
 later than `grace_s + kill_grace_s` after the last confirmation, and the next holder waits that long
-(`handover.py`). The watchdog enforces the deadline, because it can outlive this process (`watchdog.py`).
+(`handover.py`). The watchdog enforces the deadline, because it can outlive this process (`process/`).
 """
 
 import errno
@@ -20,14 +20,14 @@ from contextlib import suppress
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
-from polity_cli.run.command import KILL_TAKES_S
 from polity_cli.run.confirmer import ANSWERED, Confirmer
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Ended, Work
-from polity_cli.run.orphans import Orphans
-from polity_cli.run.watchdog import cannot_end
-from polity_cli.run.watchdog_link import WatchdogLink
+from polity_cli.run.process.command import KILL_TAKES_S
+from polity_cli.run.process.orphans import Orphans
+from polity_cli.run.process.watchdog import cannot_end
+from polity_cli.run.process.watchdog_link import WatchdogLink
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger, occurrence

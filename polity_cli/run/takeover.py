@@ -5,7 +5,7 @@ waits like any other (`handover.py`). These rules only keep a run from disturbin
 
 By the leases that a quorum knows, the first line that fits applies:
 
-    a voter shows more of the holder's lease than can be left of what it showed before   STAYS
+    the holder's lease was renewed since the last answer                                 STAYS
     the latest lease still runs, or belongs to a later term                              UNKNOWN
     the holder's lease is over                                                           LAPSED for a run
     the holder has no lease yet                     UNKNOWN for `first_lease_s`, then LAPSED for a run

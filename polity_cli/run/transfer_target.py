@@ -25,35 +25,35 @@ _POLL_S = 0.25
 _ANSWER_S = 2.0
 
 
-class Standby(Enum):
+class WaiterPresence(Enum):
     PRESENT = "a run stands by on the node"
     ABSENT = "no run stands by there"
     UNKNOWN = "no run of this version is known to stand by there"
 
 
-def standby_on(session: Session, role: str, tenure: Tenure, node: str, deadline: Deadline) -> Standby:
+def standby_on(session: Session, role: str, tenure: Tenure, node: str, deadline: Deadline) -> WaiterPresence:
     """Return whether a run on `node` waits for the role, which a run holds in `tenure`. Raises SerfError."""
     arrival = Deadline(min(_ARRIVAL_S, deadline.left_s() / 2))
     try:
         while queue := queue_of(session, role, deadline=_soon(deadline)):
             if _has_place(queue, node) or _waits_for_a_seat(session, role, node, deadline):
-                return Standby.PRESENT
+                return WaiterPresence.PRESENT
             if not arrival.left_s():
                 break
             sleep(min(_POLL_S, arrival.left_s()))
         # Other voters may have missed the place, for example while they restarted.
         queue = _queue_on(session, role, node, _soon(deadline))
         if queue is None:
-            return Standby.UNKNOWN
+            return WaiterPresence.UNKNOWN
         if _has_place(queue, node):
-            return Standby.PRESENT
+            return WaiterPresence.PRESENT
         # A change of the electorate drops all places, until the waiters renew them.
         if any(lease.older_s for lease in session.leases(role, deadline=deadline)):
-            return Standby.UNKNOWN
+            return WaiterPresence.UNKNOWN
         log = session.tenures(role, current=tenure, deadline=deadline)
     except NoQuorum:
-        return Standby.UNKNOWN
-    return Standby.UNKNOWN if _may_have_earlier_run(log, node) else Standby.ABSENT
+        return WaiterPresence.UNKNOWN
+    return WaiterPresence.UNKNOWN if _may_have_earlier_run(log, node) else WaiterPresence.ABSENT
 
 
 def _soon(deadline: Deadline) -> Deadline:

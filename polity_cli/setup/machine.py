@@ -6,7 +6,7 @@ from collections.abc import Collection
 from contextlib import closing
 from typing import NamedTuple
 
-from polity_cli.client.connect import connect_to_agent
+from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.local import entered_record, node_name
 from polity_cli.config.file import read_config
 from polity_cli.config.settings import Settings, load
@@ -91,7 +91,8 @@ class Machine(NamedTuple):
         """Whether the operator has set Serf up. Its name, address and key then stay as they are."""
         if "node_name" in self.config.sources.get(self.node_file, {}):
             return False
-        # Debian starts Serf without any configuration. That is no set-up, unless the node has joined others.
+        # Debian starts Serf without any configuration.
+        # That counts as configured only if the node has joined a cluster.
         has_joined = self.serf is not None and any(member.status != "left" for member in self.serf.others)
         return has_joined or any(map(self.config.without(self.node_file).source_of, _IDENTITY))
 
@@ -134,7 +135,7 @@ def _check_stopped_unit(unit: systemd.Unit, directory: str) -> None:
 
 def _running_serf(settings: Settings) -> RunningSerf | None:
     try:
-        with connect_to_agent(settings) as serf:
+        with connect_to_serf(settings) as serf:
             members = {member.name: member for member in serf.members()}
             me = members.pop(node_name(serf))
             is_encrypted = serf.stats().get("serf", {}).get("encrypted") == "true"

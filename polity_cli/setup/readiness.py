@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple, TypeVar
 
-from polity_cli.client.connect import connect_to_agent, open_session
+from polity_cli.client.connect import connect_to_serf, open_session
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
@@ -74,7 +74,7 @@ class Readiness:
         self._on_wait("Serf to start")
         while True:
             try:
-                return connect_to_agent(self._settings)
+                return connect_to_serf(self._settings)
             except SerfUnreachable as error:
                 if serf_failure() is not None or not self._deadline.left_s():
                     time.sleep(_JOURNAL_S)

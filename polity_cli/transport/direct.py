@@ -1,8 +1,8 @@
 """Reaches the voters through this node's agent, and with Serf queries where that is not enough.
 
-A message goes to the agent, which forwards it over its direct connections (see `exchange.py`). A Serf query
+A message goes to the agent, which forwards it over its direct connections (see `exchange/`). A Serf query
 with the same message follows if the agent cannot reach a majority, or any of the voters that have yet to
-answer. The agent judges that (see `silence.py`). The query also follows if the agent itself is silent. A
+answer. The agent judges that (`exchange/silence.py`). The query also follows if the agent itself is silent. A
 voter may safely handle a message twice, so either answer may arrive first.
 """
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 
-from polity_cli.client.connect import connect_to_agent
+from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.local import node_name
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
@@ -171,7 +171,7 @@ class AgentWatcher(threading.Thread):
         last_error = ""
         while not stop.is_set():
             try:
-                with connect_to_agent(settings) as serf:
+                with connect_to_serf(settings) as serf:
                     node = node_name(serf)
                 state = file_of(settings.state_dir, settings.namespace, node, "watch")
                 failure = run_watcher(
@@ -203,7 +203,7 @@ def follow_events(settings: Settings, wake_up: WakeUp, *, stop: threading.Event)
 
     try:
         subscribe(
-            lambda: connect_to_agent(settings),
+            lambda: connect_to_serf(settings),
             settings.namespace,
             lambda _, event: wake_up.wake_for_event(event, settings.namespace),
             stop=stop,

@@ -4,7 +4,7 @@ from unittest.mock import MagicMock, Mock
 
 import pytest
 
-from polity_cli.client.connect import connect_to_agent, open_holder_session, open_session
+from polity_cli.client.connect import connect_to_serf, open_holder_session, open_session
 from polity_cli.config.settings import Settings
 from polity_cli.errors import LedgerError
 from polity_cli.serf.client import SerfClient
@@ -22,7 +22,7 @@ def connect(monkeypatch):
 
 @pytest.mark.parametrize(("limit_s", "connect_s", "call_s"), [(2.0, 2.0, 2.0), (60.0, 5.0, 10.0)])
 def test_a_silent_agent_gets_the_time_limit_but_some_seconds_at_most(connect, limit_s, connect_s, call_s):
-    connect_to_agent(SETTINGS, limit_s)
+    connect_to_serf(SETTINGS, limit_s)
     connect.assert_called_once_with(
         "127.0.0.1:1", auth_key="a token", serf_user=None, connect_timeout_s=connect_s, timeout_s=call_s
     )

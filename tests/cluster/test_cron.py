@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli.devcluster import wait_for
-from polity_cli.run.cron import cron_zone
+from polity_cli.run.slots.cron import cron_zone
 from tests.cluster.commands import OK, founded
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli.devcluster import DevNode, wait_for
-from polity_cli.failover.policy import turn_delay_s
+from polity_cli.failover.policy import stagger_s
 from tests.cluster.commands import LOST, NO, OK, VACANT, ask, founded, register_of
 from tests.cluster.runs import clock, end, pid_in, running
 from tests.support.clusters import ClusterFactory
@@ -74,7 +74,7 @@ def test_another_node_takes_over_the_role_of_a_dead_holder(cluster: ClusterFacto
 @pytest.mark.slow
 def test_agents_take_over_the_configured_roles(cluster: ClusterFactory, tmp_path: Path) -> None:
     survivors = {"n2", "n3", "n4"}
-    first, *_, last = sorted(survivors, key=lambda name: turn_delay_s(name, survivors, "picky", 0))
+    first, *_, last = sorted(survivors, key=lambda name: stagger_s(name, survivors, "picky", 0))
     nodes = founded(cluster(4, voters="agent", env=configured(tmp_path, ROLES.replace("LAST", last))))
     n1, n2, n3, n4 = nodes.nodes
     for role in ("fast", "slow", "picky"):

@@ -44,9 +44,9 @@ def nodes(cluster):
 @pytest.fixture
 def url(nodes, monkeypatch):
     """The address of a server that shows what n1 sees."""
-    monkeypatch.setattr("polity_cli.http.status._MIN_CACHE_S", 0)
-    monkeypatch.setattr("polity_cli.http.status._TARGET_CPU_SHARE", 1000)
-    monkeypatch.setattr("polity_cli.http.status._MAX_CPU_SHARE", 1000)
+    monkeypatch.setattr("polity_cli.status.status._MIN_CACHE_S", 0)
+    monkeypatch.setattr("polity_cli.status.status._TARGET_CPU_SHARE", 1000)
+    monkeypatch.setattr("polity_cli.status.status._MAX_CPU_SHARE", 1000)
     with serving(web.routes(settings.load(environ=nodes["n1"].env), Durations())) as address:
         yield "http://{}:{}/".format(*address)
 

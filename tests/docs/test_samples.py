@@ -18,7 +18,7 @@ from polity_cli.config.direct import DirectSettings
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.config.settings import ReconcileSettings, load
 from polity_cli.config.watch import WatchSettings
-from polity_cli.run.cron import slot_of
+from polity_cli.run.slots.cron import slot_of
 from tests.docs.command_lines import ROOT, parse
 
 SAMPLES = ROOT / "docs" / "samples"

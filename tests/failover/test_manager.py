@@ -6,13 +6,13 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import SerfUnreachable
-from polity_cli.failover.policy import SETTLE_S, VACANCY_DELAY_S, turn_delay_s
+from polity_cli.failover.policy import SETTLE_S, VACANCY_DELAY_S, stagger_s
 from tests.failover.managing import give, manage
 from tests.simulator.cluster import node_names
 from tests.simulator.electorates import voter_id
 from tests.simulator.memory_ledger import MemoryLedger
 
-TURN_S = turn_delay_s("n2", ("n2", "n3"), "job", 0)
+TURN_S = stagger_s("n2", ("n2", "n3"), "job", 0)
 """How long n2 waits for n3 once n1 is gone."""
 
 
@@ -37,8 +37,8 @@ def test_nodes_of_a_lower_priority_go_first(with_job):
     first, later = (manage(with_job(20.0), takeover_delay=0, priority=priority) for priority in (0, 1))
     assert first.actions == later.actions == ["take from n1 1"]
     nodes = node_names(3)
-    slowest_s = max(turn_delay_s(name, nodes, "job", 0) for name in nodes)
-    assert later.acted_s > first.acted_s + slowest_s - turn_delay_s("n2", nodes, "job", 0)
+    slowest_s = max(stagger_s(name, nodes, "job", 0) for name in nodes)
+    assert later.acted_s > first.acted_s + slowest_s - stagger_s("n2", nodes, "job", 0)
 
 
 def test_a_holder_that_returns_in_time_keeps_the_role(with_job):

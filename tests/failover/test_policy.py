@@ -19,7 +19,7 @@ from polity_cli.failover.policy import (
     State,
     back_off,
     next_action,
-    turn_delay_s,
+    stagger_s,
     update,
 )
 
@@ -41,7 +41,7 @@ def view_after(*observations: tuple[float, Observation | str | None], node: str 
 def action(
     view: RoleView, policy: FailoverPolicy = POLICY, *, turn_s: float = 0.0, quorum_since_s: float = LONG_AGO
 ) -> object:
-    return next_action(view, policy, turn_delay_s=turn_s, quorum_since_s=quorum_since_s)
+    return next_action(view, policy, stagger_s=turn_s, quorum_since_s=quorum_since_s)
 
 
 def every_second(status: str, start_s: int, end_s: int) -> list[tuple[float, str]]:
@@ -171,19 +171,19 @@ def test_after_an_attempt_by_another_node_the_turns_apply_again() -> None:
 def test_few_nodes_have_their_turn_before_news_of_the_first_attempt_spreads(count: int) -> None:
     nodes = {f"n{number}" for number in range(1, count + 1)}
     for role in ("job", "primary", "x"):
-        turns = sorted(turn_delay_s(node, nodes, role, 0) for node in nodes)
+        turns = sorted(stagger_s(node, nodes, role, 0) for node in nodes)
         assert turns[:4] == pytest.approx([0.0, 0.75, 1.0425, 1.25][:count], abs=0.0001)
         assert len(set(turns)) == count
         assert [sum(turn < at_s for turn in turns) for at_s in (1.5, 2.0, 2.5)] == [
             min(count, most) for most in (5, 11, 22)
         ]
         assert turns[-1] < 4.5
-        next_priority_s = min(turn_delay_s(node, nodes, role, 1) for node in nodes)
+        next_priority_s = min(stagger_s(node, nodes, role, 1) for node in nodes)
         assert next_priority_s - turns[-1] == pytest.approx(0.75)
 
 
 def test_the_roles_of_one_machine_do_not_all_move_to_the_same_node() -> None:
     nodes = {f"n{number}" for number in range(1, 6)}
-    firsts = {min(nodes, key=lambda node: turn_delay_s(node, nodes, role, 0)) for role in "abcde"}
+    firsts = {min(nodes, key=lambda node: stagger_s(node, nodes, role, 0)) for role in "abcde"}
     assert firsts == nodes
-    assert turn_delay_s("n9", nodes, "job", 0) < 1.5, "a node that does not see itself alive has a turn too"
+    assert stagger_s("n9", nodes, "job", 0) < 1.5, "a node that does not see itself alive has a turn too"

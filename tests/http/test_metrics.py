@@ -16,7 +16,7 @@ from polity_cli.http.durations import Durations
 from polity_cli.http.metrics import Metrics
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.watch.outbox import Outbox
-from tests.http.statuses import AT, STATUS
+from tests.status.statuses import AT, STATUS
 from tests.support.needs import demand
 
 SAMPLES = Path(__file__).parents[2] / "docs" / "samples"

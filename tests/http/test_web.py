@@ -10,7 +10,7 @@ from polity_cli.http.server import Response
 from polity_cli.http.web import BlockingRoute, file_routes
 from tests.docs.json_reference import HTTP
 from tests.http.servers import serving
-from tests.http.statuses import AT, STATUS
+from tests.status.statuses import AT, STATUS
 from tests.support.browser import Browser
 from tests.support.shapes import differences
 

@@ -212,7 +212,7 @@ def test_a_slow_name_holds_up_no_other_call_and_counts_in_a_later_round(serf, mo
 def test_the_process_of_the_hook_outlasts_a_busy_or_restarted_serf(serf, monkeypatch, error):
     serf.calls("n1 n2 n3")
     serf.show("n1 n2")
-    monkeypatch.setattr(hook_process, "connect_to_agent", lambda settings: serf)
+    monkeypatch.setattr(hook_process, "connect_to_serf", lambda settings: serf)
     monkeypatch.setattr(serf, "members", Mock(side_effect=[error, serf.members(), serf.members()]))
     settings = load(state_dir=str(serf.folder), config="/dev/null", environ={})
     hook_process.rejoin_until_quorum(settings, lambda seconds: False)
@@ -230,7 +230,7 @@ def test_a_damaged_book_is_written_again(serf):
 def test_the_process_of_the_hook_calls_until_it_sees_a_quorum(serf, monkeypatch, every_s, calls):
     serf.calls("n1 n2 n3")
     serf.show("n1")
-    monkeypatch.setattr(hook_process, "connect_to_agent", lambda settings: serf)
+    monkeypatch.setattr(hook_process, "connect_to_serf", lambda settings: serf)
     later = ["n1", "n1", "n1 n2"]
     settings = load(state_dir=str(serf.folder), config="/dev/null", environ={"POLITY_TEND": every_s})
     hook_process.rejoin_until_quorum(settings, lambda seconds: serf.show(later.pop(0)))

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from polity_cli.run.runner import _SIGNALS
-from tests.run.watchdogs import start as start
+from tests.run.process.watchdogs import start as start
 
 
 @pytest.fixture(autouse=True)

@@ -11,7 +11,7 @@ import pytest
 
 from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.errors import NoQuorum
-from polity_cli.run.left_over import Orphans, clear, give_back
+from polity_cli.run.left_over import AbandonedRoles, clear, give_back
 from polity_cli.system.clock import Deadline
 from polity_cli.voter import run_locks
 from tests.run.jobs import ELECTORATE, SETTINGS, held_role
@@ -121,7 +121,7 @@ def test_an_agent_gives_blocks_back_at_once_and_commands_later_and_backs_off(tmp
         place = str(tmp_path), "polity", "n1", role
         with closing(run_locks.lock_run(*place, agent=str(tmp_path), is_block=role == "block")) as lock:
             lock.write(role, 7)
-    orphans, due = Orphans(SETTINGS._replace(state_dir=str(tmp_path)), "n1", 4.0), []
+    orphans, due = AbandonedRoles(SETTINGS._replace(state_dir=str(tmp_path)), "n1", 4.0), []
     for now_s in range(5):
         monkeypatch.setattr("polity_cli.run.left_over.monotonic", lambda now_s=now_s: now_s)
         due.append(orphans.due())

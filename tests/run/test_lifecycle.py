@@ -18,7 +18,8 @@ from polity_cli.errors import (
     SerfUnreachable,
     TwoPolities,
 )
-from polity_cli.run import candidacy, hints, lifecycle, openings, queue, standby, takeover
+from polity_cli.run import candidacy, hints, lifecycle, openings, queue, takeover
+from polity_cli.run import waiter as standby
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.lifecycle import Run

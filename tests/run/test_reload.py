@@ -10,7 +10,8 @@ import pytest
 from polity_cli.client import connect
 from polity_cli.config.settings import load
 from polity_cli.errors import BadConfiguration, SerfUnreachable
-from polity_cli.run import candidacy, hints, lifecycle, openings, queue, standby, takeover
+from polity_cli.run import candidacy, hints, lifecycle, openings, queue, takeover
+from polity_cli.run import waiter as standby
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Run
@@ -73,7 +74,7 @@ def test_a_mistake_is_reported_once_and_its_repair_is_used(config, monkeypatch, 
     def refuse(settings, limit_s):
         raise SerfUnreachable(f"no Serf agent at {settings.rpc_addr}")
 
-    monkeypatch.setattr(connect, "connect_to_agent", refuse)
+    monkeypatch.setattr(connect, "connect_to_serf", refuse)
     frontend = Listener()
     settings = LastGoodSettings(lambda: load(config=str(config), environ={}), frontend)
     reload = partial(settings.reload, has_worked=True)

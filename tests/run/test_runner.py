@@ -17,16 +17,16 @@ import pytest
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import NoQuorum
-from polity_cli.run.command import KILL_TAKES_S
 from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Bounds
 from polity_cli.run.lifecycle import Ended
+from polity_cli.run.process.command import KILL_TAKES_S
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.processes import is_running
 from polity_cli.voter import run_locks
 from tests.run.jobs import make_runner, run
-from tests.run.watchdogs import shell, written
+from tests.run.process.watchdogs import shell, written
 
 BRIEF = Bounds(check_s=0.2, grace_s=3.0, kill_grace_s=0.5)
 """Limits for commands that soon lose their role. On a busy machine a command takes over a second to start."""

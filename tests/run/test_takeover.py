@@ -12,7 +12,8 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.places import Place
 from polity_cli.errors import Busy, LostElection, NoQuorum, NotFit, OutcomeUnknown, SlotTaken
-from polity_cli.run import candidacy, hints, lifecycle, openings, queue, standby, takeover
+from polity_cli.run import candidacy, hints, lifecycle, openings, queue, takeover
+from polity_cli.run import waiter as standby
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.lifecycle import Run

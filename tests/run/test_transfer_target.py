@@ -6,7 +6,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.messages import Lease
 from polity_cli.consensus.places import Place
 from polity_cli.run import transfer_target
-from polity_cli.run.transfer_target import Standby, standby_on
+from polity_cli.run.transfer_target import WaiterPresence, standby_on
 from polity_cli.system.clock import Deadline
 
 
@@ -29,40 +29,46 @@ def enter(cluster, node):
 
 def test_only_a_place_of_the_node_itself_counts(cluster):
     enter(cluster, "n2")
-    assert [standby(cluster, node) for node in ("n2", "n3")] == [Standby.PRESENT, Standby.ABSENT]
+    assert [standby(cluster, node) for node in ("n2", "n3")] == [
+        WaiterPresence.PRESENT,
+        WaiterPresence.ABSENT,
+    ]
 
 
 def test_a_place_in_the_queue_of_the_role_counts_for_each_seat(cluster):
     enter(cluster, "n2")
     session = cluster.session("n1")
     tenure = session.elect("web#2", leased=True).tenure
-    assert standby_on(session, "web#2", tenure, "n2", Deadline(7)) is Standby.PRESENT
+    assert standby_on(session, "web#2", tenure, "n2", Deadline(7)) is WaiterPresence.PRESENT
 
 
 def test_a_run_that_is_just_starting_is_awaited(cluster, monkeypatch):
     monkeypatch.setattr(transfer_target, "sleep", lambda _: enter(cluster, "n2"))
-    assert standby(cluster, "n2") is Standby.PRESENT
+    assert standby(cluster, "n2") is WaiterPresence.PRESENT
 
 
 def test_a_place_counts_although_this_voter_has_missed_it(cluster):
     with cluster.without("n1"):
         enter(cluster, "n2")
-    assert standby(cluster, "n2") is Standby.PRESENT
+    assert standby(cluster, "n2") is WaiterPresence.PRESENT
 
 
 def test_a_node_whose_voter_does_not_tell_may_have_an_earlier_version(cluster):
-    assert standby(cluster, "n4") is Standby.UNKNOWN
+    assert standby(cluster, "n4") is WaiterPresence.UNKNOWN
     with cluster.without("n3"):
-        assert standby(cluster, "n3") is Standby.UNKNOWN
+        assert standby(cluster, "n3") is WaiterPresence.UNKNOWN
 
 
 def test_places_may_be_missing_just_after_a_change_of_the_electorate(cluster, monkeypatch):
     monkeypatch.setattr(Session, "leases", lambda *_, **__: [Lease(b"", b"", b"", 3, None, 0, 0, older_s=9)])
-    assert standby(cluster, "n2") is Standby.UNKNOWN
+    assert standby(cluster, "n2") is WaiterPresence.UNKNOWN
 
 
 def test_after_a_run_of_an_earlier_version_only_a_node_with_a_newer_run_is_known(cluster):
     for node, leased in (("n1", False), ("n2", True)):
         cluster.session(node).elect("web", leased=leased)
         cluster.session(node).recall("web")
-    assert [standby(cluster, node) for node in ("n2", "n3")] == [Standby.ABSENT, Standby.UNKNOWN]
+    assert [standby(cluster, node) for node in ("n2", "n3")] == [
+        WaiterPresence.ABSENT,
+        WaiterPresence.UNKNOWN,
+    ]

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from polity_cli.client.connect import connect_to_agent
+from polity_cli.client.connect import connect_to_serf
 from polity_cli.config.settings import load
 from polity_cli.errors import SerfUnreachable, SerfUntrusted
 from polity_cli.serf import listener
@@ -72,7 +72,7 @@ def gets_token(uid, rpc_user="", **where):
     listener._last_users.clear()  # the kernel may choose an earlier port again
     with program(uid, **where) as (addr, heard), suppress(SerfUntrusted):
         environ = {"SERF_RPC_ADDR": addr, "SERF_RPC_AUTH": KEY, "POLITY_RPC_USER": rpc_user}
-        connect_to_agent(load(config=os.devnull, environ=environ)).close()
+        connect_to_serf(load(config=os.devnull, environ=environ)).close()
     return heard == [KEY]
 
 

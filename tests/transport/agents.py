@@ -8,8 +8,8 @@ from polity_cli.devcluster import wait_for
 from polity_cli.serf.types import Member
 from polity_cli.transport.direct import NOTICE
 from polity_cli.transport.endpoint import tag_name
-from polity_cli.transport.exchange import Exchange
-from polity_cli.transport.tls import client_context
+from polity_cli.transport.exchange.server import Exchange
+from polity_cli.transport.exchange.tls import client_context
 
 TAG = tag_name("polity")
 

@@ -5,4 +5,4 @@ import pytest
 
 @pytest.fixture
 def fast(monkeypatch):
-    monkeypatch.setattr("polity_cli.transport.exchange._POLL_EVERY_S", 0.05)
+    monkeypatch.setattr("polity_cli.transport.exchange.server._POLL_EVERY_S", 0.05)

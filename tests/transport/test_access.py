@@ -8,9 +8,11 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import BadConfiguration, SerfUnreachable
-from polity_cli.transport import access, direct, exchange, link
+from polity_cli.transport import access, direct
 from polity_cli.transport.access import AGENT, MESSAGES, AgentAddress, proof, shared_name, token_of
 from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.exchange import link
+from polity_cli.transport.exchange import server as exchange
 from polity_cli.transport.lending import RunFiles
 from polity_cli.transport.news import SUBSCRIBE, Subscription
 from polity_cli.voter.lender import Lender

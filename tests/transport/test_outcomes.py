@@ -5,7 +5,7 @@ import socket
 
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.transport.endpoint import socket_address
-from polity_cli.transport.listener import listen_locally
+from polity_cli.transport.exchange.listener import listen_locally
 from polity_cli.transport.outcomes import report, reports
 
 WON = Purpose.ELECT, Verdict.WON, 0.25

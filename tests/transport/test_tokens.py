@@ -6,12 +6,12 @@ from contextlib import closing
 import pytest
 
 from polity_cli.devcluster import wait_for
-from polity_cli.transport import exchange
 from polity_cli.transport.access import AgentAddress
-from polity_cli.transport.connection import connect_to_peer
 from polity_cli.transport.direct import AgentLink, is_served
 from polity_cli.transport.endpoint import Endpoint
-from polity_cli.transport.tls import client_context
+from polity_cli.transport.exchange import server as exchange
+from polity_cli.transport.exchange.connection import connect_to_peer
+from polity_cli.transport.exchange.tls import client_context
 from tests.transport.agents import TAG, FakeSerf, agents, answers
 
 

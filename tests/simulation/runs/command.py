@@ -1,8 +1,8 @@
 """Simulates the watchdog and the command of a run, for the shipped runner.
 
 The shipped code asks a quorum and applies the answers (`run/runner.py`). The simulated watchdog keeps the
-deadline like the real one (`run/watchdog.py`), and continues while its node is paused. It gives the role back
-by the shipped command with the arguments that the runner gave it.
+deadline like the real one (`run/process/watchdog.py`), and continues while its node is paused. It gives the
+role back by the shipped command with the arguments that the runner gave it.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 
 from polity_cli.cli.resign import resign
 from polity_cli.run.lifecycle import Ended
+from polity_cli.run.process.watchdog_link import duty_of
 from polity_cli.run.runner import Runner
-from polity_cli.run.watchdog_link import duty_of
 from tests.simulation.runs.process import Process, current
 
 if TYPE_CHECKING:

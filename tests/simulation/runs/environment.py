@@ -24,7 +24,9 @@ from polity_cli.client.session import Session
 from polity_cli.config.environment import DEFAULT_NAMESPACE
 from polity_cli.errors import SerfUnreachable
 from polity_cli.failover import schedule
-from polity_cli.run import hints, queue, runner, slots, standby
+from polity_cli.run import hints, queue, runner
+from polity_cli.run import waiter as standby
+from polity_cli.run.slots import runs as slots
 from polity_cli.serf.client import SerfClient
 from polity_cli.system import clock
 from polity_cli.system.log import logger

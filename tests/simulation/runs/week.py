@@ -19,9 +19,9 @@ from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, NamedTuple
 from zoneinfo import ZoneInfo
 
-from polity_cli.run.cron import slot_of, time_of
 from polity_cli.run.job import Bounds
-from polity_cli.run.slots import slot_runs, with_missed
+from polity_cli.run.slots.cron import slot_of, time_of
+from polity_cli.run.slots.runs import slot_runs, with_missed
 from tests.judges.operation import Violation
 from tests.judges.runs import spans
 from tests.simulation.runs.plan import Incident, Kind, RunPlan, Schedule
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
 
     from polity_cli.client.session import Session
-    from polity_cli.run.slots import SlotRun
+    from polity_cli.run.slots.runs import SlotRun
     from tests.simulation.runs.call import Call
     from tests.simulator.faults import Parcel
 

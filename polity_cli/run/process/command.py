@@ -1,0 +1,107 @@
+"""The command of a run, and all processes that it has started, also in other groups and sessions."""
+
+import os
+import signal
+from collections.abc import Iterable
+from contextlib import suppress
+from math import inf
+
+from polity_cli.run.process.parent_death import ParentDeathSignal
+from polity_cli.system import processes
+from polity_cli.system.clock import boottime_s
+from polity_cli.system.signals import STOP_SIGNALS
+
+KILL_TAKES_S = 1.0
+"""A process that still runs this long after KILL belongs to another user, or hangs in a disk operation."""
+
+
+class Command:
+    """A command that runs: a child of this process that leads a process group of its own.
+
+    This process must be a subreaper (`processes.adopt_orphans`). Descendants of the command that lose their
+    parent, as daemons do, then become its children, which is how they are found. So this process must start
+    no other children.
+
+    The command gets `stop_signal` in place of every TERM.
+    """
+
+    def __init__(self, pid: int, parent_death: ParentDeathSignal, stop_signal: int) -> None:
+        self.pid = pid
+        self._stop_signal = stop_signal
+        self._parent_death = parent_death  # if it were dropped, the kernel would kill the command
+        self.end_fd: int | None = None
+        """Becomes readable when the first process has ended. None where a container forbids this."""
+        with suppress(OSError, AttributeError):  # some builds of Python, like conda's, lack it
+            self.end_fd = os.pidfd_open(pid)
+        self._stop_sent_s = -inf
+        """When the group last got the stop signal."""
+        self.was_asked_to_end = False
+
+    def has_ended(self) -> bool:
+        """Whether the command's first process has ended.
+
+        That process is left unreaped, so that the kernel gives its ID to no other process or group.
+        """
+        return os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
+
+    def running(self) -> list[int]:
+        """All processes of the command that still run."""
+        while True:
+            children = set(processes.children(os.getpid()))
+            found = set(processes.members(self.pid)).union(*map(processes.family, children))
+            if self.has_ended():
+                found.discard(self.pid)  # /proc may hide from this user that it is a zombie
+            running = [pid for pid in found if processes.is_running(pid)]
+            # If there are new children, a process may have started one and ended during the search.
+            if running or children.issuperset(processes.children(os.getpid())):
+                return running
+
+    def signal(self, number: int) -> bool:
+        """Send a signal to the process group. False if the whole group runs as other users."""
+        if number == signal.SIGTERM:
+            number = self._stop_signal
+        if number == self._stop_signal:
+            self._stop_sent_s = boottime_s()
+        is_allowed = processes.signal_group(self.pid, number)
+        if number in (*STOP_SIGNALS, self._stop_signal):
+            self.was_asked_to_end = True
+            processes.signal_group(self.pid, signal.SIGCONT)  # a stopped process would not handle it
+        return is_allowed
+
+    def ask_to_end(self, grace_s: float) -> None:
+        """Send the stop signal to all processes, except those that got it within the last `grace_s`.
+
+        Some programs abort their clean-up at a second signal.
+        """
+        self.was_asked_to_end = True
+        running = self.running()
+        is_recent = boottime_s() < self._stop_sent_s + grace_s
+        signalled = set(processes.members(self.pid)) if is_recent else set()
+        processes.signal_all(set(running) - signalled, self._stop_signal)
+        processes.signal_all(running, signal.SIGCONT)
+
+    def kill(self, running: Iterable[int]) -> None:
+        """Kill the process group and these processes."""
+        processes.signal_group(self.pid, signal.SIGKILL)
+        processes.signal_all(running, signal.SIGKILL)
+
+    def reap_orphans(self) -> None:
+        """Reap the adopted processes that have ended."""
+        for pid in processes.children(os.getpid()):
+            if pid != self.pid:
+                reap(pid)
+
+    def reap(self) -> int:
+        """Reap everything that has ended, and return the first process's status, as waitpid(2) does.
+
+        If that process still runs, this returns the status of a killed process.
+        """
+        pid, status = os.waitpid(self.pid, os.WNOHANG)
+        self.reap_orphans()
+        return status if pid else signal.SIGKILL
+
+
+def reap(child: int) -> None:
+    """Reap a child if it has ended."""
+    with suppress(ChildProcessError):
+        os.waitpid(child, os.WNOHANG)

@@ -1,0 +1,73 @@
+"""Starts the command of a run. If the process that started it is killed, the kernel kills the command too."""
+
+import ctypes
+import os
+import signal
+from collections.abc import Collection, Sequence
+from typing import NoReturn
+
+from polity_cli.run.process.command import Command
+from polity_cli.run.process.parent_death import ParentDeathSignal
+from polity_cli.system.signals import STOP_SIGNALS
+
+_PR_SET_PDEATHSIG = 1
+
+
+def launch(argv: Sequence[str], ignored: Collection[int], stop_signal: int = signal.SIGTERM) -> Command:
+    """Start a command in a process group of its own. It ignores the `ignored` signals.
+
+    Raises OSError if it cannot be started. `subprocess` would not do: it neither runs a script without a #!
+    line, nor leaves the child unreaped (`Command.has_ended`).
+    """
+    if stop_signal != signal.SIGTERM:
+        # A shell starts background jobs with INT and QUIT ignored, and a script cannot trap such a signal.
+        ignored = set(ignored) - {stop_signal}
+    words = (ctypes.c_char_p * (len(argv) + 1))(*map(os.fsencode, argv), None)
+    parent, parent_death = os.getpid(), ParentDeathSignal()
+    failure_r, failure_w = os.pipe()
+    pid = os.fork()
+    if pid == 0:
+        _exec(words, parent, parent_death, ignored, failure_w)
+    parent_death.release_group_end()
+    os.close(failure_w)
+    failure = os.read(failure_r, 16)
+    os.close(failure_r)
+    if failure:
+        os.waitpid(pid, 0)
+        raise OSError(int(failure), os.strerror(int(failure)))
+    return Command(pid, parent_death, stop_signal)
+
+
+def _exec(
+    words: ctypes.Array[ctypes.c_char_p],
+    parent: int,
+    parent_death: ParentDeathSignal,
+    ignored: Collection[int],
+    failure: int,
+) -> NoReturn:
+    libc = ctypes.CDLL(None, use_errno=True)
+    try:
+        # prctl covers the time until `arm` is called. It is the only protection in a service that may not use
+        # unix sockets.
+        libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+        if os.getppid() != parent:
+            os._exit(1)  # the parent was killed before prctl took effect
+        os.setpgid(0, 0)
+        parent_death.arm()
+        restore_signals(ignored)
+        # Like env(1), execvp has /bin/sh run a script that has no #! line.
+        libc.execvp(words[0], words)
+        os.write(failure, str(ctypes.get_errno()).encode())
+    except OSError as error:
+        os.write(failure, str(error.errno).encode())
+    finally:
+        os._exit(127)
+
+
+def restore_signals(ignored: Collection[int]) -> None:
+    """Ignore the signals that were ignored when polity was started, for example by nohup(1), and no others.
+
+    PIPE and XFSZ always get their default action: Python ignores both, and hides what they were before.
+    """
+    for number in (*STOP_SIGNALS, signal.SIGCHLD, signal.SIGPIPE, signal.SIGXFSZ):
+        signal.signal(number, signal.SIG_IGN if number in ignored else signal.SIG_DFL)

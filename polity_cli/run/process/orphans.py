@@ -1,0 +1,47 @@
+"""Finds and kills the processes of a command whose watchdog was killed."""
+
+import os
+import signal
+from time import sleep
+
+from polity_cli.run.process.command import KILL_TAKES_S, reap
+from polity_cli.system import processes
+from polity_cli.system.clock import boottime_s
+
+_POLL_S = 0.005
+
+
+class Orphans:
+    """The orphans that this process adopts. Once the watchdog is dead, they are the processes of the command.
+
+    In a container polity may be the first process, which adopts unrelated orphans too. A child that appears
+    while the watchdog lives is unrelated.
+    """
+
+    def __init__(self, watchdog: int) -> None:
+        processes.adopt_orphans()
+        self._watchdog = watchdog
+        self._earlier = set(processes.children(os.getpid())) - {watchdog}
+        """Children from before the run are not reaped here, since other code may wait for them."""
+        self._unrelated = self._earlier
+
+    def note_unrelated(self) -> None:
+        """Record the current children as unrelated, and reap them. The watchdog must be alive."""
+        children = set(processes.children(os.getpid())) - {self._watchdog}
+        for child in children - self._earlier:
+            reap(child)
+        self._unrelated = self._unrelated | children
+
+    def kill(self) -> list[int] | None:
+        """Kill the command's processes. Return the survivors, or None if there was no process to kill."""
+        until_s, orphans = boottime_s() + KILL_TAKES_S, list[int]()
+        while boottime_s() < until_s:
+            found = list(set(processes.children(os.getpid())) - self._unrelated)
+            if not found:
+                return [] if orphans else None
+            orphans = found
+            for child in orphans:
+                processes.signal_all(processes.family(child), signal.SIGKILL)
+                reap(child)
+            sleep(_POLL_S)  # next, this process adopts the children of the killed processes
+        return [pid for child in orphans for pid in processes.family(child) if processes.is_running(pid)]

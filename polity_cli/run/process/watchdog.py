@@ -1,0 +1,270 @@
+"""The watchdog of `polity run`: a process that starts the command, and stops it at a deadline.
+
+`polity run` (the runner) forks the watchdog (`watchdog_link.py`). They exchange lines through two pipes:
+
+    runner                      watchdog
+    until SECONDS    ────►                         sets the deadline, by CLOCK_BOOTTIME
+    go TERM          ────►                         starts the command in a process group of its own
+                     ◄────      started PID        or `failed ERRNO`
+                     ◄────      cancelled NUMBER   not started: a stop signal came first
+                     ◄────      late               not started: the deadline has passed
+    signal NUMBER    ────►                         sends the signal to the whole process group
+                     ◄────      refused NUMBER     not sent: all processes of the group belong to other users
+    stop             ────►                         stops the command: TERM to all of its processes, and KILL
+                                                   to any that still run after the kill grace
+                     ◄────      stopping           the deadline has passed: stops the command as for `stop`
+                     ◄────      left PROCESSES     the command has ended by itself; stops its other processes
+                     ◄────      survivors PID...   these processes could not be killed
+                     ◄────      ended STATUS       all is over; the status is that of waitpid(2)
+    done             ────►                         the watchdog may exit
+
+Wherever the command would get TERM, it gets the job's stop signal.
+
+The watchdog enforces the deadline, so the command cannot overrun it even if the runner hangs, is frozen or
+was killed. If the pipe closes without `done`, the runner is dead: the watchdog stops the command at once, and
+then gives the role back, unless some processes could not be killed. If the runner dies before `go`, the
+watchdog knows no term to give back, and just exits. If the watchdog itself is killed, the kernel kills the
+command's process group (`parent_death.py`).
+"""
+
+import os
+import select
+import signal
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from math import ceil
+from typing import NamedTuple, NoReturn
+
+from polity_cli.run.process.command import KILL_TAKES_S, Command
+from polity_cli.run.process.launch import launch, restore_signals
+from polity_cli.run.process.terminal import continue_if_stopped, hand_terminal
+from polity_cli.system import processes
+from polity_cli.system.clock import boottime_s
+from polity_cli.system.signals import STOP_SIGNALS
+
+_POLL_S = 0.05
+_CHECK_STOPPED_S = 0.5
+_SHORTEST_POLL_S = 0.005
+_MOST_NAMED = 5
+"""How many processes a message names at most."""
+_LINGER_S = 0.3
+"""How long processes that outlive the command, such as a `tee`, may take to end by themselves.
+
+They get half of the kill grace at most, so that the stop signal reaches them before KILL.
+"""
+
+
+class Duty(NamedTuple):
+    """The command that a watchdog supervises, and how to give its role back."""
+
+    role: str
+    argv: Sequence[str]
+    environment: Mapping[str, str]
+    """Variables for the command and for `give_back`, added to those of the runner."""
+    kill_grace_s: float
+    locks: Sequence[int]
+    """The descriptors of the run's lock, which the watchdog keeps while it lives."""
+    resign: Sequence[str]
+    """The first words of the command line of `give_back`."""
+    stop_signal: int = signal.SIGTERM
+
+    def give_back(self, term: str) -> list[str]:
+        """The program that gives the role back if the runner is dead."""
+        return [*self.resign, "--term", term, "--", self.role]
+
+
+def serve(duty: Duty, orders: int, events: int, mask: Collection[int] = ()) -> NoReturn:
+    """Supervise the command of the runner, which is the parent of this process, and exit.
+
+    `mask` are the signals that were blocked when polity was started.
+    """
+    ignored = {
+        number for number in (*STOP_SIGNALS, signal.SIGCHLD) if signal.getsignal(number) is signal.SIG_IGN
+    }
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if ignored, waitpid(2) would not return the exit status
+    for number in STOP_SIGNALS:
+        signal.signal(number, signal.SIG_IGN)
+    signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+    os.environ.update(duty.environment)
+    processes.adopt_orphans()
+    watchdog = _Watchdog(duty, orders, events, ignored)
+    watchdog.serve()
+    if watchdog.is_orphan and watchdog.survivors:
+        _warn(cannot_end(watchdog.survivors))
+    elif watchdog.is_orphan and watchdog.term:
+        # The program that gives the role back inherits the locks, so that no other run of the role starts on
+        # this node until that program has finished.
+        for lock in duty.locks:
+            os.set_inheritable(lock, True)
+        with suppress(OSError):  # stdout or stderr may be closed
+            os.close(1)  # stdout belongs to the command
+            os.dup2(2, 1)
+        restore_signals(ignored)
+        os.execv(duty.resign[0], duty.give_back(watchdog.term))
+    os._exit(0)
+
+
+class _Watchdog:
+    """Serves one runner and starts one command, which inherits neither `orders` nor `events`."""
+
+    def __init__(self, duty: Duty, orders: int, events: int, ignored: Collection[int]) -> None:
+        self._duty = duty
+        self._orders = orders
+        self._events = events
+        self._ignored = ignored
+        self._runner_group = os.getpgid(os.getppid())
+        self._buffer = b""
+        self._deadline_s = 0.0
+        self._must_stop = False
+        self._is_done = False
+        self.term = ""
+        """The term in which the runner holds the role; empty until `go`."""
+        self.is_orphan = False
+        """The runner is dead."""
+        self.survivors: list[int] = []
+        """Processes of the command that could not be killed."""
+
+    def serve(self) -> None:
+        """Start the command, let it run, stop its remaining processes, and wait until the runner is done."""
+        command = self._start() if self._may_start() else None
+        if command is not None:
+            self._let_run(command)
+            self._end(command)
+        while not (self._is_done or self.is_orphan):
+            self._follow_orders()
+
+    def _may_start(self) -> bool:
+        """Wait for `go`. False if a signal has cancelled the start, or `go` comes too late or never."""
+        cancelled_by = ""
+        while not self.term:
+            # Also read the orders that follow `go` in the pipe.
+            for word, *rest in self._next_orders():
+                if word == "go":
+                    self.term = os.environ["POLITY_TERM"] = rest[0]
+                elif word == "signal" and int(rest[0]) in STOP_SIGNALS:
+                    cancelled_by = rest[0]
+            if self._is_done or self.is_orphan:
+                return False
+        if cancelled_by:
+            self._report(f"cancelled {cancelled_by}")
+        elif boottime_s() >= self._deadline_s:
+            self._report("late")
+        else:
+            return True
+        return False
+
+    def _start(self) -> Command | None:
+        try:
+            command = launch(self._duty.argv, self._ignored, self._duty.stop_signal)
+        except OSError as error:
+            self._report(f"failed {error.errno}")
+            return None
+        self._report(f"started {command.pid}")
+        return command
+
+    def _let_run(self, command: Command) -> None:
+        """Return when the command has ended, or must be stopped now."""
+        while not (command.has_ended() or self._must_stop or self._is_done):
+            left_s = self._deadline_s - boottime_s()
+            if left_s <= 0:
+                self._report("stopping")
+                return
+            command.reap_orphans()
+            continue_if_stopped(command.pid, self._runner_group)
+            pause_s = _POLL_S if command.end_fd is None else _CHECK_STOPPED_S
+            self._follow_orders(command, min(left_s, pause_s), command.end_fd)
+
+    def _end(self, command: Command) -> None:
+        """Stop all processes of the command, because the role is given back next, and report its status."""
+        # The kill grace starts now, or at the deadline if that has passed. So if the machine was suspended
+        # until after the kill grace, the command gets KILL at once, with no TERM or CONT before it.
+        started_s = boottime_s()
+        kill_at_s = min(started_s, self._deadline_s) + self._duty.kill_grace_s
+        ended_by_itself = command.has_ended() and not command.was_asked_to_end
+        linger_until_s = started_s + min(_LINGER_S, self._duty.kill_grace_s / 2) if ended_by_itself else 0.0
+        is_signalled, killed_at_s = False, 0.0
+        while not self._is_done:
+            search_started_s = boottime_s()
+            command.reap_orphans()
+            running = command.running()
+            now_s = boottime_s()
+            if not running:
+                break
+            # Most processes end at once, and the next holder is waiting, so the first pauses are short.
+            pause_s = min(_POLL_S, max(_SHORTEST_POLL_S, now_s - started_s))
+            # If the command has thousands of processes, the search for them is slow, so search less often.
+            pause_s = min(max(pause_s, 10 * (now_s - search_started_s)), kill_at_s - now_s)
+            if now_s >= kill_at_s:
+                if killed_at_s and now_s >= killed_at_s + KILL_TAKES_S:
+                    self.survivors = running
+                    self._report(f"survivors {' '.join(map(str, running))}")
+                    break
+                command.kill(running)
+                killed_at_s = killed_at_s or now_s
+                pause_s = max(_SHORTEST_POLL_S, now_s - search_started_s)
+            elif now_s < linger_until_s:
+                pause_s = min(pause_s, linger_until_s - now_s)
+            elif not is_signalled:
+                if ended_by_itself:
+                    self._report(f"left {processes.describe(running[:_MOST_NAMED])}")
+                command.ask_to_end(self._duty.kill_grace_s)
+                is_signalled = True
+            self._follow_orders(command, pause_s, None if command.has_ended() else command.end_fd)
+        hand_terminal(command.pid, self._runner_group)
+        self._report(f"ended {command.reap()}")
+
+    def _follow_orders(
+        self, command: Command | None = None, limit_s: float | None = None, end_fd: int | None = None
+    ) -> None:
+        """Carry out the next orders. Waits for them for `limit_s` at most, or until `end_fd` is readable."""
+        for word, *rest in self._next_orders(limit_s, end_fd):
+            if word == "stop":
+                self._must_stop = True
+            elif word == "signal" and command is not None and not command.signal(int(rest[0])):
+                self._report(f"refused {rest[0]}")
+
+    def _next_orders(self, limit_s: float | None = None, end_fd: int | None = None) -> Iterator[list[str]]:
+        wake = [] if self.is_orphan else [self._orders]
+        if end_fd is not None:
+            wake.append(end_fd)
+        if self._orders not in _wait_for(wake, limit_s):
+            return
+        data = os.read(self._orders, 4096)
+        if not data:
+            self.is_orphan = self._must_stop = True
+        *lines, self._buffer = (self._buffer + data).split(b"\n")
+        for line in lines:
+            order = line.decode().split()
+            if order[0] == "until":
+                self._deadline_s = float(order[1])
+            self._is_done |= order[0] == "done"
+            yield order
+
+    def _report(self, event: str) -> None:
+        with suppress(BrokenPipeError):
+            os.write(self._events, event.encode() + b"\n")
+
+
+def cannot_end(pids: Iterable[int]) -> str:
+    """The message about processes of the command that could not be killed."""
+    return (
+        f"cannot end {processes.describe(pids)}. Another node that takes the role waits no longer than "
+        "--grace and --kill-grace, and may then start its command while this still runs"
+    )
+
+
+def _wait_for(fds: Iterable[int], limit_s: float | None) -> list[int]:
+    """Wait until any of the descriptors is readable. Unlike select(2), this works for those above 1,023."""
+    poll = select.poll()
+    for fd in fds:
+        poll.register(fd, select.POLLIN)
+    return [fd for fd, _ in poll.poll(None if limit_s is None else ceil(limit_s * 1000))]
+
+
+def _warn(text: str) -> None:
+    """Write a line to stderr, unless that has to wait for a reader."""
+    poll = select.poll()
+    poll.register(2, select.POLLOUT)
+    with suppress(OSError):
+        if (2, select.POLLOUT) in poll.poll(0):
+            os.write(2, f"polity: {text}\n".encode())

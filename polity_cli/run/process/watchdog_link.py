@@ -1,0 +1,127 @@
+"""Forks the watchdog of a run (`watchdog.py`), and keeps the runner's ends of the pipes to it.
+
+A run forks its watchdog as soon as it has the lock of its role. So the watchdog gets ready while the run
+stands for the role, and learns the term with the order to start.
+"""
+
+import gc
+import os
+import signal
+import sys
+from collections.abc import Collection
+from contextlib import suppress
+
+from polity_cli.run.job import Job
+from polity_cli.run.process import watchdog
+from polity_cli.run.slots.runs import KILLED
+from polity_cli.voter.run_locks import RunLock
+
+
+class WatchdogLink:
+    """A run's watchdog: `pid` is 0 while there is none, and `orders` and `events` are descriptors."""
+
+    def __init__(self) -> None:
+        self.pid = 0
+        self.orders = self.events = -1
+        self._duty: watchdog.Duty | None = None
+
+    def prepare(self, job: Job, node: str, lock: RunLock) -> None:
+        """Fork a watchdog for this job, unless one is already waiting. Raises OSError.
+
+        Starting a new interpreter would take ten times as long. Only a process without threads may fork:
+        otherwise the child could inherit a lock that nobody releases.
+        """
+        duty = duty_of(job, node, lock)
+        if duty != self._duty or self._has(os.WEXITED | os.WSTOPPED):
+            self.dismiss()
+            self._fork(duty)
+
+    def order(self, line: str) -> None:
+        with suppress(BrokenPipeError, BlockingIOError):
+            os.write(self.orders, line.encode() + b"\n")
+
+    def dismiss(self) -> None:
+        """Kill a watchdog that has received no order. It shares the lock, and must not outlive the run."""
+        if self.pid and not self._has(os.WEXITED):
+            os.kill(self.pid, signal.SIGKILL)
+        self.close()
+
+    def close(self) -> None:
+        """Tell the watchdog that the run is over, and wait for it."""
+        if self.pid:
+            self.order("done")
+            os.close(self.orders)
+            os.close(self.events)
+            self.wait()
+            self.pid, self._duty = 0, None
+
+    def wait(self) -> None:
+        """Wait until the watchdog has exited."""
+        with suppress(ChildProcessError):  # it was waited for already
+            os.waitpid(self.pid, 0)
+
+    def _has(self, changes: int) -> bool:
+        """Whether the watchdog is in one of the states that these flags of waitid(2) select."""
+        try:
+            return os.waitid(os.P_PID, self.pid, changes | os.WNOHANG | os.WNOWAIT) is not None
+        except ChildProcessError:  # if SIGCHLD is ignored, the kernel reaps children at once
+            return True
+
+    def _fork(self, duty: watchdog.Duty) -> None:
+        pipes: list[int] = []
+        # The child must not run the handlers of this process, so signals wait until it has its own.
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+        try:
+            pipes += os.pipe()
+            pipes += os.pipe()
+            orders_r, orders_w, events_r, events_w = pipes
+            if not (pid := os.fork()):
+                os.close(orders_w)  # frees a descriptor, which listing the other descriptors needs
+                _become_watchdog(duty, orders_r, events_w, mask)
+            os.set_blocking(orders_w, False)  # a frozen watchdog does not read
+            self.pid, self.orders, self.events, self._duty = pid, orders_w, events_r, duty
+            pipes = [orders_r, events_w]
+        finally:
+            for fd in pipes:
+                os.close(fd)
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
+def duty_of(job: Job, node: str, lock: RunLock) -> watchdog.Duty:
+    # The watchdog has no connection to the voters, so it starts a `polity` command to give the role back.
+    resign = [sys.executable, "-P", "-m", "polity_cli", "resign", *job.connection_options]
+    return watchdog.Duty(
+        role=job.role,
+        argv=job.argv,
+        environment={
+            "POLITY_ROLE": job.role,
+            "POLITY_NODE": node,
+            "POLITY_SLOT": job.slot,
+            "POLITY_SEAT": str(job.seat),
+        },
+        kill_grace_s=job.bounds.kill_grace_s,
+        locks=lock.fds,
+        resign=[*resign, "--released", "--reason", KILLED, "--timeout", "60", "--wait"],
+        stop_signal=job.stop_signal,
+    )
+
+
+def _become_watchdog(duty: watchdog.Duty, orders: int, events: int, mask: Collection[int]) -> None:
+    try:
+        signal.set_wakeup_fd(-1)
+        gc.freeze()  # collecting the runner's garbage could close descriptor numbers that are reused here
+        _close_others({orders, events, *duty.locks})
+        os.setpgid(0, 0)
+        watchdog.serve(duty, orders, events, mask)
+    except BaseException:  # noqa: BLE001 - the frames below belong to the runner
+        sys.excepthook(*sys.exc_info())
+    finally:
+        os._exit(1)
+
+
+def _close_others(mine: Collection[int]) -> None:
+    """Close the descriptors that exec(2) would close, except `mine`."""
+    for fd in map(int, os.listdir("/proc/self/fd")):
+        with suppress(OSError):  # the descriptor that listed the folder is closed by now
+            if fd not in mine and not os.get_inheritable(fd):
+                os.close(fd)

@@ -1,0 +1,48 @@
+"""Lets only one `polity run` of a role wait on this node for a cron slot: the run for the latest slot.
+
+Otherwise runs would pile up while one command takes longer than the time between two slots. Each waiting run
+locks one byte of a common file: the byte's position is the time of its slot, in minutes. A run finds the
+runs for the same or a later slot by testing for locks from its own position on. The kernel releases a lock
+when its process ends.
+"""
+
+import os
+
+from polity_cli.config.settings import Settings
+from polity_cli.consensus.names import composed
+from polity_cli.run.slots.cron import slot_at, time_of
+from polity_cli.system.byte_locks import lock_byte, locked_byte
+from polity_cli.system.files import make_private_folder
+from polity_cli.voter.run_locks import file_of_role
+
+
+class SlotLock:
+    """The wait of one run, for `slot`. All runs of a role on this node have the same `path`."""
+
+    def __init__(self, path: str, slot: str) -> None:
+        self._minute = int(time_of(slot).timestamp()) // 60
+        make_private_folder(os.path.dirname(path))
+        self._fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+
+    def other(self) -> str:
+        """The slot of another run that waits for the same or a later time; "" if this run may wait.
+
+        Raises OSError.
+        """
+        if (minute := locked_byte(self._fd, self._minute)) is not None:
+            return slot_at(60 * max(minute, self._minute))
+        lock_byte(self._fd, self._minute)  # if another run was faster, the next call finds that run
+        return ""
+
+    def close(self) -> None:
+        """End the wait, so that another run may wait."""
+        os.close(self._fd)
+
+
+def slot_lock_of(settings: Settings, role: str, slot: str) -> SlotLock:
+    """The turn of a run on this node. Raises OSError.
+
+    The file is named after the Serf agent's address, because the node's name is unknown while Serf is down.
+    """
+    place = settings.state_dir, settings.namespace, settings.rpc_addr
+    return SlotLock(file_of_role(*place, composed(role), "turn"), slot)

@@ -1,0 +1,65 @@
+"""Which job has used a slot. Two jobs that share a role also share its slots, and only the first one runs.
+
+A run notes its cron line and a digest of its command at the end of the reason of its tenure, which voters of
+all versions store: `nightly [cron 0 3 * * *; command 5f1c]`. Runs of earlier versions note nothing.
+"""
+
+import hashlib
+import os
+import re
+from typing import NamedTuple
+
+from polity_cli.consensus.tenure import MAX_REASON_BYTES, usable_reason
+from polity_cli.errors import BadInput
+from polity_cli.run.job import Job
+from polity_cli.run.slots.cron import times_of
+
+_NOTE = re.compile(r" ?\[(?:cron ([^;\[]+); )?command ([0-9a-f]{4})\]$")
+_LONGEST_LINE = 28
+"""A longer line is noted as `#` and a digest of its times, which leaves room for the reason."""
+
+
+class SlotUser(NamedTuple):
+    """A job as the log knows it. `line` is empty for --slot-id."""
+
+    line: str
+    command: str
+
+    def has_times_of(self, line: str) -> bool:
+        """Whether the two lines name the same times, however they are spelt."""
+        return _digest_of(self.line) == _digest_of(line)
+
+    def __str__(self) -> str:
+        is_readable = self.line and not self.line.startswith("#")
+        return f"the cron line '{self.line}'" if is_readable else "another job"
+
+
+def user_of(job: Job) -> SlotUser:
+    line = " ".join(job.line.split())
+    command = hashlib.sha256(b"\0".join(map(os.fsencode, job.argv))).hexdigest()[:4]
+    return SlotUser(line if len(line) <= _LONGEST_LINE else _digest_of(line), command)
+
+
+def noted(job: Job, reason: str) -> str:
+    """The reason for a tenure of this job: with a slot, `reason` and the note."""
+    if not job.slot:
+        return reason
+    line, command = user_of(job)
+    note = f" [{line and f'cron {line}; '}command {command}]"
+    text, room = usable_reason(reason).encode(), MAX_REASON_BYTES - len(note.encode())
+    if len(text) > room:
+        text = text[: room - 3] + b"..."
+    return (text.decode(errors="ignore") + note).lstrip()
+
+
+def split_note(reason: str) -> tuple[str, SlotUser | None]:
+    """A reason of the log without its note, and the job that the note names."""
+    note = _NOTE.search(reason)
+    return (reason, None) if note is None else (reason[: note.start()], SlotUser(note[1] or "", note[2]))
+
+
+def _digest_of(line: str) -> str:
+    try:
+        return "#" + hashlib.sha256(times_of(line).encode()).hexdigest()[:8]
+    except BadInput:  # a digest already, or no line
+        return line

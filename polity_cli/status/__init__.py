@@ -1,0 +1,1 @@
+"""What runs where, and whether that is right: for the page, the metrics and `polity doctor`."""

@@ -1,0 +1,233 @@
+"""Finds out from the logs of the roles since when each node holds its roles, and why.
+
+This node's ledger has every tenure that its voter accepted, and reading the ledger costs the other voters
+nothing. They are asked only if this voter has missed a role's latest tenure, or lacks the reason of a recent
+tenure. Each update asks about a few roles, and leaves the rest to later updates.
+"""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from heapq import nlargest
+from itertools import islice
+from time import time
+from typing import NamedTuple
+
+from polity_cli.client.session import Session
+from polity_cli.consensus.history import HistoryEntry, merged
+from polity_cli.consensus.tenure import MAX_TERM, Tenure
+from polity_cli.errors import NoQuorum
+from polity_cli.run.slots.runs import Fate, SlotRun, judged_by_lease, read_log, slot_runs
+from polity_cli.run.slots.slot_user import split_note
+from polity_cli.system.clock import Deadline, utc
+
+MAX_CHANGES = 20
+CHANGES_OF_ROLE = 5
+"""Keeps a role that changes hands every minute from crowding out the others."""
+MAX_SLOTS = 100
+SLOTS_OF_ROLE = 7
+_TENURES = 2 * SLOTS_OF_ROLE + 2
+"""Each slot takes two entries of the log: a tenure, and the vacancy after it."""
+_ROWS = 2 * _TENURES
+"""A ledger also has rows for tenures that were accepted but never chosen."""
+_ALL_ROWS = 2_000
+"""More than a ledger keeps of a role."""
+_ASK_FOR_S = 0.02
+_ASK_ONCE_FOR_S = 10.0
+_ANSWER_S = 2.0
+_RECENT_S = 86_400
+_BRIEF_S = 60
+"""A shorter vacancy counts as part of the next change: a node took the role over from a dead holder."""
+
+
+class Change(NamedTuple):
+    """A change of a role's holder. `at` is a Unix time. `previous_holder` is None if it is unknown."""
+
+    role: str
+    term: int
+    holder: str | None
+    previous_holder: str | None
+    at: int
+    reason: str
+    transferred: bool
+
+    def data(self) -> dict[str, object]:
+        """Return the change as a JSON object."""
+        return {**self._asdict(), "at": utc(self.at)}
+
+
+class Changes:
+    """The recent history of all roles. Call `update` with the current tenures, as a quorum reported them.
+
+    Set `is_once` if there will be only one update, as in `polity metrics`. That update may take longer, and
+    asks the voters only about slots.
+    """
+
+    def __init__(self, *, is_once: bool = False) -> None:
+        self._is_once = is_once
+        self._tenures: dict[str, Tenure] = {}
+        self._to_ask: dict[str, Tenure] = {}
+        self._unexplained: dict[str, int] = {}
+        """The roles whose latest change lacks only its reason, each with the time of that change."""
+        self._latest: dict[str, Change] = {}
+        self._changes: dict[tuple[str, int], Change] = {}
+        self._slots: dict[str, list[SlotRun]] = {}
+
+    def latest(self, role: str) -> Change | None:
+        """Return the change that started the current tenure of a role, or None if it is not known yet.
+
+        Its reason is that of this tenure alone, without the reason why the previous tenure ended.
+        """
+        return self._latest.get(role)
+
+    def newest(self) -> list[Change]:
+        """Return the latest changes of all roles, newest first, without the changes made for slots."""
+        return nlargest(MAX_CHANGES, self._changes.values(), key=lambda change: (change.at, change.term))
+
+    def slots(self) -> list[tuple[str, SlotRun]]:
+        """Return the latest slots with their roles, newest first. Each role's latest slot is included."""
+        latest = [(role, runs[0]) for role, runs in self._slots.items()]
+        others = [(role, run) for role, runs in self._slots.items() for run in runs[1:]]
+        found = latest + nlargest(MAX_SLOTS - len(latest), others, key=_start_time)
+        return sorted(found, key=_start_time, reverse=True)
+
+    def update(self, session: Session, tenures: Mapping[str, Tenure], *, may_ask: bool = True) -> None:
+        """Read the logs of the roles whose tenure has changed. With `may_ask`, also ask the voters."""
+        for role in self._tenures.keys() - tenures.keys():
+            self._forget(role)
+        for role, tenure in tenures.items():
+            if self._tenures.get(role) != tenure:
+                self._read_ledger(session, role, tenure)
+        if may_ask:
+            self._ask_voters(session)
+            self._check_leases(session)
+        self._changes = {(change.role, change.term): change for change in self.newest()}
+
+    def _read_ledger(self, session: Session, role: str, tenure: Tenure) -> None:
+        """Read a new tenure from this node's ledger, and note whether the other voters must fill a gap."""
+        self._tenures[role] = tenure
+        for outdated in (self._latest, self._to_ask, self._unexplained):
+            outdated.pop(role, None)
+        known = _own_log(session, role, tenure)
+        had_slot = any(run.slot == tenure.slot for run in self._slots.get(role, ()))
+        if not self._store(role, tenure, known):
+            if tenure.slot or not self._is_once:
+                self._to_ask[role] = tenure
+        elif tenure.slot and not had_slot and _is_in_doubt(self._slots[role][0]):
+            self._to_ask[role] = tenure
+        elif _lacks_reason(known[0]):
+            if tenure.is_vacant and tenure.slot:  # this reason records how the command exited
+                self._to_ask[role] = tenure
+            else:
+                self._unexplained[role] = known[0].at
+
+    def _ask_voters(self, session: Session) -> None:
+        """Ask a quorum about the roles with gaps in their logs, for a limited time."""
+        deadline = Deadline(_ASK_ONCE_FOR_S if self._is_once else _ASK_FOR_S)
+        if self._unexplained and not self._to_ask and not self._is_once:
+            # Only the newest change: most changes have no reason, so other voters seldom know more.
+            role = max(self._unexplained, key=self._unexplained.__getitem__)
+            del self._unexplained[role]
+            self._to_ask[role] = self._tenures[role]
+        while self._to_ask and deadline.left_s():
+            role, tenure = next(iter(self._to_ask.items()))
+            try:
+                log = session.tenures(role, current=tenure, limit=_TENURES, deadline=Deadline(_ANSWER_S))
+            except NoQuorum:
+                return  # the next update asks again
+            del self._to_ask[role]
+            if not self._store(role, tenure, log):
+                self._store_slots(role, slot_runs([], tenure))  # the voters were enrolled after this tenure
+            elif len(log) == _TENURES and tenure.slot and self._slots[role][0].fate is Fate.UNKNOWN:
+                with suppress(NoQuorum):  # a long log may take hooks too long, now as in the next update
+                    self._store(role, tenure, read_log(session, role, tenure, 1, deadline=self._answer_by()))
+
+    def _check_leases(self, session: Session) -> None:
+        """Find the commands whose nodes have died, which changes no tenure."""
+        deadline = self._answer_by()
+        with suppress(NoQuorum):  # the next update asks again
+            for role, runs in self._slots.items():
+                self._slots[role] = judged_by_lease(
+                    session, role, self._tenures[role], runs, deadline=deadline
+                )
+
+    def _answer_by(self) -> Deadline:
+        return Deadline(_ASK_ONCE_FOR_S if self._is_once else _ANSWER_S)
+
+    def _store(self, role: str, tenure: Tenure, log: Sequence[HistoryEntry]) -> bool:
+        """Store the changes and slots of a log, newest first. Return False if the log lacks `tenure`."""
+        if not log or (log[0].term, log[0].claim) != (tenure.term, tenure.claim):
+            return False
+        self._store_slots(role, slot_runs(log, tenure))
+        log = log[:_TENURES]
+        self._latest[role] = _change(role, log, 0)._replace(reason=_reason(log[0]))
+        # What an earlier log showed as a change may be a brief vacancy or a slot by now.
+        for entry in log:
+            self._changes.pop((role, entry.term), None)
+        found = islice(_changes(role, log), CHANGES_OF_ROLE)
+        self._changes |= {(role, change.term): change for change in found}
+        return True
+
+    def _store_slots(self, role: str, runs: Sequence[SlotRun]) -> None:
+        """Store the latest runs of a role. An earlier log may have known better how a command ended."""
+        earlier = {run.slot: run for run in self._slots.pop(role, ()) if run.ended_at is not None}
+        if runs:
+            latest = runs[:SLOTS_OF_ROLE]
+            self._slots[role] = [earlier.get(run.slot, run) if _is_in_doubt(run) else run for run in latest]
+
+    def _forget(self, role: str) -> None:
+        for known in (self._tenures, self._to_ask, self._unexplained, self._latest, self._slots):
+            known.pop(role, None)
+        self._changes = {key: change for key, change in self._changes.items() if key[0] != role}
+
+
+def _own_log(session: Session, role: str, tenure: Tenure) -> list[HistoryEntry]:
+    """Return the log of a role from this node's ledger, back to the latest slots if the role has any."""
+    if session.ledger is None:
+        return []
+    rows = session.ledger.history(role, MAX_TERM, _ROWS)
+    if tenure.slot and len(rows) == _ROWS and sum(bool(row.slot) for row in rows) < SLOTS_OF_ROLE:
+        rows = session.ledger.history(role, MAX_TERM, _ALL_ROWS)
+    return merged([rows], tenure)
+
+
+def _is_in_doubt(run: SlotRun) -> bool:
+    """Return whether other voters may know more about how the command ended."""
+    return run.fate is Fate.UNKNOWN or (run.fate is Fate.CUT_OFF and not run.reason)
+
+
+def _start_time(role_and_run: tuple[str, SlotRun]) -> int:
+    return role_and_run[1].begun_at or 0
+
+
+def _lacks_reason(entry: HistoryEntry) -> bool:
+    """Return whether a recent tenure has no reason here, perhaps because this voter only saw it announced."""
+    return not entry.reason and entry.at > time() - _RECENT_S
+
+
+def _changes(role: str, log: Sequence[HistoryEntry]) -> Iterator[Change]:
+    """Yield the changes of holder in a log, without slots and brief vacancies."""
+    for index, entry in enumerate(log):
+        served = log[index + 1] if entry.holder is None and index + 1 < len(log) else entry
+        if not served.slot and not (index and _is_brief(log, index)):
+            yield _change(role, log, index)
+
+
+def _change(role: str, log: Sequence[HistoryEntry], index: int) -> Change:
+    entry = log[index]
+    before = list(log[index + 1 : index + 3])
+    reasons = [_reason(entry)]
+    if before and entry.holder is not None and _is_brief(log, index + 1):
+        reasons.insert(0, re.sub(r"^the (?=command )", "the previous ", before.pop(0).reason))
+    previous = before[0].holder if before else None
+    reason = "; ".join(reason for reason in reasons if reason)
+    return Change(role, entry.term, entry.holder, previous, entry.at, reason, entry.is_transfer)
+
+
+def _reason(entry: HistoryEntry) -> str:
+    return split_note(entry.reason)[0]
+
+
+def _is_brief(log: Sequence[HistoryEntry], index: int) -> bool:
+    """Return whether the entry at this index is a vacancy that was soon filled."""
+    return log[index].holder is None and log[index - 1].at - log[index].at < _BRIEF_S

@@ -1,0 +1,1 @@
+"""The agent's asyncio server, which passes messages between processes and other agents."""

@@ -1,0 +1,115 @@
+"""Answers the messages of direct connections in a thread, so that a slow disk never blocks the event loop.
+
+The messages that arrive during one commit are handled in the next transaction together. So the more messages
+there are, the fewer commits each of them costs.
+"""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from queue import Empty, SimpleQueue
+from time import monotonic, sleep
+from typing import Protocol
+
+from polity_cli.errors import LedgerError
+from polity_cli.system.threads import start_thread
+from polity_cli.transport.exchange.connection import contain_errors
+from polity_cli.wire import codec
+from polity_cli.wire.frames import REPLY_BYTES
+
+_NEWS_DELAY_S = 0.01
+"""Nobody waits for an announcement, so it may wait this long to share the commit of a later message."""
+
+_LINGER_S, _LONGEST_LINGER_S = 0.0007, 0.015
+"""After several messages at once more will follow. A pause lets them share a commit and a packet."""
+_MAX_QUEUED_BYTES = 32 << 20
+
+_Reply = Callable[[bytes], object]
+_Request = tuple[bytes, _Reply | None]
+
+
+class Voter(Protocol):
+    def answer_all(self, messages: Sequence[bytes], reply_bytes: int) -> list[bytes | None]: ...
+
+
+class VoterThread:
+    """Handles up to `per_commit` messages at a time, and drops messages while `most_queued` are waiting.
+
+    The thread starts, and calls `open_voter`, when the first message arrives.
+    """
+
+    def __init__(
+        self, name: str, open_voter: Callable[[], Voter], *, per_commit: int, most_queued: int
+    ) -> None:
+        self._name = name
+        self._open_voter = open_voter
+        self._per_commit = per_commit
+        self._most_queued = most_queued
+        self._voter: Voter | None = None
+        self._requests: SimpleQueue[_Request | None] = SimpleQueue()
+        self._is_started = False
+        self._bytes_put = self._bytes_taken = 0
+        """Two counters, so that each has only one thread that writes it."""
+
+    def ask(self, message: bytes, reply: _Reply) -> None:
+        """Have the event loop call `reply` with the answer, or with empty bytes if there is none."""
+        if not self._is_started:
+            start_thread(self._name, self._run, asyncio.get_running_loop())
+            self._is_started = True
+        is_news, queued_bytes = codec.is_announcement(message), self._bytes_put - self._bytes_taken
+        has_room = self._requests.qsize() < self._most_queued and queued_bytes < _MAX_QUEUED_BYTES
+        if has_room:
+            self._bytes_put += len(message)
+            self._requests.put((message, None if is_news else reply))
+        if is_news or not has_room:
+            reply(b"")
+
+    def stop(self) -> None:
+        """Let the thread exit after its commit. Does not wait, because the disk may hang."""
+        self._requests.put(None)
+
+    def _run(self, loop: asyncio.AbstractEventLoop) -> None:
+        news: list[_Request] = []
+        news_due_s = 0.0
+        while (requests := self._take(max(0.0, news_due_s - monotonic()) if news else None)) is not None:
+            if not news:
+                news_due_s = monotonic() + _NEWS_DELAY_S
+            if any(reply is not None and not codec.is_read(message) for message, reply in requests):
+                news, requests = [], news + requests
+            else:
+                news += [request for request in requests if request[1] is None]
+                requests = [request for request in requests if request[1] is not None]
+                if monotonic() >= news_due_s or len(news) >= self._per_commit:
+                    news, requests = [], news + requests
+            if requests:
+                answers = self._answer([message for message, _ in requests])
+                with suppress(RuntimeError):  # the loop is closed
+                    loop.call_soon_threadsafe(_deliver, requests, answers)
+                if (callers := sum(reply is not None for _, reply in requests)) > 1:
+                    sleep(min(_LINGER_S * callers, _LONGEST_LINGER_S))
+
+    def _take(self, timeout_s: float | None) -> list[_Request] | None:
+        """Wait for a request, and return all that have arrived. Returns None after `stop`."""
+        requests: list[_Request] = []
+        with suppress(Empty):
+            while len(requests) < self._per_commit:
+                request = self._requests.get(block=not requests, timeout=timeout_s)
+                if request is None:
+                    return None
+                requests.append(request)
+                self._bytes_taken += len(request[0])
+        return requests
+
+    def _answer(self, messages: list[bytes]) -> list[bytes | None]:
+        answers: list[bytes | None] = [None] * len(messages)
+        with contain_errors(LedgerError):  # the agent's other voter, which answers Serf, logs a LedgerError
+            if self._voter is None:
+                self._voter = self._open_voter()
+            answers = self._voter.answer_all(messages, REPLY_BYTES)
+        return answers  # noqa: RET504 - the assignment above may fail
+
+
+def _deliver(requests: list[_Request], answers: list[bytes | None]) -> None:
+    for (_, reply), answer in zip(requests, answers, strict=True):
+        if reply is not None:
+            reply(answer or b"")

@@ -1,0 +1,141 @@
+"""Limits on the connections that an agent accepts, and on the memory that their buffers take.
+
+A full port never refuses a new connection, because a peer that filled it would then lock everybody else
+out. It closes a connection of the origin that has the most instead. An origin is a host, or a user and a
+process.
+"""
+
+import asyncio
+import resource
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager, suppress
+from itertools import count
+from time import monotonic
+from weakref import WeakValueDictionary
+
+from polity_cli.system.log import logger, occurrence
+
+MAX_BUFFERED_BYTES = 32 << 20
+"""For all connections of a port together: incomplete messages, and answers that nobody reads."""
+_CHECK_EVERY_BYTES = 2 << 20
+_MESSAGES_PER_TURN = 64
+"""How many messages of one host or user a turn of the event loop handles, on however many connections."""
+_GUEST_MESSAGES_PER_S = 4000
+"""Enough for waiters that take turns without a pause. Less than a voter handles, so that a guest cannot fill
+the queues that all clients share."""
+_EVICTED_SHARE = 1 / 16
+"""How many of the heaviest origin's connections are closed at once. Finding the origin takes 1 ms."""
+_WANTED_DESCRIPTORS = 8192
+"""Not the hard limit: commands inherit the soft limit, and some close every possible descriptor."""
+_RESERVED_DESCRIPTORS = 64
+_MIN_CONNECTIONS = 4
+
+
+def claim_descriptors(wanted: int, share: float) -> int:
+    """Return how many connections a port may keep: `wanted`, or else its `share` of the spare descriptors.
+
+    Raises the soft limit of this process first. The shares of all ports must leave room for links.
+    """
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft < (raised := min(hard, _WANTED_DESCRIPTORS)):
+        with suppress(OSError, ValueError):  # a sandbox may forbid it
+            resource.setrlimit(resource.RLIMIT_NOFILE, (raised, hard))
+            soft = raised
+    return min(wanted, max(_MIN_CONNECTIONS, int(share * (soft - _RESERVED_DESCRIPTORS))))
+
+
+class Client:
+    """An accepted connection, as its port's limit sees it. `count_bytes` is called when its buffers grow."""
+
+    def __init__(
+        self,
+        origin: tuple[str, ...],
+        turns: asyncio.Semaphore,
+        count_bytes: Callable[[int], None],
+        is_guest: bool,
+    ) -> None:
+        self.origin = origin
+        self.count_bytes = count_bytes
+        self.buffered_bytes: Callable[[], int] = lambda: 0
+        self.use = False, monotonic()
+        """Whether the client has sent a request, and when it last did so or else connected."""
+        self._turns = turns
+        self._is_guest = is_guest
+
+    async def throttle(self) -> None:
+        """Wait until the next request may be handled."""
+        self.use = True, monotonic()
+        await self._turns.acquire()
+        loop = asyncio.get_running_loop()
+        if self._is_guest:
+            loop.call_later(_MESSAGES_PER_TURN / _GUEST_MESSAGES_PER_S, self._turns.release)
+        else:
+            loop.call_soon(self._turns.release)
+
+
+class PortLimit:
+    """Keeps at most `max_clients` connections, which the log calls `name`. Belongs to one event loop."""
+
+    def __init__(self, name: str, max_clients: int) -> None:
+        self._name = name
+        self._max_clients = max_clients
+        self._tasks: dict[Client, asyncio.Task[object]] = {}
+        self._turns: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
+        self._unchecked_bytes = 0
+        self._evictions = count(1)
+
+    @contextmanager
+    def admit(self, *origin: str, is_guest: bool = False) -> Iterator[Client]:
+        """Count the connection that the current task serves. The limit closes it by cancelling the task.
+
+        A guest is a user who has no power over the agent. A guest's messages are throttled.
+        """
+        if len(self._tasks) >= self._max_clients:
+            clients = sorted(_heaviest(self._tasks, len), key=lambda client: client.use)
+            for client in clients[: max(1, int(_EVICTED_SHARE * len(clients)))]:
+                self._evict(client, f"the agent has room for {self._max_clients}")
+        task = asyncio.current_task()
+        assert task is not None
+        turns = self._turns.setdefault(origin[0], asyncio.Semaphore(_MESSAGES_PER_TURN))
+        client = Client(origin, turns, self._count_bytes, is_guest)
+        self._tasks[client] = task
+        try:
+            yield client
+        finally:
+            self._tasks.pop(client, None)
+            client.buffered_bytes = lambda: 0  # breaks a cycle, so that the buffers are freed at once
+
+    def _count_bytes(self, added: int) -> None:
+        self._unchecked_bytes += added
+        if self._unchecked_bytes < _CHECK_EVERY_BYTES:
+            return
+        self._unchecked_bytes = 0
+        sizes = {client: size for client in self._tasks if (size := client.buffered_bytes())}
+        while sum(sizes.values()) > MAX_BUFFERED_BYTES:
+            clients = _heaviest(sizes, lambda clients: sum(map(sizes.__getitem__, clients)))
+            client = max(clients, key=sizes.__getitem__)
+            del sizes[client]
+            self._evict(client, f"their buffers exceed {MAX_BUFFERED_BYTES >> 20} MB")
+
+    def _evict(self, client: Client, reason: str) -> None:
+        self._tasks.pop(client).cancel()
+        logger.warning(
+            "closing one of the %s, because %s; %s takes the most",
+            self._name,
+            reason,
+            ", ".join(client.origin),
+            extra=occurrence(next(self._evictions)),
+        )
+
+
+def _heaviest(clients: Collection[Client], weight: Callable[[list[Client]], int]) -> list[Client]:
+    """Return the clients of the heaviest host, or of the heaviest user's heaviest process; all that tie."""
+    found = list(clients)
+    for level in range(1, len(found[0].origin) + 1):
+        groups = defaultdict(list)
+        for client in found:
+            groups[client.origin[:level]].append(client)
+        most = max(map(weight, groups.values()))
+        found = [client for group in groups.values() if weight(group) == most for client in group]
+    return found

@@ -1,0 +1,149 @@
+"""The link to another agent: connects on demand, and matches each answer to its request."""
+
+import asyncio
+import ssl
+from collections.abc import Callable
+from contextlib import closing
+from math import inf
+from time import monotonic
+
+from polity_cli.transport.endpoint import Peer
+from polity_cli.transport.exchange.connection import (
+    IDLE_S,
+    MAX_UNSENT_BYTES,
+    NEW_TOKEN,
+    PEER_ERRORS,
+    Connection,
+    connect_to_peer,
+    contain_errors,
+)
+from polity_cli.transport.exchange.silence import Silence
+
+_LOST_AFTER_S = 2.0
+"""Longer than any answer takes, even an answer about many roles."""
+_RETRY_S = 0.5
+"""The back-off after a failed attempt to connect. An agent with a new token gets a new link at once."""
+_MAX_PENDING = 8192
+"""How many requests may wait for their answers. A peer may go on reading requests and answer none."""
+
+
+class Link:
+    """Sends requests to `peer`. A request opens a connection, in a task of `tasks`, if there is none."""
+
+    def __init__(self, peer: Peer, context: ssl.SSLContext, tasks: asyncio.TaskGroup) -> None:
+        self.peer = peer
+        self._context = context
+        self._tasks = tasks
+        self._task: asyncio.Task[None] | None = None
+        self._connection: Connection | None = None
+        self._backlog: dict[int, bytes] = {}
+        """The requests that wait for the handshake, by number."""
+        self._pending: dict[int, Callable[[bytes | None], None]] = {}
+        """The callback of each unanswered request, by number."""
+        self._number = 0
+        self._last_used_s = 0.0
+        self._silent_since_s = inf
+        """The time of the last answer, or of the first request after it. Infinity if no answer is due."""
+        self._retry_at_s = 0.0
+        self._silence = Silence()
+        self.has_failed = False
+        """Whether the last attempt to connect has failed."""
+
+    @property
+    def is_responsive(self) -> bool:
+        """Whether the link is connected, and the peer answers as promptly as usual."""
+        return self._connection is not None and not self.is_overdue
+
+    @property
+    def is_overdue(self) -> bool:
+        """Whether the peer has been silent for longer than its distance and its load explain."""
+        return self.has_failed or self._silence.is_overdue
+
+    @property
+    def seems_lost(self) -> bool:
+        """Whether all answers are lost, as behind a firewall that drops packets. TCP is slower to notice."""
+        return monotonic() - self._silent_since_s >= _LOST_AFTER_S
+
+    def open(self) -> None:
+        """Start to connect, unless there is a connection, or an attempt has just failed."""
+        if self._task is None and monotonic() >= self._retry_at_s:
+            self._task = self._tasks.create_task(self._run())
+
+    def close(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+            self._reset()
+
+    def follow(self, peer: Peer) -> bool:
+        """Return whether `peer` is this link's agent. If its token is new, show it on the open connection."""
+        token = peer.endpoint.token
+        if peer != Peer(self.peer.host, self.peer.endpoint._replace(token=token)):
+            return False
+        if peer != self.peer:
+            self.peer, self._retry_at_s = peer, 0.0
+            if self._task is not None:
+                self.ask(NEW_TOKEN + token.encode(), lambda answer: None, is_timed=False)
+        return True
+
+    def close_if_idle(self, idle_s: float) -> None:
+        """Close the connection after `idle_s` without a request, or after IDLE_S while an answer is due."""
+        if monotonic() > self._last_used_s + (IDLE_S if self._pending else idle_s):
+            self.close()
+
+    def ask(
+        self, message: bytes, on_answer: Callable[[bytes | None], None], *, is_timed: bool = True
+    ) -> None:
+        """Send a request. `on_answer` gets the answer, or None if the peer cannot be reached.
+
+        A request that takes far more or less time than a vote must not be timed.
+        """
+        self._last_used_s = monotonic()
+        self.open()
+        self._number = (self._number + 1) % 2**32
+        if len(self._pending) < _MAX_PENDING and self._send(self._number, message):
+            self._pending[self._number] = self._silence.timed(on_answer) if is_timed else on_answer
+            self._silent_since_s = min(self._silent_since_s, self._last_used_s)
+        else:
+            on_answer(None)
+
+    def _send(self, number: int, message: bytes) -> bool:
+        """Send a request, or queue it until the handshake is done. Returns False if it was dropped."""
+        if self._connection is not None:
+            return self._connection.send(number, message)
+        if self._task is None or sum(map(len, self._backlog.values())) > MAX_UNSENT_BYTES:
+            return False
+        self._backlog[number] = message
+        return True
+
+    async def _run(self) -> None:
+        with contain_errors(*PEER_ERRORS):
+            started_s = monotonic()
+            self._connection = await connect_to_peer(*self.peer, self._context)
+            self._silence.connected((monotonic() - started_s) / 2)  # TCP and TLS take a round trip each
+            self.has_failed = False
+            with closing(self._connection):
+                await self._converse(self._connection)
+        self._reset()  # not reached after `close`, which has done this already
+
+    async def _converse(self, connection: Connection) -> None:
+        """Send the backlog, then deliver answers until the connection fails."""
+        for number, message in self._backlog.items():
+            if not connection.send(number, message):
+                self._pending.pop(number)(None)
+        self._backlog.clear()
+        while True:
+            number, answer = await connection.receive()
+            self._pending.pop(number)(answer)
+            self._silent_since_s = monotonic() if self._pending else inf
+
+    def _reset(self) -> None:
+        """Forget the connection, and fail the requests that it has left unanswered."""
+        if self._connection is None:
+            self._retry_at_s = monotonic() + _RETRY_S
+            self.has_failed = True
+        self._task = self._connection = None
+        self._backlog.clear()
+        self._silent_since_s = inf
+        pending, self._pending = self._pending, {}
+        for on_answer in pending.values():
+            on_answer(None)

@@ -1,0 +1,155 @@
+"""The TCP port at which an agent answers other agents."""
+
+import asyncio
+import hmac
+import socket
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+from weakref import WeakValueDictionary
+
+from polity_cli.errors import Unfit
+from polity_cli.serf.process import ALL_ADDRESSES
+from polity_cli.system.log import logger, occurrence
+from polity_cli.transport.endpoint import Endpoint
+from polity_cli.transport.exchange.connection import (
+    NEW_TOKEN,
+    PEER_ERRORS,
+    Connection,
+    authenticate_peer,
+    check_preamble,
+    contain_errors,
+)
+from polity_cli.transport.exchange.limits import PortLimit, claim_descriptors
+from polity_cli.transport.exchange.listener import accept, listen
+from polity_cli.transport.exchange.tls import server_context
+
+_MAX_UNAUTHENTICATED = 128
+"""How many connections may have yet to send the preamble. They cannot displace those that have sent it."""
+_MAX_PEERS = 256
+"""How many connections may use TLS, which takes 300 KB for each."""
+_MAX_UNANSWERED = 64
+"""How many messages of one connection may wait for the voter, and so delay those of other peers."""
+_MAX_UNANSWERED_PER_HOST = 512
+
+
+class PeerPort:
+    """Passes each message of an authenticated peer to `answer`, with a function that sends the reply.
+
+    `listen_on` is a host and a port; an empty host means this node's address in Serf. `endpoint` is what the
+    agent publishes in its tag, or None while it does not listen. Raises Unfit if there can be no certificate.
+    """
+
+    def __init__(
+        self,
+        listen_on: tuple[str, int],
+        answer: Callable[[bytes, Callable[[bytes], object]], None],
+        tasks: asyncio.TaskGroup,
+        token: str,
+    ) -> None:
+        self.endpoint: Endpoint | None = None
+        self._listen_on = listen_on
+        self._answer = answer
+        self._tasks = tasks
+        self._tokens = [token]
+        """The tokens that open the port. The last one is published."""
+        self._shown: dict[asyncio.Task[object], str] = {}
+        """For the task of each connection: the latest token that its peer has shown."""
+        self._context, self._fingerprint = server_context()
+        self._address: tuple[str, str] | None = None
+        self._accepting: asyncio.Task[None] | None = None
+        self._failures = 0
+        self._unauthenticated = PortLimit(
+            "unauthenticated connections to the direct port", claim_descriptors(_MAX_UNAUTHENTICATED, 1 / 16)
+        )
+        self._peers = PortLimit("connections of other agents", claim_descriptors(_MAX_PEERS, 1 / 8))
+        self._host_windows: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
+
+    def add_token(self, token: str) -> None:
+        """Publish a new token. Earlier tokens stay valid until they are revoked."""
+        self._tokens.append(token)
+        if self.endpoint is not None:
+            self.endpoint = self.endpoint._replace(token=token)
+
+    def revoke(self, token: str) -> None:
+        """Refuse an earlier token, and close the connections that have shown no newer one."""
+        self._tokens.remove(token)
+        for task, shown in self._shown.items():
+            if shown == token:
+                task.cancel()
+
+    async def follow(self, address: str, bound: str) -> bool:
+        """Listen as befits the addresses that Serf announces and binds. True means a new `endpoint`.
+
+        After a failure the next call tries again: at a boot, an address may appear after the agent's start.
+        """
+        if (address, bound) == self._address:
+            return False
+        if self._accepting is not None:
+            self._accepting.cancel()
+            await asyncio.wait([self._accepting])  # frees the port
+        self.endpoint = self._address = self._accepting = None
+        try:
+            listener = listen(*self._listen_on, address, bound)
+        except Unfit as error:
+            self._failures += 1
+            logger.warning(
+                "%s; trying again, and until then other agents reach this one by Serf. If this lasts, %s",
+                error,
+                error.hint,
+                extra=occurrence(self._failures),
+            )
+            return False
+        self._address, self._failures = (address, bound), 0
+        host, port = listener.getsockname()[:2]
+        instead = "" if port == self._listen_on[1] else f" instead of {self._listen_on[1]}"
+        logger.info("listening for other agents at %s, TCP port %d%s", host, port, instead)
+        is_at_serf_address = not self._listen_on[0] or host in (*ALL_ADDRESSES, address)
+        self.endpoint = Endpoint(
+            port, self._tokens[-1], self._fingerprint, "" if is_at_serf_address else host
+        )
+        self._accepting = self._tasks.create_task(self._accept_agents(listener))
+        return True
+
+    async def _accept_agents(self, listener: socket.socket) -> None:
+        with listener:
+            while True:
+                sock, address = await accept(listener)
+                self._tasks.create_task(self._serve_agent(sock, address[0]))
+
+    async def _serve_agent(self, sock: socket.socket, host: str) -> None:
+        """Authenticate another agent, and answer its messages."""
+        with contain_errors(*PEER_ERRORS):
+            with self._unauthenticated.admit(host):
+                token = await check_preamble(sock, self._tokens)
+            task = asyncio.current_task()
+            assert task is not None
+            self._shown[task] = token
+            task.add_done_callback(self._shown.pop)
+            with (
+                self._peers.admit(host) as client,
+                closing(await authenticate_peer(sock, token, self._context, client)) as connection,
+            ):
+                await self._answer_all(connection, host, task)
+
+    async def _answer_all(self, connection: Connection, host: str, task: asyncio.Task[object]) -> None:
+        window = asyncio.Semaphore(_MAX_UNANSWERED)
+        host_window = self._host_windows.setdefault(host, asyncio.Semaphore(_MAX_UNANSWERED_PER_HOST))
+
+        def reply(number: int, answer: bytes) -> None:
+            window.release()
+            host_window.release()
+            connection.send(number, answer)
+
+        while True:
+            await window.acquire()
+            number, message = await connection.receive()
+            await host_window.acquire()
+            if message.startswith(NEW_TOKEN):
+                for token in self._tokens:
+                    if hmac.compare_digest(message, NEW_TOKEN + token.encode()):
+                        self._shown[task] = token
+                reply(number, b"")
+            else:
+                self._answer(message, partial(reply, number))
+            await connection.drain()

@@ -1,0 +1,441 @@
+"""Direct connections between voters: agents pass messages to each other over TLS, not by Serf's gossip.
+
+    command, library ── unix socket ── agent of this node ──┬── TLS ── agent of another voter
+                                                            └── TLS ── agent of another voter
+
+Each agent publishes a Serf tag with its port, the fingerprint of its certificate and a token. Certificate and
+token are new at each start, and the handshake in `connection.py` checks both. So a node can talk to the
+voters only if it can read the tags of Serf's members. Those are the nodes that can send Serf queries too.
+When Serf gives up a key (`keyring.py`), the agent replaces its token, so that this remains true.
+
+Messages may get lost here, as in Serf: they are dropped if a connection fails or its reader is too slow. The
+process that sent a message then sends it by Serf as well (see `../direct.py`).
+"""
+
+import asyncio
+import secrets
+import socket
+from collections.abc import Callable, Collection
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from functools import partial
+from io import FileIO
+from math import inf
+from time import monotonic
+from typing import Any, Protocol, TypeVar
+
+import msgpack
+
+from polity_cli.consensus.messages import Announce
+from polity_cli.errors import SerfError, Unfit
+from polity_cli.serf.client import SerfClient
+from polity_cli.system.clock import Deadline
+from polity_cli.system.log import logger
+from polity_cli.system.shortage import shortage
+from polity_cli.transport.direct import NOTICE, is_served
+from polity_cli.transport.endpoint import Endpoint
+from polity_cli.transport.exchange.answering import Voter, VoterThread
+from polity_cli.transport.exchange.connection import Connection, contain_errors
+from polity_cli.transport.exchange.directory import ASK_STATUS, ClusterView, Directory
+from polity_cli.transport.exchange.gossip import Gossip
+from polity_cli.transport.exchange.link import Link
+from polity_cli.transport.exchange.listener import listen_locally, listen_shared
+from polity_cli.transport.exchange.local_port import LocalPort
+from polity_cli.transport.exchange.peer_port import PeerPort
+from polity_cli.transport.exchange.silence import Notices, Silence, WaitingProcess
+from polity_cli.transport.exchange.tls import SECRET_BYTES, client_context
+from polity_cli.transport.lending import OPEN_RUN_FILE, SAVE_END
+from polity_cli.transport.news import SUBSCRIBE, Subscribers
+from polity_cli.wire.codec import decode_message, is_about_many, is_announcement
+from polity_cli.wire.fields import pack
+
+T = TypeVar("T")
+_Forward = Callable[[str, bytes | None], None]
+
+_POLL_EVERY_S = 5.0
+_POLL_PAUSE_S = 0.1
+"""Polls are at least this far apart, however many members change."""
+_OLD_TOKEN_S = 5.0
+"""How long a replaced token stays valid, so that gossip can bring the new token to the other agents."""
+_SHUT_OUT_FAILS_S = 120.0
+"""A node that Serf shows alive this long after a change of the key has the new key."""
+_NON_VOTER_IDLE_S = 2.0
+"""A link is closed after this time without use if either end of a link is in `ClusterView.non_voters`."""
+_UNLISTED_KEPT_S = 300.0
+"""How long a link is kept after Serf has stopped listing its agent. Serf may need a minute to rejoin."""
+_MAX_QUEUED = 100
+"""How many messages may wait for a background thread. More are dropped."""
+_PER_COMMIT, _MAX_QUEUED_VOTES = 256, 4096
+_MAX_CALLS = 1024
+_MAX_SUBSCRIPTIONS = 256
+"""For each connection."""
+
+
+class Lender(Protocol):
+    def open_run_file(self, role: str) -> FileIO | None: ...
+
+    def save_end(self, role: str, term: int, polity: bytes) -> None: ...
+
+
+class Exchange:
+    """Answers other agents, and passes messages between them and the processes of this node.
+
+    `path` is the unix socket for those processes. `open_voter` is called once by each thread that answers
+    messages. `listen_on` is a host and a port; an empty host means this node's address in Serf. For
+    `enrolled` and `find_bound` see `Directory`. `on_announcement` gets each announcement that arrives
+    directly, and must not block. `lender` handles the calls of `../lending.py`.
+    """
+
+    def __init__(
+        self,
+        *,
+        node: str,
+        namespace: str,
+        path: str,
+        open_voter: Callable[[], Voter],
+        connect: Callable[[], SerfClient],
+        listen_on: tuple[str, int],
+        enrolled: Callable[[], Collection[str] | None] = lambda: None,
+        find_bound: Callable[[int], str] = lambda port: "",
+        on_announcement: Callable[[bytes], None] = lambda message: None,
+        lender: Lender | None = None,
+    ) -> None:
+        self._lender = lender
+        self._files_thread = _BackgroundThread("exchange-run-files")
+        self._ends_thread = _BackgroundThread("exchange-ends")
+        self._on_announcement = on_announcement
+        self._node = node
+        self._path = path
+        self._listen_on = listen_on
+        self._voter = VoterThread(
+            "exchange-voter", open_voter, per_commit=_PER_COMMIT, most_queued=_MAX_QUEUED_VOTES
+        )
+        self._bulk_voter = VoterThread(
+            "exchange-many-roles", open_voter, per_commit=1, most_queued=_MAX_QUEUED
+        )
+        self._directory = Directory(connect, namespace, node, enrolled, find_bound)
+        self._directory_thread = _BackgroundThread("exchange-directory")
+        self._client_context = client_context()
+        self._links: dict[str, Link] = {}
+        self._unlisted_s: dict[str, float] = {}
+        """For each link whose agent Serf does not list: when a poll first missed the agent."""
+        self._unlinked: frozenset[str] = frozenset()
+        self._non_voters: frozenset[str] = frozenset()
+        self._subscribers = Subscribers()
+        self._own_silence = Silence()
+        self._notices = Notices(self._is_overdue)
+        self._gossip = Gossip(self._send_event, lambda: 1 + len(self._links))
+        self._poll_now = asyncio.Event()
+        self._key_removed = asyncio.Event()
+        self._outdated: dict[Endpoint, float] = {}
+        """The endpoints that a change of Serf's key may have shut out, and the time of that change."""
+        self._tasks = asyncio.TaskGroup()
+        self._loop = asyncio.new_event_loop()
+        self._main = self._loop.create_task(self._serve())
+
+    def stop(self) -> None:
+        """Make `run` close all connections and return. May be called from any thread, and does not wait."""
+        with suppress(RuntimeError):  # `run` has already returned and closed the loop
+            self._loop.call_soon_threadsafe(self._main.cancel)
+
+    def notify(self, key: str) -> None:
+        """Wake the subscribers of the role with this key (`../news.py`). May be called from any thread."""
+        if self._subscribers.has_any(key.encode()):
+            with suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self._subscribers.notify, key.encode())
+
+    def poll_soon(self) -> None:
+        """Read Serf's members again, because they have changed. May be called from any thread."""
+        with suppress(RuntimeError):  # the loop is closed
+            self._loop.call_soon_threadsafe(self._poll_now.set)
+
+    def replace_token(self) -> None:
+        """Shut out the nodes that can no longer read Serf's tags. May be called from any thread."""
+        with suppress(RuntimeError):  # the loop is closed
+            self._loop.call_soon_threadsafe(self._key_removed.set)
+
+    def run(self) -> None:
+        """Serve until another thread calls `stop`. After a failure the agent works on with Serf alone."""
+        try:
+            with suppress(asyncio.CancelledError):
+                self._loop.run_until_complete(self._main)
+        except (OSError, Unfit) as error:
+            hint = f"; {error.hint}" if isinstance(error, Unfit) and error.hint else ""
+            logger.warning(
+                "no direct connections to other voters, so messages travel by Serf: %s%s", error, hint
+            )
+        except Exception as error:
+            if shortage(error):
+                raise
+            logger.exception(
+                "messages to other voters travel by Serf until this agent is restarted, because of a bug"
+            )
+        finally:
+            self._loop.close()
+            self._voter.stop()
+            self._bulk_voter.stop()
+            self._files_thread.stop()
+            self._ends_thread.stop()
+            self._directory_thread.stop(then=self._directory.close)
+
+    async def _serve(self) -> None:
+        token = secrets.token_urlsafe(SECRET_BYTES)
+        port = PeerPort(self._listen_on, self._answer, self._tasks, token)
+        while is_served(self._path):  # by another agent of this node; take over when that agent stops
+            await asyncio.sleep(_POLL_EVERY_S)
+        try:
+            with listen_locally(self._path) as listener, listen_shared(token) as shared:
+                local = LocalPort(self._serve_process, self._answer_call, self._tasks)
+                async with self._tasks:
+                    self._tasks.create_task(self._replace_tokens(port, local, shared, token))
+                    self._tasks.create_task(self._follow_cluster(port))
+                    self._tasks.create_task(self._gossip.run())
+                    await local.accept(listener)
+        except ExceptionGroup as group:
+            raise group.exceptions[0] from None
+
+    async def _replace_tokens(
+        self, port: PeerPort, local: LocalPort, shared: socket.socket, token: str
+    ) -> None:
+        """Serve the shared socket of the present token, and replace both whenever Serf gives up a key."""
+
+        async def serve(listener: socket.socket, token: str) -> None:
+            with listener:
+                await local.accept(listener, token)
+
+        serving = self._tasks.create_task(serve(shared, token))
+        while True:
+            await self._key_removed.wait()
+            self._key_removed.clear()
+            logger.info("Serf has given up a key, so the direct port gets a new token")
+            old_token, old_serving = token, serving
+            token = secrets.token_urlsafe(SECRET_BYTES)
+            serving = self._tasks.create_task(serve(listen_shared(token), token))
+            port.add_token(token)
+            outdated = {link.peer.endpoint: monotonic() for link in self._links.values()}
+            grace = Deadline(_OLD_TOKEN_S)
+            while grace.left_s():
+                self._poll_now.set()  # Serf holds the events about the others' new tokens back for seconds
+                await asyncio.sleep(2 * _POLL_PAUSE_S)
+            port.revoke(old_token)
+            old_serving.cancel()
+            self._outdated |= outdated
+            self._poll_now.set()
+
+    # Other agents
+
+    async def _follow_cluster(self, port: PeerPort) -> None:
+        """Poll Serf: keep the links up to date, listen at this node's address, and publish the endpoint."""
+        while True:
+            self._poll_now.clear()
+            view = await self._directory_thread.run(
+                partial(self._directory.poll, port.endpoint, set(self._outdated))
+            )
+            if view is not None:
+                self._update_links(view)
+                if await port.follow(view.address, view.bound):
+                    continue  # the next poll publishes the endpoint
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_POLL_EVERY_S):
+                    await asyncio.sleep(_POLL_PAUSE_S)
+                    await self._poll_now.wait()
+
+    def _update_links(self, view: ClusterView) -> None:
+        unlisted = self._links.keys() - view.peers.keys()
+        self._unlisted_s = {node: self._unlisted_s.get(node, monotonic()) for node in unlisted}
+        for node, link in list(self._links.items()):
+            if self._keeps_unlisted(node) if node in unlisted else link.follow(view.peers[node]):
+                if node in view.non_voters or self._node in view.non_voters:
+                    link.close_if_idle(_NON_VOTER_IDLE_S)
+            else:
+                link.close()
+                del self._links[node]
+        for node, peer in view.peers.items():
+            if monotonic() > self._outdated.get(peer.endpoint, inf) + _SHUT_OUT_FAILS_S:
+                del self._outdated[peer.endpoint]
+            if node not in self._links:
+                self._links[node] = Link(peer, self._client_context, self._tasks)
+        self._unlinked = view.unlinked.difference(self._links)
+        self._non_voters = view.non_voters
+        if self._node not in view.non_voters:
+            for link in self._voter_links().values():
+                link.open()  # so that no message waits for a handshake
+
+    def _voter_links(self) -> dict[str, Link]:
+        return {node: link for node, link in self._links.items() if node not in self._non_voters}
+
+    def _is_overdue(self, node: str) -> bool:
+        if node == self._node:
+            return self._own_silence.is_overdue
+        return node in self._links and self._links[node].is_overdue
+
+    def _keeps_unlisted(self, node: str) -> bool:
+        """Whether to keep the link to an agent that Serf no longer lists.
+
+        While Serf restarts, here or on that node, it knows no members, has left the cluster, or lacks the
+        tag. That is when the link is needed most: it alone carries the renewals of a lease.
+        """
+        is_recent = monotonic() < self._unlisted_s[node] + _UNLISTED_KEPT_S
+        link = self._links[node]
+        is_usable = not link.has_failed and link.peer.endpoint not in self._outdated
+        return is_recent and is_usable and node not in self._non_voters
+
+    # Processes of this node
+
+    async def _serve_process(self, connection: Connection) -> None:
+        """Send the messages of a local process to the voters, and forward their answers to the process."""
+
+        def forward(number: int, node: str, answer: bytes | None) -> None:
+            connection.send(number, pack([node, answer]))
+
+        process = WaitingProcess(lambda node: forward(NOTICE, node, None))
+        subscribed = 0
+        with ExitStack() as subscriptions:
+            while True:
+                number, data = await connection.receive()
+                nodes, message = msgpack.unpackb(data)
+                if nodes is None:
+                    self._announce(message)
+                elif message.startswith(SUBSCRIBE):
+                    reply = partial(forward, number, self._node)
+                    if (subscribed := subscribed + 1) <= _MAX_SUBSCRIPTIONS:
+                        subscriptions.enter_context(self._subscribers.subscribed(message, reply))
+                    else:
+                        reply(b"")
+                elif nodes:
+                    self._ask_nodes(process, nodes, message, partial(forward, number))
+                else:
+                    self._ask_all(process, message, partial(forward, number))
+
+    async def _answer_call(self, request: list[Any]) -> FileIO | None:
+        if (
+            self._lender is None
+            or max(self._files_thread.unfinished, self._ends_thread.unfinished) > _MAX_CALLS
+        ):
+            return None
+        match request:
+            case [kind, str(role)] if kind == OPEN_RUN_FILE:
+                return await self._files_thread.run(partial(self._lender.open_run_file, role))
+            case [kind, str(role), int(term), bytes(polity)] if kind == SAVE_END:
+                await self._ends_thread.run(partial(self._lender.save_end, role, term, polity))
+        return None
+
+    def _announce(self, message: bytes) -> None:
+        """Send an announcement to all linked voters, and have it gossiped to the other nodes."""
+        news = decode_message(message)
+        if isinstance(news, Announce):
+            for link in self._voter_links().values():
+                link.ask(message, lambda answer: None, is_timed=False)
+            self._answer(message, lambda answer: None)
+            self._gossip.add(news, message)
+
+    async def _send_event(self, message: bytes) -> None:
+        await self._directory_thread.run(partial(self._directory.announce, message))
+
+    def _ask_all(self, process: WaitingProcess, message: bytes, forward: _Forward) -> None:
+        """Send a message to all voters.
+
+        If no majority can be reached directly, this node's voter is asked only after another voter has
+        answered. The other voters then get the message by Serf, which is slower. Without this delay, every
+        candidate would get its own vote first, and the vote would split; see `SerfNetwork.ask`.
+        """
+        links = self._voter_links()
+        others = [*links, *self._unlinked]
+        is_own_deferred = 2 * sum(link.is_responsive for link in links.values()) < len(others)
+
+        def on_answer(node: str, answer: bytes | None) -> None:
+            nonlocal is_own_deferred
+            forward(node, answer)
+            if answer and is_own_deferred:
+                is_own_deferred = False
+                self._ask(process, self._node, message, forward)
+
+        for node in others:
+            self._ask(process, node, message, on_answer)
+        if not is_own_deferred:
+            self._ask(process, self._node, message, forward)
+
+    def _ask_nodes(
+        self, process: WaitingProcess, nodes: list[str], message: bytes, forward: _Forward
+    ) -> None:
+        for node in nodes:
+            if node != self._node and (node not in self._links or not self._links[node].is_responsive):
+                self._poll_now.set()  # its agent may have restarted, with a new token
+            self._ask(process, node, message, forward)
+
+    def _ask(self, process: WaitingProcess, node: str, message: bytes, forward: _Forward) -> None:
+        """Send a message to one voter. Forwarding None makes the process fall back to Serf at once."""
+        is_timed = not is_about_many(message) and not message.startswith(ASK_STATUS)
+
+        def on_answer(answer: bytes | None) -> None:
+            if is_timed:
+                self._notices.settle(process, node)
+            forward(node, answer)
+
+        if is_timed:
+            self._notices.expect(process, node)
+        if node == self._node:
+            self._answer(message, self._own_silence.timed(on_answer) if is_timed else on_answer)
+        elif (link := self._links.get(node)) is None:
+            on_answer(None)
+        else:
+            if link.seems_lost:
+                forward(node, None)  # a late direct answer still counts
+            link.ask(message, on_answer, is_timed=is_timed)
+
+    # This node's answers
+
+    def _answer(self, message: bytes, reply: Callable[[bytes], object]) -> None:
+        """Call `reply` with this node's answer to a message, or with empty bytes if there is no answer.
+
+        Messages about many roles have a thread of their own, because they take long.
+        """
+        if message.startswith(ASK_STATUS):
+            node = message.removeprefix(ASK_STATUS)
+            self._offload(self._directory_thread, partial(self._directory.status_of, node), reply)
+        elif is_about_many(message):
+            self._bulk_voter.ask(message, reply)
+        else:
+            self._voter.ask(message, reply)
+            if is_announcement(message):
+                self._on_announcement(message)
+
+    def _offload(
+        self,
+        thread: "_BackgroundThread",
+        work: Callable[[], bytes | None],
+        reply: Callable[[bytes], object] = lambda answer: None,
+    ) -> None:
+        """Run `work` in a thread. `reply` gets the result, or empty bytes if `work` fails or is dropped."""
+
+        async def run() -> None:
+            answer = await thread.run(work) if thread.unfinished <= _MAX_QUEUED else None
+            reply(answer or b"")
+
+        self._tasks.create_task(run())
+
+
+class _BackgroundThread:
+    """Runs blocking calls for the event loop, one after the other."""
+
+    def __init__(self, name: str) -> None:
+        self._executor = ThreadPoolExecutor(max_workers=1, thread_name_prefix=name)
+        self.unfinished = 0
+
+    async def run(self, work: Callable[[], T]) -> T | None:
+        """Return the result of `work`, or None after a SerfError or a bug."""
+        result = None
+        self.unfinished += 1
+        try:
+            with contain_errors(SerfError):
+                result = await asyncio.get_running_loop().run_in_executor(self._executor, work)
+        finally:  # a full port cancels the task of a connection
+            self.unfinished -= 1
+        return result
+
+    def stop(self, then: Callable[[], None] | None = None) -> None:
+        """Let the thread finish its call, run `then` and exit. Does not wait: Serf or a disk may hang."""
+        if then is not None:
+            with suppress(RuntimeError):  # the interpreter is exiting, or cannot start a thread
+                self._executor.submit(then)
+        self._executor.shutdown(wait=False)

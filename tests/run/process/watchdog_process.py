@@ -1,0 +1,18 @@
+"""A watchdog as a program. Its arguments are `ORDERS,EVENTS,LOCK KILL_GRACE GIVE_BACK CMD...`.
+
+`polity run` forks its watchdog. In a process of its own it can run as another user or in a namespace. The
+first words are descriptors, GIVE_BACK is Python code.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+
+from polity_cli.run.process.watchdog import Duty, serve
+
+fds, kill_grace_s, give_back, *argv = sys.argv[1:]
+orders, events, lock = map(int, fds.split(","))
+for fd in (orders, events, lock):
+    os.set_inheritable(fd, False)
+serve(Duty("job", argv, {}, float(kill_grace_s), [lock], [sys.executable, "-c", give_back]), orders, events)

@@ -1,0 +1,228 @@
+"""What the log of a role tells about its slots."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from polity_cli.consensus.history import HistoryEntry, entry_of
+from polity_cli.consensus.tenure import MAX_REASON_BYTES, VACANT, usable_reason
+from polity_cli.run.job import Job
+from polity_cli.run.slots import cron
+from polity_cli.run.slots import runs as slots
+from polity_cli.run.slots.runs import (
+    KILLED,
+    NOT_STARTED,
+    ended_with,
+    read_runs,
+    slot_runs,
+    why_lost,
+    with_missed,
+)
+from polity_cli.run.slots.slot_user import noted, split_note, user_of
+from polity_cli.system.clock import Deadline
+
+
+def log(*ends: tuple[str, str], is_held: bool = False) -> list[HistoryEntry]:
+    """The tenures of n1 for these slots, each with the reason of its end, the newest first."""
+    found, last = [], VACANT
+    for at, (slot, reason) in enumerate(ends):
+        held = last.filled_by("n1", b"claim--1", slot)
+        last = held.emptied(b"claim--2")
+        found += [
+            entry_of(held, at * 100, is_chosen=True),
+            entry_of(last, at * 100 + 60, is_chosen=True, reason=reason),
+        ]
+    return found[::-1][is_held:]
+
+
+@pytest.mark.parametrize(
+    ("reason", "how"),
+    [
+        (ended_with(0), "ended with 0 after 60 s"),
+        (ended_with(7), "ended with 7 after 60 s"),
+        (KILLED, "was cut off after 60 s: polity run was killed"),
+        ("", "was cut off after 60 s"),
+        (
+            "the lease of n1 was over [cron @daily; command 00ff]",
+            "was cut off after at most 60 s: the lease of n1 was over",
+        ),
+    ],
+)
+def test_the_reason_of_the_next_tenure_tells_how_a_command_ended(reason: str, how: str) -> None:
+    (run,) = slot_runs(log(("7", reason)))
+    assert (run.how_it_ended, run.is_good) == (how, reason == ended_with(0))
+
+
+def test_what_never_began_is_no_run_and_the_newest_may_go_on() -> None:
+    assert slot_runs(log(("7", NOT_STARTED))) == []
+    (run,) = slot_runs(log(("7", ""), is_held=True))
+    assert (run.how_it_ended, run.is_good) == ("is running", True)
+
+
+def test_only_slots_since_the_oldest_known_run_count_as_missed() -> None:
+    runs = slot_runs(log(("2026-11-22", ended_with(0)), ("2026-11-24", ended_with(0))))
+    found = with_missed(runs, ["2026-11-25", "2026-11-24", "2026-11-23", "2026-11-21"])
+    assert [(run.slot, run.how_it_ended) for run in found if not run.is_good] == [
+        ("2026-11-25", "was missed"),
+        ("2026-11-23", "was missed"),
+    ]
+
+
+def test_the_newest_slot_comes_first_although_digits_count_as_numbers() -> None:
+    runs = slot_runs(log(("2026-W9", ended_with(0)), ("2026-W10", ended_with(1))))
+    assert [run.slot for run in with_missed(runs, [])] == ["2026-W10", "2026-W9"]
+
+
+@pytest.mark.parametrize(
+    ("slot", "why"),
+    [
+        ("5", ""),
+        ("6", "its command was cut off after 60 s: polity run was killed"),
+        ("7", "the command for 8 began first"),
+        ("8", ""),
+        ("4", ""),
+    ],
+    ids=["it ended", "it was cut off", "it was passed over", "it is running", "it is forgotten"],
+)
+def test_why_a_slot_is_lost(slot: str, why: str) -> None:
+    runs = slot_runs(log(("5", ended_with(1)), ("6", KILLED), ("8", ""), is_held=True))
+    assert why_lost(runs, slot) == why
+
+
+@pytest.mark.parametrize(
+    ("now", "due"),
+    [("04:59", ["2026-11-23T03:00Z"]), ("05:01", ["2026-11-24T03:00Z"])],
+    ids=["it may still begin", "it is late"],
+)
+def test_a_slot_is_due_some_minutes_after_its_time(
+    monkeypatch: pytest.MonkeyPatch, now: str, due: list[str]
+) -> None:
+    at = datetime.fromisoformat(f"2026-11-24T03:{now}+00:00")
+    monkeypatch.setattr(slots, "time", at.timestamp)
+    monkeypatch.setattr(slots, "latest_slots", lambda line, count: _slots_before(line, at, count))
+    assert slots.due_slots("0 3 * * *", 1) == due
+
+
+def _slots_before(line: str, now: datetime, count: int) -> list[str]:
+    return [cron.slot_of(line, now - timedelta(days=day)) for day in range(count)]
+
+
+def test_a_slot_that_the_log_lacks_is_not_missed_and_a_gap_tells_no_end() -> None:
+    slot = "2026-11-24T03:00Z"
+    (run,) = with_missed(slot_runs([], VACANT._replace(slot=slot)), [slot, "2026-11-23T03:00Z"])
+    assert (run.fate.value, run.is_good, run.data()["begun"]) == ("unknown", True, "2026-11-24T03:00:00Z")
+    end, *_, start = log(("7", ended_with(0)), ("", ended_with(1)))
+    assert [run.fate.value for run in slot_runs([end, start])] == ["unknown"]
+
+
+@pytest.fixture
+def cluster(simulated):
+    return simulated(3)
+
+
+def hours_ago(hours: int) -> str:
+    return (datetime.now(UTC) - timedelta(hours=hours)).strftime("%Y-%m-%dT%H:%MZ")
+
+
+BACKUP = Job("repo", ("backup",), slot=hours_ago(0), line="0 0 * * *")
+
+
+def ran(cluster, job: Job, end: str = ended_with(0), *, is_noted: bool = True) -> None:
+    """Log a run of the job on n1."""
+    cluster.session("n1").elect(job.role, slot=job.slot, reason=noted(job, "") if is_noted else "")
+    cluster.session("n1").recall(job.role, reason=end)
+
+
+def fates(cluster, count: int = 1) -> list[str]:
+    runs = read_runs(cluster.session("n3"), "repo", count, deadline=Deadline(60))
+    return [run.how_it_ended for run in runs]
+
+
+def test_a_slot_is_found_behind_any_number_of_plain_runs(cluster) -> None:
+    ran(cluster, BACKUP)
+    for _ in range(40):
+        ran(cluster, Job("repo", ("true",)), ended_with(1))
+        assert fates(cluster) == ["ended with 0 after 0 s"]
+
+
+@pytest.mark.parametrize("has_lease", [True, False], ids=["a run", "elected by the library"])
+def test_a_command_runs_as_long_as_its_lease(cluster, has_lease: bool) -> None:
+    cluster.session("n1").elect("repo", slot="1")
+    if has_lease:
+        with cluster.without("n3"):
+            cluster.session("n1").renew("repo", 1, 50, deadline=Deadline(5))
+    cluster.kill("n1")
+    assert fates(cluster) == ["is running"]
+    cluster.sleep(51)
+    assert fates(cluster) == ["was cut off: the lease of n1 is over" if has_lease else "is running"]
+
+
+def test_a_run_is_cut_off_although_no_voter_has_its_lease_any_more(cluster) -> None:
+    """So it is after a change of the electorate."""
+    cluster.session("n1").elect("repo", slot="1", leased=True)
+    assert fates(cluster) == ["was cut off: the lease of n1 is over"]
+
+
+@pytest.mark.parametrize(
+    ("node", "line", "command", "is_news"),
+    [
+        ("n2", "0 0 * * 0", "prune", True),
+        ("n1", "0 0 * * *", "prune", True),
+        ("n2", "0 0 * * *", "backup", False),
+        ("n2", "@daily", "backup-on-n2", False),
+        ("n2", "0 0 * * 1-7", "backup-on-n2", False),
+        ("n1", "0 */6 * * *", "backup", False),
+    ],
+)
+def test_it_is_news_if_another_job_has_used_the_slot(cluster, node, line, command, is_news) -> None:
+    ran(cluster, BACKUP)
+    news = slots.not_run(cluster.session(node), BACKUP._replace(line=line, argv=(command,)))
+    assert (news is not None and news.is_news) == is_news
+    assert not news or str(news).endswith("used on n1 for another command, by the cron line '0 0 * * *'")
+
+
+def test_a_run_of_an_earlier_version_is_taken_for_the_same_job(cluster) -> None:
+    ran(cluster, BACKUP, is_noted=False)
+    assert slots.not_run(cluster.session("n1"), BACKUP) is None
+    runs = read_runs(cluster.session("n2"), "repo", 1, deadline=Deadline(5))
+    assert with_missed(runs, [BACKUP.slot], BACKUP.line) == runs
+
+
+def test_the_slots_of_a_line_are_not_those_of_another_line(cluster) -> None:
+    ran(cluster, BACKUP._replace(slot="1"), ended_with(1))
+    ran(cluster, BACKUP._replace(slot="2", line="5 0 * * 0"))
+    runs = read_runs(cluster.session("n2"), "repo", 7, deadline=Deadline(5))
+    assert [run.exit_code for run in with_missed(runs, ["1"], "@daily")] == [1]
+    missed = with_missed(runs, ["1"], "0 0 * * 0")
+    assert [run.how_it_ended for run in missed] == ["was missed: the cron line '0 0 * * *' used the slot"]
+
+
+@pytest.mark.parametrize("line", ["", "@daily", f"{','.join(map(str, range(0, 60, 2)))} * * * *"])
+@pytest.mark.parametrize("reason", ["", "nightly", "\N{SNOWMAN}" * 100])
+def test_the_note_fits_into_any_reason(line: str, reason: str) -> None:
+    job = BACKUP._replace(line=line)
+    stored = usable_reason(noted(job, reason))
+    text, user = split_note(stored)
+    assert len(stored.encode()) <= MAX_REASON_BYTES
+    assert reason.startswith(text.removesuffix("..."))
+    assert bool(text) == bool(reason)
+    assert user == user_of(job)
+    assert (user.has_times_of(line), user.has_times_of("1 1 * * *")) == (True, False)
+
+
+def test_a_slot_that_was_cut_off_is_news_and_one_that_failed_is_not(cluster) -> None:
+    ran(cluster, lost := BACKUP._replace(slot=hours_ago(1)), KILLED)
+    ran(cluster, BACKUP, ended_with(1))
+    assert slots.not_run(cluster.session("n2"), BACKUP) is None
+    news = slots.not_run(cluster.session("n2"), lost)
+    assert str(news).endswith("is lost: its command was cut off after 0 s: polity run was killed")
+
+
+def test_a_time_of_cron_that_lies_hours_back_is_news_only_on_the_node_that_ran_it(cluster) -> None:
+    """Other nodes may start late on purpose. But this node's cron fires at times that the line lacks."""
+    ran(cluster, job := BACKUP._replace(slot=hours_ago(21)))
+    assert slots.not_run(cluster.session("n2"), job) is None
+    news = slots.not_run(cluster.session("n1"), job)
+    assert str(news) == "nothing was started for repo: the latest time of its cron line was 21 h ago"

@@ -1,0 +1,25 @@
+"""Which of several runs goes on waiting for a time of a cron line."""
+
+from polity_cli.run.slots.slot_lock import SlotLock
+
+AT_3, AT_4, AT_5 = (f"2026-12-21T0{hour}:00Z" for hour in (3, 4, 5))
+
+
+def test_the_run_for_the_latest_time_takes_over(tmp_path):
+    first, second, third = (SlotLock(f"{tmp_path}/turn", slot) for slot in (AT_3, AT_4, AT_5))
+    assert [first.other(), first.other(), second.other()] == ["", "", ""]
+    assert (first.other(), second.other()) == (AT_4, "")
+    assert third.other() == ""
+    assert (second.other(), third.other()) == (AT_5, "")
+
+
+def test_of_two_runs_for_the_same_time_the_first_one_waits(tmp_path):
+    first, second = (SlotLock(f"{tmp_path}/turn", AT_3) for _ in range(2))
+    assert (first.other(), second.other(), first.other()) == ("", AT_3, "")
+
+
+def test_a_run_that_has_ended_is_in_nobody_s_way(tmp_path):
+    ended, first = (SlotLock(f"{tmp_path}/turn", slot) for slot in (AT_4, AT_3))
+    assert (ended.other(), first.other()) == ("", AT_4)
+    ended.close()
+    assert (first.other(), SlotLock(f"{tmp_path}/turn", AT_4).other()) == ("", "")

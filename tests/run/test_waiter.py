@@ -1,0 +1,58 @@
+"""What `polity run` says while it waits."""
+
+import pytest
+
+from polity_cli.cli.run_frontend import TerminalFrontend
+from polity_cli.errors import LostElection, SerfUnreachable, SlotTaken
+from polity_cli.run.frontend import Frontend
+from polity_cli.run.job import Bounds, Job
+from polity_cli.run.waiter import Waiter
+from tests.run.jobs import SETTINGS
+
+FIRST = "polity: standing by for job: n2 holds job (term 3)"
+DEAD = [f"{FIRST}, and is failed in Serf", "  recall it"]
+
+
+@pytest.mark.parametrize(("slot", "said"), [("", [FIRST, *DEAD]), ("7", DEAD)], ids=["no slot", "a slot"])
+def test_it_says_each_reason_once_and_for_a_slot_only_what_calls_for_a_person(capfd, slot, said):
+    """Without a failover policy a person has to recall the role. cron mails every line."""
+    job = Job("job", ("true",), slot=slot)
+    frontend = TerminalFrontend(job, verbose=False)
+    frontend.interruption.signal = 1  # so that it does not sleep
+    waiting = Waiter(job, lambda: SETTINGS, frontend)
+    for is_gone in (False, False, True, True):
+        text = "n2 holds job (term 3)" + ", and is failed in Serf" * is_gone
+        why = LostElection(text, holder="n2", term=3, is_gone=is_gone, hint="recall it")
+        waiting.after_failure(why)
+    assert capfd.readouterr().err.splitlines() == said
+
+
+def test_runs_for_a_cron_line_do_not_pile_up_while_the_agent_is_down(tmp_path):
+    settings = SETTINGS._replace(state_dir=str(tmp_path))
+    why = SerfUnreachable("no Serf agent answers")
+    first, last = (
+        Waiter(
+            Job("job", ("true",), Bounds(0.1), slot, line="0 * * * *", wait=True),
+            lambda: settings,
+            Frontend(),
+        )
+        for slot in ("2026-12-21T03:00Z", "2026-12-21T04:00Z")
+    )
+    for waiting in (first, last):
+        waiting.after_failure(why)
+    first.after_failure(why, has_role=True)  # it has won its role meanwhile
+    with pytest.raises(SlotTaken, match="for the slot 2026-12-21T03:00Z of job: no Serf agent") as caught:
+        first.after_failure(why)
+    assert caught.value.hint == "a run for 2026-12-21T04:00Z waits on this node now"
+    last.after_failure(why)
+
+
+def test_a_second_run_for_the_same_slot_on_one_node_says_that_it_gives_way(tmp_path):
+    """It is another cron line, which would be dropped on every node."""
+    settings = SETTINGS._replace(state_dir=str(tmp_path))
+    job = Job("job", ("true",), Bounds(0.1), "2026-12-21T03:00Z", line="0 * * * *", wait=True)
+    first, second = (Waiter(job, lambda: settings, Frontend()) for _ in range(2))
+    first.after_failure(why := SerfUnreachable("no Serf agent answers"))
+    with pytest.raises(SlotTaken, match="waits on this node") as caught:
+        second.after_failure(why)
+    assert caught.value.is_news

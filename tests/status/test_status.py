@@ -1,0 +1,73 @@
+"""Successive reads of the state of the cluster."""
+
+import json
+from itertools import count
+
+import pytest
+
+from polity_cli.consensus.places import Place
+from polity_cli.status import idle, status
+from polity_cli.system.clock import Deadline
+from tests.status.histories import History
+
+
+@pytest.fixture
+def cluster(simulated):
+    made = simulated(3, 4)
+    made.keep_time_of(status, idle)
+    return made
+
+
+def test_rows_follow_tenures_and_serf(cluster):
+    for number in range(120):
+        History(cluster, f"r{number}").fill("n1", -900, "start")
+    reader = status.Status(cluster.settings("n2"))
+
+    def first_row():
+        cluster.sleep(1000)
+        view = reader.read()
+        assert json.loads(view.body) == view.data
+        return [view.data["roles"][0][key] for key in ("term", "reason", "holder_status", "recall")]
+
+    assert first_row() == [1, "start", "alive", None]
+    History(cluster, "r0").empty(-500).fill("n1", -10, "again")
+    assert first_row() == [3, "again", "alive", None]
+    cluster.kill("n1")
+    assert first_row() == [3, "again", "failed", "polity recall --holder n1 --term 3 r0"]
+
+
+@pytest.mark.parametrize("node", ["n2", "n4"], ids=["a voter", "no voter"])
+def test_a_row_names_the_living_waiters_and_a_lease_that_is_over(cluster, node):
+    session = cluster.session("n1")
+    session.elect("web", leased=True)
+    session.renew("web", 1, 20, deadline=Deadline(5))
+    for ticket, waiter in enumerate(("n4", "n3", "n2"), start=1):
+        session.renew_place("web", Place(waiter, 0, 2 * ticket, 0), 600, deadline=Deadline(5))
+    reader = status.Status(cluster.settings(node))
+    (row,) = reader.read().data["roles"]
+    assert (row["waiting"], row["idle"]) == (["n4", "n3", "n2"], None)
+    cluster.kill("n3")
+    cluster.sleep(100)
+    (row,) = reader.read().data["roles"]
+    assert (row["waiting"], row["idle"]) == (["n4", "n2"], "lease_over")
+    assert row["recall"] == "polity recall --holder n1 --term 1 web"
+
+
+def test_two_polities_are_named_also_without_a_quorum(cluster):
+    cluster.found_another("n4")
+    cluster.kill("n2", "n3")
+    cluster.before("holders", cluster.kill, "n4")
+    assert status.Status(cluster.settings("n1")).read().data["error"].startswith("two polities meet")
+
+
+@pytest.mark.parametrize(("takes_s", "pause_s"), [(0.001, 2), (0.01, 10), (0.1, 14), (0.5, 50)])
+def test_a_costly_read_is_cached_for_longer(cluster, monkeypatch, takes_s, pause_s):
+    monkeypatch.setattr(status, "thread_time", count(0, takes_s).__next__)
+    reader = status.Status(cluster.settings("n1"))
+    reader.read()
+    cluster.sleep(1000)
+    view = reader.read()
+    cluster.sleep(pause_s - 0.1)
+    assert reader.read() is view
+    cluster.sleep(0.2)
+    assert reader.read() is not view

@@ -1,0 +1,124 @@
+"""What an agent reads from the members of Serf, and its own tag among them."""
+
+import pytest
+
+from polity_cli.errors import SerfRequestError, SerfUnreachable
+from polity_cli.serf.types import Member
+from polity_cli.transport.endpoint import Endpoint, tag_name
+from polity_cli.transport.exchange.directory import _MAX_LINKED_NON_VOTERS, ClusterView, Directory
+
+TAG = tag_name("polity")
+OWN, OTHER = Endpoint(7374, "token", "print"), Endpoint(7400, "token2", "print2")
+
+
+class Serf:
+    def __init__(self, *members):
+        self.members_now = members
+        self.set = []
+        self.deleted = []
+        self.refusal = None
+        self.connected = 0
+
+    def connect(self):
+        self.connected += 1
+        return self
+
+    def close(self):
+        pass
+
+    def members(self):
+        if isinstance(self.members_now, Exception):
+            raise self.members_now
+        return self.members_now
+
+    def tags(self, tags=None, delete=()):
+        self.deleted += delete
+        if self.refusal is not None:
+            raise self.refusal
+        self.set.append(tags)
+
+
+def member(name, *, status="alive", endpoint=None, votes=True):
+    tags = {"polity": "voter"} if votes else {}
+    if endpoint is not None:
+        tags[TAG] = str(endpoint)
+    return Member(name, f"10.0.0.{name[1:]}", 7946, tags, status, 0, 0, 0, 0, 0, 0)
+
+
+def poll(serf, own=OWN):
+    return Directory(serf.connect, "polity", "n1").poll(own)
+
+
+def test_other_agents_are_found():
+    serf = Serf(
+        member("n1", endpoint=OWN),
+        member("n2", endpoint=OTHER),
+        member("n3", endpoint=OTHER._replace(host="10.1.0.3")),
+        member("n4"),
+        member("n5", votes=False),
+        member("n6", status="failed", endpoint=OTHER),
+        member("n7", status="left", endpoint=OTHER),
+        member("n8", status="failed"),
+    )
+    peers = {
+        "n2": ("10.0.0.2", OTHER),
+        "n3": ("10.1.0.3", OTHER._replace(host="10.1.0.3")),
+        "n6": ("10.0.0.6", OTHER),
+    }
+    assert poll(serf) == ClusterView("10.0.0.1", peers, frozenset({"n4"}), frozenset())
+    assert serf.set == []
+
+
+@pytest.mark.parametrize("tag", [None, OTHER], ids=["none", "an old one"])
+def test_the_own_tag_is_set_where_serf_has_another(tag):
+    serf = Serf(member("n1", endpoint=tag))
+    poll(serf)
+    assert serf.set == [{TAG: str(OWN)}]
+
+
+def test_without_its_own_member_there_is_nothing_to_see():
+    assert poll(Serf(member("n2", endpoint=OTHER))) is None
+
+
+def test_a_refused_tag_is_logged_sparingly_and_does_not_hide_the_others(caplog):
+    serf = Serf(member("n1"), member("n2", endpoint=OTHER))
+    serf.refusal = SerfRequestError("Encoded length of tags exceeds limit of 512 bytes")
+    directory = Directory(serf.connect, "polity", "n1")
+    for _ in range(3):
+        assert directory.poll(OWN).peers == {"n2": ("10.0.0.2", OTHER)}
+    assert len(caplog.records) == 2, "the 1st and the 2nd time, not the 3rd"
+    assert "exceeds limit of 512 bytes" in caplog.text
+    assert TAG in serf.deleted, "Serf has saved the refused tag in its tags_file"
+
+
+def test_a_tag_that_does_not_fit_never_reaches_serf(caplog):
+    me = member("n1")
+    serf = Serf(me._replace(tags={"many": "x" * 490}))
+    poll(serf)
+    assert not any(serf.set)
+    assert "shorten the others by 19 bytes" in caplog.text
+
+
+def test_many_agents_without_the_tag_are_non_voters_unless_they_may_be_enrolled():
+    untagged = [member(f"n{i}", endpoint=OTHER, votes=False) for i in range(2, 3 + _MAX_LINKED_NON_VOTERS)]
+    serf = Serf(member("n1", endpoint=OWN), *untagged[1:])
+    enrolled = {"n1", "n2"}
+    directory = Directory(serf.connect, "polity", "n1", lambda: enrolled)
+    assert directory.poll(OWN).non_voters == set()
+    serf.members_now = (member("n1", endpoint=OWN), *untagged)
+    assert directory.poll(OWN).non_voters == {node.name for node in untagged[1:]}
+    enrolled = None
+    assert directory.poll(OWN).non_voters == set()
+
+
+def test_the_directory_reconnects_after_an_error():
+    serf = Serf()
+    serf.members_now = SerfUnreachable("gone")
+    directory = Directory(serf.connect, "polity", "n1")
+    for _ in range(2):
+        with pytest.raises(SerfUnreachable):
+            directory.poll(OWN)
+    serf.members_now = (member("n1", endpoint=OWN),)
+    for _ in range(2):
+        assert directory.poll(OWN).address == "10.0.0.1"
+    assert serf.connected == 3

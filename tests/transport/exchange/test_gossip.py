@@ -1,0 +1,37 @@
+"""Announcements are gossiped at a bounded rate."""
+
+import asyncio
+
+from polity_cli.consensus.ballot import ZERO
+from polity_cli.consensus.messages import Announce
+from polity_cli.consensus.tenure import VACANT
+from polity_cli.transport.exchange.gossip import _BURST, Gossip
+
+
+def gossiped(*changes):
+    """What is sent without a wait, after these pairs of role and term."""
+    sent = []
+
+    async def send(message):
+        sent.append(message.decode())
+
+    async def run():
+        gossip = Gossip(send, lambda: 5)
+        for role, term in changes:
+            news = Announce(b"polity-1", 1, role, ZERO, VACANT._replace(term=term))
+            gossip.add(news, f"{role} {term}".encode())
+        task = asyncio.create_task(gossip.run())
+        for _ in range(200):
+            await asyncio.sleep(0)
+        task.cancel()
+
+    asyncio.run(run())
+    return sent
+
+
+def test_only_the_latest_term_of_a_role_is_sent_and_a_single_change_comes_first():
+    assert gossiped(("busy", 1), ("busy", 3), ("busy", 2), ("quiet", 1)) == ["quiet 1", "busy 3"]
+
+
+def test_after_a_burst_the_others_wait():
+    assert len(gossiped(*((f"role-{number}", 1) for number in range(100)))) == _BURST
