@@ -4,16 +4,15 @@ Commands with `--cached` need no session, only this module.
 """
 
 import os
-from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing, suppress
+from functools import partial
 
-from polity_cli.client.explain import shell_word
+from polity_cli.client.resolver import Resolver
 from polity_cli.config.paths import file_of
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry, merged
 from polity_cli.consensus.messages import NO_POLITY
-from polity_cli.consensus.names import composed, forms_of, look_alikes
-from polity_cli.consensus.tenure import MAX_NODE_BYTES, MAX_TERM, Tenure, check_name, check_role
+from polity_cli.consensus.tenure import MAX_NODE_BYTES, MAX_TERM, Tenure, check_name
 from polity_cli.errors import BadInput, LedgerError, SerfProtocolError, Unfit
 from polity_cli.serf.client import SerfClient
 from polity_cli.transport.access import AgentAddress, token_of
@@ -75,7 +74,7 @@ def enrolled_nodes(path: str, node: str) -> set[str] | None:
 
 def known_tenure(ledger: Ledger, role: str) -> Tenure:
     """The latest tenure of a role that a person has named, which may be out of date."""
-    return tenure_in(ledger, _meant_name(ledger, role))
+    return _resolver(ledger).meant(stored_name(ledger, role))[1]
 
 
 def tenure_in(ledger: Ledger, name: str) -> Tenure:
@@ -88,33 +87,11 @@ def tenure_in(ledger: Ledger, name: str) -> Tenure:
 
 def stored_name(ledger: Ledger, role: str) -> str:
     """The name that the ledger has for a role, which may be another form of the same name."""
-    check_role(role)
-    if role.isascii():
-        return role
-    tenures = {form: tenure_in(ledger, form) for form in forms_of(role, known_roles(ledger))}
-    return current_form(tenures) or composed(role)
+    return _resolver(ledger).name_of(role)
 
 
-def _meant_name(ledger: Ledger, role: str) -> str:
-    """The name that the ledger has for the role that a person means; see `role_names.py`."""
-    name = stored_name(ledger, role)
-    if not tenure_in(ledger, name).is_unused:
-        return name
-    return only_look_alike(name, known_roles(ledger), lambda other: tenure_in(ledger, other)) or name
-
-
-def only_look_alike(role: str, stored: Iterable[str], tenure_of: Callable[[str], Tenure]) -> str | None:
-    """Return the role in use among the `stored` roles that looks like `role` but has another name.
-
-    Raises BadInput if there are several.
-    """
-    alike = [name for name in look_alikes(role, stored) if not tenure_of(name).is_unused]
-    if len(alike) > 1:
-        raise BadInput(
-            f"{len(alike)} roles look like {role}: {' and '.join(map(shell_word, alike))}",
-            hint="their names have invisible characters: copy the one you mean from here",
-        )
-    return alike[0] if alike else None
+def _resolver(ledger: Ledger) -> Resolver:
+    return Resolver(partial(known_roles, ledger), partial(tenure_in, ledger))
 
 
 def known_roles(ledger: Ledger) -> tuple[str, ...]:
@@ -124,20 +101,5 @@ def known_roles(ledger: Ledger) -> tuple[str, ...]:
 
 def known_history(ledger: Ledger, role: str, *, limit: int) -> list[HistoryEntry]:
     """The latest decided tenures of a role in the ledger, the newest first."""
-    return merged([ledger.history(_meant_name(ledger, role), MAX_TERM, -1)])[:limit]
-
-
-def current_form(
-    tenures: Mapping[str, Tenure], *, holder: str | None = None, forgets: bool = False
-) -> str | None:
-    """Return the form of a name that a command means, or None if no node has held any.
-
-    `tenures` has the forms in the order of `forms_of`. A command means the first form that is held, or with a
-    `holder` the first form which that node holds. A command that `forgets` a role means the last vacant form.
-    """
-    used = {form: tenure for form, tenure in tenures.items() if tenure.term}
-    if forgets:
-        wanted = [form for form, t in reversed(used.items()) if t.is_vacant and not t.is_forgotten]
-    else:
-        wanted = [form for form, t in used.items() if not t.is_vacant and holder in (None, t.holder)]
-    return next(iter((*wanted, *used)), None)
+    name, _ = _resolver(ledger).meant(stored_name(ledger, role))
+    return merged([ledger.history(name, MAX_TERM, -1)])[:limit]

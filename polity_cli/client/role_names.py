@@ -1,8 +1,4 @@
-"""Finds the role that a name means, in whatever form people type it.
-
-For letters such as `é` see `consensus/names.py`. Earlier versions also stored names with invisible
-characters, as pasted from a web page. A query, a recall or a transfer that names only the visible characters
-reaches such a role too, unless a role is in use under exactly the typed name.
+"""Resolves role names by asking the voters (the rule is in `resolver.py`), and checks the names of new roles.
 
 An election is never redirected to a role that looks alike, because two nodes that type the same name could
 then each win a role: nodes of earlier versions stand for the name as typed, and the look-alike may be
@@ -11,32 +7,25 @@ names the existing role. It does no harm if only some nodes refuse, since every 
 is for exactly the typed name.
 """
 
-from collections.abc import Collection
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from polity_cli.client import queries
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.explain import error_of, shell_word
-from polity_cli.client.local import current_form, only_look_alike
 from polity_cli.client.operations import run_operation
 from polity_cli.client.records import ElectorateRecords
+from polity_cli.client.resolver import Resolver, current_form
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.names import (
-    composed,
-    forms_of,
-    invisible_in,
-    is_quoted,
-    look_alikes,
-    starts_of,
-)
+from polity_cli.consensus.names import composed, is_quoted, look_alikes, starts_of
 from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict
-from polity_cli.consensus.tenure import Tenure, check_role, check_visible
+from polity_cli.consensus.tenure import Tenure, check_visible
 from polity_cli.errors import BadInput, LedgerError, NoQuorum
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import Ledger
 
 _LIST_S = 2.0
-"""How long a user who cannot read the ledger waits for the names of all roles."""
+"""How long a user without the ledger waits for the list of roles: a mistyped name must fail soon."""
 
 
 class RoleNames:
@@ -78,39 +67,38 @@ class RoleNames:
         For `holder` and `forgets` see `current_form`. Raises BadInput for a name with an invisible character,
         unless a node has held a role of that name.
         """
-        check_role(role)
-        if role.isascii():
-            return role
         if role in self._names:
             return self._names[role]
-        tenures = self._forms(role, deadline)
-        name = current_form(tenures, holder=holder, forgets=forgets)
-        if name is None:
-            name = composed(check_visible(role, "role name"))
-        if len(tenures) < 2:
+        resolver = Resolver(
+            lambda: self._listed(role, deadline), lambda form: self._tenure_of(form, deadline)
+        )
+        forms = resolver.held_forms(role)
+        if not forms:
+            check_visible(role, "role name")
+        name = current_form(role, forms, holder=holder, forgets=forgets)
+        if len(forms) > 1:
+            self._elected[name] = next(iter(forms))
+        elif not role.isascii():  # a lasting process may be asked for any number of names
             self.remember_name(role, name)
-        else:
-            self._elected[name] = next(iter(tenures))
         return name
 
     def remember_name(self, role: str, name: str) -> None:
         """Record the name under which the voters know a role, which saves asking them."""
         self._names |= {role: name, name: name}
 
-    def _forms(self, role: str, deadline: Deadline) -> dict[str, Tenure]:
-        """Return the forms of the role's name that nodes have held; the first one is for elections."""
-        electorate = self._records.find(deadline)
-        if electorate is None:
-            return {}
-        found: list[str] = []
-        for start in starts_of(role):
-            found += queries.list_roles(self._voters, electorate, beyond_ascii=start, deadline=deadline)
-        forms = forms_of(role, found)
-        if forms == [composed(role)] and invisible_in(role) is None:
-            return {}  # there is no other name to choose from
-        tenures = {form: self._tenure_of(form, deadline) for form in forms}
-        # A name that was only asked for does not count: other voters may not know it.
-        return {form: tenure for form, tenure in tenures.items() if tenure.term}
+    def _listed(self, role: str, deadline: Deadline) -> Iterator[str]:
+        """Yield the voters' names that start like a form of `role`."""
+        if electorate := self._records.find(deadline):
+            for start in starts_of(role):
+                yield from queries.list_roles(self._voters, electorate, beyond_ascii=start, deadline=deadline)
+
+    def _known(self, deadline: Deadline) -> Sequence[str]:
+        """Return the names beyond ASCII, as far as this node can find them quickly."""
+        if self._ledger is not None:
+            return self._ledger.roles_beyond_ascii()
+        with suppress(NoQuorum):  # with hooks alone, a long list takes many seconds
+            return self.all(deadline.within(_LIST_S))
+        return ()
 
     def _tenure_of(self, name: str, deadline: Deadline) -> Tenure:
         electorate = self._records.require(deadline)
@@ -131,19 +119,8 @@ class RoleNames:
         return None
 
     def _look_alike(self, role: str, deadline: Deadline) -> str | None:
-        """Return the role in use that looks like `role`, as far as this node can find it quickly.
-
-        Raises BadInput if there are several.
-        """
-        if invisible_in(role) is not None:
-            return None  # a name with such a character was copied from a list of the roles
-        known: Collection[str] = ()
-        if self._ledger is not None:
-            known = self._ledger.roles_beyond_ascii()
-        else:
-            with suppress(NoQuorum):  # with hooks alone, a long list takes many seconds
-                known = self.all(deadline.within(_LIST_S))
-        return only_look_alike(role, known, lambda name: self._tenure_of(name, deadline))
+        resolver = Resolver(lambda: self._known(deadline), lambda name: self._tenure_of(name, deadline))
+        return resolver.look_alike(role)
 
     def check_new(self, role: str, deadline: Deadline) -> None:
         """Raise BadInput if an election would create `role`, although another role is probably meant.

@@ -9,7 +9,7 @@ role until it gives the role back, and nobody is elected meanwhile. Nodes of ear
 separate election for each form.
 
 New names must have no invisible characters. An existing role that has such a character is found by its
-visible spelling, as long as no role is in use under exactly that spelling (`client/role_names.py`).
+visible spelling, as long as no role is in use under exactly that spelling (`client/resolver.py`).
 """
 
 from collections.abc import Collection, Iterable

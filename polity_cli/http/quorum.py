@@ -7,11 +7,10 @@ from math import inf
 
 from polity_cli.client import queries
 from polity_cli.client.connect import is_agent_up, open_holder_session
-from polity_cli.client.local import current_form, only_look_alike
+from polity_cli.client.resolver import Resolver
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.names import forms_of
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import BadInput, NoQuorum
 from polity_cli.http.ledger_view import LedgerView
@@ -43,17 +42,15 @@ class RoleList:
     def __init__(self, tenures: Mapping[str, Tenure], unsettled: Collection[str]) -> None:
         self._tenures = tenures
         self._unsettled = set(unsettled)
-        self._beyond_ascii = [name for name in (*tenures, *unsettled) if not name.isascii()]
+        beyond_ascii = [name for name in (*tenures, *unsettled) if not name.isascii()]
+        self._resolver = Resolver(lambda: beyond_ascii, self._tenure_of)
 
     def find(self, role: str) -> tuple[str, Tenure] | None:
         """Return the name that the voters know for a role, and its tenure; None if that is unsettled."""
         try:
-            forms = [] if role.isascii() else forms_of(role, self._beyond_ascii)
-            name = current_form({form: self._tenure_of(form) for form in forms}) or role
-            if self._tenure_of(name).is_unused:
-                with suppress(BadInput):  # the name is ambiguous: several roles look alike
-                    name = only_look_alike(role, self._beyond_ascii, self._tenure_of) or name
-            return name, self._tenure_of(name)
+            return self._resolver.meant(self._resolver.name_of(role))
+        except BadInput:  # several roles look like this name
+            return role, VACANT
         except KeyError:
             return None
 
@@ -119,17 +116,13 @@ class Quorum:
     def role(self, role: str) -> tuple[str, Tenure]:
         """Return the name that the voters know for a role, and its tenure. Raises a query's errors."""
         session, deadline = self._session(), Deadline(TIMEOUT_S)
-
-        def tenure_of(name: str) -> Tenure:
-            return session.tenure_of(name, deadline=deadline)
-
+        resolver = Resolver(
+            lambda: self._view.beyond_ascii, lambda name: session.tenure_of(name, deadline=deadline)
+        )
         try:
-            name = session.names.name_of(role, deadline=deadline)
-            tenure = tenure_of(name)
-            other = only_look_alike(name, self._view.beyond_ascii, tenure_of) if tenure.is_unused else None
-        except BadInput:  # no node has held a role of this name, and no node ever can
+            return resolver.meant(session.names.name_of(role, deadline=deadline))
+        except BadInput:  # no node can ever hold a role of this name, or several roles look like it
             return role, VACANT
-        return (name, tenure) if other is None else (other, tenure_of(other))
 
     def is_listing_quicker(self, count: int) -> bool:
         """Whether a list of all roles probably takes less time than queries about `count` of them."""
