@@ -1,7 +1,8 @@
 """Answers the messages of direct connections in a thread, so that a slow disk never blocks the event loop.
 
 The messages that arrive during one commit are handled in the next transaction together. So the more messages
-there are, the fewer commits each of them costs.
+there are, the fewer commits each of them costs. The thread is not a `Worker`, because it starts the
+next commit without waiting for the event loop.
 """
 
 import asyncio
@@ -12,8 +13,8 @@ from time import monotonic, sleep
 from typing import Protocol
 
 from polity_cli.errors import LedgerError
+from polity_cli.system.loop import call_in_loop, contain_errors
 from polity_cli.system.threads import start_thread
-from polity_cli.transport.exchange.connection import contain_errors
 from polity_cli.wire import codec
 from polity_cli.wire.frames import REPLY_BYTES
 
@@ -83,8 +84,7 @@ class VoterThread:
                     news, requests = [], news + requests
             if requests:
                 answers = self._answer([message for message, _ in requests])
-                with suppress(RuntimeError):  # the loop is closed
-                    loop.call_soon_threadsafe(_deliver, requests, answers)
+                call_in_loop(loop, _deliver, requests, answers)
                 if (callers := sum(reply is not None for _, reply in requests)) > 1:
                     sleep(min(_LINGER_S * callers, _LONGEST_LINGER_S))
 

@@ -13,12 +13,10 @@ import asyncio
 import hmac
 import socket
 import ssl
-from collections.abc import Collection, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Collection
+from contextlib import ExitStack
 from hashlib import sha256
 
-from polity_cli.system.log import logger
-from polity_cli.system.shortage import shortage
 from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.exchange.limits import Client
 from polity_cli.transport.exchange.tls import SECRET_BYTES, fingerprint
@@ -214,19 +212,3 @@ def _configure(sock: socket.socket) -> None:
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _UNACKNOWLEDGED_MS)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, IDLE_S)
-
-
-@contextmanager
-def contain_errors(*expected: type[Exception]) -> Iterator[None]:
-    """Ignore the expected errors and log all others, so that one failing task does not stop the rest.
-
-    A shortage of memory or threads is raised again: it must stop the agent (`system/shortage.py`).
-    """
-    try:
-        yield
-    except expected:
-        pass
-    except Exception as error:
-        if shortage(error):
-            raise
-        logger.exception("a bug in the direct connections between agents")

@@ -7,6 +7,7 @@ from contextlib import closing
 from math import inf
 from time import monotonic
 
+from polity_cli.system.loop import contain_errors
 from polity_cli.transport.endpoint import Peer
 from polity_cli.transport.exchange.connection import (
     IDLE_S,
@@ -15,7 +16,6 @@ from polity_cli.transport.exchange.connection import (
     PEER_ERRORS,
     Connection,
     connect_to_peer,
-    contain_errors,
 )
 from polity_cli.transport.exchange.silence import Silence
 

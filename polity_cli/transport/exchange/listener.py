@@ -1,4 +1,4 @@
-"""An agent's listening sockets: TCP for other agents, and unix sockets for the processes of its node."""
+"""An agent's listening sockets: TCP for other agents and HTTP, unix sockets for the processes of its node."""
 
 import asyncio
 import os
@@ -13,6 +13,7 @@ from polity_cli.transport.access import shared_name
 from polity_cli.transport.endpoint import socket_address
 
 _ACCEPT_RETRY_S = 0.1
+"""Keeps a process without free descriptors from spinning, and delays its clients little."""
 
 
 def listen(host: str, port: int, address: str, bound: str = "") -> socket.socket:
@@ -31,7 +32,7 @@ def listen(host: str, port: int, address: str, bound: str = "") -> socket.socket
     for candidate in candidates:
         for number in (port, 0):
             try:
-                return _listen(candidate, number)
+                return listen_tcp(candidate, number)
             except OSError as error:
                 reason = reason or f"{error.strerror}"
     raise Unfit(
@@ -40,12 +41,11 @@ def listen(host: str, port: int, address: str, bound: str = "") -> socket.socket
     )
 
 
-def _listen(host: str, port: int) -> socket.socket:
+def listen_tcp(host: str, port: int, backlog: int = socket.SOMAXCONN) -> socket.socket:
+    """Listen at exactly this address. Raises OSError."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     dual_stack = host == "::" and socket.has_dualstack_ipv6()
-    return socket.create_server(
-        (host, port), family=family, backlog=socket.SOMAXCONN, dualstack_ipv6=dual_stack
-    )
+    return socket.create_server((host, port), family=family, backlog=backlog, dualstack_ipv6=dual_stack)
 
 
 def listen_locally(path: str, kind: int = socket.SOCK_STREAM) -> socket.socket:
@@ -74,7 +74,11 @@ def listen_shared(token: str) -> socket.socket:
 
 
 async def accept(listener: socket.socket) -> tuple[socket.socket, Any]:
-    """Return the next connection, and the address of its peer."""
+    """Return the next connection, and the address of its peer.
+
+    `asyncio.start_server` cannot limit its connections, and floods the log with tracebacks when the process
+    runs out of file descriptors.
+    """
     listener.setblocking(False)
     await asyncio.sleep(0)  # `sock_accept` does not yield to other tasks while connections are queued
     while True:

@@ -11,13 +11,13 @@ from typing import Any
 
 import msgpack
 
+from polity_cli.system.loop import contain_errors
 from polity_cli.transport.access import AGENT, CALL, MESSAGES, PROOF_BYTES, credentials_of, proof
 from polity_cli.transport.exchange.connection import (
     HANDSHAKE_TIMEOUT_S,
     PEER_ERRORS,
     Connection,
     accept_process,
-    contain_errors,
     read_exactly,
 )
 from polity_cli.transport.exchange.limits import Client, PortLimit, claim_descriptors

@@ -11,6 +11,7 @@ from weakref import WeakValueDictionary
 from polity_cli.errors import Unfit
 from polity_cli.serf.process import ALL_ADDRESSES
 from polity_cli.system.log import logger, occurrence
+from polity_cli.system.loop import contain_errors
 from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.exchange.connection import (
     NEW_TOKEN,
@@ -18,7 +19,6 @@ from polity_cli.transport.exchange.connection import (
     Connection,
     authenticate_peer,
     check_preamble,
-    contain_errors,
 )
 from polity_cli.transport.exchange.limits import PortLimit, claim_descriptors
 from polity_cli.transport.exchange.listener import accept, listen

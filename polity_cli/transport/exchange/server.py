@@ -16,7 +16,6 @@ import asyncio
 import secrets
 import socket
 from collections.abc import Callable, Collection
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from functools import partial
 from io import FileIO
@@ -31,11 +30,12 @@ from polity_cli.errors import SerfError, Unfit
 from polity_cli.serf.client import SerfClient
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
+from polity_cli.system.loop import EventLoop, Worker, contain_errors
 from polity_cli.system.shortage import shortage
 from polity_cli.transport.direct import NOTICE, is_served
 from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.exchange.answering import Voter, VoterThread
-from polity_cli.transport.exchange.connection import Connection, contain_errors
+from polity_cli.transport.exchange.connection import Connection
 from polity_cli.transport.exchange.directory import ASK_STATUS, ClusterView, Directory
 from polity_cli.transport.exchange.gossip import Gossip
 from polity_cli.transport.exchange.link import Link
@@ -53,6 +53,7 @@ T = TypeVar("T")
 _Forward = Callable[[str, bytes | None], None]
 
 _POLL_EVERY_S = 5.0
+"""Serf's events start a poll at once, so this only bounds the harm of a missed event."""
 _POLL_PAUSE_S = 0.1
 """Polls are at least this far apart, however many members change."""
 _OLD_TOKEN_S = 5.0
@@ -64,7 +65,7 @@ _NON_VOTER_IDLE_S = 2.0
 _UNLISTED_KEPT_S = 300.0
 """How long a link is kept after Serf has stopped listing its agent. Serf may need a minute to rejoin."""
 _MAX_QUEUED = 100
-"""How many messages may wait for a background thread. More are dropped."""
+"""How many messages may wait for a worker. More are dropped."""
 _PER_COMMIT, _MAX_QUEUED_VOTES = 256, 4096
 _MAX_CALLS = 1024
 _MAX_SUBSCRIPTIONS = 256
@@ -101,8 +102,8 @@ class Exchange:
         lender: Lender | None = None,
     ) -> None:
         self._lender = lender
-        self._files_thread = _BackgroundThread("exchange-run-files")
-        self._ends_thread = _BackgroundThread("exchange-ends")
+        self._files_worker = Worker("exchange-run-files")
+        self._ends_worker = Worker("exchange-ends")
         self._on_announcement = on_announcement
         self._node = node
         self._path = path
@@ -114,7 +115,7 @@ class Exchange:
             "exchange-many-roles", open_voter, per_commit=1, most_queued=_MAX_QUEUED
         )
         self._directory = Directory(connect, namespace, node, enrolled, find_bound)
-        self._directory_thread = _BackgroundThread("exchange-directory")
+        self._serf_worker = Worker("exchange-directory")
         self._client_context = client_context()
         self._links: dict[str, Link] = {}
         self._unlisted_s: dict[str, float] = {}
@@ -130,35 +131,29 @@ class Exchange:
         self._outdated: dict[Endpoint, float] = {}
         """The endpoints that a change of Serf's key may have shut out, and the time of that change."""
         self._tasks = asyncio.TaskGroup()
-        self._loop = asyncio.new_event_loop()
-        self._main = self._loop.create_task(self._serve())
+        self._loop = EventLoop()
 
     def stop(self) -> None:
         """Make `run` close all connections and return. May be called from any thread, and does not wait."""
-        with suppress(RuntimeError):  # `run` has already returned and closed the loop
-            self._loop.call_soon_threadsafe(self._main.cancel)
+        self._loop.stop()
 
     def notify(self, key: str) -> None:
         """Wake the subscribers of the role with this key (`../news.py`). May be called from any thread."""
         if self._subscribers.has_any(key.encode()):
-            with suppress(RuntimeError):  # the loop is closed
-                self._loop.call_soon_threadsafe(self._subscribers.notify, key.encode())
+            self._loop.call(self._subscribers.notify, key.encode())
 
     def poll_soon(self) -> None:
         """Read Serf's members again, because they have changed. May be called from any thread."""
-        with suppress(RuntimeError):  # the loop is closed
-            self._loop.call_soon_threadsafe(self._poll_now.set)
+        self._loop.call(self._poll_now.set)
 
     def replace_token(self) -> None:
         """Shut out the nodes that can no longer read Serf's tags. May be called from any thread."""
-        with suppress(RuntimeError):  # the loop is closed
-            self._loop.call_soon_threadsafe(self._key_removed.set)
+        self._loop.call(self._key_removed.set)
 
     def run(self) -> None:
         """Serve until another thread calls `stop`. After a failure the agent works on with Serf alone."""
         try:
-            with suppress(asyncio.CancelledError):
-                self._loop.run_until_complete(self._main)
+            self._loop.run(self._serve())
         except (OSError, Unfit) as error:
             hint = f"; {error.hint}" if isinstance(error, Unfit) and error.hint else ""
             logger.warning(
@@ -171,28 +166,24 @@ class Exchange:
                 "messages to other voters travel by Serf until this agent is restarted, because of a bug"
             )
         finally:
-            self._loop.close()
             self._voter.stop()
             self._bulk_voter.stop()
-            self._files_thread.stop()
-            self._ends_thread.stop()
-            self._directory_thread.stop(then=self._directory.close)
+            self._files_worker.stop()
+            self._ends_worker.stop()
+            self._serf_worker.stop(then=self._directory.close)
 
     async def _serve(self) -> None:
         token = secrets.token_urlsafe(SECRET_BYTES)
         port = PeerPort(self._listen_on, self._answer, self._tasks, token)
         while is_served(self._path):  # by another agent of this node; take over when that agent stops
             await asyncio.sleep(_POLL_EVERY_S)
-        try:
-            with listen_locally(self._path) as listener, listen_shared(token) as shared:
-                local = LocalPort(self._serve_process, self._answer_call, self._tasks)
-                async with self._tasks:
-                    self._tasks.create_task(self._replace_tokens(port, local, shared, token))
-                    self._tasks.create_task(self._follow_cluster(port))
-                    self._tasks.create_task(self._gossip.run())
-                    await local.accept(listener)
-        except ExceptionGroup as group:
-            raise group.exceptions[0] from None
+        with listen_locally(self._path) as listener, listen_shared(token) as shared:
+            local = LocalPort(self._serve_process, self._answer_call, self._tasks)
+            async with self._tasks:
+                self._tasks.create_task(self._replace_tokens(port, local, shared, token))
+                self._tasks.create_task(self._follow_cluster(port))
+                self._tasks.create_task(self._gossip.run())
+                await local.accept(listener)
 
     async def _replace_tokens(
         self, port: PeerPort, local: LocalPort, shared: socket.socket, token: str
@@ -228,8 +219,8 @@ class Exchange:
         """Poll Serf: keep the links up to date, listen at this node's address, and publish the endpoint."""
         while True:
             self._poll_now.clear()
-            view = await self._directory_thread.run(
-                partial(self._directory.poll, port.endpoint, set(self._outdated))
+            view = await _result_of(
+                self._serf_worker, self._directory.poll, port.endpoint, set(self._outdated)
             )
             if view is not None:
                 self._update_links(view)
@@ -310,14 +301,14 @@ class Exchange:
     async def _answer_call(self, request: list[Any]) -> FileIO | None:
         if (
             self._lender is None
-            or max(self._files_thread.unfinished, self._ends_thread.unfinished) > _MAX_CALLS
+            or max(self._files_worker.unfinished, self._ends_worker.unfinished) > _MAX_CALLS
         ):
             return None
         match request:
             case [kind, str(role)] if kind == OPEN_RUN_FILE:
-                return await self._files_thread.run(partial(self._lender.open_run_file, role))
+                return await _result_of(self._files_worker, self._lender.open_run_file, role)
             case [kind, str(role), int(term), bytes(polity)] if kind == SAVE_END:
-                await self._ends_thread.run(partial(self._lender.save_end, role, term, polity))
+                await _result_of(self._ends_worker, self._lender.save_end, role, term, polity)
         return None
 
     def _announce(self, message: bytes) -> None:
@@ -330,7 +321,7 @@ class Exchange:
             self._gossip.add(news, message)
 
     async def _send_event(self, message: bytes) -> None:
-        await self._directory_thread.run(partial(self._directory.announce, message))
+        await _result_of(self._serf_worker, self._directory.announce, message)
 
     def _ask_all(self, process: WaitingProcess, message: bytes, forward: _Forward) -> None:
         """Send a message to all voters.
@@ -391,8 +382,7 @@ class Exchange:
         Messages about many roles have a thread of their own, because they take long.
         """
         if message.startswith(ASK_STATUS):
-            node = message.removeprefix(ASK_STATUS)
-            self._offload(self._directory_thread, partial(self._directory.status_of, node), reply)
+            self._tasks.create_task(self._answer_status(message.removeprefix(ASK_STATUS), reply))
         elif is_about_many(message):
             self._bulk_voter.ask(message, reply)
         else:
@@ -400,42 +390,16 @@ class Exchange:
             if is_announcement(message):
                 self._on_announcement(message)
 
-    def _offload(
-        self,
-        thread: "_BackgroundThread",
-        work: Callable[[], bytes | None],
-        reply: Callable[[bytes], object] = lambda answer: None,
-    ) -> None:
-        """Run `work` in a thread. `reply` gets the result, or empty bytes if `work` fails or is dropped."""
-
-        async def run() -> None:
-            answer = await thread.run(work) if thread.unfinished <= _MAX_QUEUED else None
-            reply(answer or b"")
-
-        self._tasks.create_task(run())
+    async def _answer_status(self, node: bytes, reply: Callable[[bytes], object]) -> None:
+        answer = None
+        if self._serf_worker.unfinished <= _MAX_QUEUED:
+            answer = await _result_of(self._serf_worker, self._directory.status_of, node)
+        reply(answer or b"")
 
 
-class _BackgroundThread:
-    """Runs blocking calls for the event loop, one after the other."""
-
-    def __init__(self, name: str) -> None:
-        self._executor = ThreadPoolExecutor(max_workers=1, thread_name_prefix=name)
-        self.unfinished = 0
-
-    async def run(self, work: Callable[[], T]) -> T | None:
-        """Return the result of `work`, or None after a SerfError or a bug."""
-        result = None
-        self.unfinished += 1
-        try:
-            with contain_errors(SerfError):
-                result = await asyncio.get_running_loop().run_in_executor(self._executor, work)
-        finally:  # a full port cancels the task of a connection
-            self.unfinished -= 1
-        return result
-
-    def stop(self, then: Callable[[], None] | None = None) -> None:
-        """Let the thread finish its call, run `then` and exit. Does not wait: Serf or a disk may hang."""
-        if then is not None:
-            with suppress(RuntimeError):  # the interpreter is exiting, or cannot start a thread
-                self._executor.submit(then)
-        self._executor.shutdown(wait=False)
+async def _result_of(worker: Worker, function: Callable[..., T], *args: object) -> T | None:
+    """Return the result of a blocking call, or None after a SerfError or a bug."""
+    result = None
+    with contain_errors(SerfError):
+        result = await worker.run(function, *args)
+    return result  # noqa: RET504 - the assignment above may fail

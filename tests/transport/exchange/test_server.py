@@ -1,6 +1,5 @@
 """Agents that pass messages to each other: who may connect, what gets lost, and what is reported."""
 
-import asyncio
 import socket
 import struct
 import threading
@@ -201,12 +200,10 @@ def test_a_connection_outlives_the_restart_of_the_other_serf_agent(fast, tmp_pat
         link.ask(b"hello", ["n2"])
         assert answers(link, 1) == {"n2": b"n2:hello"}
 
-        async def links_after_poll(unlinked):
-            first._update_links(ClusterView("127.0.0.1", {}, frozenset(unlinked), frozenset()))
-            return set(first._links)
-
         def poll(*unlinked):
-            return asyncio.run_coroutine_threadsafe(links_after_poll(unlinked), first._loop).result(5)
+            links, view = SimpleQueue(), ClusterView("127.0.0.1", {}, frozenset(unlinked), frozenset())
+            first._loop.call(lambda: (first._update_links(view), links.put(set(first._links))))
+            return links.get(timeout=5)
 
         assert poll("n2") == {"n2"}
         assert poll() == {"n2"}, "n2 has left Serf, or the Serf of n1 has not joined yet"
