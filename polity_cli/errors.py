@@ -35,6 +35,39 @@ The errors marked "decided" are definite answers. A time-out never raises a deci
 NoQuorum or OutcomeUnknown.
 """
 
+__all__ = [
+    "BadConfiguration",
+    "BadInput",
+    "Busy",
+    "ElectionAborted",
+    "FoundingRefused",
+    "GuardBusy",
+    "GuardError",
+    "GuardFailed",
+    "LedgerError",
+    "LostElection",
+    "NoQuorum",
+    "NotFit",
+    "NotFounded",
+    "NotStarted",
+    "OutcomeUnknown",
+    "PolityError",
+    "RoleLost",
+    "RoleUnfilled",
+    "SerfAuthError",
+    "SerfError",
+    "SerfProtocolError",
+    "SerfRequestError",
+    "SerfTimeout",
+    "SerfUnreachable",
+    "SerfUntrusted",
+    "SlotFailed",
+    "SlotTaken",
+    "TermRefused",
+    "TwoPolities",
+    "Unfit",
+]
+
 
 class PolityError(Exception):
     """The base of all errors. `hint` says what to do next. Commands exit with `exit_code`."""

@@ -16,7 +16,6 @@ from types import SimpleNamespace
 
 import pytest
 
-import polity_cli
 from polity_cli import (
     Election,
     ElectionAborted,
@@ -42,38 +41,7 @@ TIMEOUT_S = 20.0
 serf = pytest.mark.serf
 
 
-# Imports
-
-
-@pytest.mark.parametrize(
-    "name",
-    [
-        "Polity",
-        "Election",
-        "Watch",
-        "RoleChange",
-        "SerfClient",
-        "QuorumPercentage",
-        "SimpleMajority",
-        "LamportWindow",
-        "Tenure",
-        "ElectionAborted",
-        "GuardFailed",
-        "LostElection",
-        "NoQuorum",
-        "OutcomeUnknown",
-        "PolityError",
-        "RoleUnfilled",
-    ],
-)
-def test_public_names_can_be_imported_and_are_in_dir(name: str) -> None:
-    assert getattr(polity_cli, name).__module__.startswith("polity_cli.")
-    assert name in dir(polity_cli)
-
-
-def test_an_unknown_name_is_an_attribute_error() -> None:
-    with pytest.raises(AttributeError, match="no attribute 'Politty'"):
-        polity_cli.Politty  # noqa: B018
+# Without agents
 
 
 def test_cancelling_an_election_only_aborts_it() -> None:

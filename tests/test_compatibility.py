@@ -1,4 +1,4 @@
-"""Promises to users of earlier versions: what they stored, typed, imported and parsed keeps working.
+"""Promises to users of earlier versions: what they stored, typed and parsed keeps working.
 
 The files in `tests/data/` and the literals below were made by the code of that time. Do not change them: such
 ledgers, messages and scripts exist out there.
@@ -31,7 +31,6 @@ from polity_cli.voter.ledger import SCHEMA_VERSION
 from polity_cli.watch.outbox import Outbox
 from polity_cli.wire import codec, electorate_codec
 from tests.docs import json_reference
-from tests.support.former_names import LIBRARY, check_name
 from tests.support.ledgers import open_ledger
 
 DATA = Path(__file__).parent / "data"
@@ -41,15 +40,7 @@ def load(name):
     return json.loads((DATA / name).read_text(encoding="utf-8"))
 
 
-# What programs import, scripts call and people configure; `tests/edges/` has the modules that were renamed
-
-
-@pytest.mark.parametrize(
-    ("module", "name"),
-    [(module, name) for module in LIBRARY if ".edges." not in module for name in LIBRARY[module]],
-)
-def test_a_documented_name_can_be_imported_and_called_as_before(module, name):
-    check_name(module, name)
+# What scripts call and people configure; `test_public_names.py` has what programs import
 
 
 @pytest.mark.parametrize(

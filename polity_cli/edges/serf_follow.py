@@ -1,3 +1,15 @@
 """The former name of `polity_cli.serf.follow`."""
 
-from polity_cli.serf.follow import *  # noqa: F403
+from polity_cli.serf.follow import *
+
+__all__ = [
+    "Change",
+    "Event",
+    "SerfClient",
+    "SerfError",
+    "SerfProtocolError",
+    "SerfTimeout",
+    "SerfUnreachable",
+    "StreamOverflow",
+    "follow",
+]
