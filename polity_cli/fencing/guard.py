@@ -55,7 +55,7 @@ _RUNNING_BYTES = 64
 """The fixed length of FILE.running, so that overwriting it needs no free disk space."""
 
 
-class Running(NamedTuple):
+class GuardedCommand(NamedTuple):
     """The term and the process ID of the running command, each None if unknown."""
 
     term: int | None = None
@@ -66,7 +66,7 @@ class Running(NamedTuple):
         return term if self.process is None else f"{term} (process {self.process})"
 
 
-def running(state: str) -> Running | None:
+def running(state: str) -> GuardedCommand | None:
     """Return the command running under the guard; None if there is no command or the file is unreadable."""
     path = _running_path(os.path.realpath(state))
     if locks.is_locked(path):
@@ -210,7 +210,7 @@ def _lock_running(
     """
     started = monotonic()
     is_announced = False
-    found = Running()
+    found = GuardedCommand()
 
     def is_shared() -> bool:
         return may_share_term and found.term is not None and found.term >= term
@@ -243,11 +243,11 @@ def _running_path(path: str) -> str:
     return f"{path}.running"
 
 
-def _read_running(fd: int) -> Running:
+def _read_running(fd: int) -> GuardedCommand:
     """Parse FILE.running, which may be empty if the disk was full."""
     words = os.pread(fd, 100, 0).decode("ascii", "replace").split()
     numbers = [int(word) if word.isascii() and word.isdigit() else None for word in words[:2]]
-    return Running(*numbers)
+    return GuardedCommand(*numbers)
 
 
 def _write_running(fd: int, text: str) -> None:

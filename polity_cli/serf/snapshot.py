@@ -5,14 +5,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 
-class Snapshot(NamedTuple):
+class SerfSnapshot(NamedTuple):
     """The last address of each node by its name, and the addresses of the nodes that were still `alive`."""
 
     addresses: dict[str, str]
     alive: list[str]
 
 
-def read_snapshot(path: str) -> Snapshot:
+def read_snapshot(path: str) -> SerfSnapshot:
     """A missing file is an empty snapshot. Serf drops the nodes that are gone when it compacts the file."""
     addresses: dict[str, str] = {}
     gone = set()
@@ -25,4 +25,4 @@ def read_snapshot(path: str) -> Snapshot:
                 gone.discard(name)
             elif kind == "not-alive":
                 gone.add(rest)
-    return Snapshot(addresses, [address for name, address in addresses.items() if name not in gone])
+    return SerfSnapshot(addresses, [address for name, address in addresses.items() if name not in gone])

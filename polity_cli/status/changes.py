@@ -40,7 +40,7 @@ _BRIEF_S = 60
 """A shorter vacancy counts as part of the next change: a node took the role over from a dead holder."""
 
 
-class Change(NamedTuple):
+class HolderChange(NamedTuple):
     """A change of a role's holder. `at` is a Unix time. `previous_holder` is None if it is unknown."""
 
     role: str
@@ -56,7 +56,7 @@ class Change(NamedTuple):
         return {**self._asdict(), "at": utc(self.at)}
 
 
-class Changes:
+class RecentChanges:
     """The recent history of all roles. Call `update` with the current tenures, as a quorum reported them.
 
     Set `is_once` if there will be only one update, as in `polity metrics`. That update may take longer, and
@@ -69,18 +69,18 @@ class Changes:
         self._to_ask: dict[str, Tenure] = {}
         self._unexplained: dict[str, int] = {}
         """The roles whose latest change lacks only its reason, each with the time of that change."""
-        self._latest: dict[str, Change] = {}
-        self._changes: dict[tuple[str, int], Change] = {}
+        self._latest: dict[str, HolderChange] = {}
+        self._changes: dict[tuple[str, int], HolderChange] = {}
         self._slots: dict[str, list[SlotRun]] = {}
 
-    def latest(self, role: str) -> Change | None:
+    def latest(self, role: str) -> HolderChange | None:
         """Return the change that started the current tenure of a role, or None if it is not known yet.
 
         Its reason is that of this tenure alone, without the reason why the previous tenure ended.
         """
         return self._latest.get(role)
 
-    def newest(self) -> list[Change]:
+    def newest(self) -> list[HolderChange]:
         """Return the latest changes of all roles, newest first, without the changes made for slots."""
         return nlargest(MAX_CHANGES, self._changes.values(), key=lambda change: (change.at, change.term))
 
@@ -205,7 +205,7 @@ def _lacks_reason(entry: HistoryEntry) -> bool:
     return not entry.reason and entry.at > time() - _RECENT_S
 
 
-def _changes(role: str, log: Sequence[HistoryEntry]) -> Iterator[Change]:
+def _changes(role: str, log: Sequence[HistoryEntry]) -> Iterator[HolderChange]:
     """Yield the changes of holder in a log, without slots and brief vacancies."""
     for index, entry in enumerate(log):
         served = log[index + 1] if entry.holder is None and index + 1 < len(log) else entry
@@ -213,7 +213,7 @@ def _changes(role: str, log: Sequence[HistoryEntry]) -> Iterator[Change]:
             yield _change(role, log, index)
 
 
-def _change(role: str, log: Sequence[HistoryEntry], index: int) -> Change:
+def _change(role: str, log: Sequence[HistoryEntry], index: int) -> HolderChange:
     entry = log[index]
     before = list(log[index + 1 : index + 3])
     reasons = [_reason(entry)]
@@ -221,7 +221,7 @@ def _change(role: str, log: Sequence[HistoryEntry], index: int) -> Change:
         reasons.insert(0, re.sub(r"^the (?=command )", "the previous ", before.pop(0).reason))
     previous = before[0].holder if before else None
     reason = "; ".join(reason for reason in reasons if reason)
-    return Change(role, entry.term, entry.holder, previous, entry.at, reason, entry.is_transfer)
+    return HolderChange(role, entry.term, entry.holder, previous, entry.at, reason, entry.is_transfer)
 
 
 def _reason(entry: HistoryEntry) -> str:

@@ -21,7 +21,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, TwoPolities
 from polity_cli.membership.advice import summary
 from polity_cli.membership.voters import voter_list
-from polity_cli.status.changes import Changes
+from polity_cli.status.changes import RecentChanges
 from polity_cli.status.idle import IdleRoles
 from polity_cli.system.clock import Deadline, utc
 
@@ -52,7 +52,7 @@ class View(NamedTuple):
 
 
 class Status:
-    """Reads and caches the state of the cluster. Thread-safe. For `is_once`, see `Changes`."""
+    """Reads and caches the state of the cluster. Thread-safe. For `is_once`, see `RecentChanges`."""
 
     def __init__(self, settings: Settings, *, is_once: bool = False) -> None:
         self._is_once = is_once
@@ -62,7 +62,7 @@ class Status:
         self._expires_s = self._cpu_s = 0.0
         self._node: str | None = None
         self._polity: bytes | None = None
-        self._changes = Changes()
+        self._changes = RecentChanges()
         self._idle = IdleRoles()
         self._roles: list[dict[str, object]] = []
         self._addresses: dict[str, str] = {}
@@ -118,7 +118,7 @@ class Status:
         polity = session.electorate(deadline=Deadline(_ROLES_S)).polity
         if polity != self._polity:  # the terms of different polities are unrelated
             self._polity, self._confirmed_at = polity, None
-            self._roles, self._changes, self._idle = [], Changes(is_once=self._is_once), IdleRoles()
+            self._roles, self._changes, self._idle = [], RecentChanges(is_once=self._is_once), IdleRoles()
         long_timeout_s = _ONCE_ROLES_S if self._is_once else _MANY_ROLES_S
         try:
             tenures = session.holders(deadline=Deadline(long_timeout_s if has_quorum else _ROLES_S))

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from polity_cli.status import changes
-from polity_cli.status.changes import Changes
+from polity_cli.status.changes import RecentChanges
 from polity_cli.system.clock import Deadline
 from tests.simulator.cluster import ROUND_TRIP_S
 from tests.simulator.faults import Cut, Only, Slow, Way
@@ -33,7 +33,7 @@ def rows(found):
 def test_a_brief_vacancy_is_part_of_the_change_and_a_long_one_is_a_change(cluster):
     db = History(cluster, "db").fill("n1", -900, "start").empty(-500, "n1 is gone")
     db.fill("n2", -495, "succession").empty(-300, "maintenance").fill("n3", -100, "done")
-    update(cluster, found := Changes())
+    update(cluster, found := RecentChanges())
     assert rows(found.newest()) == [
         ("db", None, "n3", "done"),
         ("db", "n2", None, "maintenance"),
@@ -45,7 +45,7 @@ def test_a_brief_vacancy_is_part_of_the_change_and_a_long_one_is_a_change(cluste
 
 def test_a_tenure_has_its_own_reason_and_a_vacancy_that_was_seen_is_not_listed_twice(cluster):
     job = History(cluster, "job").fill("n1", -900).empty(-20, "the command ended with 1")
-    update(cluster, found := Changes())
+    update(cluster, found := RecentChanges())
     job.fill("n1", -10, "nightly [command 5f1c]")
     update(cluster, found)
     assert found.latest("job").reason == "nightly"
@@ -59,7 +59,7 @@ def test_slots_are_listed_apart_from_changes(cluster):
     job = History(cluster, "job").fill("n1", -900, "by hand").empty(-800, "enough")
     for at in range(1, 12):
         job.fill("n2", 10 * at - 500, slot=f"W{at}").empty(10 * at - 495, "the command ended with 0")
-    update(cluster, found := Changes())
+    update(cluster, found := RecentChanges())
     assert rows(found.newest()) == []
     assert [run.slot for _, run in found.slots()] == [f"W{at}" for at in range(11, 4, -1)]
     assert found.latest("job").reason == "the command ended with 0"
@@ -74,7 +74,7 @@ def test_a_busy_role_hides_neither_the_changes_nor_the_slots_of_others(cluster):
     for history in (History(cluster, role) for role in roles):
         for at in range(7):
             history.fill("n1", at * 10 - 500, slot=str(at)).empty(at * 10 - 495, "the command ended with 0")
-    update(cluster, found := Changes())
+    update(cluster, found := RecentChanges())
     assert [change.role for change in found.newest()] == ["busy"] * changes.CHANGES_OF_ROLE + ["web"]
     assert len(found.slots()) == changes.MAX_SLOTS
     assert {role for role, _ in found.slots()} == {"weekly", *roles}
@@ -85,7 +85,7 @@ def test_only_logs_of_changed_roles_are_read(cluster):
     for role in "abc":
         History(cluster, role).fill("n1", -90, "start")
     read = cluster.ledger("n1").history = Mock(wraps=cluster.ledger("n1").history)
-    found = Changes()
+    found = RecentChanges()
     assert [update(cluster, found) for _ in range(2)] == [[], []]
     History(cluster, "b").empty(-9, "end")
     assert update(cluster, found, but="c") == []
@@ -100,7 +100,7 @@ def test_a_quorum_reports_what_this_node_missed(cluster, hears_news):
     cluster.faults = [Only(Way.ASK, cut) if hears_news else cut]
     History(cluster, "db").fill("n2", -90, "why not")
     cluster.heal()
-    found = Changes()
+    found = RecentChanges()
     with cluster.without("n2", "n3"):
         update(cluster, found)
     assert [update(cluster, found) for _ in range(2)] == [["db"], []]
@@ -116,7 +116,7 @@ def twenty_roles_that_n1_missed(cluster, **options):
 def test_many_unknown_roles_are_asked_about_bit_by_bit(cluster, monkeypatch):
     twenty_roles_that_n1_missed(cluster, reason="start")
     monkeypatch.setattr(changes, "_ASK_FOR_S", 3.5 * ROUND_TRIP_S)
-    found = Changes()
+    found = RecentChanges()
     asked = [update(cluster, found) for _ in range(3)]
     assert [len(roles) for roles in asked] == [4, 4, 4]
     assert len({role for roles in asked for role in roles}) == 12
@@ -125,7 +125,7 @@ def test_many_unknown_roles_are_asked_about_bit_by_bit(cluster, monkeypatch):
 def test_a_single_update_asks_about_all_unknown_roles(cluster):
     twenty_roles_that_n1_missed(cluster, slot="1")
     cluster.faults = [Slow(node, 0.1) for node in cluster.voters()]
-    update(cluster, found := Changes(is_once=True))
+    update(cluster, found := RecentChanges(is_once=True))
     assert len(found.slots()) == 20
 
 
@@ -134,7 +134,7 @@ def test_few_reasons_are_asked_for_at_once_and_those_of_slots_first(cluster, mon
     for number in range(3):
         History(cluster, f"r{number}").fill("n1", number - 90)
     History(cluster, "job").fill("n1", -900, slot="1").empty(-800)
-    found = Changes()
+    found = RecentChanges()
     assert update(cluster, found) == ["job"]
     for expected in (["r2"], ["r1"], ["r0"], []):
         assert update(cluster, found) == expected
@@ -142,7 +142,7 @@ def test_few_reasons_are_asked_for_at_once_and_those_of_slots_first(cluster, mon
 
 def test_a_new_holder_does_not_get_the_date_and_reason_of_the_old_one(cluster):
     db = History(cluster, "db").fill("n1", -900, "start")
-    update(cluster, found := Changes())
+    update(cluster, found := RecentChanges())
     with cluster.without("n1"):
         db.empty(-20).fill("n2", -10)
     cluster.kill("n2", "n3")
@@ -157,7 +157,7 @@ def fates(found):
 def test_a_command_whose_lease_is_over_is_cut_off_although_no_tenure_has_changed(cluster):
     History(cluster, "job").fill("n2", -90, slot="1")
     cluster.session("n2").renew("job", 1, 5, deadline=Deadline(5))
-    update(cluster, found := Changes())
+    update(cluster, found := RecentChanges())
     assert (update(cluster, found), fates(found)) == ([], [("1", "is running")])
     cluster.sleep(6)
     update(cluster, found)
@@ -169,7 +169,7 @@ def test_a_slot_stays_known_behind_many_tenures_without_a_slot(cluster, away):
     job = History(cluster, "job")
     with cluster.without(*away):
         job.fill("n2", -900, slot="1").empty(-895, "the command ended with 0")
-    found = Changes()
+    found = RecentChanges()
     for _ in range(2):
         for _ in range(20):
             job.fill("n2", -800).empty(-800, "the command ended with 1")

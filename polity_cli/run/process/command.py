@@ -15,7 +15,7 @@ KILL_TAKES_S = 1.0
 """A process that still runs this long after KILL belongs to another user, or hangs in a disk operation."""
 
 
-class Command:
+class RunningCommand:
     """A command that runs: a child of this process that leads a process group of its own.
 
     This process must be a subreaper (`processes.adopt_orphans`). Descendants of the command that lose their

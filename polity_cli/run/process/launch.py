@@ -6,18 +6,20 @@ import signal
 from collections.abc import Collection, Sequence
 from typing import NoReturn
 
-from polity_cli.run.process.command import Command
+from polity_cli.run.process.command import RunningCommand
 from polity_cli.run.process.parent_death import ParentDeathSignal
 from polity_cli.system.signals import STOP_SIGNALS
 
 _PR_SET_PDEATHSIG = 1
 
 
-def launch(argv: Sequence[str], ignored: Collection[int], stop_signal: int = signal.SIGTERM) -> Command:
+def launch(
+    argv: Sequence[str], ignored: Collection[int], stop_signal: int = signal.SIGTERM
+) -> RunningCommand:
     """Start a command in a process group of its own. It ignores the `ignored` signals.
 
     Raises OSError if it cannot be started. `subprocess` would not do: it neither runs a script without a #!
-    line, nor leaves the child unreaped (`Command.has_ended`).
+    line, nor leaves the child unreaped (`RunningCommand.has_ended`).
     """
     if stop_signal != signal.SIGTERM:
         # A shell starts background jobs with INT and QUIT ignored, and a script cannot trap such a signal.
@@ -35,7 +37,7 @@ def launch(argv: Sequence[str], ignored: Collection[int], stop_signal: int = sig
     if failure:
         os.waitpid(pid, 0)
         raise OSError(int(failure), os.strerror(int(failure)))
-    return Command(pid, parent_death, stop_signal)
+    return RunningCommand(pid, parent_death, stop_signal)
 
 
 def _exec(

@@ -35,7 +35,7 @@ from contextlib import suppress
 from math import ceil
 from typing import NamedTuple, NoReturn
 
-from polity_cli.run.process.command import KILL_TAKES_S, Command
+from polity_cli.run.process.command import KILL_TAKES_S, RunningCommand
 from polity_cli.run.process.launch import launch, restore_signals
 from polity_cli.run.process.terminal import continue_if_stopped, hand_terminal
 from polity_cli.system import processes
@@ -153,7 +153,7 @@ class _Watchdog:
             return True
         return False
 
-    def _start(self) -> Command | None:
+    def _start(self) -> RunningCommand | None:
         try:
             command = launch(self._duty.argv, self._ignored, self._duty.stop_signal)
         except OSError as error:
@@ -162,7 +162,7 @@ class _Watchdog:
         self._report(f"started {command.pid}")
         return command
 
-    def _let_run(self, command: Command) -> None:
+    def _let_run(self, command: RunningCommand) -> None:
         """Return when the command has ended, or must be stopped now."""
         while not (command.has_ended() or self._must_stop or self._is_done):
             left_s = self._deadline_s - boottime_s()
@@ -174,7 +174,7 @@ class _Watchdog:
             pause_s = _POLL_S if command.end_fd is None else _CHECK_STOPPED_S
             self._follow_orders(command, min(left_s, pause_s), command.end_fd)
 
-    def _end(self, command: Command) -> None:
+    def _end(self, command: RunningCommand) -> None:
         """Stop all processes of the command, because the role is given back next, and report its status."""
         # The kill grace starts now, or at the deadline if that has passed. So if the machine was suspended
         # until after the kill grace, the command gets KILL at once, with no TERM or CONT before it.
@@ -214,7 +214,7 @@ class _Watchdog:
         self._report(f"ended {command.reap()}")
 
     def _follow_orders(
-        self, command: Command | None = None, limit_s: float | None = None, end_fd: int | None = None
+        self, command: RunningCommand | None = None, limit_s: float | None = None, end_fd: int | None = None
     ) -> None:
         """Carry out the next orders. Waits for them for `limit_s` at most, or until `end_fd` is readable."""
         for word, *rest in self._next_orders(limit_s, end_fd):
