@@ -52,7 +52,7 @@ _LOCK_TIMEOUT_S = 0.1
 """Longer than the hook takes to probe the lock."""
 
 
-class ClusterView(NamedTuple):
+class SerfView(NamedTuple):
     """The cluster as the Serf agent of `node` shows it. `electorate` is None if the node knows none."""
 
     node: str
@@ -87,7 +87,7 @@ class ClusterView(NamedTuple):
         return self.node in self.voters or self.voters.isdisjoint(self.alive)
 
 
-def updated(book: Mapping[str, str], view: ClusterView) -> dict[str, str]:
+def updated(book: Mapping[str, str], view: SerfView) -> dict[str, str]:
     """Return the book with the addresses that Serf shows for voters.
 
     A former voter is dropped, because its address may go to another cluster. But a node without a quorum
@@ -128,10 +128,10 @@ class Rejoiner:
             self._book = self._file.read()
         return self._lock is not None
 
-    def view(self) -> ClusterView:
+    def view(self) -> SerfView:
         """Raises SerfError."""
         electorate = stored_electorate(self._ledger_path, self._node)
-        return ClusterView(self._node, self._serf.members(), self._namespace, electorate)
+        return SerfView(self._node, self._serf.members(), self._namespace, electorate)
 
     def call_absent(self) -> bool:
         """Update the book and make one round of calls. Returns whether there was a node to call.
@@ -151,7 +151,7 @@ class Rejoiner:
         self._join_any(absent, view.alive.values())
         return bool(absent)
 
-    def _absent(self, view: ClusterView) -> list[str]:
+    def _absent(self, view: SerfView) -> list[str]:
         """Return the addresses to call. Each kind has its own sample, so many nodes hide no voter."""
         if not view.is_caller:
             return []
@@ -176,7 +176,7 @@ class Rejoiner:
         """Has the addresses that Serf knew before polity kept a book."""
         return read_snapshot(self._config.text("snapshot_path"))
 
-    def _ask_for_address(self, name: str, view: ClusterView) -> str:
+    def _ask_for_address(self, name: str, view: SerfView) -> str:
         if len(view.alive) == 1 or monotonic() < self._asked_s.get(name, -_ASK_EVERY_S) + _ASK_EVERY_S:
             return ""
         self._asked_s[name] = monotonic()
