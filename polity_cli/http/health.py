@@ -3,22 +3,21 @@
 import asyncio
 import json
 import os
-from concurrent.futures import Future
 from contextlib import closing
-from functools import partial
 from math import inf
 
 from polity_cli.errors import LedgerError
 from polity_cli.http.holding import VALID_S
 from polity_cli.http.quorum import TIMEOUT_S
 from polity_cli.http.role_reader import RoleReader, Urgency
-from polity_cli.http.roles import NOT_STARTED, is_done
+from polity_cli.http.roles import NOT_STARTED
 from polity_cli.http.server import Response
 from polity_cli.system.clock import boottime_s
-from polity_cli.system.threads import run_in_thread
+from polity_cli.system.loop import Worker, wait_for_event
 from polity_cli.voter.ledger import Ledger
 
 _CHECK_EVERY_S = 1.0
+"""Limits the writes to the disk, however many clients ask."""
 _CHECK_TIMEOUT_S = 2.0
 """Once a check has run for this long, new clients get 503 instead of waiting for it."""
 _NEEDED_BYTES = 65_536
@@ -32,7 +31,8 @@ class Health:
 
     def __init__(self) -> None:
         self._ledger: tuple[str, str] | None = None
-        self._check: Future[str] | None = None
+        self._disk = Worker("http-health")
+        self._check: asyncio.Future[str] | None = None
         self._started_s = -inf
 
     def set_ledger(self, path: str, node: str) -> None:
@@ -45,29 +45,28 @@ class Health:
         age_s = boottime_s() - self._started_s
         if self._check is None or (self._check.done() and age_s > _CHECK_EVERY_S):
             self._started_s = boottime_s()
-            self._check = run_in_thread("http-health", partial(_ledger_problem, *self._ledger))
+            self._check = self._disk.run(_ledger_problem, *self._ledger)
         elif not self._check.done() and age_s > _CHECK_TIMEOUT_S:
             return _response(f"the ledger has not answered for {age_s:.0f} s")
-        return _response(await asyncio.wrap_future(self._check))
+        return _response(await asyncio.shield(self._check))
 
 
 class Readiness:
     """Asks the voters only if no role has been read recently."""
 
-    def __init__(self, reader: RoleReader, started: Future[None]) -> None:
+    def __init__(self, reader: RoleReader, started: asyncio.Event) -> None:
         self._started = started
         self._reader = reader
 
     async def answer(self, _: str) -> Response:
-        if not await is_done(self._started, TIMEOUT_S):
+        if not await wait_for_event(self._started, TIMEOUT_S):
             return _response(NOT_STARTED)
-        now_s = boottime_s()
-        if now_s < self._reader.read_s + VALID_S:
+        if boottime_s() < self._reader.read_s + VALID_S:
             return _response("")
         read = self._reader.request(_PROBE_ROLE, Urgency.OWN)
-        if now_s >= self._reader.quorum.failed_s + VALID_S:  # after a recent failure, do not wait
-            await asyncio.wrap_future(read)
-        return _response(self._reader.quorum.problem)
+        if not self._reader.voters.has_just_failed:
+            await read.wait()
+        return _response(self._reader.voters.quorum.problem)
 
 
 def _response(error: str) -> Response:

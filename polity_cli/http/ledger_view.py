@@ -1,12 +1,14 @@
-"""What the reads for HTTP clients need from this node's disk, kept in memory by a thread of its own.
+"""What the reads for HTTP clients need from this node's disk, kept in memory.
 
 A check must not wait for the disk: a quorum of other voters can confirm the holder while its disk is slow.
 """
 
+import asyncio
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import closing, suppress
+from typing import NamedTuple, TypeVar
 
 from polity_cli.client.local import entered_record, known_roles
 from polity_cli.consensus.electorate import Electorate
@@ -15,15 +17,24 @@ from polity_cli.consensus.rollback import Source
 from polity_cli.errors import LedgerError
 from polity_cli.http.held_roles import HeldRolesFile
 from polity_cli.http.holding import Reading
+from polity_cli.system.loop import EventLoop, Worker
 from polity_cli.system.threads import shared_future
 from polity_cli.voter.ledger import Ledger
+
+T = TypeVar("T")
 
 _PAUSE_S = 0.25
 """Limits the writes to the disk while roles change hands often."""
 
 
+class _Contents(NamedTuple):
+    electorate: Electorate | None
+    roles: Sequence[str]
+    serials: Mapping[Source, int]
+
+
 class LedgerView:
-    """Call `load` and then `run` in a dedicated thread. The other methods never block.
+    """Belongs to `loop`, which calls `load` and then `run`. Any thread may call `serials` and `reload`.
 
     Attributes:
         node: This node's name; empty until `load` has read the ledger.
@@ -33,83 +44,96 @@ class LedgerView:
         beyond_ascii: The names in the ledger that are not plain ASCII.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, loop: EventLoop) -> None:
         self.node = ""
         self.electorate: Electorate | None = None
         self.role_count = 0
         self.names: set[str] = set()
         self.beyond_ascii: list[str] = []
-        self._changed = threading.Condition()
+        self._loop = loop
+        self._disk = Worker("http-ledger")
         self._serials: dict[Source, int] = {}
-        self._reload: Future[None] | None = None
+        self._serials_lock = threading.Lock()
+        self._has_work = asyncio.Event()
+        self._is_outdated = False
+        self._next_reload: Future[None] = shared_future()
         self._unsaved: Mapping[str, Reading] | None = None
-        self._stopped = threading.Event()
 
     def serials(self, seen: Mapping[Source, int]) -> dict[Source, int]:
         """Add the serial numbers that voters have shown, and return the highest number of each voter."""
-        with self._changed:
+        with self._serials_lock:
             self._serials |= {source: n for source, n in seen.items() if n > self._serials.get(source, 0)}
             return dict(self._serials)
 
     def reload(self) -> Future[None]:
         """Have the ledger read again, and then the serial numbers saved."""
-        with self._changed:
-            self._reload = self._reload or shared_future()
-            self._changed.notify()
-            return self._reload
+        reloaded = self._next_reload  # taken first, because the loop replaces it when the reload starts
+        self._loop.call(self._mark_outdated)
+        return reloaded
+
+    def _mark_outdated(self) -> None:
+        self._is_outdated = True
+        self._has_work.set()
 
     def save(self, readings: Mapping[str, Reading]) -> None:
         """Have this node's roles saved. `readings` may go on changing."""
-        with self._changed:
-            self._unsaved = readings
-            self._changed.notify()
+        self._unsaved = readings
+        self._has_work.set()
 
-    def stop(self) -> None:
-        with self._changed:
-            self._stopped.set()
-            self._changed.notify()
-
-    def load(self, path: str, node: str) -> dict[str, bytes]:
+    async def load(self, path: str, node: str) -> dict[str, bytes]:
         """Read the ledger for the first time, and return the claims of the roles that `node` holds."""
-        held = {}
-        with suppress(LedgerError), closing(Ledger.open(path, node)) as ledger:
-            self._read(ledger)
-            for role, register in ledger.registers(limit=-1):
-                if role and register.tenure.holder == node:
-                    held[composed(role)] = register.tenure.claim
+        held = None
+        with suppress(LedgerError):
+            if contents := await self._disk.run(_in_ledger, path, node, _contents):
+                self._show(contents)
+                held = await self._disk.run(_in_ledger, path, node, _held_claims, node)
         self.node = node
-        return held
+        return held or {}
 
-    def run(self, path: str, held_roles: HeldRolesFile) -> None:
-        """Do what `reload` and `save` ask for, until `stop` is called."""
+    async def run(self, path: str, held_roles: HeldRolesFile) -> None:
+        """Do what `reload` and `save` ask for."""
         while True:
-            with self._changed:
-                self._changed.wait_for(lambda: self._stopped.is_set() or self._reload or self._unsaved)
-                reload, readings = self._reload, self._unsaved
-                self._reload = self._unsaved = None
-            if reload is not None:
-                self._synchronize(path, reload)
-            if readings is not None:
-                held_roles.save(dict(readings))
-            if self._stopped.wait(_PAUSE_S):
+            await self._has_work.wait()
+            self._has_work.clear()
+            if self._is_outdated:
+                with suppress(LedgerError):  # the view stays as it is; `/health` reports the ledger's fault
+                    await self._synchronize(path)
+            if self._unsaved is not None:
+                readings, self._unsaved = dict(self._unsaved), None
+                await self._disk.run(held_roles.save, readings)
+            await asyncio.sleep(_PAUSE_S)
+
+    async def _synchronize(self, path: str) -> None:
+        reloaded, self._next_reload, self._is_outdated = self._next_reload, shared_future(), False
+        try:
+            if (contents := await self._disk.run(_in_ledger, path, self.node, _contents)) is None:
                 return
+            self._show(contents)
+        finally:
+            reloaded.set_result(None)
+        if new := {s: n for s, n in self.serials({}).items() if n > contents.serials.get(s, 0)}:
+            await self._disk.run(_in_ledger, path, self.node, Ledger.remember, new)
 
-    def _synchronize(self, path: str, reload: Future[None]) -> None:
-        with suppress(LedgerError):  # the view stays as it is; `/health` reports the ledger's fault
-            if ledger := Ledger.open_existing(path, self.node):
-                with closing(ledger):
-                    self._read(ledger)
-                    reload.set_result(None)
-                    saved = ledger.known_serials()
-                    if new := {s: n for s, n in self.serials({}).items() if n > saved.get(s, 0)}:
-                        ledger.remember(new)
-        if not reload.done():
-            reload.set_result(None)
+    def _show(self, contents: _Contents) -> None:
+        self.serials(contents.serials)
+        self.electorate = contents.electorate
+        self.role_count = len(contents.roles)
+        self.beyond_ascii = [role for role in contents.roles if not role.isascii()]
+        self.names = {*contents.roles, *map(composed, self.beyond_ascii), *map(as_seen, self.beyond_ascii)}
 
-    def _read(self, ledger: Ledger) -> None:
-        self.serials(ledger.known_serials())
-        self.electorate = entered_record(ledger)
-        roles = known_roles(ledger)
-        self.role_count = len(roles)
-        self.beyond_ascii = [role for role in roles if not role.isascii()]
-        self.names = {*roles, *map(composed, self.beyond_ascii), *map(as_seen, self.beyond_ascii)}
+
+def _in_ledger(path: str, node: str, function: Callable[..., T], *args: object) -> T | None:
+    """Return `function(ledger, *args)`, or None if the ledger is missing. Raises LedgerError."""
+    if (ledger := Ledger.open_existing(path, node)) is None:
+        return None
+    with closing(ledger):
+        return function(ledger, *args)
+
+
+def _contents(ledger: Ledger) -> _Contents:
+    return _Contents(entered_record(ledger), known_roles(ledger), ledger.known_serials())
+
+
+def _held_claims(ledger: Ledger, node: str) -> dict[str, bytes]:
+    tenures = ((role, register.tenure) for role, register in ledger.registers(limit=-1) if role)
+    return {composed(role): tenure.claim for role, tenure in tenures if tenure.holder == node}

@@ -5,20 +5,20 @@ sends the voters no queries. Only roles that exist get here (see `unknown_names.
 cache.
 """
 
-import threading
-from collections.abc import Iterable, Mapping
-from concurrent.futures import Future
+import asyncio
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from enum import IntEnum
 from math import inf
+from typing import NamedTuple
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.http.holding import VALID_S, Reading, is_valid, updated
 from polity_cli.http.ledger_view import LedgerView
 from polity_cli.http.quorum import SESSION_S, Quorum
+from polity_cli.http.quorum_worker import QuorumWorker
 from polity_cli.system.clock import Deadline, boottime_s
-from polity_cli.system.threads import shared_future
 
 _PAUSE_S = 0.05
 """The pause once all roles are read, which gathers the requests for many roles into few lists."""
@@ -37,8 +37,16 @@ class Urgency(IntEnum):
     """No client has asked yet, but a new holder's wait starts at the first read."""
 
 
+class _Found(NamedTuple):
+    """The result of a read: for each role the name that the voters know, and its tenure."""
+
+    started_s: float
+    roles: Mapping[str, tuple[str, Tenure]]
+    is_list: bool
+
+
 class RoleReader:
-    """Call `run` in a dedicated thread, and the other methods from any thread.
+    """Belongs to the server's event loop, where one task calls `run`. So reads never overlap.
 
     Role names are in composed Unicode form. Times are those of `boottime_s`.
 
@@ -49,143 +57,112 @@ class RoleReader:
     """
 
     def __init__(self, quorum: Quorum, view: LedgerView) -> None:
-        self.quorum = quorum
+        self.voters = QuorumWorker("http-reader", quorum)
         self.readings: dict[str, Reading] = {}
         self.dates: dict[str, tuple[int, str | None]] = {}
         self.read_s = -inf
         self._view = view
-        self._changed = threading.Condition()
-        self._queues: dict[Urgency, dict[str, Future[None]]] = {urgency: {} for urgency in Urgency}
-        self._current: dict[str, Future[None]] = {}
+        self._wanted: dict[str, Urgency] = {}
+        self._done: dict[str, asyncio.Event] = {}
+        self._changed: set[str] = set()
+        """The roles that may have changed hands since the read in progress started."""
         self._recent_s: dict[str, float] = {}
         """The roles that were wanted lately. They are likely to be wanted again."""
-        self._is_stopped = False
 
-    def request(self, role: str, urgency: Urgency) -> Future[None]:
-        """Schedule a read of `role`. The future completes when the read is over, even if it has failed.
+    def request(self, role: str, urgency: Urgency) -> asyncio.Event:
+        """Schedule a read of `role`. The event is set when the read is over, even if it has failed.
 
         For a client, a read that is already in progress will do.
         """
-        with self._changed:
-            if urgency is not Urgency.AHEAD and role in self._current:
-                return self._current[role]
-            self._changed.notify()
-            for queued, queue in self._queues.items():
-                if role in queue and queued <= urgency:
-                    return queue[role]
-                if role in queue:
-                    return self._queues[urgency].setdefault(role, queue.pop(role))
-            return self._queues[urgency].setdefault(role, shared_future())
+        if urgency is Urgency.AHEAD:
+            self._changed.add(role)
+        self._wanted[role] = min(urgency, self._wanted.get(role, urgency))
+        self.voters.has_work.set()
+        return self._done.setdefault(role, asyncio.Event())
 
-    def stop(self) -> None:
-        with self._changed:
-            self._is_stopped = True
-            self._changed.notify()
+    async def run(self) -> None:
+        await self.voters.serve(self.read_all, _PAUSE_S)
 
-    def run(self) -> None:
-        """Read until `stop` is called."""
-        while not self._is_stopped:
-            with self._changed:
-                is_wanted = self._changed.wait_for(lambda: self._is_stopped or self._queued(), SESSION_S)
-            if not is_wanted:
-                self.quorum.close()
-            elif not self._is_stopped:
-                self.read_next()
-                with self._changed:
-                    if not self._queued():
-                        self._changed.wait_for(lambda: self._is_stopped, _PAUSE_S)
-        self.quorum.close()
+    async def read_all(self) -> bool:
+        """Read until no role is wanted, and return whether any was."""
+        was_wanted = bool(self._wanted)
+        while self._wanted:
+            if await self._read(self._demand()):
+                await self._read(demand=1)  # lists may lack a role for long, and must not starve it
+        return was_wanted
 
-    def read_next(self) -> None:
-        """Read the most urgent role, or all roles if that is quicker. A failure ends all requests."""
-        with self.quorum.attempt():
-            if self.quorum.is_listing_quicker(self._demand()):
-                self._read_list()
-            if self._queued():
-                self._read_role()
-        if self.quorum.problem:
-            self._take(self._queued())
-        self._finish()
+    async def _read(self, demand: int) -> bool:
+        """Read the most urgent role, or all roles if that is quicker. Return whether a list lacks a role."""
+        wanted = sorted(self._wanted, key=self._wanted.__getitem__)
+        self._changed.clear()
+        found = await self.voters.ask(_query, wanted, self.readings.copy() if demand > 1 else {}, demand)
+        if found is None:
+            for done in self._take(list(self._wanted)):
+                done.set()
+            return False
+        self._store(found)
+        read = [role for role in wanted if role in found.roles]
+        asked = {role: found.roles[role] for role in read if self._wanted[role] is not Urgency.AHEAD}
+        finished = self._take(read)
+        for role in self._changed.intersection(read):
+            self.request(role, Urgency.AHEAD)
+        await self._read_dates(asked)
+        for done in finished:
+            done.set()
+        return found.is_list and len(read) < len(wanted)
 
-    def _read_list(self) -> None:
-        """Read the queued roles, and refresh all other readings too, which saves their queries."""
-        with self._changed:
-            waiting = {role: urgency for urgency, queue in self._queues.items() for role in queue}
-            self._take(waiting)
-        started_s = boottime_s()
-        listed = self.quorum.all_roles()
-        found = {}
-        if listed is not None:
-            used = [role for role, reading in self.readings.items() if not reading.tenure.is_unused]
-            found = {role: named for role in {*waiting, *used} if (named := listed.find(role))}
-            self._store(found, started_s)
-        with self._changed:
-            for role, urgency in waiting.items():
-                if role not in found:
-                    self._requeue(role, urgency)
-        self._read_dates({role: found[role] for role in self._current if waiting[role] is not Urgency.AHEAD})
-        self._finish()
+    def _take(self, roles: Collection[str]) -> list[asyncio.Event]:
+        """Remove the requests for these roles, and return their events."""
+        for role in roles:
+            del self._wanted[role]
+            self._recent_s[role] = boottime_s()
+        return [self._done.pop(role) for role in roles]
 
-    def _read_role(self) -> None:
-        with self._changed:
-            urgency, role = next((urgency, role) for urgency, queue in self._queues.items() for role in queue)
-            self._take([role])
-        started_s = boottime_s()
-        found = {role: self.quorum.role(role)}
-        self._store(found, started_s)
-        if urgency is not Urgency.AHEAD:
-            self._read_dates(found)
-
-    def _store(self, found: Mapping[str, tuple[str, Tenure]], started_s: float) -> None:
+    def _store(self, found: _Found) -> None:
         ended_s = boottime_s()
-        for role, (_, tenure) in found.items():
+        for role, (_, tenure) in found.roles.items():
             previous = self.readings.get(role)
-            self.readings[role] = updated(previous, tenure, started_s, ended_s)
+            self.readings[role] = updated(previous, tenure, found.started_s, ended_s)
             if previous is None or previous.tenure != tenure:
                 self._view.save(self.readings)
-        if started_s // SESSION_S != self.read_s // SESSION_S:
+        if found.started_s // SESSION_S != self.read_s // SESSION_S:
             for role, reading in list(self.readings.items()):
-                if reading.tenure.is_unused and role not in found and not is_valid(reading, ended_s):
+                if reading.tenure.is_unused and role not in found.roles and not is_valid(reading, ended_s):
                     del self.readings[role]
                     self.dates.pop(role, None)
-        self.read_s = started_s
+        self.read_s = found.started_s
 
-    def _read_dates(self, found: Mapping[str, tuple[str, Tenure]]) -> None:
+    async def _read_dates(self, found: Mapping[str, tuple[str, Tenure]]) -> None:
         """Read the missing start dates of these tenures, for as long as no other client waits."""
         deadline = Deadline(_DATE_S)
         for role, (name, tenure) in found.items():
             if tenure.term and self.dates.get(role, (0, None))[0] != tenure.term:
-                with suppress(NoQuorum):  # a missing date must not fail the read
-                    self.dates[role] = tenure.term, self.quorum.date(name, tenure, deadline)
-                if self._queues[Urgency.OWN] or deadline.left_s() < _DATE_S / 2:
+                if date := await self.voters.ask(_date, name, tenure, deadline):
+                    self.dates[role] = date
+                is_awaited = Urgency.OWN in self._wanted.values()
+                if is_awaited or self.voters.quorum.problem or deadline.left_s() < _DATE_S / 2:
                     return
-
-    def _queued(self) -> list[str]:
-        with self._changed:
-            return [role for queue in self._queues.values() for role in queue]
 
     def _demand(self) -> int:
         """Return the number of roles that are wanted now, or were a moment ago."""
         since_s = boottime_s() - VALID_S
         self._recent_s = {role: at_s for role, at_s in self._recent_s.items() if at_s > since_s}
-        return len({*self._recent_s, *self._queued()})
+        return len(self._recent_s.keys() | self._wanted.keys())
 
-    def _take(self, roles: Iterable[str]) -> None:
-        """Move the requests for these roles from their queues to the read in progress."""
-        with self._changed:
-            for role in roles:
-                done = next(queue.pop(role) for queue in self._queues.values() if role in queue)
-                if role in self._current:
-                    self._current[role].set_result(None)
-                self._current[role], self._recent_s[role] = done, boottime_s()
 
-    def _requeue(self, role: str, urgency: Urgency) -> None:
-        """Give a request back, because the list lacks its role."""
-        done = self._current.pop(role)
-        self.request(role, urgency).add_done_callback(lambda _: done.set_result(None))
+def _query(quorum: Quorum, wanted: Sequence[str], readings: Mapping[str, Reading], demand: int) -> _Found:
+    """Read the first wanted role, or a list. A list refreshes `readings` too, which saves their queries."""
+    if quorum.is_listing_quicker(demand):
+        started_s = boottime_s()
+        if listed := quorum.all_roles():
+            used = (role for role, reading in readings.items() if not reading.tenure.is_unused)
+            roles = {role: named for role in {*wanted, *used} if (named := listed.find(role))}
+            return _Found(started_s, roles, is_list=True)
+    started_s = boottime_s()
+    return _Found(started_s, {wanted[0]: quorum.role(wanted[0])}, is_list=False)
 
-    def _finish(self) -> None:
-        with self._changed:
-            finished, self._current = self._current, {}
-        for done in finished.values():
-            done.set_result(None)
+
+def _date(quorum: Quorum, name: str, tenure: Tenure, deadline: Deadline) -> tuple[int, str | None] | None:
+    with suppress(NoQuorum):  # a missing date must not fail the read
+        return tenure.term, quorum.date(name, tenure, deadline)
+    return None

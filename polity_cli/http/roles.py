@@ -2,20 +2,18 @@
 
 import asyncio
 import json
-from concurrent.futures import Future
-from contextlib import suppress
 
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import Tenure, check_role
 from polity_cli.errors import BadInput
-from polity_cli.http.holding import REFRESH_S, VALID_S, Reading, holds, is_valid
+from polity_cli.http.holding import REFRESH_S, Reading, holds, is_valid
 from polity_cli.http.ledger_view import LedgerView
 from polity_cli.http.quorum import TIMEOUT_S
 from polity_cli.http.role_reader import RoleReader, Urgency
 from polity_cli.http.server import BadRequest, Response
 from polity_cli.http.unknown_names import UnknownNames
 from polity_cli.system.clock import boottime_s
-from polity_cli.system.threads import shared_future
+from polity_cli.system.loop import wait_for_event
 
 NOT_STARTED = "the agent has not begun to answer: it waits for Serf or its ledger"
 _TOO_MANY = "this node knows no such role, and clients ask for too many unknown names"
@@ -26,10 +24,10 @@ _SEND_MARGIN_S = 0.1
 
 
 class Roles:
-    """Answers for the node of `view`, as soon as the caller has completed `started`."""
+    """Answers for the node of `view`, as soon as the caller has set `started`."""
 
     def __init__(self, reader: RoleReader, unknown: UnknownNames, view: LedgerView) -> None:
-        self.started: Future[None] = shared_future()
+        self.started = asyncio.Event()
         self._reader = reader
         self._unknown = unknown
         self._view = view
@@ -41,27 +39,27 @@ class Roles:
                 check_role(role)
             except BadInput as error:
                 raise BadRequest(404, str(error)) from None
-        if not await is_done(self.started, TIMEOUT_S):
+        if not await wait_for_event(self.started, TIMEOUT_S):
             return _cannot_tell(role, NOT_STARTED)
 
         if role not in self._reader.readings and role not in self._view.names:
             exists = await self._unknown.exists(role)
             if exists is None:
-                return _cannot_tell(role, self._unknown.quorum.problem or _TOO_MANY)
+                return _cannot_tell(role, self._unknown.voters.quorum.problem or _TOO_MANY)
             if not exists:
                 return _response(503, role, None, 0, None, "no node holds it")
 
         reading = self._valid_reading(role)
         if reading is None:
             read = self._request(role)
-            if boottime_s() >= self._reader.quorum.failed_s + VALID_S:  # after a recent failure, do not wait
-                await is_done(read, _WAIT_S)
+            if not self._reader.voters.has_just_failed:
+                await wait_for_event(read, _WAIT_S)
                 reading = self._valid_reading(role)
         elif boottime_s() > reading.started_s + REFRESH_S:
             self._request(role)
 
         if reading is None:
-            return _cannot_tell(role, self._reader.quorum.problem or "the voters answer too late")
+            return _cannot_tell(role, self._reader.voters.quorum.problem or "the voters answer too late")
         return self._report(role, reading)
 
     def on_announcement(self, role: str, tenure: Tenure) -> None:
@@ -73,7 +71,7 @@ class Roles:
         if is_news:
             self._reader.request(role, Urgency.AHEAD)
 
-    def _request(self, role: str) -> Future[None]:
+    def _request(self, role: str) -> asyncio.Event:
         reading = self._reader.readings.get(role)
         is_own = reading is not None and reading.tenure.holder == self._view.node
         return self._reader.request(role, Urgency.OWN if is_own else Urgency.ASKED)
@@ -96,14 +94,6 @@ class Roles:
         term, since = self._reader.dates.get(role, (tenure.term, None))
         since = since if term == tenure.term else None
         return _response(200 if is_held else 503, role, tenure.holder, tenure.term, since, error)
-
-
-async def is_done(future: Future[None], timeout_s: float) -> bool:
-    """Wait for a future that other clients share, and return whether it is complete."""
-    if not future.done():
-        with suppress(TimeoutError):
-            await asyncio.wait_for(asyncio.wrap_future(future), timeout_s)
-    return future.done()
 
 
 def _cannot_tell(role: str, why: str) -> Response:

@@ -1,22 +1,19 @@
-"""A small HTTP server for GET, HEAD and OPTIONS: h11 on an asyncio event loop of its own.
+"""A small HTTP server for GET, HEAD and OPTIONS: h11 on an asyncio event loop.
 
     routes = {"/health": health, "/role/": role}     # each an `async def route(name: str) -> Response`
-    server = Server("127.0.0.1", 7380, routes)
-    threading.Thread(target=server.run).start()
-    server.stop()
+    await Server("127.0.0.1", 7380, routes).serve()
 
 A route that ends with a slash receives the rest of the path, decoded: `/role/a%20b` calls `role("a b")`. Any
 other route matches only its own path, and receives "". Query strings are ignored, and only `check` sees the
 headers: it gets the route's path and the head of each request, and may raise BadRequest.
 
-Routes run on the event loop, so they must not wait for the disk or the voters: other threads do that. The
+Routes run on the event loop, so they must not wait for the disk or the voters: a `Worker` does that. The
 server sends a response as soon as its route returns, without yielding to the loop in between, and then closes
 the connection. HEAD and OPTIONS get the status and headers of GET, without the body; for OPTIONS,
 Content-Length is 0.
 """
 
 import asyncio
-import concurrent.futures
 import re
 import resource
 import socket
@@ -36,6 +33,7 @@ import h11
 
 from polity_cli.serf.connection import format_address
 from polity_cli.system.log import logger, occurrence
+from polity_cli.transport.exchange.listener import accept, listen_tcp
 
 _METHODS = ("GET", "HEAD", "OPTIONS")
 _MAX_HEAD_BYTES = 8192
@@ -51,7 +49,7 @@ voter runs in the same interpreter."""
 _CLIENT_TIMEOUT_S = 60.0
 """The time limit for a request and its response together."""
 _BIND_RETRY_S = 5.0
-_ACCEPT_RETRY_S = 0.1
+"""An address may appear some seconds after a boot, or its earlier user may exit."""
 
 
 class Response(NamedTuple):
@@ -75,7 +73,7 @@ class BadRequest(Exception):
 
 
 class Server:
-    """Call `run` in a dedicated thread, and `stop` from any other thread."""
+    """Needs an event loop apart from the voter's, because it sleeps to limit its share of the processor."""
 
     def __init__(
         self,
@@ -91,49 +89,34 @@ class Server:
         self._clients: dict[asyncio.Task[None], Route | None] = {}
         """The open connections, oldest first, each with the route that it waits for."""
         self._paced_s = self._paced_cpu_s = 0.0
-        self._stopped: concurrent.futures.Future[None] = concurrent.futures.Future()
 
-    def run(self) -> None:
-        """Serve until `stop` is called. While the address is unavailable, log the error and retry."""
-        failures = count(1)
-        while not self._stopped.done():
+    async def serve(self) -> None:
+        """Serve until cancelled. While the address is unavailable, log the error and retry."""
+        for failures in count(1):
             try:
-                listener = _listen(*self._address)
+                listener = listen_tcp(*self._address, _BACKLOG)
             except OSError as error:
                 logger.warning(
                     "cannot answer HTTP at %s, trying again: %s",
                     format_address(*self._address),
                     error.strerror or error,
-                    extra=occurrence(next(failures)),
+                    extra=occurrence(failures),
                 )
-                concurrent.futures.wait([self._stopped], _BIND_RETRY_S)
+                await asyncio.sleep(_BIND_RETRY_S)
                 continue
-            with listener, suppress(asyncio.CancelledError):
+            with listener:
                 logger.info("answering HTTP at http://%s/", format_address(*listener.getsockname()[:2]))
-                asyncio.run(self._serve(listener))
-
-    def stop(self) -> None:
-        """Make `run` close all connections and return. Does not wait."""
-        with suppress(concurrent.futures.InvalidStateError):  # already stopped
-            self._stopped.set_result(None)
-
-    async def _serve(self, listener: socket.socket) -> None:
-        accepting = asyncio.create_task(self._accept_clients(listener))
-        asyncio.wrap_future(self._stopped).add_done_callback(lambda _: accepting.cancel())
-        await accepting
+                await self._accept_clients(listener)
 
     async def _accept_clients(self, listener: socket.socket) -> None:
-        # Not `asyncio.start_server`, which cannot limit its connections, and floods the log with tracebacks
-        # when the process runs out of file descriptors.
+        # The kernel delays the accept until data arrives. So most clients are answered at once, and never
+        # count towards _MAX_CLIENTS.
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 1)
         while True:
-            try:
-                connection, _ = await asyncio.get_running_loop().sock_accept(listener)
-            except OSError:  # for example, too many open files
-                await asyncio.sleep(_ACCEPT_RETRY_S)
-                continue
+            connection, _ = await accept(listener)
             client = asyncio.create_task(self._serve_client(connection))
             self._clients[client] = None
-            await asyncio.sleep(0)  # `sock_accept` does not yield to other tasks while clients are queued
+            await asyncio.sleep(0)  # a client that can be answered at once displaces no other
             if len(self._clients) > _max_clients():
                 await self._drop_client()
 
@@ -216,21 +199,6 @@ def _max_clients() -> int:
     """Return how many connections may be open, so that the voter never runs out of descriptors."""
     spare = resource.getrlimit(resource.RLIMIT_NOFILE)[0] - _RESERVED_DESCRIPTORS
     return min(_MAX_CLIENTS, max(_MIN_CLIENTS, spare // 4))
-
-
-def _listen(host: str, port: int) -> socket.socket:
-    """Return a listening socket. Raises OSError."""
-    listener = socket.create_server(
-        (host, port),
-        family=socket.AF_INET6 if ":" in host else socket.AF_INET,
-        backlog=_BACKLOG,
-        dualstack_ipv6=host == "::" and socket.has_dualstack_ipv6(),
-    )
-    listener.setblocking(False)
-    # The kernel delays the accept until data arrives. So most clients are answered at once, and never count
-    # towards _MAX_CLIENTS.
-    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 1)
-    return listener
 
 
 def _is_complete(head: bytes) -> bool:

@@ -1,5 +1,6 @@
-"""The HTTP service of `polity agent`, configured by the table [http]: the routes and their threads."""
+"""The HTTP service of `polity agent`, configured by the table [http]: the routes and their tasks."""
 
+import asyncio
 import socket
 import threading
 from contextlib import suppress
@@ -20,6 +21,7 @@ from polity_cli.http.server import Server
 from polity_cli.http.unknown_names import UnknownNames
 from polity_cli.serf.types import Event, UserEvent
 from polity_cli.system.log import logger
+from polity_cli.system.loop import EventLoop, Worker, contain_errors
 from polity_cli.system.threads import start_thread
 from polity_cli.transport.exchange.listener import listen_locally
 from polity_cli.transport.outcomes import reports
@@ -27,16 +29,21 @@ from polity_cli.wire import codec
 
 
 class HttpService:
-    """Call `run` in a dedicated thread, and the other methods from any other thread."""
+    """Call `run` in a dedicated thread, and the other methods from any other thread.
+
+    The state of the routes belongs to the event loop of `run`, and no other thread writes it.
+    """
 
     def __init__(self, settings: Settings) -> None:
         assert settings.http is not None
         self._namespace = settings.namespace
         self._state_dir = settings.state_dir
         self._durations = Durations()
-        self._is_started = False
+        self._loop = EventLoop()
+        self._ledger = "", ""
+        self._has_ledger = asyncio.Event()
         self._stopping = threading.Event()
-        self._view = LedgerView()
+        self._view = LedgerView(self._loop)
         self._reader = RoleReader(Quorum(settings, self._view, self._stopping.is_set), self._view)
         self._unknown = UnknownNames(Quorum(settings, self._view, self._stopping.is_set))
         self._roles = Roles(self._reader, self._unknown, self._view)
@@ -50,21 +57,30 @@ class HttpService:
         self._server = Server(settings.http.host, settings.http.port, routes, self._hosts.check)
 
     def run(self) -> None:
-        self._server.run()
+        self._loop.run(self._serve())
 
     def stop(self) -> None:
         self._stopping.set()
-        for part in (self._server, self._reader, self._unknown, self._view):
-            part.stop()
+        self._loop.stop()
 
     def start_answering(self, node: str, path: str) -> None:
-        """Start to answer for `node`, whose ledger is at `path`. Call this again after each reconnection."""
-        self._hosts.add(node)
-        self._health.set_ledger(path, node)
-        if not self._is_started:
-            self._is_started = True
-            start_thread("http-ledger", self._follow_ledger, node, path)
+        """Start to answer for `node`, whose ledger is at `path`. Only the first call counts."""
+        self._loop.call(self._set_ledger, node, path)
+
+    def _set_ledger(self, node: str, path: str) -> None:
+        self._ledger = node, path
+        self._has_ledger.set()
+
+    async def _serve(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._server.serve())
+            await self._has_ledger.wait()
+            node, path = self._ledger
+            self._hosts.add(node)
+            self._health.set_ledger(path, node)
             start_thread("http-count", self._count_operations, node)
+            with contain_errors():  # `/health` and the page must outlive a bug in the reads
+                await self._follow_roles(node, path)
 
     def _count_operations(self, node: str) -> None:
         """Count the operations that the processes of this node report."""
@@ -76,17 +92,15 @@ class HttpService:
         except OSError as error:
             logger.warning("the metrics cannot count operations: the socket %s failed: %s", path, error)
 
-    def _follow_ledger(self, node: str, path: str) -> None:
-        """Start the readers with what the disk knows of this node's roles, then keep the view up to date."""
+    async def _follow_roles(self, node: str, path: str) -> None:
+        """Start the readers with what the disk knows of this node's roles, and run them."""
         held_roles = HeldRolesFile(file_of(self._state_dir, self._namespace, node, "http"), node)
-        readings = self._reader.readings = held_roles.load()
-        for role, claim in self._view.load(path, node).items():
+        readings = self._reader.readings = await Worker("http-held-roles").run(held_roles.load)
+        for role, claim in (await self._view.load(path, node)).items():
             if role not in readings or readings[role].tenure.claim != claim:
                 self._reader.request(role, Urgency.AHEAD)
-        start_thread("http-reader", self._reader.run)
-        start_thread("http-unknown-names", self._unknown.run)
-        self._roles.started.set_result(None)
-        self._view.run(path, held_roles)
+        self._roles.started.set()
+        await asyncio.gather(self._reader.run(), self._unknown.run(), self._view.run(path, held_roles))
 
     def on_event(self, event: Event) -> None:
         """Read a role at once if a Serf event announces that the role has changed hands."""
@@ -94,4 +108,4 @@ class HttpService:
             with suppress(codec.Garbled):
                 message = codec.decode_message(event.payload)
                 if isinstance(message, Announce) and message.role:
-                    self._roles.on_announcement(message.role, message.tenure)
+                    self._loop.call(self._roles.on_announcement, message.role, message.tenure)

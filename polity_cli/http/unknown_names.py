@@ -5,17 +5,15 @@ queries a second at most, and only the latest answers are cached.
 """
 
 import asyncio
-import threading
-from concurrent.futures import Future
 from math import inf
 
 from polity_cli.http.holding import REFRESH_S, VALID_S
-from polity_cli.http.quorum import SESSION_S, Quorum, RoleList
+from polity_cli.http.quorum import Quorum, RoleList
+from polity_cli.http.quorum_worker import QuorumWorker
 from polity_cli.system.clock import boottime_s
-from polity_cli.system.threads import shared_future
 
 _PAUSE_S = 0.25
-"""The pause after each query."""
+"""The pause after each query, which limits the load that invented names put on the voters."""
 _LIST_WORTH = 100
 """However many names clients invent, a list is fetched only if it is quicker than this many queries."""
 _MAX_WAITING = 32
@@ -23,59 +21,42 @@ _MAX_WAITING = 32
 
 
 class UnknownNames:
-    """Call `run` in a dedicated thread, `exists` on the server's event loop, and `stop` from any thread."""
+    """Belongs to the server's event loop, where one task calls `run`."""
 
     def __init__(self, quorum: Quorum) -> None:
-        self.quorum = quorum
+        self.voters = QuorumWorker("http-unknown-names", quorum)
         self._answers: dict[str, tuple[float, bool]] = {}
         self._list: tuple[float, RoleList | None] = -inf, None
         self._waiting = 0
-        self._changed = threading.Condition()
-        self._next: tuple[set[str], Future[None]] = set(), shared_future()
-        self._is_stopped = False
+        self._wanted: set[str] = set()
+        self._done = asyncio.Event()
 
     async def exists(self, role: str) -> bool | None:
         """Return whether a node has ever held `role`, or None if the voters have not told."""
         asked_s, exists = self._cached(role)
         now_s = boottime_s()
         if now_s > asked_s + REFRESH_S:
-            done = self._request(role)
-            may_wait = self._waiting < _MAX_WAITING and now_s >= self.quorum.failed_s + VALID_S
-            if now_s > asked_s + VALID_S and may_wait:
+            if len(self._wanted) < _MAX_WAITING:
+                self._wanted.add(role)
+            self.voters.has_work.set()
+            if now_s > asked_s + VALID_S and self._waiting < _MAX_WAITING and not self.voters.has_just_failed:
                 self._waiting += 1
                 try:
-                    await asyncio.wrap_future(done)
+                    await self._done.wait()
                 finally:
                     self._waiting -= 1
                 asked_s, exists = self._cached(role)
         return exists if boottime_s() <= asked_s + VALID_S else None
 
-    def stop(self) -> None:
-        with self._changed:
-            self._is_stopped = True
-            self._changed.notify()
+    async def run(self) -> None:
+        await self.voters.serve(self._answer_wanted, _PAUSE_S)
 
-    def run(self) -> None:
-        """Ask the voters until `stop` is called."""
-        while not self._is_stopped:
-            with self._changed:
-                self._changed.wait_for(lambda: self._is_stopped or self._next[0], SESSION_S)
-                (roles, done), self._next = self._next, (set(), shared_future())
-            is_asked = bool(roles) and self._ask(roles)
-            done.set_result(None)
-            if not roles:
-                self.quorum.close()
-            if is_asked:
-                with self._changed:
-                    self._changed.wait_for(lambda: self._is_stopped, _PAUSE_S)
-
-    def _request(self, role: str) -> Future[None]:
-        with self._changed:
-            roles, done = self._next
-            if len(roles) < _MAX_WAITING:
-                roles.add(role)
-            self._changed.notify()
-            return done
+    async def _answer_wanted(self) -> bool:
+        roles, done = self._wanted, self._done
+        self._wanted, self._done = set(), asyncio.Event()
+        is_asked = await self._ask(roles)
+        done.set()
+        return is_asked
 
     def _cached(self, role: str) -> tuple[float, bool]:
         """Return when the voters were last asked about a role, and whether it existed."""
@@ -86,7 +67,7 @@ class UnknownNames:
         found = listed.find(role)
         return listed_s, found is None or found[1].term > 0
 
-    def _ask(self, roles: set[str]) -> bool:
+    async def _ask(self, roles: set[str]) -> bool:
         """Ask for the list of all roles, or else about one role. Return False if the cache has them all."""
         now_s = boottime_s()
         role = min(roles, key=self._cached)
@@ -94,10 +75,16 @@ class UnknownNames:
             return False
         self._answers = {name: it for name, it in self._answers.items() if now_s <= it[0] + VALID_S}
         is_several = len(roles | self._answers.keys()) > 1 or now_s <= self._list[0] + VALID_S
-        with self.quorum.attempt():
-            is_listing = is_several and self.quorum.is_listing_quicker(_LIST_WORTH)
-            if is_listing and (listed := self.quorum.all_roles()):
+        match await self.voters.ask(_query, role, is_several):
+            case RoleList() as listed:
                 self._list = now_s, listed
-                return True
-            self._answers[role] = boottime_s(), self.quorum.role(role)[1].term > 0
+            case (asked_s, exists):
+                self._answers[role] = asked_s, exists
         return True
+
+
+def _query(quorum: Quorum, role: str, may_list: bool) -> RoleList | tuple[float, bool]:
+    """Return the list of all roles, or else when the voters were asked about `role` and whether it exists."""
+    if may_list and quorum.is_listing_quicker(_LIST_WORTH) and (listed := quorum.all_roles()):
+        return listed
+    return boottime_s(), quorum.role(role)[1].term > 0

@@ -1,15 +1,12 @@
 """The routes of the status page and its data: the files in `page/`, `/status` and `/metrics`."""
 
-import asyncio
-from collections.abc import Callable
-from concurrent.futures import Future
 from pathlib import Path
 
 from polity_cli.config.settings import Settings
 from polity_cli.http.durations import Durations
 from polity_cli.http.server import Response, Route
 from polity_cli.status.status import Status
-from polity_cli.system.threads import run_in_thread
+from polity_cli.system.loop import Worker
 
 _METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 _FILES = {
@@ -35,10 +32,18 @@ def routes(settings: Settings, durations: Durations) -> dict[str, Route]:
 
     status = Status(settings)
     metrics = Metrics(settings, durations)
+    worker = Worker("http-status")  # one for both routes, because `status` is not thread-safe
+
+    def status_json() -> Response:
+        return Response(200, "application/json", status.read().body)
+
+    def metrics_text() -> Response:
+        return Response(200, _METRICS_TYPE, metrics.text(status.read().data))
+
     return {
         **file_routes(),
-        "/status": BlockingRoute(lambda: Response(200, "application/json", status.read().body)),
-        "/metrics": BlockingRoute(lambda: Response(200, _METRICS_TYPE, metrics.text(status.read().data))),
+        "/status": lambda _: worker.share(status_json),
+        "/metrics": lambda _: worker.share(metrics_text),
     }
 
 
@@ -54,16 +59,3 @@ def _file_route(name: str, content_type: str) -> Route:
         return response
 
     return route
-
-
-class BlockingRoute:
-    """A route that calls `respond` in another thread. Clients that arrive meanwhile share the result."""
-
-    def __init__(self, respond: Callable[[], Response]) -> None:
-        self._respond = respond
-        self._response: Future[Response] | None = None
-
-    async def __call__(self, _: str) -> Response:
-        if self._response is None or self._response.done():
-            self._response = run_in_thread("http-status", self._respond)
-        return await asyncio.wrap_future(self._response)

@@ -5,7 +5,6 @@ depend on the number of browsers that show the page.
 """
 
 import json
-import threading
 from collections.abc import Mapping
 from time import monotonic, thread_time, time
 from typing import NamedTuple
@@ -52,12 +51,11 @@ class View(NamedTuple):
 
 
 class Status:
-    """Reads and caches the state of the cluster. Thread-safe. For `is_once`, see `RecentChanges`."""
+    """Reads and caches the state of the cluster. For `is_once`, see `RecentChanges`."""
 
     def __init__(self, settings: Settings, *, is_once: bool = False) -> None:
         self._is_once = is_once
         self._settings = settings
-        self._lock = threading.Lock()
         self._view = View({}, b"")
         self._expires_s = self._cpu_s = 0.0
         self._node: str | None = None
@@ -70,16 +68,15 @@ class Status:
 
     def read(self) -> View:
         """Return the state of the cluster. Blocks while it asks the voters, if the cache has expired."""
-        with self._lock:
-            if monotonic() >= self._expires_s:
-                cpu_before_s = thread_time()
-                data = self._ask()
-                self._view = View(data, json.dumps(data, separators=(",", ":")).encode())
-                previous_cpu_s, self._cpu_s = self._cpu_s, thread_time() - cpu_before_s
-                cost_s = min(previous_cpu_s, self._cpu_s)  # a single read may have a backlog to work off
-                cache_s = min(cost_s / _TARGET_CPU_SHARE, _MAX_CACHE_S)
-                self._expires_s = monotonic() + max(_MIN_CACHE_S, cache_s, cost_s / _MAX_CPU_SHARE)
-            return self._view
+        if monotonic() >= self._expires_s:
+            cpu_before_s = thread_time()
+            data = self._ask()
+            self._view = View(data, json.dumps(data, separators=(",", ":")).encode())
+            previous_cpu_s, self._cpu_s = self._cpu_s, thread_time() - cpu_before_s
+            cost_s = min(previous_cpu_s, self._cpu_s)  # a single read may have a backlog to work off
+            cache_s = min(cost_s / _TARGET_CPU_SHARE, _MAX_CACHE_S)
+            self._expires_s = monotonic() + max(_MIN_CACHE_S, cache_s, cost_s / _MAX_CPU_SHARE)
+        return self._view
 
     def _ask(self) -> dict[str, object]:
         """Ask the voters. Without a quorum, report the roles that a quorum last confirmed."""

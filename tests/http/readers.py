@@ -1,4 +1,7 @@
-"""The parts that answer `/role/NAME` on a node of a simulated cluster, without their threads."""
+"""The parts that answer `/role/NAME` on a node of a simulated cluster."""
+
+import asyncio
+from types import SimpleNamespace
 
 from polity_cli.http.ledger_view import LedgerView
 from polity_cli.http.quorum import Quorum
@@ -9,8 +12,8 @@ def quorum_of(cluster, node, patch):
     """Return a `Quorum` and its view of the ledger as it is now."""
     patch.setattr(Ledger, "close", lambda _: None)  # the simulated voter shares the connection
     patch.setattr("polity_cli.http.quorum._RELOAD_S", 0)
-    view = LedgerView()
-    view.load(ledger_path(cluster.folder, "polity", node), node)
+    view = LedgerView(SimpleNamespace(call=lambda *_: None))  # never reloads
+    asyncio.run(view.load(ledger_path(cluster.folder, "polity", node), node))
     return Quorum(cluster.settings(node), view, lambda: False), view
 
 

@@ -6,18 +6,24 @@ from contextlib import contextmanager, suppress
 
 from polity_cli.devcluster import wait_for
 from polity_cli.http.server import Server
+from polity_cli.system.loop import EventLoop, Worker
+
+
+def blocking_route(respond):
+    worker = Worker("route")
+    return lambda _: worker.share(respond)
 
 
 @contextmanager
 def running(address, routes):
     """Run a server for a `with` block, and check that it stops promptly."""
-    server = Server(*address, routes)
-    thread = threading.Thread(target=server.run, daemon=True)
+    loop = EventLoop()
+    thread = threading.Thread(target=loop.run, args=[Server(*address, routes).serve()], daemon=True)
     thread.start()
     try:
         yield
     finally:
-        server.stop()
+        loop.stop()
         thread.join(5)
     assert not thread.is_alive()
 

@@ -1,6 +1,8 @@
 """How the voters are asked for the roles that HTTP clients want to know."""
 
+import asyncio
 import threading
+from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
@@ -8,12 +10,12 @@ import pytest
 from polity_cli.client import queries
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import VACANT
-from polity_cli.devcluster import wait_for
 from polity_cli.http import quorum as quorum_module
 from polity_cli.http.held_roles import HeldRolesFile
 from polity_cli.http.ledger_view import LedgerView
 from polity_cli.http.quorum import RoleList
 from polity_cli.http.role_reader import RoleReader, Urgency
+from polity_cli.system.clock import boottime_s
 from polity_cli.voter.ledger import Ledger
 from tests.http.readers import quorum_of, record_queries
 
@@ -34,15 +36,15 @@ def n1(simulated, monkeypatch):
 
 def read(reader, roles, urgency=Urgency.ASKED):
     requests = [reader.request(role, urgency) for role in roles]
-    while not all(request.done() for request in requests):
-        reader.read_next()
+    asyncio.run(reader.read_all())
+    assert all(request.is_set() for request in requests)
     return [reader.readings[role].tenure.holder for role in roles if role in reader.readings]
 
 
 def test_an_error_names_no_role_of_another_client(n1):
     n1.cluster.kill("n2"), n1.cluster.kill("n3")
     assert read(n1.reader, "a") == []
-    assert n1.reader.quorum.problem.startswith("2 of 3 voters are needed; no answer from n2")
+    assert n1.reader.voters.quorum.problem.startswith("2 of 3 voters are needed; no answer from n2")
 
 
 def test_a_read_does_not_wait_for_the_disk(n1, monkeypatch):
@@ -62,7 +64,7 @@ def test_a_voter_that_was_rolled_back_confirms_no_holder(n1):
 
 def test_the_serials_of_one_session_pass_to_the_next(n1):
     read(n1.reader, "a")
-    n1.reader.quorum.close()
+    n1.reader.voters.quorum.close()
     seen = n1.view.serials({})
     assert len(seen) >= 2
     assert seen.items() <= serials_of(n1.cluster).items()
@@ -73,18 +75,30 @@ def serials_of(cluster):
     return {(node, me.voter): me.serial for node, me in voters.items()}
 
 
-def test_the_view_saves_serials_and_roles_in_its_own_thread(tmp_path):
-    path, view, saved = str(tmp_path / "ledger"), LedgerView(), []
-    view.load(path, "n1")
-    view.serials({("n2", b"voter--2"): 7})
-    view.reload()
-    view.save({"web": None})
-    threading.Thread(target=view.run, args=(path, SimpleNamespace(save=saved.append)), daemon=True).start()
-    wait_for(lambda: saved, 5, "the roles to be saved")
-    view.stop()
-    later = LedgerView()
-    later.load(path, "n1")
-    assert later.serials({}) == {("n2", b"voter--2"): 7}
+def test_the_view_saves_serials_and_roles_and_the_loop_does_not_wait_for_that(tmp_path):
+    path, disk = str(tmp_path / "ledger"), threading.Event()
+    Ledger.open(path, "n1").close()
+
+    async def main():
+        loop, saved = asyncio.get_running_loop(), asyncio.Queue()
+
+        def save(readings):
+            loop.call_soon_threadsafe(saved.put_nowait, readings)
+            assert disk.wait(5)
+
+        view = LedgerView(SimpleNamespace(call=loop.call_soon_threadsafe))
+        await view.load(path, "n1")
+        running = asyncio.create_task(view.run(path, SimpleNamespace(save=save)))
+        view.serials({("n2", b"voter--2"): 7})
+        await asyncio.wait_for(asyncio.wrap_future(view.reload()), 5)
+        view.save({"web": None})
+        assert await asyncio.wait_for(saved.get(), 5) == {"web": None}
+        assert not running.done()
+        disk.set()
+
+    asyncio.run(main())
+    with closing(Ledger.open(path, "n1")) as ledger:
+        assert ledger.known_serials() == {("n2", b"voter--2"): 7}
 
 
 def test_one_list_refreshes_all_readings(n1):
@@ -110,8 +124,6 @@ def test_a_check_of_an_own_role_overtakes_the_other_reads(n1):
     for role, urgency in zip("abc", (Urgency.AHEAD, Urgency.AHEAD, Urgency.ASKED), strict=True):
         n1.reader.request(role, urgency)
     assert read(n1.reader, "b", Urgency.OWN) == ["n1"]
-    assert n1.asked == ["b"]
-    read(n1.reader, "a", Urgency.AHEAD)
     assert n1.asked == ["b", "c", "a"]
 
 
@@ -125,12 +137,49 @@ def test_a_session_by_serf_is_replaced_as_soon_as_the_agent_listens(n1, monkeypa
     assert closed
 
 
-def test_clients_share_a_read_in_progress_but_an_announcement_needs_a_later_one(n1):
-    first = n1.reader.request("a", Urgency.ASKED)
-    assert n1.reader.request("a", Urgency.OWN) is first
-    n1.reader._take(["a"])
-    assert n1.reader.request("a", Urgency.OWN) is first
-    assert n1.reader.request("a", Urgency.AHEAD) is not first
+def during_a_read(n1, monkeypatch, act):
+    """Read the role a, and call `act` on the event loop while the voters are asked."""
+    quorum, resume = n1.reader.voters.quorum, threading.Event()
+    role = quorum.role
+
+    async def main():
+        loop, started = asyncio.get_running_loop(), asyncio.Event()
+
+        def slow_role(name):
+            loop.call_soon_threadsafe(started.set)
+            assert resume.wait(5)
+            return role(name)
+
+        monkeypatch.setattr(quorum, "role", slow_role)
+        n1.reader.request("a", Urgency.ASKED)
+        reading = asyncio.create_task(n1.reader.read_all())
+        await started.wait()
+        act()
+        resume.set()
+        await reading
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(("urgency", "reads"), [(Urgency.OWN, 1), (Urgency.AHEAD, 2)])
+def test_clients_share_a_read_in_progress_but_an_announcement_needs_a_later_one(
+    n1, monkeypatch, urgency, reads
+):
+    during_a_read(n1, monkeypatch, lambda: n1.reader.request("a", urgency))
+    assert n1.asked == ["a"] * reads
+
+
+def test_a_reading_is_valid_from_the_start_of_its_read_and_the_wait_counts_from_the_end(n1, monkeypatch):
+    meanwhile_s = []
+    during_a_read(n1, monkeypatch, lambda: meanwhile_s.append(boottime_s()))
+    reading = n1.reader.readings["a"]
+    assert reading.started_s < meanwhile_s[0] < reading.wait_from_s
+
+
+def test_a_role_that_a_list_lacks_gets_a_query_of_its_own(n1, monkeypatch):
+    monkeypatch.setattr(queries, "list_holders", lambda *_, **__: ({"a": HELD}, ["b"]))
+    assert read(n1.reader, "ab") == ["n1", "n1"]
+    assert n1.asked == ["*", "b"]
 
 
 def test_a_list_finds_other_spellings_and_is_silent_on_unsettled_roles():

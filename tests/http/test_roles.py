@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-from concurrent.futures import Future
 from types import SimpleNamespace
 
 import pytest
@@ -22,17 +21,17 @@ class Reader(SimpleNamespace):
     """Records the requests, and completes the latest when `read` is called."""
 
     def __init__(self):
-        quorum = SimpleNamespace(failed_s=float("-inf"), problem="")
-        super().__init__(readings={}, dates={}, quorum=quorum, wanted=[])
+        voters = SimpleNamespace(has_just_failed=False, quorum=SimpleNamespace(problem=""))
+        super().__init__(readings={}, dates={}, voters=voters, wanted=[])
 
     def request(self, role, urgency):
-        self.wanted.append((role, Future(), urgency))
+        self.wanted.append((role, asyncio.Event(), urgency))
         return self.wanted[-1][1]
 
     def read(self, now_s, tenure):
         role, done, _ = self.wanted.pop()
         self.readings[role] = Reading(tenure, now_s, 0.0)
-        done.set_result(None)
+        done.set()
 
 
 @pytest.fixture
@@ -46,7 +45,7 @@ def clock(monkeypatch):
 def web(clock):
     """The answers of n1, which holds web."""
     web = Roles(Reader(), None, SimpleNamespace(node="n1", names={"web"}))
-    web.started.set_result(None)
+    web.started.set()
     assert answer_after(web, lambda: web._reader.read(clock.now_s, HELD)).status == 200
     return web
 
@@ -97,8 +96,8 @@ def test_a_holder_without_a_quorum_gives_up_and_clients_do_not_wait_again(web, c
     clock.now_s += 0.1
 
     def fail():
-        web._reader.quorum.problem, web._reader.quorum.failed_s = "no quorum", clock.now_s
-        web._reader.wanted.pop()[1].set_result(None)
+        web._reader.voters.quorum.problem, web._reader.voters.has_just_failed = "no quorum", True
+        web._reader.wanted.pop()[1].set()
 
     for response in (answer_after(web, fail), answer_now(web)):
         data = json.loads(response.body)

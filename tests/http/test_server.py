@@ -15,8 +15,7 @@ import pytest
 from polity_cli.devcluster import wait_for
 from polity_cli.http import server
 from polity_cli.http.server import Response
-from polity_cli.http.web import BlockingRoute
-from tests.http.servers import running, serving
+from tests.http.servers import blocking_route, running, serving
 
 NOT_HTTP = "the first line is not that of an HTTP/1.1 request\n"
 
@@ -38,8 +37,8 @@ ROUTES = {
     "/role/": route(lambda name: Response(200, "application/json", repr(name).encode(), (("X-Test", "1"),))),
     "/big": route(lambda _: Response(200, body=b"x" * 30_000_000)),
     "/bug": route(lambda _: fail()),
-    "/thread": BlockingRoute(lambda: Response(200, body=b"late")),
-    "/thread-bug": BlockingRoute(fail),
+    "/thread": blocking_route(lambda: Response(200, body=b"late")),
+    "/thread-bug": blocking_route(fail),
 }
 
 
@@ -176,7 +175,7 @@ def test_a_new_client_replaces_the_oldest(address, monkeypatch):
 def test_idle_clients_displace_no_check_that_waits(monkeypatch):
     monkeypatch.setattr(server, "_MAX_CLIENTS", 3)
     started, release = threading.Event(), threading.Event()
-    waits = BlockingRoute(lambda: (started.set(), release.wait(30), Response(200, body=b"held"))[-1])
+    waits = blocking_route(lambda: (started.set(), release.wait(30), Response(200, body=b"held"))[-1])
     with serving({"/waits": waits}) as address, ExitStack() as stack:
         check = stack.enter_context(send(address, request("GET /waits")))
         assert started.wait(5)
@@ -230,7 +229,7 @@ def test_a_slow_client_times_out(address, monkeypatch):
 
 def test_a_call_that_hangs_delays_neither_other_routes_nor_stop():
     started, release = threading.Event(), threading.Event()
-    hangs = BlockingRoute(lambda: (started.set(), release.wait(30)))
+    hangs = blocking_route(lambda: (started.set(), release.wait(30)))
     with serving(ROUTES | {"/hangs": hangs}) as address:
         waiting = send(address, request("GET /hangs"))
         assert started.wait(5)

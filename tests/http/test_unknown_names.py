@@ -15,6 +15,7 @@ from polity_cli.http.quorum import RoleList
 from polity_cli.http.role_reader import RoleReader
 from polity_cli.http.roles import Roles
 from polity_cli.http.unknown_names import UnknownNames
+from polity_cli.system.clock import boottime_s
 
 HELD = VACANT.filled_by("n1", b"claim--1")
 
@@ -43,21 +44,36 @@ class Voters:
 
 @pytest.fixture(params=[True, False], ids=["lists", "no lists"])
 def unknown(request):
-    unknown = UnknownNames(Voters(request.param))
-    threading.Thread(target=unknown.run, daemon=True).start()
-    yield unknown
-    unknown.stop()
+    return UnknownNames(Voters(request.param))
+
+
+def while_running(unknown, client):
+    async def main():
+        running = asyncio.create_task(unknown.run())
+        try:
+            return await client()
+        finally:
+            running.cancel()
+
+    return asyncio.run(main())
 
 
 def test_a_role_that_this_node_has_missed_is_found(unknown):
-    assert asyncio.run(unknown.exists("other")) is False
-    assert asyncio.run(unknown.exists("web")) is True
+    async def client():
+        return await unknown.exists("other"), await unknown.exists("web")
+
+    assert while_running(unknown, client) == (False, True)
+
+
+def test_after_a_recent_failure_no_client_waits(unknown):
+    unknown.voters.quorum.failed_s = boottime_s()
+    assert asyncio.run(asyncio.wait_for(unknown.exists("web"), 5)) is None
 
 
 def test_invented_names_cause_few_queries_and_never_reach_the_reader(unknown):
     reader = RoleReader(None, None)
     roles = Roles(reader, unknown, SimpleNamespace(node="n1", names=set()))
-    roles.started.set_result(None)
+    roles.started.set()
 
     async def flood():
         return [
@@ -67,10 +83,9 @@ def test_invented_names_cause_few_queries_and_never_reach_the_reader(unknown):
         ]
 
     started_s = time.monotonic()
-    responses = asyncio.run(flood())
-    assert unknown.quorum.queries <= 1 + (time.monotonic() - started_s) / unknown_names._PAUSE_S
+    responses = while_running(unknown, flood)
+    assert unknown.voters.quorum.queries <= 1 + (time.monotonic() - started_s) / unknown_names._PAUSE_S
     assert {response.status for response in responses} == {503}
-    assert not reader.readings
-    assert not reader._queued()
-    if unknown.quorum.is_listing_quicker(0):
+    assert not reader.voters.has_work.is_set()
+    if unknown.voters.quorum.is_listing_quicker(0):
         assert json.loads(responses[-1].body)["error"] == "no node holds it"

@@ -2,36 +2,16 @@
 
 import asyncio
 import json
-import threading
 
 import pytest
 
 from polity_cli.http.server import Response
-from polity_cli.http.web import BlockingRoute, file_routes
+from polity_cli.http.web import file_routes
 from tests.docs.json_reference import HTTP
-from tests.http.servers import serving
+from tests.http.servers import blocking_route, serving
 from tests.status.statuses import AT, STATUS
 from tests.support.browser import Browser
 from tests.support.shapes import differences
-
-
-def test_concurrent_clients_share_a_call_even_if_one_of_them_times_out():
-    release, calls = threading.Event(), []
-
-    def respond():
-        release.wait(5)
-        calls.append(len(calls))
-        return Response(200, body=b"%d" % calls[-1])
-
-    async def clients(route):
-        first, second = asyncio.create_task(route("")), asyncio.create_task(route(""))
-        with pytest.raises(TimeoutError):
-            await asyncio.wait_for(route(""), 0.01)
-        release.set()
-        assert (await first).body == (await second).body == b"0"
-        assert (await route("")).body == b"1"
-
-    asyncio.run(clients(BlockingRoute(respond)))
 
 
 def test_the_page_may_load_nothing_from_elsewhere():
@@ -43,7 +23,7 @@ def test_the_page_may_load_nothing_from_elsewhere():
 
 @pytest.fixture
 def url():
-    status = BlockingRoute(lambda: Response(200, "application/json", json.dumps(STATUS).encode()))
+    status = blocking_route(lambda: Response(200, "application/json", json.dumps(STATUS).encode()))
     with serving(file_routes() | {"/status": status}) as address:
         yield "http://{}:{}/".format(*address)
 
@@ -75,7 +55,7 @@ def test_of_many_roles_the_page_shows_some_and_finds_the_others(url, tmp_path):
 def show(tmp_path_factory):
     """Shows STATUS with some keys changed, and returns the browser."""
     shown = {}
-    status = BlockingRoute(lambda: Response(200, "application/json", json.dumps(shown).encode()))
+    status = blocking_route(lambda: Response(200, "application/json", json.dumps(shown).encode()))
     profile = tmp_path_factory.mktemp("page") / "profile"
     with serving(file_routes() | {"/status": status}) as address, Browser(profile) as browser:
 
