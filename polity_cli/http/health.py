@@ -11,7 +11,7 @@ from polity_cli.http.holding import VALID_S
 from polity_cli.http.quorum import TIMEOUT_S
 from polity_cli.http.role_reader import RoleReader, Urgency
 from polity_cli.http.roles import NOT_STARTED
-from polity_cli.http.server import Response
+from polity_cli.http.server import HttpResponse
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.loop import Worker, wait_for_event
 from polity_cli.voter.ledger import Ledger
@@ -39,7 +39,7 @@ class Health:
         """Record that the voter of `node` has started, with its ledger at `path`."""
         self._ledger = path, node
 
-    async def answer(self, _: str) -> Response:
+    async def answer(self, _: str) -> HttpResponse:
         if self._ledger is None:
             return _response("the voter has not begun to answer: the agent waits for Serf")
         age_s = boottime_s() - self._started_s
@@ -51,14 +51,14 @@ class Health:
         return _response(await asyncio.shield(self._check))
 
 
-class Readiness:
+class ReadyRoute:
     """Asks the voters only if no role has been read recently."""
 
     def __init__(self, reader: RoleReader, started: asyncio.Event) -> None:
         self._started = started
         self._reader = reader
 
-    async def answer(self, _: str) -> Response:
+    async def answer(self, _: str) -> HttpResponse:
         if not await wait_for_event(self._started, TIMEOUT_S):
             return _response(NOT_STARTED)
         if boottime_s() < self._reader.read_s + VALID_S:
@@ -69,9 +69,9 @@ class Readiness:
         return _response(self._reader.voters.quorum.problem)
 
 
-def _response(error: str) -> Response:
+def _response(error: str) -> HttpResponse:
     body = json.dumps({"ok": not error, "error": error}).encode()
-    return Response(503 if error else 200, "application/json", body + b"\n")
+    return HttpResponse(503 if error else 200, "application/json", body + b"\n")
 
 
 def _ledger_problem(path: str, node: str) -> str:

@@ -10,7 +10,7 @@ from contextlib import suppress
 from math import inf
 
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.http.holding import Reading
+from polity_cli.http.holding import TenureReading
 from polity_cli.system.clock import boot_id
 from polity_cli.system.files import replace
 
@@ -24,21 +24,21 @@ class HeldRolesFile:
         self._boot = boot_id()
         self._saved: dict[str, list[object]] = {}
 
-    def load(self) -> dict[str, Reading]:
+    def load(self) -> dict[str, TenureReading]:
         """Return the saved readings, marked as expired: a quorum must confirm each role again."""
         with suppress(OSError, ValueError, TypeError, KeyError, AttributeError):
             with open(self._path, encoding="utf-8") as file:
                 data = json.load(file)
             if self._boot and data["boot"] == self._boot:
                 return {
-                    role: Reading(
+                    role: TenureReading(
                         Tenure(int(term), self._node, bytes.fromhex(claim)), -inf, float(wait_from_s)
                     )
                     for role, (term, claim, wait_from_s) in data["roles"].items()
                 }
         return {}
 
-    def save(self, readings: Mapping[str, Reading]) -> None:
+    def save(self, readings: Mapping[str, TenureReading]) -> None:
         """Write the file if the roles of this node have changed."""
         held: dict[str, list[object]] = {
             role: [reading.tenure.term, reading.tenure.claim.hex(), reading.wait_from_s]

@@ -21,7 +21,7 @@ REFRESH_S = 0.75
 """A request that finds an older reading still uses it, but also starts a new read."""
 
 
-class Reading(NamedTuple):
+class TenureReading(NamedTuple):
     """The latest tenure of a role, as a quorum reported it in a read that started at `started_s`.
 
     `wait_from_s` is the end of the first read which showed that all earlier holders had lost the role.
@@ -32,18 +32,20 @@ class Reading(NamedTuple):
     wait_from_s: float
 
 
-def updated(previous: Reading | None, tenure: Tenure, started_s: float, ended_s: float) -> Reading:
+def updated(
+    previous: TenureReading | None, tenure: Tenure, started_s: float, ended_s: float
+) -> TenureReading:
     """Return the reading after one more read. Reads must not overlap."""
     if previous is not None and (_is_same(previous.tenure, tenure) or _fills(previous.tenure, tenure)):
-        return Reading(tenure, started_s, previous.wait_from_s)
-    return Reading(tenure, started_s, ended_s)
+        return TenureReading(tenure, started_s, previous.wait_from_s)
+    return TenureReading(tenure, started_s, ended_s)
 
 
-def is_valid(reading: Reading, now_s: float) -> bool:
+def is_valid(reading: TenureReading, now_s: float) -> bool:
     return now_s < reading.started_s + VALID_S
 
 
-def holds(node: str, reading: Reading, now_s: float) -> bool:
+def holds(node: str, reading: TenureReading, now_s: float) -> bool:
     """Return whether `node` may answer that it holds the role."""
     has_waited = now_s >= reading.wait_from_s + WAIT_S
     return reading.tenure.holder == node and is_valid(reading, now_s) and has_waited

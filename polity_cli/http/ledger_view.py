@@ -16,7 +16,7 @@ from polity_cli.consensus.names import as_seen, composed
 from polity_cli.consensus.rollback import Source
 from polity_cli.errors import LedgerError
 from polity_cli.http.held_roles import HeldRolesFile
-from polity_cli.http.holding import Reading
+from polity_cli.http.holding import TenureReading
 from polity_cli.system.loop import EventLoop, Worker
 from polity_cli.system.threads import shared_future
 from polity_cli.voter.ledger import Ledger
@@ -57,7 +57,7 @@ class LedgerView:
         self._has_work = asyncio.Event()
         self._is_outdated = False
         self._next_reload: Future[None] = shared_future()
-        self._unsaved: Mapping[str, Reading] | None = None
+        self._unsaved: Mapping[str, TenureReading] | None = None
 
     def serials(self, seen: Mapping[Source, int]) -> dict[Source, int]:
         """Add the serial numbers that voters have shown, and return the highest number of each voter."""
@@ -75,7 +75,7 @@ class LedgerView:
         self._is_outdated = True
         self._has_work.set()
 
-    def save(self, readings: Mapping[str, Reading]) -> None:
+    def save(self, readings: Mapping[str, TenureReading]) -> None:
         """Have this node's roles saved. `readings` may go on changing."""
         self._unsaved = readings
         self._has_work.set()

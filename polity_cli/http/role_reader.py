@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum
-from polity_cli.http.holding import VALID_S, Reading, is_valid, updated
+from polity_cli.http.holding import VALID_S, TenureReading, is_valid, updated
 from polity_cli.http.ledger_view import LedgerView
 from polity_cli.http.quorum import SESSION_S, Quorum
 from polity_cli.http.quorum_worker import QuorumWorker
@@ -58,7 +58,7 @@ class RoleReader:
 
     def __init__(self, quorum: Quorum, view: LedgerView) -> None:
         self.voters = QuorumWorker("http-reader", quorum)
-        self.readings: dict[str, Reading] = {}
+        self.readings: dict[str, TenureReading] = {}
         self.dates: dict[str, tuple[int, str | None]] = {}
         self.read_s = -inf
         self._view = view
@@ -150,7 +150,9 @@ class RoleReader:
         return len(self._recent_s.keys() | self._wanted.keys())
 
 
-def _query(quorum: Quorum, wanted: Sequence[str], readings: Mapping[str, Reading], demand: int) -> _Found:
+def _query(
+    quorum: Quorum, wanted: Sequence[str], readings: Mapping[str, TenureReading], demand: int
+) -> _Found:
     """Read the first wanted role, or a list. A list refreshes `readings` too, which saves their queries."""
     if quorum.is_listing_quicker(demand):
         started_s = boottime_s()

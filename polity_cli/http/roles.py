@@ -6,11 +6,11 @@ import json
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import Tenure, check_role
 from polity_cli.errors import BadInput
-from polity_cli.http.holding import REFRESH_S, Reading, holds, is_valid
+from polity_cli.http.holding import REFRESH_S, TenureReading, holds, is_valid
 from polity_cli.http.ledger_view import LedgerView
 from polity_cli.http.quorum import TIMEOUT_S
 from polity_cli.http.role_reader import RoleReader, Urgency
-from polity_cli.http.server import BadRequest, Response
+from polity_cli.http.server import BadRequest, HttpResponse
 from polity_cli.http.unknown_names import UnknownNames
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.loop import wait_for_event
@@ -23,7 +23,7 @@ _SEND_MARGIN_S = 0.1
 """A reading must stay valid for this long, so that it does not expire before the response is sent."""
 
 
-class Roles:
+class RoleRoute:
     """Answers for the node of `view`, as soon as the caller has set `started`."""
 
     def __init__(self, reader: RoleReader, unknown: UnknownNames, view: LedgerView) -> None:
@@ -32,7 +32,7 @@ class Roles:
         self._unknown = unknown
         self._view = view
 
-    async def answer(self, name: str) -> Response:
+    async def answer(self, name: str) -> HttpResponse:
         role = composed(name)
         if role not in self._reader.readings:
             try:
@@ -76,11 +76,11 @@ class Roles:
         is_own = reading is not None and reading.tenure.holder == self._view.node
         return self._reader.request(role, Urgency.OWN if is_own else Urgency.ASKED)
 
-    def _valid_reading(self, role: str) -> Reading | None:
+    def _valid_reading(self, role: str) -> TenureReading | None:
         reading = self._reader.readings.get(role)
         return reading if reading is not None and is_valid(reading, boottime_s() + _SEND_MARGIN_S) else None
 
-    def _report(self, role: str, reading: Reading) -> Response:
+    def _report(self, role: str, reading: TenureReading) -> HttpResponse:
         tenure = reading.tenure
         is_held = holds(self._view.node, reading, boottime_s())
         if is_held:
@@ -96,12 +96,12 @@ class Roles:
         return _response(200 if is_held else 503, role, tenure.holder, tenure.term, since, error)
 
 
-def _cannot_tell(role: str, why: str) -> Response:
+def _cannot_tell(role: str, why: str) -> HttpResponse:
     return _response(503, role, None, None, None, f"cannot tell who holds {role}: {why}")
 
 
 def _response(
     status: int, role: str, holder: str | None, term: int | None, since: str | None, error: str
-) -> Response:
+) -> HttpResponse:
     data = {"role": role, "holder": holder, "term": term, "since": since, "error": error}
-    return Response(status, "application/json", json.dumps(data).encode() + b"\n")
+    return HttpResponse(status, "application/json", json.dumps(data).encode() + b"\n")

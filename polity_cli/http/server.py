@@ -1,6 +1,6 @@
 """A small HTTP server for GET, HEAD and OPTIONS: h11 on an asyncio event loop.
 
-    routes = {"/health": health, "/role/": role}     # each an `async def route(name: str) -> Response`
+    routes = {"/health": health, "/role/": role}     # each an `async def route(name: str) -> HttpResponse`
     await Server("127.0.0.1", 7380, routes).serve()
 
 A route that ends with a slash receives the rest of the path, decoded: `/role/a%20b` calls `role("a b")`. Any
@@ -52,7 +52,7 @@ _BIND_RETRY_S = 5.0
 """An address may appear some seconds after a boot, or its earlier user may exit."""
 
 
-class Response(NamedTuple):
+class HttpResponse(NamedTuple):
     """The result of a route. `headers` are sent in addition to the headers that every response has."""
 
     status: int
@@ -61,7 +61,7 @@ class Response(NamedTuple):
     headers: tuple[tuple[str, str], ...] = ()
 
 
-Route = Callable[[str], Awaitable[Response]]
+Route = Callable[[str], Awaitable[HttpResponse]]
 
 
 class BadRequest(Exception):
@@ -172,10 +172,10 @@ class Server:
             self._clients[client] = route
             response = await route(name)
         except BadRequest as error:
-            response = Response(error.status, body=f"{error}\n".encode())
+            response = HttpResponse(error.status, body=f"{error}\n".encode())
         except Exception:  # noqa: BLE001 - a bug in a route is answered with 500
             logger.exception("cannot answer %r", head[:80], extra=occurrence(next(self._route_failures)))
-            response = Response(500, body=b"polity has failed; its log says why\n")
+            response = HttpResponse(500, body=b"polity has failed; its log says why\n")
         return _encode(response, method)
 
     def _find_route(self, request: h11.Request, head: bytes) -> tuple[Route, str]:
@@ -236,7 +236,7 @@ def _path(target: str) -> str:
     return target.partition("?")[0]
 
 
-def _encode(response: Response, method: str) -> bytes:
+def _encode(response: HttpResponse, method: str) -> bytes:
     length = 0 if method == "OPTIONS" else len(response.body)
     before, after = _encode_head(response.status, response.content_type, length, response.headers)
     head = before + _date(int(time.time())) + after

@@ -10,13 +10,13 @@ from polity_cli.config.settings import Settings
 from polity_cli.consensus.messages import Announce
 from polity_cli.http import web
 from polity_cli.http.durations import Durations
-from polity_cli.http.health import Health, Readiness
+from polity_cli.http.health import Health, ReadyRoute
 from polity_cli.http.held_roles import HeldRolesFile
 from polity_cli.http.hosts import Hosts
 from polity_cli.http.ledger_view import LedgerView
 from polity_cli.http.quorum import Quorum
 from polity_cli.http.role_reader import RoleReader, Urgency
-from polity_cli.http.roles import Roles
+from polity_cli.http.roles import RoleRoute
 from polity_cli.http.server import Server
 from polity_cli.http.unknown_names import UnknownNames
 from polity_cli.serf.types import Event, UserEvent
@@ -46,12 +46,12 @@ class HttpService:
         self._view = LedgerView(self._loop)
         self._reader = RoleReader(Quorum(settings, self._view, self._stopping.is_set), self._view)
         self._unknown = UnknownNames(Quorum(settings, self._view, self._stopping.is_set))
-        self._roles = Roles(self._reader, self._unknown, self._view)
+        self._roles = RoleRoute(self._reader, self._unknown, self._view)
         self._health = Health()
         routes = web.routes(settings, self._durations) | {
             "/role/": self._roles.answer,
             "/health": self._health.answer,
-            "/ready": Readiness(self._reader, self._roles.started).answer,
+            "/ready": ReadyRoute(self._reader, self._roles.started).answer,
         }
         self._hosts = Hosts(settings.http)
         self._server = Server(settings.http.host, settings.http.port, routes, self._hosts.check)

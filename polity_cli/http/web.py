@@ -4,7 +4,7 @@ from pathlib import Path
 
 from polity_cli.config.settings import Settings
 from polity_cli.http.durations import Durations
-from polity_cli.http.server import Response, Route
+from polity_cli.http.server import HttpResponse, Route
 from polity_cli.status.status import Status
 from polity_cli.system.loop import Worker
 
@@ -34,11 +34,11 @@ def routes(settings: Settings, durations: Durations) -> dict[str, Route]:
     metrics = Metrics(settings, durations)
     worker = Worker("http-status")  # one for both routes, because `status` is not thread-safe
 
-    def status_json() -> Response:
-        return Response(200, "application/json", status.read().body)
+    def status_json() -> HttpResponse:
+        return HttpResponse(200, "application/json", status.read().body)
 
-    def metrics_text() -> Response:
-        return Response(200, _METRICS_TYPE, metrics.text(status.read().data))
+    def metrics_text() -> HttpResponse:
+        return HttpResponse(200, _METRICS_TYPE, metrics.text(status.read().data))
 
     return {
         **file_routes(),
@@ -53,9 +53,9 @@ def file_routes() -> dict[str, Route]:
 
 def _file_route(name: str, content_type: str) -> Route:
     # Read the file now, because an upgrade may replace it while the agent runs.
-    response = Response(200, content_type, (Path(__file__).parent / "page" / name).read_bytes(), _HEADERS)
+    response = HttpResponse(200, content_type, (Path(__file__).parent / "page" / name).read_bytes(), _HEADERS)
 
-    async def route(_: str) -> Response:
+    async def route(_: str) -> HttpResponse:
         return response
 
     return route

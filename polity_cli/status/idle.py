@@ -43,7 +43,7 @@ class IdleRoles:
     def __init__(self) -> None:
         self._idle: dict[tuple[str, Tenure], str] = {}
         self._origins: dict[tuple[str, Tenure], _Origin] = {}
-        self._turns: dict[tuple[str, Tenure], None] = {}
+        self._queue: dict[tuple[str, Tenure], None] = {}
         """The tenures to check, the one that has waited longest first."""
 
     def find(self, session: Session, tenures: Mapping[str, Tenure], timeout_s: float) -> dict[str, str]:
@@ -53,7 +53,7 @@ class IdleRoles:
         that a pass does not reach keep their state, and come first in the next call.
         """
         current = dict.fromkeys(item for item in tenures.items() if _may_be_idle(item[1]))
-        self._turns = {key: None for key in self._turns if key in current} | current
+        self._queue = {key: None for key in self._queue if key in current} | current
         self._origins = {key: origin for key, origin in self._origins.items() if key in current}
         self._idle = {key: why for key, why in self._idle.items() if key in current}
         if suspects := self._first_pass(session, Deadline(timeout_s)):
@@ -65,10 +65,10 @@ class IdleRoles:
         """Drop the roles that work again, and return the roles that seem newly idle."""
         suspects = []
         with suppress(NoQuorum):
-            for key in list(self._turns):
+            for key in list(self._queue):
                 if not deadline.left_s():
                     break
-                self._turns[key] = self._turns.pop(key)
+                self._queue[key] = self._queue.pop(key)
                 if self._why_idle(session, *key, deadline) is None:
                     self._idle.pop(key, None)
                 elif key not in self._idle:

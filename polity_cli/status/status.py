@@ -25,6 +25,7 @@ from polity_cli.status.idle import IdleRoles
 from polity_cli.system.clock import Deadline, utc
 
 _MIN_CACHE_S = 2.0
+"""Bounds the load on the voters, and is short enough for a person who watches the page."""
 _MAX_CACHE_S = 14.0
 """Less than the common scrape interval of Prometheus, 15 s."""
 _TARGET_CPU_SHARE = 0.001
@@ -32,15 +33,16 @@ _TARGET_CPU_SHARE = 0.001
 _MAX_CPU_SHARE = 0.01
 """Overrides `_MAX_CACHE_S`, which becomes necessary with thousands of roles."""
 _SERF_S = 5.0
+"""Half of the 10 s that Prometheus waits, so that a scrape can still report that Serf hangs."""
 _ROLES_S = 3.0
+"""The time limit while no quorum has answered. Short, so that a scrape can report that in time."""
 _MANY_ROLES_S = 7.0
 """The time limit for listing the roles once a quorum has answered. Hooks are slow, but Prometheus waits only
 10 s."""
-_ONCE_ROLES_S = 30.0
-_VOTERS_S = 2.0
-_QUEUES_S = 1.0
-_IDLE_S = 1.5
-_ONCE_IDLE_S = 10.0
+_VOTERS_S, _QUEUES_S, _IDLE_S = 2.0, 1.0, 1.5
+"""Short, because these steps share the time of a scrape with the list of roles."""
+_ONCE_ROLES_S, _ONCE_IDLE_S = 30.0, 10.0
+"""No scrape waits for `polity metrics`, and no later read can finish its work."""
 
 
 class View(NamedTuple):

@@ -8,9 +8,9 @@ import pytest
 
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.http import roles
-from polity_cli.http.holding import Reading
+from polity_cli.http.holding import TenureReading
 from polity_cli.http.role_reader import Urgency
-from polity_cli.http.roles import Roles
+from polity_cli.http.roles import RoleRoute
 from polity_cli.http.server import BadRequest
 
 HELD = VACANT.filled_by("n1", b"claim--1")
@@ -30,7 +30,7 @@ class Reader(SimpleNamespace):
 
     def read(self, now_s, tenure):
         role, done, _ = self.wanted.pop()
-        self.readings[role] = Reading(tenure, now_s, 0.0)
+        self.readings[role] = TenureReading(tenure, now_s, 0.0)
         done.set()
 
 
@@ -44,7 +44,7 @@ def clock(monkeypatch):
 @pytest.fixture
 def web(clock):
     """The answers of n1, which holds web."""
-    web = Roles(Reader(), None, SimpleNamespace(node="n1", names={"web"}))
+    web = RoleRoute(Reader(), None, SimpleNamespace(node="n1", names={"web"}))
     web.started.set()
     assert answer_after(web, lambda: web._reader.read(clock.now_s, HELD)).status == 200
     return web
@@ -120,7 +120,7 @@ def test_an_event_about_a_new_term_causes_a_reading_at_once(web):
 
 
 def test_the_roles_of_this_node_are_the_most_urgent(web, clock):
-    web._reader.readings["db"] = Reading(RECALLED, clock.now_s, 0.0)
+    web._reader.readings["db"] = TenureReading(RECALLED, clock.now_s, 0.0)
     clock.now_s += 1
     answer_now(web, "db"), answer_now(web)
     assert [urgency for _, _, urgency in web._reader.wanted] == [Urgency.ASKED, Urgency.OWN]

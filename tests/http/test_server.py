@@ -14,7 +14,7 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.http import server
-from polity_cli.http.server import Response
+from polity_cli.http.server import HttpResponse
 from tests.http.servers import blocking_route, running, serving
 
 NOT_HTTP = "the first line is not that of an HTTP/1.1 request\n"
@@ -32,12 +32,14 @@ def route(respond):
 
 
 ROUTES = {
-    "/": route(lambda _: Response(200, body=b"home")),
-    "/health": route(lambda _: Response(503, body=b"sick")),
-    "/role/": route(lambda name: Response(200, "application/json", repr(name).encode(), (("X-Test", "1"),))),
-    "/big": route(lambda _: Response(200, body=b"x" * 30_000_000)),
+    "/": route(lambda _: HttpResponse(200, body=b"home")),
+    "/health": route(lambda _: HttpResponse(503, body=b"sick")),
+    "/role/": route(
+        lambda name: HttpResponse(200, "application/json", repr(name).encode(), (("X-Test", "1"),))
+    ),
+    "/big": route(lambda _: HttpResponse(200, body=b"x" * 30_000_000)),
     "/bug": route(lambda _: fail()),
-    "/thread": blocking_route(lambda: Response(200, body=b"late")),
+    "/thread": blocking_route(lambda: HttpResponse(200, body=b"late")),
     "/thread-bug": blocking_route(fail),
 }
 
@@ -175,7 +177,7 @@ def test_a_new_client_replaces_the_oldest(address, monkeypatch):
 def test_idle_clients_displace_no_check_that_waits(monkeypatch):
     monkeypatch.setattr(server, "_MAX_CLIENTS", 3)
     started, release = threading.Event(), threading.Event()
-    waits = blocking_route(lambda: (started.set(), release.wait(30), Response(200, body=b"held"))[-1])
+    waits = blocking_route(lambda: (started.set(), release.wait(30), HttpResponse(200, body=b"held"))[-1])
     with serving({"/waits": waits}) as address, ExitStack() as stack:
         check = stack.enter_context(send(address, request("GET /waits")))
         assert started.wait(5)
@@ -204,7 +206,7 @@ def test_a_flood_gets_a_third_of_the_time(monkeypatch):
     async def work(_):
         clock.worked_s += 0.0005
         await asyncio.sleep(0)
-        return Response(200)
+        return HttpResponse(200)
 
     times = {"thread_time": lambda: clock.worked_s, "monotonic": lambda: clock.worked_s + clock.slept_s}
     monkeypatch.setattr(server, "time", SimpleNamespace(time=time.time, sleep=sleep, **times))

@@ -13,7 +13,7 @@ from polity_cli.consensus.tenure import VACANT
 from polity_cli.http import unknown_names
 from polity_cli.http.quorum import RoleList
 from polity_cli.http.role_reader import RoleReader
-from polity_cli.http.roles import Roles
+from polity_cli.http.roles import RoleRoute
 from polity_cli.http.unknown_names import UnknownNames
 from polity_cli.system.clock import boottime_s
 
@@ -72,7 +72,7 @@ def test_after_a_recent_failure_no_client_waits(unknown):
 
 def test_invented_names_cause_few_queries_and_never_reach_the_reader(unknown):
     reader = RoleReader(None, None)
-    roles = Roles(reader, unknown, SimpleNamespace(node="n1", names=set()))
+    roles = RoleRoute(reader, unknown, SimpleNamespace(node="n1", names=set()))
     roles.started.set()
 
     async def flood():

@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from polity_cli.http.server import Response
+from polity_cli.http.server import HttpResponse
 from polity_cli.http.web import file_routes
 from tests.docs.json_reference import HTTP
 from tests.http.servers import blocking_route, serving
@@ -23,7 +23,7 @@ def test_the_page_may_load_nothing_from_elsewhere():
 
 @pytest.fixture
 def url():
-    status = blocking_route(lambda: Response(200, "application/json", json.dumps(STATUS).encode()))
+    status = blocking_route(lambda: HttpResponse(200, "application/json", json.dumps(STATUS).encode()))
     with serving(file_routes() | {"/status": status}) as address:
         yield "http://{}:{}/".format(*address)
 
@@ -55,7 +55,7 @@ def test_of_many_roles_the_page_shows_some_and_finds_the_others(url, tmp_path):
 def show(tmp_path_factory):
     """Shows STATUS with some keys changed, and returns the browser."""
     shown = {}
-    status = blocking_route(lambda: Response(200, "application/json", json.dumps(shown).encode()))
+    status = blocking_route(lambda: HttpResponse(200, "application/json", json.dumps(shown).encode()))
     profile = tmp_path_factory.mktemp("page") / "profile"
     with serving(file_routes() | {"/status": status}) as address, Browser(profile) as browser:
 

@@ -29,7 +29,7 @@ _Reply = Callable[[bytes], object]
 _Request = tuple[bytes, _Reply | None]
 
 
-class Voter(Protocol):
+class BatchVoter(Protocol):
     def answer_all(self, messages: Sequence[bytes], reply_bytes: int) -> list[bytes | None]: ...
 
 
@@ -40,13 +40,13 @@ class VoterThread:
     """
 
     def __init__(
-        self, name: str, open_voter: Callable[[], Voter], *, per_commit: int, most_queued: int
+        self, name: str, open_voter: Callable[[], BatchVoter], *, per_commit: int, most_queued: int
     ) -> None:
         self._name = name
         self._open_voter = open_voter
         self._per_commit = per_commit
         self._most_queued = most_queued
-        self._voter: Voter | None = None
+        self._voter: BatchVoter | None = None
         self._requests: SimpleQueue[_Request | None] = SimpleQueue()
         self._is_started = False
         self._bytes_put = self._bytes_taken = 0

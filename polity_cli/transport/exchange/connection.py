@@ -18,19 +18,20 @@ from contextlib import ExitStack
 from hashlib import sha256
 
 from polity_cli.transport.endpoint import Endpoint
-from polity_cli.transport.exchange.limits import Client
+from polity_cli.transport.exchange.limits import PortClient
 from polity_cli.transport.exchange.tls import SECRET_BYTES, fingerprint
 from polity_cli.wire.frames import HEAD, MAX_BYTES, frame
 
 NEW_TOKEN = b"new token "
 HANDSHAKE_TIMEOUT_S = 5.0
+"""Leaves TCP time to repeat a lost packet twice, after 1 s and after 3 s."""
 IDLE_S = 600
 """A client closes a connection that has been unused for this long, and TCP starts to probe it."""
 MAX_UNSENT_BYTES = 4 << 20
 """While more than this waits for a slow reader, further messages are dropped."""
 PEER_ERRORS = (OSError, EOFError, ValueError, TypeError, LookupError)
 """What is raised when a peer disconnects, fails the handshake or sends malformed data."""
-_MESSAGES_PER_TURN = 16
+_MESSAGES_PER_ITERATION = 16
 _WRITE_BYTES = 64 << 10
 """asyncio's TLS passes a whole write on to a buffer that `get_write_buffer_size` does not count."""
 _UNACKNOWLEDGED_MS = 5000
@@ -40,7 +41,7 @@ _UNACKNOWLEDGED_MS = 5000
 class _Reader(asyncio.StreamReader):
     """Counts the bytes that have arrived and are not read yet."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: PortClient) -> None:
         super().__init__()
         self.unread_bytes = 0
         self._client = client
@@ -56,11 +57,11 @@ class _Reader(asyncio.StreamReader):
         return data
 
 
-class Connection:
+class MessageStream:
     """Sends and receives messages in the frames of `wire/frames.py`. An accepted one has a `client`."""
 
     def __init__(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, client: Client | None = None
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, client: PortClient | None = None
     ) -> None:
         self._reader = reader
         self._writer = writer
@@ -88,7 +89,7 @@ class Connection:
         """Send a message without waiting. Returns False if it was dropped: the peer is gone or too slow."""
         if self._writer.is_closing() or self._unsent_bytes > MAX_UNSENT_BYTES:
             return False
-        if not self._unsent:  # all messages of one turn of the event loop share a system call
+        if not self._unsent:  # all messages of one iteration of the event loop share a system call
             asyncio.get_running_loop().call_soon(self._flush)
         self._unsent += frame(number, data)
         if self._client is not None:
@@ -107,7 +108,7 @@ class Connection:
     async def receive(self) -> tuple[int, bytes]:
         """Return the next message's number and bytes. Raises EOFError, and ValueError if it is too long."""
         self._received += 1
-        if self._received % _MESSAGES_PER_TURN == 0:
+        if self._received % _MESSAGES_PER_ITERATION == 0:
             await asyncio.sleep(0)  # a sender with many buffered messages must not starve the others
         number, data = await _read_frame(self._reader, MAX_BYTES)
         self._held_bytes = len(data)
@@ -123,23 +124,23 @@ async def _read_frame(reader: asyncio.StreamReader, max_bytes: int) -> tuple[int
     return number, await reader.readexactly(size)
 
 
-async def accept_process(sock: socket.socket, client: Client) -> Connection:
+async def accept_process(sock: socket.socket, client: PortClient) -> MessageStream:
     """Take over an accepted unix socket. Raises OSError."""
     return await _take_over(sock, _Reader(client), client, None)
 
 
 async def _take_over(
-    sock: socket.socket, reader: _Reader, client: Client, context: ssl.SSLContext | None
-) -> Connection:
+    sock: socket.socket, reader: _Reader, client: PortClient, context: ssl.SSLContext | None
+) -> MessageStream:
     loop = asyncio.get_running_loop()
     protocol = asyncio.StreamReaderProtocol(reader)
     transport, _ = await loop.connect_accepted_socket(lambda: protocol, sock, ssl=context)
-    connection = Connection(reader, asyncio.StreamWriter(transport, protocol, reader, loop), client)
+    connection = MessageStream(reader, asyncio.StreamWriter(transport, protocol, reader, loop), client)
     client.buffered_bytes = lambda: reader.unread_bytes + connection.buffered_bytes
     return connection
 
 
-async def connect_to_peer(host: str, endpoint: Endpoint, context: ssl.SSLContext) -> Connection:
+async def connect_to_peer(host: str, endpoint: Endpoint, context: ssl.SSLContext) -> MessageStream:
     """Connect to another agent, as the client of the handshake. Raises one of PEER_ERRORS."""
     loop = asyncio.get_running_loop()
     async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
@@ -150,7 +151,7 @@ async def connect_to_peer(host: str, endpoint: Endpoint, context: ssl.SSLContext
             await loop.sock_sendall(sock, preamble(endpoint.token))
             on_error.pop_all()  # from here on asyncio closes the socket
         reader, writer = await asyncio.open_connection(sock=sock, ssl=context, server_hostname="")
-    connection = Connection(reader, writer)
+    connection = MessageStream(reader, writer)
     certificate = writer.get_extra_info("ssl_object").getpeercert(binary_form=True)
     if certificate is None or fingerprint(certificate) != endpoint.fingerprint:
         connection.close()
@@ -174,8 +175,8 @@ async def check_preamble(sock: socket.socket, tokens: Collection[str]) -> str:
 
 
 async def authenticate_peer(
-    sock: socket.socket, token: str, context: ssl.SSLContext, client: Client
-) -> Connection:
+    sock: socket.socket, token: str, context: ssl.SSLContext, client: PortClient
+) -> MessageStream:
     """The server's other steps, after which asyncio owns the socket. Raises one of PEER_ERRORS."""
     reader = _Reader(client)
     async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):

@@ -19,11 +19,11 @@ from polity_cli.system.log import logger, occurrence
 MAX_BUFFERED_BYTES = 32 << 20
 """For all connections of a port together: incomplete messages, and answers that nobody reads."""
 _CHECK_EVERY_BYTES = 2 << 20
-_MESSAGES_PER_TURN = 64
-"""How many messages of one host or user a turn of the event loop handles, on however many connections."""
+_MESSAGES_PER_ITERATION = 64
+"""How many messages of one host or user an iteration of the event loop handles, on all connections."""
 _GUEST_MESSAGES_PER_S = 4000
-"""Enough for waiters that take turns without a pause. Less than a voter handles, so that a guest cannot fill
-the queues that all clients share."""
+"""Enough for waiters that hand a role on without a pause. Less than a voter handles, so that a guest cannot
+fill the queues that all clients share."""
 _EVICTED_SHARE = 1 / 16
 """How many of the heaviest origin's connections are closed at once. Finding the origin takes 1 ms."""
 _WANTED_DESCRIPTORS = 8192
@@ -45,13 +45,13 @@ def claim_descriptors(wanted: int, share: float) -> int:
     return min(wanted, max(_MIN_CONNECTIONS, int(share * (soft - _RESERVED_DESCRIPTORS))))
 
 
-class Client:
+class PortClient:
     """An accepted connection, as its port's limit sees it. `count_bytes` is called when its buffers grow."""
 
     def __init__(
         self,
         origin: tuple[str, ...],
-        turns: asyncio.Semaphore,
+        permits: asyncio.Semaphore,
         count_bytes: Callable[[int], None],
         is_guest: bool,
     ) -> None:
@@ -60,18 +60,18 @@ class Client:
         self.buffered_bytes: Callable[[], int] = lambda: 0
         self.use = False, monotonic()
         """Whether the client has sent a request, and when it last did so or else connected."""
-        self._turns = turns
+        self._permits = permits
         self._is_guest = is_guest
 
     async def throttle(self) -> None:
         """Wait until the next request may be handled."""
         self.use = True, monotonic()
-        await self._turns.acquire()
+        await self._permits.acquire()
         loop = asyncio.get_running_loop()
         if self._is_guest:
-            loop.call_later(_MESSAGES_PER_TURN / _GUEST_MESSAGES_PER_S, self._turns.release)
+            loop.call_later(_MESSAGES_PER_ITERATION / _GUEST_MESSAGES_PER_S, self._permits.release)
         else:
-            loop.call_soon(self._turns.release)
+            loop.call_soon(self._permits.release)
 
 
 class PortLimit:
@@ -80,13 +80,13 @@ class PortLimit:
     def __init__(self, name: str, max_clients: int) -> None:
         self._name = name
         self._max_clients = max_clients
-        self._tasks: dict[Client, asyncio.Task[object]] = {}
-        self._turns: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
+        self._tasks: dict[PortClient, asyncio.Task[object]] = {}
+        self._permits: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
         self._unchecked_bytes = 0
         self._evictions = count(1)
 
     @contextmanager
-    def admit(self, *origin: str, is_guest: bool = False) -> Iterator[Client]:
+    def admit(self, *origin: str, is_guest: bool = False) -> Iterator[PortClient]:
         """Count the connection that the current task serves. The limit closes it by cancelling the task.
 
         A guest is a user who has no power over the agent. A guest's messages are throttled.
@@ -97,8 +97,8 @@ class PortLimit:
                 self._evict(client, f"the agent has room for {self._max_clients}")
         task = asyncio.current_task()
         assert task is not None
-        turns = self._turns.setdefault(origin[0], asyncio.Semaphore(_MESSAGES_PER_TURN))
-        client = Client(origin, turns, self._count_bytes, is_guest)
+        permits = self._permits.setdefault(origin[0], asyncio.Semaphore(_MESSAGES_PER_ITERATION))
+        client = PortClient(origin, permits, self._count_bytes, is_guest)
         self._tasks[client] = task
         try:
             yield client
@@ -118,7 +118,7 @@ class PortLimit:
             del sizes[client]
             self._evict(client, f"their buffers exceed {MAX_BUFFERED_BYTES >> 20} MB")
 
-    def _evict(self, client: Client, reason: str) -> None:
+    def _evict(self, client: PortClient, reason: str) -> None:
         self._tasks.pop(client).cancel()
         logger.warning(
             "closing one of the %s, because %s; %s takes the most",
@@ -129,7 +129,7 @@ class PortLimit:
         )
 
 
-def _heaviest(clients: Collection[Client], weight: Callable[[list[Client]], int]) -> list[Client]:
+def _heaviest(clients: Collection[PortClient], weight: Callable[[list[PortClient]], int]) -> list[PortClient]:
     """Return the clients of the heaviest host, or of the heaviest user's heaviest process; all that tie."""
     found = list(clients)
     for level in range(1, len(found[0].origin) + 1):

@@ -14,7 +14,7 @@ from polity_cli.transport.exchange.connection import (
     MAX_UNSENT_BYTES,
     NEW_TOKEN,
     PEER_ERRORS,
-    Connection,
+    MessageStream,
     connect_to_peer,
 )
 from polity_cli.transport.exchange.silence import Silence
@@ -35,7 +35,7 @@ class Link:
         self._context = context
         self._tasks = tasks
         self._task: asyncio.Task[None] | None = None
-        self._connection: Connection | None = None
+        self._connection: MessageStream | None = None
         self._backlog: dict[int, bytes] = {}
         """The requests that wait for the handshake, by number."""
         self._pending: dict[int, Callable[[bytes | None], None]] = {}
@@ -125,7 +125,7 @@ class Link:
                 await self._converse(self._connection)
         self._reset()  # not reached after `close`, which has done this already
 
-    async def _converse(self, connection: Connection) -> None:
+    async def _converse(self, connection: MessageStream) -> None:
         """Send the backlog, then deliver answers until the connection fails."""
         for number, message in self._backlog.items():
             if not connection.send(number, message):

@@ -16,11 +16,11 @@ from polity_cli.transport.access import AGENT, CALL, MESSAGES, PROOF_BYTES, cred
 from polity_cli.transport.exchange.connection import (
     HANDSHAKE_TIMEOUT_S,
     PEER_ERRORS,
-    Connection,
+    MessageStream,
     accept_process,
     read_exactly,
 )
-from polity_cli.transport.exchange.limits import Client, PortLimit, claim_descriptors
+from polity_cli.transport.exchange.limits import PortClient, PortLimit, claim_descriptors
 from polity_cli.transport.exchange.listener import accept
 from polity_cli.transport.lending import DONE
 from polity_cli.wire.frames import HEAD
@@ -39,7 +39,7 @@ class LocalPort:
 
     def __init__(
         self,
-        serve: Callable[[Connection], Awaitable[None]],
+        serve: Callable[[MessageStream], Awaitable[None]],
         call: Callable[[list[Any]], Awaitable[FileIO | None]],
         tasks: asyncio.TaskGroup,
     ) -> None:
@@ -80,7 +80,7 @@ class LocalPort:
                 return purpose
         raise PermissionError("wrong proof")
 
-    async def _answer_call(self, sock: socket.socket, client: Client) -> None:
+    async def _answer_call(self, sock: socket.socket, client: PortClient) -> None:
         async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
             size, _ = HEAD.unpack(await read_exactly(sock, HEAD.size))
             if size > _MAX_CALL_BYTES:
@@ -94,6 +94,6 @@ class LocalPort:
                 socket.send_fds(sock, [DONE], [file.fileno()])
 
 
-def _admit(limit: PortLimit, sock: socket.socket) -> AbstractContextManager[Client]:
+def _admit(limit: PortLimit, sock: socket.socket) -> AbstractContextManager[PortClient]:
     pid, uid = credentials_of(sock)
     return limit.admit(f"user {uid}", f"process {pid}", is_guest=uid not in (0, os.geteuid()))

@@ -16,7 +16,7 @@ from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.exchange.connection import (
     NEW_TOKEN,
     PEER_ERRORS,
-    Connection,
+    MessageStream,
     authenticate_peer,
     check_preamble,
 )
@@ -132,7 +132,7 @@ class PeerPort:
             ):
                 await self._answer_all(connection, host, task)
 
-    async def _answer_all(self, connection: Connection, host: str, task: asyncio.Task[object]) -> None:
+    async def _answer_all(self, connection: MessageStream, host: str, task: asyncio.Task[object]) -> None:
         window = asyncio.Semaphore(_MAX_UNANSWERED)
         host_window = self._host_windows.setdefault(host, asyncio.Semaphore(_MAX_UNANSWERED_PER_HOST))
 

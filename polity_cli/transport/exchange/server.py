@@ -34,8 +34,8 @@ from polity_cli.system.loop import EventLoop, Worker, contain_errors
 from polity_cli.system.shortage import shortage
 from polity_cli.transport.direct import NOTICE, is_served
 from polity_cli.transport.endpoint import Endpoint
-from polity_cli.transport.exchange.answering import Voter, VoterThread
-from polity_cli.transport.exchange.connection import Connection
+from polity_cli.transport.exchange.answering import BatchVoter, VoterThread
+from polity_cli.transport.exchange.connection import MessageStream
 from polity_cli.transport.exchange.directory import ASK_STATUS, ClusterView, Directory
 from polity_cli.transport.exchange.gossip import Gossip
 from polity_cli.transport.exchange.link import Link
@@ -72,7 +72,7 @@ _MAX_SUBSCRIPTIONS = 256
 """For each connection."""
 
 
-class Lender(Protocol):
+class RunFileLender(Protocol):
     def open_run_file(self, role: str) -> FileIO | None: ...
 
     def save_end(self, role: str, term: int, polity: bytes) -> None: ...
@@ -93,13 +93,13 @@ class Exchange:
         node: str,
         namespace: str,
         path: str,
-        open_voter: Callable[[], Voter],
+        open_voter: Callable[[], BatchVoter],
         connect: Callable[[], SerfClient],
         listen_on: tuple[str, int],
         enrolled: Callable[[], Collection[str] | None] = lambda: None,
         find_bound: Callable[[int], str] = lambda port: "",
         on_announcement: Callable[[bytes], None] = lambda message: None,
-        lender: Lender | None = None,
+        lender: RunFileLender | None = None,
     ) -> None:
         self._lender = lender
         self._files_worker = Worker("exchange-run-files")
@@ -273,7 +273,7 @@ class Exchange:
 
     # Processes of this node
 
-    async def _serve_process(self, connection: Connection) -> None:
+    async def _serve_process(self, connection: MessageStream) -> None:
         """Send the messages of a local process to the voters, and forward their answers to the process."""
 
         def forward(number: int, node: str, answer: bytes | None) -> None:

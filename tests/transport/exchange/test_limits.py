@@ -195,7 +195,7 @@ def test_many_connections_get_no_larger_share_of_the_event_loop():
         await asyncio.gather(*map(serve, [*500 * ["bob"], "alice"]))
         return handled.index("alice")
 
-    assert asyncio.run(main()) == limits._MESSAGES_PER_TURN
+    assert asyncio.run(main()) == limits._MESSAGES_PER_ITERATION
 
 
 def test_the_messages_of_a_guest_are_throttled(monkeypatch):
@@ -215,7 +215,7 @@ def test_the_messages_of_a_guest_are_throttled(monkeypatch):
         )
         return handled.count("guest"), handled.count("root")
 
-    assert asyncio.run(main()) == (limits._MESSAGES_PER_TURN, 500)
+    assert asyncio.run(main()) == (limits._MESSAGES_PER_ITERATION, 500)
 
 
 @pytest.mark.parametrize(
