@@ -68,6 +68,12 @@ def describe(message: m.Message | m.Reply) -> str:
             return f"ask-end({role}, of {node})"
         case m.Renew(role=role, node=node, term=term, lasts_s=lasts_s):
             return f"renew({role}, {node} in term {term}, for {lasts_s} s)"
+        case m.RenewMany(leases=leases):
+            return f"renew({_listed([f'{_name(it.role)!r} for {it.left_ms} ms' for it in leases])})"
+        case m.ListLeases():
+            return "list-leases"
+        case m.LeaseList(leases=leases):
+            return f"shows {len(leases)} leases"
         case m.AskQueue(role=role):
             return f"ask-queue({role})"
         case m.Queue(queue=queue):

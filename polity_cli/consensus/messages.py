@@ -177,7 +177,7 @@ class AskEnd(NamedTuple):
 class Renew(NamedTuple):
     """Asks for a lease: a command may run for the role on `node`, in `term`, for `lasts_s` from now on.
 
-    If `role` is the electorate's register, the lease covers all commands with leases of earlier epochs.
+    If `role` is the electorate's register, the lease covers commands of all roles; see `lease_list.py`.
     """
 
     attempt: bytes
@@ -196,6 +196,32 @@ class AskLease(NamedTuple):
     polity: bytes
     epoch: int
     role: str
+
+
+class RunningLease(NamedTuple):
+    """A lease that is over in `left_ms`; see `lease_list.py`."""
+
+    role: str
+    node: str
+    term: int
+    left_ms: int
+
+
+class ListLeases(NamedTuple):
+    """Asks for all running leases that a voter knows. Voters of earlier versions do not answer."""
+
+    attempt: bytes
+    polity: bytes
+    epoch: int
+
+
+class RenewMany(NamedTuple):
+    """A `Renew` for each of these leases. Voters of earlier versions do not answer."""
+
+    attempt: bytes
+    polity: bytes
+    epoch: int
+    leases: tuple[RunningLease, ...]
 
 
 class AskQueue(NamedTuple):
@@ -219,8 +245,8 @@ class Register(NamedTuple):
 class Leased(NamedTuple):
     """The lease with the highest term that a voter knows for a role; `node` is None if there is none.
 
-    The lease expires in `left_s`, and all leases of earlier epochs within `older_s`. Both are whole seconds,
-    rounded up.
+    The lease expires in `left_s`. Leases of earlier epochs that were handed on without their roles expire
+    within `older_s`. Both are whole seconds, rounded up.
     """
 
     node: str | None = None
@@ -385,7 +411,7 @@ class RunEnd(NamedTuple):
 
 
 class Lease(NamedTuple):
-    """The reply to `Renew` and `AskLease`, with the fields of `Leased`."""
+    """The reply to `Renew` and `AskLease`, with the fields of `Leased`; to `RenewMany`, as for ELECTORATE."""
 
     attempt: bytes
     voter: bytes
@@ -395,6 +421,17 @@ class Lease(NamedTuple):
     term: int
     left_s: int
     older_s: int
+    serial: int = 0
+
+
+class LeaseList(NamedTuple):
+    """The reply to `ListLeases`. It covers all leases that the voter knows, even if not all of them fit."""
+
+    attempt: bytes
+    voter: bytes
+    polity: bytes
+    epoch: int
+    leases: tuple[RunningLease, ...]
     serial: int = 0
 
 
@@ -411,8 +448,8 @@ class Queue(NamedTuple):
 
 RoleQuery = Read | Prepare | Accept | Stand
 ManyQuery = PrepareMany | AcceptMany
-ListQuery = ListRoles | ListRegisters | ListBallots | ListTenures
-LeaseQuery = Renew | AskLease
+ListQuery = ListRoles | ListRegisters | ListBallots | ListTenures | ListLeases
+LeaseQuery = Renew | RenewMany | AskLease
 Query = RoleQuery | ManyQuery | Offer | Delta | Fetch | ListQuery | AskEnd | LeaseQuery | AskQueue
 Message = Query | Announce
 Reply = (
@@ -426,5 +463,6 @@ Reply = (
     | TenureList
     | RunEnd
     | Lease
+    | LeaseList
     | Queue
 )

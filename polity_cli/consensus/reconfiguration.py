@@ -3,8 +3,8 @@
     stable record ──► joint record ──► stable record of the new voters
        PREPARE          LIST              PREPARE
        LEARN            CARRY             LEARN
-       OFFER            LEASE             OFFER
-       ACCEPT                             ACCEPT
+       OFFER            SURVEY            OFFER
+       ACCEPT           LEASE             ACCEPT
        ENTER                              ENTER
 
     READ     no change is wanted: checks that a quorum knows of no newer electorate and no unfinished change
@@ -16,7 +16,10 @@
     LIST     in the joint epoch: collects the roles of which quorums of old and new voters have any trace
     CARRY    decides the current tenure of each role once more, by quorums of the old and of the new voters
              (`carry_over.py`), unless the role is settled (`inventory.py`); forgotten roles too
-    LEASE    if commands may still run on leases (`run/handover.py`): records with both quorums for how long
+    SURVEY   if commands may still run on leases (`run/handover.py`): collects the running leases from a
+             quorum of the old voters (`lease_list.py`)
+    LEASE    records those leases with both quorums. If voters of earlier versions stay silent in SURVEY or
+             here, it records for all roles the longest time that LIST has found
     YIELD    another node is changing the electorate: backs off for a random time, then PREPAREs
              (or LISTs again, for the sake of an old horizon: `horizon.py`)
     DONE     has an outcome
@@ -41,13 +44,17 @@ Why two quorums can never decide independently of each other:
   expire with the joint epoch that follows the epoch of the vote (`acceptor.on_entering`).
 - A node that proposes the last record has itself listed the roles and carried over every role that needs it.
 
+Why the new voters know every lease: a quorum of the old voters has saved each lease of the old epoch, and one
+of them answers in SURVEY, after it has entered the joint epoch. A lease of the joint epoch needs both quorums
+anyway. A voter counts a lease that is handed on from its arrival, so the lease can only become longer.
+
 Any node can run all these phases, several nodes can run them at once, and each node may crash at any step:
 the electorate's register shows the next node what to complete. Elections continue meanwhile.
 """
 
 from collections.abc import Collection
 
-from polity_cli.consensus import carry_over, inventory, next_record
+from polity_cli.consensus import carry_over, inventory, lease_list, next_record
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.electorate import Electorate, Roll
 from polity_cli.consensus.machine import Codec, Randomness, Step
@@ -151,6 +158,8 @@ def _dispatch(
             return _count_if_entered(change, node, reply, now_s, rng, codec)
         case m.RoleList() | m.BallotList() if is_enrolled and change.phase is Phase.LIST:
             return _on_list(change, reply, now_s, rng, codec)
+        case m.LeaseList() if is_enrolled and change.phase is Phase.SURVEY:
+            return _on_leases(change, reply, now_s, rng, codec)
         case m.Lease() if is_enrolled and change.phase is Phase.LEASE:
             change = change.with_done(reply.voter)
             is_known = change.electorate.is_quorum(change.asking.done_by)
@@ -183,14 +192,12 @@ def wake(
     if change.phase is Phase.CARRY:
         step = carry_over.wake(change.with_asking(asks=asks + 1), now_s, rng)
         return _after_carry(step, now_s, rng, codec)
-    if (
-        change.phase is Phase.LIST
-        and change.message_bytes
-        and asks >= LIST_ASKS
-        and change.electorate.is_quorum(change.alive)
-    ):
-        # Too few voters know `ListBallots`: the other voters run an earlier version.
-        return _list(change._replace(message_bytes=0), now_s, rng, codec)
+    if asks >= LIST_ASKS and change.electorate.is_quorum(change.alive):
+        # Too few voters know the message: the other voters run an earlier version.
+        if change.phase is Phase.LIST and change.message_bytes:
+            return _list(change._replace(message_bytes=0), now_s, rng, codec)
+        if change.phase is Phase.SURVEY or (change.phase is Phase.LEASE and change.roles.leases):
+            return _start_afresh(change, Phase.LEASE, now_s, rng, codec)
     if change.phase is Phase.ENTER and asks >= ENTER_ASKS and change.successor.is_quorum(done_by):
         return _entered(change, now_s, rng, codec)
     if change.phase in (Phase.PREPARE, Phase.LEARN, Phase.ACCEPT) and asks >= ASKS:
@@ -289,7 +296,8 @@ def _carry_next(change: Reconfiguration, now_s: float, rng: Randomness, codec: C
         return _stop_early_pass(change, now_s, rng, codec)
     if not change.roles.waiting and not change.carries and not change.roles.apart:
         if change.roles.leased_s:
-            return enter(change.with_asking(attempt=rng.id()), Phase.LEASE, now_s, codec)
+            phase = Phase.SURVEY if change.message_bytes else Phase.LEASE
+            return _start_afresh(change, phase, now_s, rng, codec)
         return next_record.prepare(change, now_s, rng, codec)
     if change.phase is not Phase.CARRY:
         change = change._replace(phase=Phase.CARRY).with_asking(asks=1, has_offered=False)
@@ -306,3 +314,24 @@ def _after_carry(step: Next, now_s: float, rng: Randomness, codec: Codec) -> Nex
     """Add the messages of the next batch or phase to a step of `carry_over`."""
     then = _carry_next(step.state, now_s, rng, codec)
     return then._replace(send=(*step.send, *then.send), again=step.again)
+
+
+# Handing the leases on.
+
+
+def _start_afresh(change: Reconfiguration, phase: Phase, now_s: float, rng: Randomness, codec: Codec) -> Next:
+    """Start SURVEY or LEASE without the leases found so far, which need not be all."""
+    return enter(change.with_roles(leases=()).with_asking(attempt=rng.id()), phase, now_s, codec)
+
+
+def _on_leases(
+    change: Reconfiguration, answer: m.LeaseList, now_s: float, rng: Randomness, codec: Codec
+) -> Next:
+    leases = lease_list.latest((*change.roles.leases, *answer.leases))
+    change = change.with_roles(leases=leases).with_done(answer.voter)
+    old = change.electorate.current
+    if old.count(change.asking.done_by) < old.q:
+        return Step(change)
+    if not leases:
+        return next_record.prepare(change, now_s, rng, codec)
+    return enter(change.with_asking(attempt=rng.id()), Phase.LEASE, now_s, codec)

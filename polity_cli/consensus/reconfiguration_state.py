@@ -37,6 +37,7 @@ class ReconfigurationPhase(Enum):
     ENTER = "voters that enter it"
     LIST = "lists of roles"
     CARRY = "roles carried over"
+    SURVEY = "lists of leases"
     LEASE = "voters that know how long something may run"
     YIELD = "another change"
     DONE = "done"
@@ -133,6 +134,7 @@ class Roles(NamedTuple):
     - `is_ahead` marks the early pass, which carries roles over before the joint record is proposed.
     - `lists` are the voters' replies for the page that starts after the name `after`.
     - `leased_s` is the longest time for which commands may still run on leases that these voters know of.
+    - `leases` are those leases (`lease_list.py`); empty if the change hands on only `leased_s`.
     - Of the unsettled roles, `waiting` are next, `carries` are in flight, `apart` will be carried over later
       and one by one, and `carried` are done. `forgotten` are the tombstones among `carried`.
     - `paused_until_s` is the earliest start of the next batch.
@@ -142,6 +144,7 @@ class Roles(NamedTuple):
     after: str = ""
     lists: tuple[tuple[bytes, m.RoleList | m.BallotList], ...] = ()
     leased_s: int = 0
+    leases: tuple[m.RunningLease, ...] = ()
     waiting: Waiting = ()
     carries: tuple[Carry, ...] = ()
     apart: Waiting = ()

@@ -1,6 +1,6 @@
 """The messages of each phase of a change of the electorate, and the transitions between the phases."""
 
-from polity_cli.consensus import carry_over, epochs, horizon
+from polity_cli.consensus import carry_over, epochs, horizon, lease_list
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.reconfiguration_state import Asking, Reconfiguration, ReconfigurationOutcome
@@ -39,6 +39,10 @@ def messages(change: Reconfiguration, codec: Codec) -> tuple[m.Query, ...]:
             return tuple(
                 message for carry in change.carries for message in carry_over.messages(change, carry)
             )
+        case Phase.SURVEY:
+            return (m.ListLeases(*head),)
+        case Phase.LEASE if change.roles.leases:
+            return (m.RenewMany(*head, lease_list.fitting(change.roles.leases, change.message_bytes)),)
         case Phase.LEASE:
             return (m.Renew(*head, ELECTORATE, change.node, 0, change.roles.leased_s),)
     raise AssertionError(f"nothing is asked while {change.phase.value}")

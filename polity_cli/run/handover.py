@@ -32,10 +32,10 @@ node can both find that their node holds the role, because no lock keeps them ap
 lease, the second run sees the lease (`is_run_here`) and leaves the role alone. Otherwise the second run
 starts a new tenure, and the first run learns at its next confirmation that its own tenure is over.
 
-After a change of the electorate, it may be that no voter knows the latest lease. So the change records with
-the new voters when all earlier leases will be over (`consensus/reconfiguration.py`). The next holder waits
-for that time as well, unless the command of the preceding tenure is known to have ended. The end of an older
-command is not enough, because the remaining voters may not know of a later command.
+A change of the electorate hands the running leases on to the new voters (`consensus/reconfiguration.py`). If
+it cannot name them all, it records when the others will be over: `older_s`. The next holder waits for that
+time as well, unless the command of the preceding tenure is known to have ended. The end of an older command
+is not enough, because the remaining voters may not know of a later command.
 """
 
 from typing import NamedTuple

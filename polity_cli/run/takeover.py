@@ -11,7 +11,8 @@ By the leases that a quorum knows, the first line that fits applies:
     the holder has no lease yet                     UNKNOWN for `first_lease_s`, then LAPSED for a run
 
 A single answer never shows that a holder lives, because a voter resumes its leases after a reboot. A reboot
-between two answers even looks like a renewal. So a holder that Serf does not show alive must renew twice.
+between two answers even looks like a renewal, and so can a change of the electorate, which hands the lease
+on. So a holder that Serf does not show alive must renew twice.
 
 A run without `--keep` starts its claim with four fixed bytes. This *mark* says that the tenure is of no use
 without its lease.

@@ -47,7 +47,7 @@ def standby_on(session: Session, role: str, tenure: Tenure, node: str, deadline:
             return WaiterPresence.UNKNOWN
         if _has_place(queue, node):
             return WaiterPresence.PRESENT
-        # A change of the electorate drops all places, until the waiters renew them.
+        # A change of the electorate that could not name all leases has dropped the places too.
         if any(lease.older_s for lease in session.leases(role, deadline=deadline)):
             return WaiterPresence.UNKNOWN
         log = session.tenures(role, current=tenure, deadline=deadline)

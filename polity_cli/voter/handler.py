@@ -7,7 +7,7 @@ simulator all call these functions. No other code of a voter both changes the le
 
 from collections.abc import Sequence
 
-from polity_cli.consensus import acceptor, history, horizon
+from polity_cli.consensus import acceptor, history, horizon, lease_list
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.tenure import ELECTORATE
@@ -46,6 +46,8 @@ def respond(
         reply = _abstain(ledger, message)
     elif isinstance(message, m.ListRegisters):
         return _list_registers(ledger, message, reply_bytes)
+    elif isinstance(message, m.ListLeases):
+        return codec.encode(_list_leases(ledger, message, reply_bytes), most=reply_bytes)
     elif isinstance(message, m.ListBallots):
         reply = _list(ledger, message, reply_bytes)
     else:
@@ -78,10 +80,12 @@ def handle(ledger: Ledger, message: m.Message) -> m.Reply | None:
             return _list(ledger, message, codec.RESPONSE_BYTES)
         case m.ListTenures():
             return _list_tenures(ledger, message)
+        case m.ListLeases():
+            return _list_leases(ledger, message, codec.RESPONSE_BYTES)
         case m.AskEnd():
             me = ledger.me()
             return m.RunEnd(message.attempt, *me[:3], ledger.last_end(message.role), me.serial)
-        case m.Renew() | m.AskLease():
+        case m.Renew() | m.RenewMany() | m.AskLease():
             return _lease(ledger, message)
         case m.AskQueue():
             me, queue = ledger.me(), ledger.queue(message.role)
@@ -247,13 +251,21 @@ def _list_tenures(ledger: Ledger, query: m.ListTenures) -> m.Reply:
     return reply
 
 
+def _list_leases(ledger: Ledger, query: m.ListLeases, reply_bytes: int) -> m.Reply:
+    """Reads the epoch first: once the voter has entered an epoch, it saves no lease of an earlier epoch."""
+    me = ledger.me()
+    return _refuse(me, query) or m.LeaseList(
+        query.attempt, *me[:3], lease_list.fitting(ledger.running_leases(), reply_bytes), me.serial
+    )
+
+
 def _lease(ledger: Ledger, query: m.LeaseQuery) -> m.Reply:
     refusal = _refuse(ledger.me(), query)
     if refusal is not None:
         return refusal
-    if isinstance(query, m.Renew):
+    if not isinstance(query, m.AskLease):
         ledger.give_lease(query)
-    lease = ledger.lease(query.role)
+    lease = ledger.lease(ELECTORATE if isinstance(query, m.RenewMany) else query.role)
     # The steps above were separate transactions. Epochs only grow, so if the epoch is still the same, it was
     # the same in all of them.
     me = ledger.me()

@@ -114,7 +114,7 @@ def _triggers_reconciling(message: m.Message, serial_entries: bytes) -> bool:
     Commands that change the electorate, and the check itself, prevent that by sending NO_CHECK. Their long
     messages may have no room for NO_CHECK, so these kinds of message never start a check.
     """
-    is_long = isinstance(message, m.Offer | m.Delta | m.PrepareMany | m.AcceptMany)
+    is_long = isinstance(message, m.Offer | m.Delta | m.PrepareMany | m.AcceptMany | m.RenewMany)
     return not is_long and NO_CHECK not in serial_entries
 
 

@@ -18,7 +18,7 @@ from contextlib import nullcontext
 from typing import NamedTuple
 
 from polity_cli.consensus import places
-from polity_cli.consensus.messages import Leased, Renew
+from polity_cli.consensus.messages import Leased, Renew, RenewMany, RunningLease
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
 from polity_cli.system.clock import boot_id, boottime_s
 from polity_cli.voter.database import LedgerDb
@@ -50,6 +50,12 @@ class _Row(NamedTuple):
     at_ms: int
     boot: str
 
+    @classmethod
+    def of(cls, lease: RunningLease, now_ms: int, boot: str) -> "_Row":
+        """The length of a row is whole seconds, so the row starts up to a second ago."""
+        lasts_s = _seconds(lease.left_ms)
+        return cls(lease.role, lease.node, lease.term, lasts_s, now_ms + lease.left_ms - lasts_s * 1000, boot)
+
     def is_from_earlier_boot(self, now_ms: int, boot: str) -> bool:
         # Some services cannot read the boot ID. They detect a reboot only by a time that lies in the future.
         return self.at_ms > now_ms or bool(boot and self.boot and self.boot != boot)
@@ -59,29 +65,37 @@ class _Row(NamedTuple):
         return max(0, self.at_ms + self.lasts_s * 1000 - now_ms)
 
 
-def give(db: LedgerDb, query: Renew) -> None:
-    """Save a lease that starts now, if it replaces the stored lease."""
+def give(db: LedgerDb, query: Renew | RenewMany) -> None:
+    """Save each lease of the query, counted from now, if it replaces the stored lease."""
     with db.transaction():
         # The voter may have changed its polity or epoch while we waited for the write lock.
-        if db.execute("SELECT 1 FROM self WHERE polity = ? AND epoch = ?", (query.polity, query.epoch)):
-            node, term, left_ms = _load(db, "role = ?", query.role).get(query.role, (None, 0, 0))
-            if node is None and places.is_place(query.role):
+        if not db.execute("SELECT 1 FROM self WHERE polity = ? AND epoch = ?", (query.polity, query.epoch)):
+            return
+        for lease in asked_by(query):
+            node, term, left_ms = _load(db, "role = ?", lease.role).get(lease.role, (None, 0, 0))
+            if node is None and places.is_place(lease.role):
                 db.execute(_DELETE_OLD_PLACES, (*_PLACES, _now_ms()))
-            if replaces(query, term, left_ms):
-                db.execute(_SAVE, (query.role, query.node, query.term, query.lasts_s, _now_ms(), boot_id()))
+            if replaces(lease, term, left_ms):
+                db.execute(_SAVE, _Row.of(lease, _now_ms(), boot_id()))
 
 
-def replaces(query: Renew, term: int, left_ms: int) -> bool:
-    """Return whether the query replaces the stored lease, which has `term` and lasts `left_ms` more.
+def asked_by(query: Renew | RenewMany) -> tuple[RunningLease, ...]:
+    if isinstance(query, RenewMany):
+        return query.leases
+    return (RunningLease(query.role, query.node, query.term, query.lasts_s * 1000),)
+
+
+def replaces(lease: RunningLease, term: int, left_ms: int) -> bool:
+    """Return whether a query's lease replaces the stored lease, which has `term` and lasts `left_ms` more.
 
     It does not if the stored lease has a higher term, or the same term and expires later: the query may have
     been delayed, and the same run may have a longer lease by now.
     """
-    return (query.term, query.lasts_s * 1000) >= (term, left_ms)
+    return (lease.term, lease.left_ms) >= (term, left_ms)
 
 
 def latest(db: LedgerDb, role: str) -> Leased:
-    """Return the latest lease of a role, and the time until the leases of earlier epochs expire."""
+    """Return the latest lease of a role, and the time that is left of the lease of ELECTORATE."""
     leases = _load(db, "role IN (?, ?)", role, ELECTORATE)
     node, term, left_ms = leases.get(role, (None, 0, 0))
     _, _, older_ms = leases.get(ELECTORATE, (None, 0, 0))
@@ -111,13 +125,21 @@ def _places(leases: _Leases) -> tuple[places.Place, ...]:
     )
 
 
-def longest_s(db: LedgerDb) -> int:
-    """Return the seconds until all leases have expired, ignoring roles that were released since."""
-    leases = _load(db, "role NOT BETWEEN ? AND ?", *_PLACES)
+def running(db: LedgerDb) -> list[RunningLease]:
+    """Return the leases and places that have not expired, ignoring roles that were released since."""
+    leases = _load(db, "lasts_s > 0")
     # Read the leases first: in the other order, a role could get a new lease after we saw it released.
     released = _released(db)
-    left_ms = [left_ms for role, (_, _, left_ms) in leases.items() if role not in released]
-    return _seconds(max(left_ms, default=0))
+    return [
+        RunningLease(role, node, term, left_ms)
+        for role, (node, term, left_ms) in leases.items()
+        if node and left_ms and role not in released
+    ]
+
+
+def longest_s(db: LedgerDb) -> int:
+    """Return the seconds until no command may run any more."""
+    return _seconds(max((it.left_ms for it in running(db) if not places.is_place(it.role)), default=0))
 
 
 def anonymize(db: LedgerDb) -> None:
@@ -149,10 +171,7 @@ def _save_remainders(db: LedgerDb) -> None:
                 left_ms = row.left_ms(now_ms)
             else:
                 left_ms = 0 if places.is_place(row.role) else row.left_ms(last_ms.get(row.boot, row.at_ms))
-            lasts_s = _seconds(left_ms)
-            remainders.append(
-                row._replace(lasts_s=lasts_s, at_ms=now_ms + left_ms - lasts_s * 1000, boot=boot)
-            )
+            remainders.append(_Row.of(RunningLease(row.role, row.node, row.term, left_ms), now_ms, boot))
         db.execute_many(_SAVE, remainders)
 
 

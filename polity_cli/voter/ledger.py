@@ -23,7 +23,15 @@ from polity_cli.consensus import horizon
 from polity_cli.consensus.acceptor import VoterIdentity, on_entering
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.history import HistoryEntry
-from polity_cli.consensus.messages import NO_POLITY, Leased, Register, Renew, RoleBallots
+from polity_cli.consensus.messages import (
+    NO_POLITY,
+    Leased,
+    Register,
+    Renew,
+    RenewMany,
+    RoleBallots,
+    RunningLease,
+)
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.rollback import ROLLED_BACK, serials_for
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
@@ -234,8 +242,8 @@ class Ledger:
         """
         self._db.execute(_SAVE_END, (role, term, polity))
 
-    def give_lease(self, query: Renew) -> None:
-        """Save durably a lease that starts now, unless a later lease is stored or the query's epoch differs.
+    def give_lease(self, query: Renew | RenewMany) -> None:
+        """Save durably leases that start now, unless later leases are stored or the query's epoch differs.
 
         No vote depends on a lease, so the serial stays the same.
         """
@@ -265,6 +273,10 @@ class Ledger:
     def waiters(self) -> dict[str, tuple[Place, ...]]:
         """Return the waiters of all roles that have any, in serving order, by `places.key_of` the role."""
         return leases.waiters(self._db)
+
+    def running_leases(self) -> list[RunningLease]:
+        """Return the leases under which commands may still run, and the places of waiters."""
+        return leases.running(self._db)
 
     def leased_s(self) -> int:
         """Return the seconds until all leases have expired, ignoring roles that were released since."""

@@ -55,7 +55,7 @@ def _up_to(most: int) -> Callable[[object], int]:
 
 
 _epoch, _serial, _term = _up_to(2**32), _up_to(m.MAX_SERIAL), _up_to(MAX_TERM)
-_seconds, _small = _up_to(2**32 - 1), _up_to(255)
+_seconds, _milliseconds, _small = _up_to(2**32 - 1), _up_to(1000 * (2**32 - 1)), _up_to(255)
 
 
 def _role(value: object) -> str:
@@ -189,6 +189,13 @@ def _pack_ballots(entry: m.RoleBallots) -> tuple[object, ...]:
     return role, accepted, None if promised == accepted else promised, forgotten
 
 
+def _running_leases(value: object) -> tuple[m.RunningLease, ...]:
+    return tuple(
+        m.RunningLease(_role(role), _node(node), _term(term), _milliseconds(left_ms))
+        for role, node, term, left_ms in (array(entry, 4) for entry in array(value))
+    )
+
+
 def _place(value: object) -> Place:
     node, priority, ticket, number = array(value, 4)
     return Place(_node(node), _seconds(priority), _term(ticket), _seconds(number))
@@ -223,6 +230,8 @@ _SHAPES: dict[int, tuple[type, tuple[Callable[[object], object], ...]]] = {
     16: (m.AcceptMany, (_id, _id_or_none, _epoch, _ballot, _tenure_of_each)),
     17: (m.ListBallots, _ROLE_HEAD),
     18: (m.AskQueue, (_id, _id_or_none, _role)),
+    19: (m.ListLeases, (_id, _id_or_none, _epoch)),
+    20: (m.RenewMany, (_id, _id_or_none, _epoch, _running_leases)),
     33: (m.State, (*_REPLY_HEAD, _ballot, _ballot, _tenure, _ballot, _tenure, _serial)),
     34: (m.Refusal, (*_REPLY_HEAD, _digest, _small, _serial)),
     35: (m.Page, (*_REPLY_HEAD, _digest, _small, _small, _page, _serial)),
@@ -234,6 +243,7 @@ _SHAPES: dict[int, tuple[type, tuple[Callable[[object], object], ...]]] = {
     41: (m.RegisterList, (*_REPLY_HEAD, each(_register), _flag, _serial)),
     42: (m.BallotList, (*_REPLY_HEAD, each(_role_ballots), _flag, _ballot, _seconds, _serial)),
     43: (m.Queue, (*_REPLY_HEAD, _queue, _serial)),
+    44: (m.LeaseList, (*_REPLY_HEAD, _running_leases, _serial)),
 }
 _KINDS = {shape: kind for kind, (shape, _) in _SHAPES.items()}
 _FIRST_REPLY = 33

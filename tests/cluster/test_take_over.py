@@ -54,6 +54,23 @@ def test_a_nightly_job_runs_the_night_after_its_node_died(cluster, tmp_path, vot
 
 
 @pytest.mark.slow
+def test_a_change_of_the_voters_does_not_make_a_service_wait_for_another_roles_lease(cluster, tmp_path):
+    n1, n2, n3 = founded(cluster(3, voters="agent"), "--min-votes", "2").nodes
+    service = ("web", "--wait", "--lease", "10", "--")
+    with ExitStack() as stack:
+        nightly = stack.enter_context(running(n2, "nightly", "--lease", "3600", *clock(tmp_path / "nightly")))
+        stack.callback(cut_power, n2, [nightly])
+        holder = stack.enter_context(running(n1, *service, *clock(tmp_path / "web")))
+        pid_in(tmp_path / "nightly")
+        pid_in(tmp_path / "web")
+        cut_power(n1, [holder])
+        removed = ask(n2, "voters", "remove", n1.name)
+        assert removed.code == OK, removed
+        code, out, err = end(stack.enter_context(running(n3, *service, "echo", "ran")))
+    assert (code, out) == (OK, "ran\n"), err
+
+
+@pytest.mark.slow
 def test_only_roles_that_need_a_lease_are_taken_from_dead_nodes(cluster, tmp_path):
     if not export(BEFORE_TAKE_OVER, tmp_path):
         pytest.skip(f"there is no commit {BEFORE_TAKE_OVER} in this checkout")

@@ -10,6 +10,7 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Order, Purpose
 from polity_cli.consensus.operation import Verdict as Ended
+from polity_cli.consensus.places import Place
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
 from polity_cli.errors import OutcomeUnknown, SerfUnreachable, TwoPolities
@@ -18,8 +19,9 @@ from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
 from tests.consensus.changes import die_after, kinds
 from tests.simulator.calls import PATIENT_S, Died, alter, ask, holds
-from tests.simulator.cluster import founded, roll
+from tests.simulator.cluster import Cluster, founded, roll
 from tests.simulator.electorates import ROLE
+from tests.simulator.faults import Only, Way
 
 GROW, SHRINK, MOVE = (3, (1, 2, 3, 4, 5)), (5, (1, 2, 3)), (3, (4, 5, 6))
 
@@ -45,28 +47,75 @@ def test_the_new_voters_alone_know_all_decisions(before: int, after: tuple[int, 
 def test_the_new_voters_alone_know_how_long_leases_last() -> None:
     cluster, record = founded(5, 8)
     cluster.down.update(("n4", "n5"))
-    queries.renew(
-        cluster.broadcaster(), record, ROLE, "n1", 1, 3600, deadline=Deadline(PATIENT_S, cluster.clock)
-    )
+    renew(cluster, record, ROLE, 3600)
     cluster.down = {"n1", "n2"}  # only n3 still knows the lease
 
     def keep_from_the_new(message: m.Query) -> None:
-        is_first = isinstance(message, m.Renew) and kinds(cluster)["Renew"] == 2
+        is_first = isinstance(message, m.RenewMany) and kinds(cluster)["RenewMany"] == 1
         cluster.down = {"n1", "n2"} | ({"n6", "n7", "n8"} if is_first else set())
 
     cluster.on_ask = keep_from_the_new
     after = alter(cluster, record, roll(6, 7, 8), node="n3").electorate
     cluster.kill("n1", "n2", "n3", "n4", "n5")
-    told = queries.leases(
-        cluster.broadcaster(), after, "another", deadline=Deadline(PATIENT_S, cluster.clock)
-    )
-    assert 3590 < max(lease.older_s for lease in told) <= 3600
+    assert 3590 < max(lease.left_s for lease in leases_of(cluster, after)) <= 3600
+    assert not any(lease.left_s or lease.older_s for lease in leases_of(cluster, after, "another"))
+
+
+def renew(cluster: Cluster, record: Electorate, role: str, lasts_s: int) -> None:
+    deadline = Deadline(PATIENT_S, cluster.clock)
+    queries.renew(cluster.broadcaster(), record, role, "n1", 1, lasts_s, deadline=deadline)
+
+
+def leases_of(cluster: Cluster, record: Electorate, role: str = ROLE) -> list[m.Lease]:
+    return queries.leases(cluster.broadcaster(), record, role, deadline=Deadline(PATIENT_S, cluster.clock))
+
+
+@pytest.mark.parametrize(
+    ("silent", "needs_bound"),
+    [(("n1", "n6"), False), (("n1", "n2", "n3"), True), (("n6", "n7", "n8"), True)],
+    ids=["a minority", "most old voters", "most new voters"],
+)
+def test_voters_of_an_earlier_version_get_one_bound_for_all_roles(silent, needs_bound) -> None:
+    def ignore(parcel, chance):
+        is_new = isinstance(codec.decode_message(parcel.data), m.ListLeases | m.RenewMany)
+        return () if is_new and parcel.target in silent else (parcel,)
+
+    cluster, record = founded(5, 9)
+    renew(cluster, record, ROLE, 3600)
+    cluster.faults = (Only(Way.ASK, ignore),)
+    told = leases_of(cluster, alter(cluster, record, roll(6, 7, 8, 9)).electorate)
+    assert max(lease.older_s if needs_bound else lease.left_s for lease in told) > 3590
+    assert any(lease.older_s for lease in told) == needs_bound
+
+
+@pytest.mark.parametrize(("message_bytes", "named"), [(codec.QUERY_BYTES, 20), (1 << 20, 500)])
+def test_the_shortest_leases_that_do_not_fit_share_a_bound(message_bytes: int, named: int) -> None:
+    cluster, record = founded(3, 6)
+    cluster.message_bytes = message_bytes
+    for node in ("n1", "n2", "n3"):
+        for number in range(1, 600):
+            lease = m.Renew(b"", record.polity, 1, f"{number:03}", "n1", 1, 100 * (600 - number))
+            cluster.ledger(node).give_lease(lease)
+    after = alter(cluster, record, roll(4, 5, 6)).electorate
+    for number in (named, named + 1):
+        told = leases_of(cluster, after, f"{number:03}")
+        assert max(lease.older_s for lease in told) == pytest.approx(100 * (599 - named), abs=2)
+        assert any(lease.left_s for lease in told) == (number == named)
+
+
+def test_the_new_voters_know_the_waiters() -> None:
+    cluster, record = founded(3, 6)
+    place = Place("n1", 0, 1, 0)
+    renew(cluster, record, ROLE, 10)
+    renew(cluster, record, place.name(ROLE), 30)
+    alter(cluster, record, roll(4, 5, 6))
+    assert cluster.ledger("n4").queue(ROLE).places == (place,)
 
 
 def test_no_lease_is_sent_if_all_have_ended() -> None:
     cluster, record = founded(3, 6)
     alter(cluster, record, roll(4, 5, 6))
-    assert kinds(cluster)["Renew"] == 0
+    assert not {"ListLeases", "RenewMany", "Renew"} & set(kinds(cluster))
 
 
 def test_the_old_voters_alone_cannot_decide_any_more() -> None:

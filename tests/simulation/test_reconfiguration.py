@@ -12,6 +12,7 @@ import pytest
 from polity_cli.consensus import horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
+from polity_cli.consensus.messages import RunningLease
 from polity_cli.consensus.operation import Phase, Purpose, Verdict
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as ChangePhase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as ChangeVerdict
@@ -46,7 +47,7 @@ def test_schedules_with_changes_reach_every_verdict_and_phase():
     assert tombstones >= 20
     assert set(totals.changes) == {*ChangeVerdict, None}
     seldom = {ChangePhase.READ, ChangePhase.LEARN, ChangePhase.YIELD}
-    with_leases = {ChangePhase.LEASE}  # see the next test
+    with_leases = {ChangePhase.SURVEY, ChangePhase.LEASE}  # see the next test
     assert died >= {*ChangePhase} - seldom - with_leases - {ChangePhase.DONE}
     assert epochs >= {1, 2, 3, 5}, "operations end in stable and in joint epochs"
     assert went_on >= 50
@@ -56,6 +57,7 @@ def test_schedules_with_changes_reach_every_verdict_and_phase():
 @pytest.mark.slow
 def test_changes_that_pass_leases_on_break_no_promise(monkeypatch):
     monkeypatch.setattr(MemoryLedger, "leased_s", lambda _: 41)
+    monkeypatch.setattr(MemoryLedger, "running_leases", lambda _: [RunningLease("job", "n0", 1, 41_000)])
     passed_on = 0
     for seed in range(120):
         schedule = run_schedule(seed, shape_of(seed, CHANGES))

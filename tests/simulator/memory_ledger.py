@@ -8,7 +8,7 @@ from math import ceil
 from polity_cli.consensus import horizon, places
 from polity_cli.consensus.acceptor import VoterIdentity, on_entering
 from polity_cli.consensus.ballot import ZERO
-from polity_cli.consensus.messages import NO_POLITY, Leased, Register, RoleBallots
+from polity_cli.consensus.messages import NO_POLITY, Leased, Register, RoleBallots, RunningLease
 from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.errors import LedgerError
 from polity_cli.system.clock import boottime_s
@@ -89,9 +89,10 @@ class MemoryLedger(Ledger):
         if (query.polity, query.epoch) != (self._me.polity, self._me.epoch):
             return
         now_s = self._clock()
-        term, until_s, _ = self._leases.get(query.role, (0, 0.0, ""))
-        if leases.replaces(query, term, max(0, int(1000 * (until_s - now_s)))):
-            self._leases[query.role] = query.term, now_s + query.lasts_s, query.node
+        for lease in leases.asked_by(query):
+            term, until_s, _ = self._leases.get(lease.role, (0, 0.0, ""))
+            if leases.replaces(lease, term, max(0, int(1000 * (until_s - now_s)))):
+                self._leases[lease.role] = lease.term, now_s + lease.left_ms / 1000, lease.node
 
     def lease(self, role):
         older_s = self._left_s(ELECTORATE)
@@ -113,6 +114,13 @@ class MemoryLedger(Ledger):
             if places.is_place(name) and self._left_s(name):
                 by_key.setdefault(name[: places.KEY_LENGTH], []).append((name, node, term))
         return {key: places.in_serving_order(found) for key, found in by_key.items()}
+
+    def running_leases(self):
+        return [
+            RunningLease(role, node, term, ceil(1000 * (until_s - self._clock())))
+            for role, (term, until_s, node) in self._leases.items()
+            if self._left_s(role) and not self._is_released(role)
+        ]
 
     def leased_s(self):
         roles = [role for role in self._leases if not places.is_place(role)]

@@ -57,6 +57,8 @@ roles_or_none = texts(0, MAX_ROLE_BYTES)
 nodes = texts(1, MAX_NODE_BYTES)
 page_data = st.binary(max_size=codec.PAGE_BYTES)
 seconds = numbers(2**32 - 1)
+running_leases = builds(m.RunningLease, roles_or_none, nodes, numbers(MAX_TERM), numbers(1000 * (2**32 - 1)))
+_few_leases = st.lists(running_leases, max_size=2).map(tuple)
 
 ballots: SearchStrategy[Ballot] = builds(
     Ballot, numbers(MAX_ROUND), ids_or_none, st.sampled_from((CLASSIC, FAST))
@@ -147,6 +149,8 @@ QUERIES: dict[type, SearchStrategy[m.Query]] = {
     m.AskQueue: builds(m.AskQueue, ids, ids, roles),
     m.AskEnd: builds(m.AskEnd, ids, nodes, roles),
     m.Renew: builds(m.Renew, ids, ids_or_none, epochs, roles, nodes, numbers(MAX_TERM), seconds),
+    m.RenewMany: builds(m.RenewMany, ids, ids_or_none, epochs, _few_leases),
+    m.ListLeases: builds(m.ListLeases, ids, ids_or_none, epochs),
     m.AskLease: builds(m.AskLease, ids, ids_or_none, epochs, roles),
 }
 NEWS: dict[type, SearchStrategy[m.Announce]] = {
@@ -196,6 +200,7 @@ REPLIES: dict[type, SearchStrategy[m.Reply]] = {
             st.lists(builds(Place, nodes, small, numbers(MAX_TERM), small), max_size=1).map(tuple),
         ),
     ),
+    m.LeaseList: builds(m.LeaseList, ids, ids, ids_or_none, epochs, _few_leases),
     m.RunEnd: builds(m.RunEnd, ids, ids, ids_or_none, epochs, numbers(MAX_TERM)),
     m.Lease: builds(
         m.Lease, ids, ids, ids_or_none, epochs, st.none() | nodes, numbers(MAX_TERM), seconds, seconds

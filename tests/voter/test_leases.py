@@ -91,6 +91,27 @@ def test_the_lease_of_a_released_role_does_not_count(ledger, uptime):
     assert ledger.leased_s() == 50, "a later run has a lease again"
 
 
+def test_leases_are_listed_and_handed_on_to_the_millisecond(ledger, uptime):
+    found(ledger)
+    ask(ledger, renew("n1", 3, 9))
+    ask(ledger, renew("n1", 1, 1, "over"))
+    handed = m.RunningLease("job", "n2", 1, 50_000), m.RunningLease("web", "n2", 1, 3250)
+    ask(ledger, m.RenewMany(ATTEMPT, POLITY, 1, handed))
+    ask(ledger, m.RenewMany(ATTEMPT, POLITY, 1, (m.RunningLease("job", "n1", 3, 8999),)))  # shortens nothing
+    uptime[0] += 1.5
+    listed = ask(ledger, m.ListLeases(ATTEMPT, POLITY, 1)).leases
+    assert listed == (("job", "n1", 3, 7500), ("web", "n2", 1, 1750))
+
+
+@pytest.mark.parametrize("epoch", [0, 2])
+def test_leases_are_neither_listed_nor_handed_on_in_another_epoch(ledger, epoch):
+    found(ledger)
+    handed = (m.RunningLease("job", "n2", 1, 3000),)
+    for query in (m.ListLeases(ATTEMPT, POLITY, epoch), m.RenewMany(ATTEMPT, POLITY, epoch, handed)):
+        assert isinstance(ask(ledger, query), m.Refusal)
+    assert ledger.leased_s() == 0
+
+
 def test_a_late_lease_of_another_polity_is_ignored(ledger):
     found(ledger)
     ledger.give_lease(renew("n1", 99, 41)._replace(polity=b"polity-2"))

@@ -29,6 +29,7 @@ FILLED = Tenure(MAX_TERM, NODE, ID, 2 * ID, SLOT, SLOT, True)
 VACANT = Tenure(MAX_TERM, None, ID, ID, SLOT, released=True)
 REASON = "w" * MAX_REASON_BYTES
 SEEN = HistoryEntry(MAX_TERM, NODE, ID, 2 * ID, SLOT, MAX_AT, True, REASON)
+LEASE = m.RunningLease(ROLE, NODE, MAX_TERM, 1000 * (2**32 - 1))
 SIMPLE = QuorumRule(500_000, 3)
 
 # The longest message of each kind.
@@ -49,6 +50,9 @@ LARGEST: dict[type, m.Message | m.Reply] = {
     m.ListTenures: m.ListTenures(ID, ID, EPOCH, ROLE, MAX_TERM),
     m.AskEnd: m.AskEnd(ID, NODE, ROLE),
     m.Renew: m.Renew(ID, ID, EPOCH, ROLE, NODE, MAX_TERM, 2**32 - 1),
+    m.ListLeases: m.ListLeases(ID, ID, EPOCH),
+    m.RenewMany: m.RenewMany(ID, ID, EPOCH, (LEASE,) * 2),
+    m.LeaseList: m.LeaseList(ID, ID, ID, EPOCH, (LEASE,) * 2, m.MAX_SERIAL),
     m.AskQueue: m.AskQueue(ID, ID, ROLE),
     m.AskLease: m.AskLease(ID, ID, EPOCH, ROLE),
     m.State: m.State(ID, ID, ID, EPOCH, BALLOT, BALLOT, FILLED, BALLOT, FILLED, m.MAX_SERIAL),

@@ -10,9 +10,10 @@ down just as fast, from the arrival of that request.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from enum import Enum, IntEnum
-from itertools import product
+from functools import partial
+from itertools import combinations, product
 from typing import NamedTuple
 
 VACANT, BY_HAND = -1, -2
@@ -39,13 +40,16 @@ class Bug(Enum):
     AGES_TOO_FAST = "a voter records a running lease as over"
     ENDS_RECALLED = "a voter ends the lease of a role that was recalled, not released"
     EARLIEST_LEASE = "a taker goes by the earliest term that the voters show"
+    CHANGE_ASKS_ONE = "a change hands on the leases of one voter"
+    CHANGE_DROPS_OLDER = "a change drops the leases that an earlier change handed on without their roles"
 
 
 class Case(NamedTuple):
     """`leases` has the ticks of each run's lease. No tenure begins after term `terms`.
 
-    If `keeps`, run 0 has `--keep`. If `by_hand`, users recall and transfer the role. If `changes`, the
-    electorate changes once. With `slots`, each run has a slot, and a taker's poll takes less than a tick.
+    If `keeps`, run 0 has `--keep`. If `by_hand`, users recall and transfer the role. The electorate
+    changes up to `changes` times. With `names`, a change may hand on the lease itself, and not only a bound
+    for all roles. With `slots`, each run has a slot, and a taker's poll takes less than a tick.
     If `is_calm`, no voter reboots and no renewal arrives again. If `ages`, voters may record at any time what
     is left of their leases; otherwise they behave like earlier versions, which never do.
     """
@@ -55,7 +59,8 @@ class Case(NamedTuple):
     terms: int = 3
     keeps: bool = False
     by_hand: bool = False
-    changes: bool = False
+    changes: int = 0
+    names: bool = False
     slots: bool = False
     is_calm: bool = False
     ages: bool = False
@@ -126,7 +131,7 @@ class World(NamedTuple):
     role: Role
     runs: tuple[Run, ...]
     voters: Voters
-    may_change: bool
+    may_change: int
 
 
 Step = tuple[str, World]
@@ -205,6 +210,19 @@ class Rules:
         if world.may_change and role.term:
             for changed in _changes(world, ages=self.case.ages):
                 yield "the electorate changes", changed
+            for changed in self._changes_by_name(world) if self.case.names else ():
+                yield "the electorate changes, and hands the lease on", changed
+
+    def _changes_by_name(self, world: World) -> Iterator[World]:
+        """A quorum lists its running leases, any voters are replaced, and a new quorum records the latest."""
+        found = set()
+        for listing in combinations(world.voters, 1 if self._bug is Bug.CHANGE_ASKS_ONE else 2):
+            term, left = max(((it.term, it.left) for it in listing if it.left), default=(0, 0))
+            older = 0 if self._bug is Bug.CHANGE_DROPS_OLDER else max(it.older for it in listing)
+            found |= _recorded(
+                world, partial(_handed, term=term, left=left, older=older, ages=self.case.ages)
+            )
+        return _changed(world, found)
 
     def aged(self, voter: Voter) -> Voter:
         saved = 0 if self._bug is Bug.AGES_TOO_FAST else voter.left
@@ -324,7 +342,9 @@ def _holds(world: World, who: int) -> bool:
 
 
 def _leased(voter: Voter, term: int, length: int) -> Voter:
-    return voter if term < voter.term else Voter(term, length, length, voter.older, length, *voter[-2:])
+    if (term, length) < (voter.term, voter.left):
+        return voter
+    return Voter(term, length, length, voter.older, length, *voter[-2:])
 
 
 def _put(world: World, at: int, voter: Voter) -> World:
@@ -347,22 +367,31 @@ def _answer(world: World, who: int, run: Run, at: int) -> World:
 
 
 def _changes(world: World, *, ages: bool) -> Iterator[World]:
-    """A quorum reports its longest lease, any voters are replaced, and a new quorum records that time.
-
-    Answers of the old electorate count no longer.
-    """
-
-    def recorded(voter: Voter, longest: int) -> Voter:
-        return voter._replace(older=longest, older_saved=longest if ages else 0)
-
-    runs = tuple(run._replace(heard=()) for run in world.runs)
+    """A quorum reports its longest lease, any voters are replaced, and a new quorum records that time."""
     times = sorted(max(voter.left, voter.older) for voter in world.voters)
+    found = set()
+    for longest in set(times[1:]):
+        found |= _recorded(world, partial(_handed, term=0, left=0, older=longest, ages=ages))
+    return _changed(world, found)
+
+
+def _handed(voter: Voter, *, term: int, left: int, older: int, ages: bool) -> Voter:
+    if left:
+        voter = _leased(voter, term, left)
+    return voter._replace(older=older, older_saved=older if ages else 0) if older > voter.older else voter
+
+
+def _recorded(world: World, record: Callable[[Voter], Voter]) -> set[Voters]:
+    """All sets of new voters, of which one has missed the record."""
     choices = [(Voter(*voter[:-1]), Voter()) for voter in world.voters]
-    found = {
-        tuple(sorted(it if at == missed else recorded(it, longest) for at, it in enumerate(voters)))
-        for longest in set(times[1:])
+    return {
+        tuple(sorted(it if at == missed else record(it) for at, it in enumerate(voters)))
         for voters in product(*choices)
         for missed in range(3)
     }
-    for voters in sorted(found):
-        yield World(world.role, runs, voters, may_change=False)
+
+
+def _changed(world: World, found: set[Voters]) -> Iterator[World]:
+    """Answers of the old electorate count no longer."""
+    runs = tuple(run._replace(heard=()) for run in world.runs)
+    return (World(world.role, runs, voters, world.may_change - 1) for voters in sorted(found))

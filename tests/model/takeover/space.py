@@ -73,7 +73,7 @@ class TakeoverSpace:
     def _check_survivor(self, world: World, who: int) -> None:
         runs = tuple(run if each == who else Run(Phase.OVER) for each, run in enumerate(world.runs))
         voters = tuple(sorted(Voter(*voter[:-1], voter.answered & 1 << who) for voter in world.voters))
-        alone = World(world.role, runs, voters, may_change=False)
+        alone = World(world.role, runs, voters, may_change=0)
         if alone not in self._survivors:
             self._survivors.add(alone)
             for silent in range(3):

@@ -17,6 +17,7 @@ from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Bounds
 from polity_cli.voter import leases
 from tests.model.takeover.rules import Bug
+from tests.simulation.runs import changes
 from tests.simulation.runs.bugs import DIRECTED, plan_of
 from tests.simulation.runs.plan import LONG_BOUNDS, Incident, Kind, RunPlan, Schedule, Stall
 
@@ -205,16 +206,24 @@ def _(patch: Patch) -> None:
     patch.setattr(leases, "age", lambda db: db.execute(sql, (leases._now_ms(),)))
 
 
-@_breaks(
-    Bug.REBOOT_FORGETS_OLDER,
-    "R2",
-    plan_of(
-        *DIRECTED["new_voters_do_not_learn_of_leases"].runs,
-        *DIRECTED["new_voters_do_not_learn_of_leases"].incidents,
-        *reboot(10.8, "n3", "n4"),
+def under_a_bound(*steps: RunPlan | Incident, slot: str = "") -> Schedule:
+    """The command on n0 runs until about 40 s. As n1 is old, n3 learns by 15 s only a bound for all roles."""
+    return plan_of(
+        Incident(0.5, "n0", Kind.UNLINK, ("n3", "n4")),
+        Incident(1.0, "n1", Kind.REPLACE, ("n0", "n1", "n2")),
+        RunPlan(4.5, "n0", 60.0, 60.0, slot=slot, bounds=Bounds()),
+        Incident(8.0, "n0", Kind.PART, ("n0",)),
+        Incident(8.5, "n1", Kind.REPLACE, ("n3",)),
+        Incident(8.4, "n4", Kind.CRASH),
+        *steps,
         shape="5",
-    ),
-)
+    )._replace(old_voters=("n1",))
+
+
+RECALLED = Incident(21.0, "n3", Kind.RECALL), RunPlan(22.0, "n3", wait=True)
+
+
+@_breaks(Bug.REBOOT_FORGETS_OLDER, "R2", under_a_bound(*reboot(16.0, "n3"), *RECALLED))
 def _(patch: Patch) -> None:
     _after_reboot(patch, "lasts_s = 0 WHERE role = ''")
 
@@ -223,14 +232,15 @@ def _(patch: Patch) -> None:
     Bug.REBOOT_REVIVES,
     "T5",
     plan_of(
+        # Old voters make the change record a bound for all roles.
         RunPlan(1.0, "n0", 3.0, role="nightly", bounds=LONG_BOUNDS),
         Incident(2.0, "n1", Kind.REPLACE, ("n0", "n1", "n2")),
-        service(32.0, "n0", 3),
-        service(33.0, "n1", 3, seconds=1.0),
-        *reboot(34.0, "n2"),
-        Incident(36.0, "n0", Kind.CRASH),
+        service(35.0, "n0", 3),
+        service(36.0, "n1", 3, seconds=1.0),
+        *reboot(37.0, "n2"),
+        Incident(39.0, "n0", Kind.CRASH),
         shape="5",
-    )._replace(has_direct_way=True, due=(36.0, 39.5)),
+    )._replace(has_direct_way=True, due=(39.0, 42.5), old_voters=("n2", "n3", "n4")),
 )
 def _(patch: Patch) -> None:
     patch.setattr(leases, "age", lambda db: None)
@@ -260,19 +270,35 @@ def _(patch: Patch) -> None:
 @_breaks(
     Bug.POLL_IGNORES_OLDER,
     "T3",
-    plan_of(
-        # As the command's node is cut off, no voter of the last electorate ever sees its lease.
-        *DIRECTED["new_voters_do_not_learn_of_leases"].incidents[:-1],
-        RunPlan(4.5, "n0", 60.0, 60.0, slot="monday", bounds=Bounds()),
-        RunPlan(11.0, "n3", slot="tuesday", takes_over=True),
-        shape="5",
-    ),
+    under_a_bound(RunPlan(16.0, "n3", slot="tuesday", takes_over=True), slot="monday"),
 )
 def _(patch: Patch) -> None:
     _mislead_taker(patch, _without_older)
 
 
-@_breaks(Bug.HANDOVER_IGNORES_OLDER, "R2", DIRECTED["new_voters_do_not_learn_of_leases"])
+_breaks(
+    Bug.CHANGE_DROPS_OLDER,
+    "R2",
+    under_a_bound(Incident(15.0, "n4", Kind.RESTART), Incident(16.0, "n3", Kind.REPLACE, ("n4",)), *RECALLED),
+)(changes.the_bound_of_an_earlier_change_is_dropped)
+
+_breaks(
+    Bug.CHANGE_ASKS_ONE,
+    "R2",
+    plan_of(
+        # The voter on n1 misses the lease, and is the first to list its leases.
+        Incident(0.5, "n0", Kind.UNLINK, ("n1", "n3", "n4")),
+        Incident(1.0, "n1", Kind.REPLACE, ("n0", "n1", "n2")),
+        RunPlan(4.5, "n0", 60.0, 60.0, bounds=Bounds()),
+        Incident(8.0, "n0", Kind.PART, ("n0",)),
+        Incident(8.5, "n1", Kind.REPLACE, ("n3",)),
+        *RECALLED,
+        shape="5",
+    )._replace(has_direct_way=True),
+)(changes.one_voter_lists_the_leases)
+
+
+@_breaks(Bug.HANDOVER_IGNORES_OLDER, "R2", under_a_bound(*RECALLED))
 def _(patch: Patch) -> None:
     shipped = lifecycle.wait_for_runs
     patch.setattr(

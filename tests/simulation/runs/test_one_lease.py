@@ -7,6 +7,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from polity_cli.consensus import lease_list
 from polity_cli.run import takeover
 from polity_cli.run.job import Bounds
 from polity_cli.voter import leases
@@ -78,6 +79,8 @@ def test_a_service_is_back_after_one_lease(seed):
     ],
 )
 def test_a_planted_bug_delays_the_service(monkeypatch, module, name, bug, seed):
+    monkeypatch.setattr(lease_list, "_MOST_LEASES", 0)  # only a bound for all roles can outlast its role
+    simulate(seed, draw(seed))
     monkeypatch.setattr(module, name, bug)
     with pytest.raises(Violation, match=r"^T5: "):
         simulate(seed, draw(seed))

@@ -1,0 +1,44 @@
+"""Lists of running leases, by which a change of the electorate hands the leases on to the new voters.
+
+A list *covers* a lease if it has that lease for at least as long, or a lease of the same role in a later
+term, or a lease of ELECTORATE for at least as long. A later term is enough, because a run asks for its first
+lease only after all earlier commands have ended (`run/handover.py`). The lease of ELECTORATE delays the
+take-overs of all roles, so a list uses it only for the leases that do not fit into a message.
+
+Each function here returns a list that covers all leases that it was given. Places of waiters (`places.py`)
+need no cover: they come along if there is room.
+"""
+
+from collections.abc import Iterable
+
+from polity_cli.consensus.messages import RunningLease
+from polity_cli.consensus.places import is_place
+from polity_cli.consensus.tenure import ELECTORATE
+
+_MOST_LEASES = 500
+"""The decoder refuses arrays of more than 512 short entries."""
+_ANY_NODE = "any"
+_LEASE_BYTES = 23
+"""An upper bound for the size of a lease without its two names."""
+_RESERVED_BYTES = 64 + _LEASE_BYTES + len(_ANY_NODE)
+"""For the other fields of the message, and for the lease of ELECTORATE."""
+
+
+def latest(leases: Iterable[RunningLease]) -> tuple[RunningLease, ...]:
+    """For each role, the longest lease of its highest term."""
+    in_order = sorted(leases, key=lambda lease: (lease.role, lease.term, lease.left_ms))
+    return tuple({lease.role: lease for lease in in_order}.values())
+
+
+def fitting(leases: Iterable[RunningLease], message_bytes: int) -> tuple[RunningLease, ...]:
+    """The leases for a message of this size. The longest keep their roles, so that the rest delays least."""
+    named: list[RunningLease] = []
+    room, rest_ms = message_bytes - _RESERVED_BYTES, 0
+    for lease in sorted(leases, key=lambda lease: (is_place(lease.role), -lease.left_ms)):
+        size = _LEASE_BYTES + len(lease.role.encode()) + len(lease.node.encode())
+        if lease.role != ELECTORATE and size <= room and len(named) < _MOST_LEASES:
+            named.append(lease)
+            room -= size
+        elif not is_place(lease.role):
+            rest_ms = max(rest_ms, lease.left_ms)
+    return (*named, RunningLease(ELECTORATE, _ANY_NODE, 0, rest_ms)) if rest_ms else tuple(named)
