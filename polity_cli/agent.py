@@ -21,7 +21,8 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 
-from polity_cli.client.connect import check_reload, connect_to_serf, open_session
+from polity_cli.client.client import Client
+from polity_cli.client.connect import check_reload, connect_to_serf
 from polity_cli.client.local import enrolled_nodes, node_name
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.paths import file_of
@@ -42,6 +43,7 @@ from polity_cli.system.interfaces import is_local
 from polity_cli.system.log import log_to_stderr, logger, occurrence
 from polity_cli.system.shortage import end_on_shortage
 from polity_cli.system.signals import on_stop_signal
+from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
 from polity_cli.transport.endpoint import withdraw
 from polity_cli.transport.exchange.keyring import KeyWatch
@@ -86,13 +88,14 @@ class Agent:
         self.is_terminated = False
         """Whether SIGTERM or SIGINT has arrived."""
         self._started_s = time.monotonic()
-        self._stopping = threading.Event()
+        self._stopping = Stop()
+        self._client = Client(settings, is_service=True)
         self._members_changed = threading.Event()
         self._watcher = None if settings.watch is None else AgentWatcher(settings, self._stopping)
         self._http = None if settings.http is None else HttpService(settings)
         self._ledger: Ledger | None = None
         self._voter: Voter | None = None
-        self._client: SerfClient | None = None
+        self._voters_serf: SerfClient | None = None
         self._exchange: Exchange | None = None
         self._exchange_thread: threading.Thread | None = None
 
@@ -104,7 +107,7 @@ class Agent:
         on_stop_signal(self._handle_signal, signal.SIGHUP)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGHUP])  # blocked by `serve` before a restart
         start_thread("reconcile", self._reconcile_electorate)
-        failover = start_thread("failover", FailoverService(self._settings, wait=self._stopping.wait).run)
+        failover = start_thread("failover", FailoverService(self._settings, self._stopping).run)
         if self._watcher is not None:
             self._watcher.start()
         if self._http is not None:
@@ -115,6 +118,7 @@ class Agent:
         failover.join(_JOIN_TIMEOUT_S)  # gives the thread time to kill its `only_if` commands
         if self._watcher is not None:
             self._watcher.join()
+        self._client.close()
 
     def _handle_signal(self, number: int) -> None:
         if number == signal.SIGHUP:
@@ -167,7 +171,7 @@ class Agent:
                 self._ledger.close()
 
     def _handle_event(self, client: SerfClient, event: Event | None) -> None:
-        if client is not self._client and not self._is_renamed:
+        if client is not self._voters_serf and not self._is_renamed:
             self._start_voting(client)
         if self._is_renamed:
             return
@@ -210,7 +214,7 @@ class Agent:
             start_thread("rejoin", self._call_absent_voters)
         logger.info("voting as %s with %s", node, self._ledger.path)
         _notify_systemd(f"READY=1\nSTATUS=voting as {node}")
-        self._client = client
+        self._voters_serf = client
         self._note_new_members()  # a Serf agent that has restarted may be alone, and lacks the tag
         if self._watcher is not None:
             self._watcher.wake_up.wake_for_all()  # events may have been missed
@@ -264,7 +268,7 @@ class Agent:
         if not change.connected:
             logger.warning("%s; trying again in %.1f s", change.error, change.retry_s)
             status = f"STATUS=serf is away: {change.error}"
-            is_late = self._client is None and time.monotonic() >= self._started_s + _READY_TIMEOUT_S
+            is_late = self._voters_serf is None and time.monotonic() >= self._started_s + _READY_TIMEOUT_S
             _notify_systemd(f"READY=1\n{status}" if is_late else status)
         elif change.error is not None:
             logger.warning("%s", change.error)
@@ -301,7 +305,7 @@ class Agent:
         # The jitter keeps agents that were started together from querying at the same time.
         while every_s and not self._stopping.wait(every_s * random.uniform(0.75, 1.25)):
             try:
-                with open_session(self._settings, should_stop=self._stopping.is_set) as session:
+                with self._client.session(self._stopping) as session:
                     lock = lock or take_charge(session, self._settings.state_dir)
                     # A new host name now and a new card at the next boot must not add up to a copy.
                     Identity(self._settings.state_dir, self._settings.namespace, session.node).follow()
@@ -315,8 +319,6 @@ class Agent:
                     except NotFounded:
                         if electorate := found_if_planned(session, deadline=Deadline(_FOUNDING_S)):
                             logger.info("founded the polity with %d voters", len(electorate.voters))
-                    finally:
-                        session.save_serials()
                 failures = 0
             except PolityError as error:
                 failures += 1
@@ -334,7 +336,7 @@ class Agent:
         while not self._stopping.wait(_TICK_S):
             try:
                 if roles := orphans.due():
-                    with open_session(self._settings, should_stop=self._stopping.is_set) as session:
+                    with self._client.session(self._stopping) as session:
                         give_back(session, self._settings, roles)
                     failures = 0
             except NotFounded:

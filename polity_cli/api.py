@@ -5,7 +5,6 @@
 
 import asyncio
 import os
-import select
 import threading
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from concurrent.futures import Future
@@ -17,10 +16,10 @@ from math import inf
 from types import TracebackType
 from typing import Any
 
+from polity_cli.client.client import Client
 from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.explain import error_of
 from polity_cli.client.local import node_name
-from polity_cli.client.pool import SessionPool
 from polity_cli.client.seats import check_seats
 from polity_cli.client.session import DEFAULT_TIMEOUT_S, TENURES, Session
 from polity_cli.config import environment, settings
@@ -49,6 +48,7 @@ from polity_cli.serf.streams import Stream
 from polity_cli.serf.types import Event, StreamClosed, StreamOverflow
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
+from polity_cli.system.stop import Stop
 from polity_cli.system.threads import complete, start_thread
 from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S, subscribe
 from polity_cli.voter.events import Voter
@@ -56,7 +56,9 @@ from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.watch.iterator import Feed, Watch
 
 _TICK_S = 0.25
+"""How soon the voter notices `close` while the caller's stream is silent, which only the caller may end."""
 _ABORT_S = 2.0
+"""An aborted operation ends within 0.2 s, unless it is in a call to a Serf agent that hangs."""
 
 
 class Election(Future[Tenure]):
@@ -71,7 +73,7 @@ class Election(Future[Tenure]):
 
     def __init__(self) -> None:
         super().__init__()
-        self._abort = threading.Event()
+        self._abort = Stop()
         self.set_running_or_notify_cancel()
 
     def __await__(self) -> Generator[Any, None, Tenure]:
@@ -120,20 +122,19 @@ class Polity:
         state_dir: str | None = None,
         quorum_func: Callable[[int], int] | None = None,
     ) -> None:
-        self.serf = serf
+        namespace = environment.check_namespace(namespace)
+        state_dir = state_dir or environment.load_for_voter()[0]
+        given = settings.Settings(
+            serf.addr, serf.auth_key, state_dir, namespace, None, rpc_user=serf.serf_user
+        )
+        self._client = Client(given, serf=serf, is_service=True)
         self.log = logger
         self.quorum_func = quorum_func
-        self._namespace = environment.check_namespace(namespace)
-        self._state_dir = state_dir or environment.load_for_voter()[0]
+        self._namespace = namespace
         self._pid = os.getpid()
-        self._closed = threading.Event()
+        self._closed = Stop()
         self._running: set[Election] = set()
         self._feeds: set[Feed] = set()
-        self._sessions = SessionPool(
-            lambda: Session(self.serf, namespace=self._namespace, state_dir=self._state_dir)
-        )
-        self._connect: Callable[[], SerfClient] | None = None  # set if this object owns its client
-        self._reconnecting = threading.Lock()
         self._voter: threading.Thread | None = None
         if events is not None:
             self._start_voting(events)
@@ -157,15 +158,16 @@ class Polity:
         given = settings.load(
             rpc_addr=rpc_addr, rpc_auth_file=rpc_auth_file, namespace=namespace, state_dir=state_dir
         )
-        serf = connect_to_serf(given)
-        polity = cls(serf, namespace=given.namespace, state_dir=given.state_dir, quorum_func=quorum_func)
-        polity._settings = given
-        polity._connect = partial(connect_to_serf, given)
+        client = Client(given, is_service=True)
         try:
+            polity = cls(
+                client.serf(), namespace=given.namespace, state_dir=given.state_dir, quorum_func=quorum_func
+            )
+            polity._client = client
             if vote:
                 polity._start_voting()
         except BaseException:
-            serf.close()
+            client.close()
             raise
         return polity
 
@@ -195,19 +197,18 @@ class Polity:
         # Elections need the client to find out their outcome.
         running: list[Future[Any]] = [*aborted, *(feed.ended for feed in feeds)]
         wait_for_futures(running, timeout=_ABORT_S)
-        self._sessions.close()
-        if self._connect is not None:
-            self.serf.close()
+        self._client.close()
         if self._voter is not None:
             self._voter.join(timeout=DISCONNECT_TIMEOUT_S + 2.0)
 
-    @cached_property
-    def _settings(self) -> settings.Settings:
-        """What further connections need. `connect` replaces these settings by the complete ones."""
-        serf = self.serf
-        return settings.Settings(
-            serf.addr, serf.auth_key, self._state_dir, self._namespace, None, rpc_user=serf.serf_user
-        )
+    @property
+    def serf(self) -> SerfClient:
+        """The connection to Serf. After `connect`, it is a new one once the Serf agent has restarted."""
+        return self._client.serf()
+
+    @serf.setter
+    def serf(self, serf: SerfClient) -> None:
+        self._client.replace_serf(serf)
 
     @cached_property
     def node(self) -> str:
@@ -257,7 +258,7 @@ class Polity:
             seats=max,
             is_block=True,
         )
-        return Hold(job, self._settings, self._session, self._closed, kill=kill)
+        return Hold(job, self._client, self._closed, kill=kill)
 
     def run_election(
         self,
@@ -375,8 +376,7 @@ class Polity:
             roles,
             {} if since is None else since,
             every_s=every_s,
-            lend=self._session,
-            settings=self._settings,
+            client=self._client,
             node=self.node,
             log=self.log,
         )
@@ -387,15 +387,8 @@ class Polity:
         return Watch(feed)
 
     @contextmanager
-    def _session(self, should_stop: Callable[[], bool] = lambda: False) -> Iterator[Session]:
-        """Borrow a session for one operation, after reconnecting if the Serf agent has restarted."""
-        if self._connect is not None and _is_lost(self.serf):
-            with self._reconnecting:
-                if _is_lost(self.serf) and not self._closed.is_set():
-                    lost, self.serf = self.serf, self._connect()
-                    self._sessions.clear()
-                    lost.close()
-        with self._sessions.lend(should_stop) as session:
+    def _session(self, stop: Stop | None = None) -> Iterator[Session]:
+        with self._client.session(stop) as session:
             try:
                 yield session
             finally:
@@ -412,7 +405,7 @@ class Polity:
 
         def run() -> Tenure:
             try:
-                with self._session(lambda: election.aborted) as session:
+                with self._session(election._abort) as session:
                     deadline = Deadline(timeout_s)
                     outcome = operation(session, role, deadline=deadline)
                     if other := session.names.meant_instead(role, outcome, deadline):
@@ -437,7 +430,7 @@ class Polity:
     def _start_voting(self, events: Iterable[Event] | None = None) -> None:
         """Start the voter's thread. Without `events`, the voter subscribes on a connection of its own."""
         node = node_name(self.serf)
-        path = ledger_path(self._state_dir, self._namespace, node)
+        path = ledger_path(self._client.settings.state_dir, self._namespace, node)
         Ledger.open(path, node).close()  # raises here, in the caller's thread, if the ledger is unusable
         self._voter = start_thread("polity voter", self._vote, path, node, events)
 
@@ -452,9 +445,8 @@ class Polity:
         with closing(ledger):
             try:
                 if events is None:
-                    assert self._connect is not None
                     subscribe(
-                        self._connect,
+                        partial(connect_to_serf, self._client.settings),
                         self._namespace,
                         answer,
                         stop=self._closed,
@@ -490,13 +482,3 @@ class Polity:
     def _log_disconnect(self, change: Change) -> None:
         if change.error is not None:
             self.log.warning("%s", change.error)
-
-
-def _is_lost(serf: SerfClient) -> bool:
-    """Whether the Serf agent has closed the connection. The client itself notices only at its next call."""
-    hang_up = select.poll()
-    try:
-        hang_up.register(serf, select.POLLRDHUP)
-    except (SerfUnreachable, ValueError):  # it has no open socket
-        return True
-    return serf.closed or bool(hang_up.poll(0))

@@ -12,7 +12,6 @@ import threading
 from collections.abc import Iterator
 from contextlib import ExitStack
 from time import monotonic
-from types import SimpleNamespace
 
 import pytest
 
@@ -28,12 +27,12 @@ from polity_cli import (
     RoleUnfilled,
     SerfClient,
 )
-from polity_cli.client.session import Session
 from polity_cli.devcluster import DevCluster, DevNode, wait_for
 from polity_cli.errors import BadInput, NotFounded, SerfError
 from polity_cli.membership.founding import found
 from polity_cli.serf.types import UserEvent
 from polity_cli.system.clock import Deadline
+from tests.support.sessions import session_on
 
 TWO_OF_THREE = QuorumPercentage(0.5, 2)
 TIMEOUT_S = 20.0
@@ -56,7 +55,8 @@ def test_cancelling_an_election_only_aborts_it() -> None:
 
 def test_the_voter_uses_a_replaced_logger_and_thins_out_repeats(tmp_path, caplog):
     events = queue.SimpleQueue()
-    client = SimpleNamespace(stats=lambda: {"agent": {"name": "n1"}}, respond=None)
+    client = SerfClient()  # not connected
+    client.stats = lambda: {"agent": {"name": "n1"}}
     garbage = UserEvent("polity", 1, b"garbage", False)
     with Polity(client, iter(events.get, None), state_dir=str(tmp_path)) as polity:
         events.put(garbage)
@@ -102,7 +102,7 @@ def voters(cluster: DevCluster) -> Iterator[list[Polity]]:
         events = client.stream(["query:polity", "user:polity"])
         polities.append(stack.enter_context(Polity(client, events, state_dir=str(third.state_dir))))
         stack.callback(events.stop)
-        with Session(polities[0].serf, namespace="polity", state_dir=str(first.state_dir)) as session:
+        with session_on(first) as session:
             found(session, rule=TWO_OF_THREE, deadline=Deadline(TIMEOUT_S))
         yield polities
 
@@ -306,3 +306,15 @@ def test_a_new_polity_object_votes_in_place_of_a_closed_one(
         polity.close()
     with connect(cluster["n2"]):
         assert voters[0].run_election("reopened").result(TIMEOUT_S).holder == "n1"
+
+
+def test_a_program_may_assign_a_new_connection_after_it_has_lost_serf(cluster):
+    (node,) = cluster(1, voters="agent").nodes
+    with node.serf() as lost, Polity(lost, state_dir=str(node.state_dir)) as polity, node.serf() as new:
+        polity.run_election("kept").result(TIMEOUT_S)
+        lost.close()
+        polity.serf = new
+        assert polity.serf is new
+        assert polity.run_recall_election("kept").result(TIMEOUT_S).is_vacant
+        polity.close()
+        assert not new.closed

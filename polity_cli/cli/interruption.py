@@ -9,6 +9,7 @@ import signal
 from collections.abc import Callable
 
 from polity_cli.system.signals import STOP_SIGNALS
+from polity_cli.system.stop import Stop
 
 # How long an interrupted operation may take to finish. Operations check for signals about five times a
 # second, so they exceed this only if the Serf agent hangs.
@@ -19,14 +20,15 @@ class Interrupted(BaseException):
     """A signal arrived before the first request, or the operation did not finish in time after a signal."""
 
 
-class Interruption:
-    """Handles the stop signals. `signal` is the number of the first signal received, or 0.
+class Interruption(Stop):
+    """A stop that the stop signals set. `signal` is the number of the first signal received, or 0.
 
     A second signal exits the process at once. Signals that were ignored when the command started, as under
     nohup(1), stay ignored. The `harmless` signals are caught and have no effect.
     """
 
     def __init__(self, *harmless: int) -> None:
+        super().__init__()
         self.signal = 0
         self._harmless = harmless
         self._has_asked = False
@@ -67,6 +69,7 @@ class Interruption:
         if self.signal:
             os._exit(128 + number)
         self.signal = number
+        self.set()
         if not self._has_asked:
             raise Interrupted
         signal.setitimer(signal.ITIMER_REAL, _GRACE_S)

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import cached_property
 from math import inf
-from time import monotonic, sleep
+from time import monotonic
 from typing import TypeVar
 
 import click
@@ -22,7 +22,8 @@ from polity_cli.cli.answer import Answer, failure, report
 from polity_cli.cli.interruption import Interrupted, Interruption
 from polity_cli.cli.options import Options
 from polity_cli.cli.progress import Progress
-from polity_cli.client.connect import connect_to_serf, open_session
+from polity_cli.client.client import Client
+from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.local import node_name, open_ledger
 from polity_cli.client.session import Session
@@ -34,6 +35,7 @@ from polity_cli.voter.ledger import Ledger
 T = TypeVar("T")
 
 _RETRY_S = 0.4
+"""Two gossip ticks, in which a voter that has just started becomes known."""
 
 
 class Invocation:
@@ -46,6 +48,7 @@ class Invocation:
         self.restart_clock()
         self._progress = Progress(verbose=options.verbose, started=self._started)
         self._resources = ExitStack()
+        self._client: Client | None = None
         self._session: Session | None = None
 
     @cached_property
@@ -75,13 +78,9 @@ class Invocation:
         """
         self._await_agent()
         progress = self._progress
+        self._client = self._client or Client(self.settings)
         session = self._session = self._resources.enter_context(
-            open_session(
-                self.settings,
-                self.options.timeout,
-                watch=progress,
-                should_stop=lambda: self.interruption.signal != 0,
-            )
+            self._client.session(self.interruption, self.options.timeout, watch=progress)
         )
         self._resources.callback(
             lambda: progress.end(
@@ -115,7 +114,6 @@ class Invocation:
         is_fixed, started_s = self.options.has_timeout, monotonic()
         with admitted(
             self.session,
-            self.settings.state_dir,
             caller,
             self.options.timeout,
             wait_s=self.deadline.left_s() / 2 if is_fixed else inf,
@@ -135,10 +133,10 @@ class Invocation:
                 if not self.options.wait or self.deadline.left_s() <= _RETRY_S or self.interruption.signal:
                     raise
                 self._progress.note(str(error))
-                sleep(_RETRY_S)
+                self.interruption.wait(_RETRY_S)
 
     def report(self, answer: Answer) -> int:
-        """Disconnect, print the answer with the key `command` added, and return the exit code."""
+        """End the session, print the answer with the key `command` added, and return the exit code."""
         self.close()
         code, error = None, answer.error
         # A decided outcome keeps its own exit code, even after a signal.
@@ -150,14 +148,14 @@ class Invocation:
         return report(answer, as_json=self.options.as_json, code=code)
 
     def close(self) -> None:
-        """Close the session or ledger, and remove the progress line. May be called twice."""
+        """End the session or close the ledger, and remove the progress line. May be called twice."""
         self._resources.close()
 
-    def save_serials(self) -> None:
-        """Save the serial numbers that the session has seen. This waits for the disk, so it comes last."""
-        if self._session is not None:
+    def disconnect(self) -> None:
+        """Close the client. This waits for the disk, so it comes last."""
+        if self._client is not None:
             with suppress(Interrupted):  # the answer is already printed, so a signal keeps the exit code
-                self._session.save_serials()
+                self._client.close()
 
     def _await_agent(self) -> None:
         """Handle signals from now on, and show a progress line if the Serf agent is slow to answer."""
@@ -184,7 +182,7 @@ def open_invocation(command: str, options: Options) -> Iterator[Invocation]:
         code = report(answer, as_json=options.as_json, code=128 + interruption.signal)
         raise click.exceptions.Exit(code) from None
     finally:
-        invocation.save_serials()
+        invocation.disconnect()
 
 
 def _is_undecided(error: PolityError) -> bool:

@@ -7,6 +7,7 @@ from polity_cli.cli import run_report, terminal
 from polity_cli.cli.interruption import Interrupted, Interruption
 from polity_cli.cli.options import Options
 from polity_cli.cli.run_frontend import TerminalFrontend
+from polity_cli.client.client import Client
 from polity_cli.client.explain import shell_word
 from polity_cli.client.seats import check_seats
 from polity_cli.consensus.names import invisible_in
@@ -43,7 +44,8 @@ def execute(job: Job, options: Options, *, conflict_exit_code: int = 3, report: 
     started = monotonic()
     frontend = TerminalFrontend(job, verbose=options.verbose)
     command = SupervisedCommand(cancelled_by=lambda: frontend.interruption.signal)
-    run = Run(job, command, options.location.settings, frontend)
+    client = Client(options.location.settings())
+    run = Run(job, command, client, frontend, options.location.settings)
     try:
         ended = run.execute()
     except (PolityError, Interrupted) as error:
@@ -70,7 +72,7 @@ def execute(job: Job, options: Options, *, conflict_exit_code: int = 3, report: 
         )
         run_report.write(report, content)
     with suppress(Interrupted):  # the exit code stands
-        run.save_serials()
+        client.close()
     return code
 
 

@@ -2,20 +2,20 @@
 
 import os
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from time import monotonic
 
 from polity_cli.cli import terminal
 from polity_cli.cli.interruption import Interrupted, Interruption
 from polity_cli.cli.progress import Progress
-from polity_cli.client.connect import open_session
+from polity_cli.client.client import Client
 from polity_cli.client.session import Session
-from polity_cli.config.settings import Settings
 from polity_cli.errors import PolityError
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
+from polity_cli.system.stop import Stop
 
 
 class TerminalFrontend(Frontend):
@@ -24,35 +24,40 @@ class TerminalFrontend(Frontend):
     def __init__(self, job: Job, *, verbose: bool) -> None:
         # SIGUSR1 and SIGUSR2 are meant for the command, which does not run yet.
         self.interruption = Interruption(signal.SIGUSR1, signal.SIGUSR2)
+        super().__init__(self.interruption)
+        self._rolled_back: set[str] = set()
         self._progress = Progress(verbose=verbose, started=monotonic())
         # cron mails every line of output, so a run for a slot is quiet unless stderr is a terminal.
         self._is_quiet = bool(job.slot) and not verbose and not os.isatty(2)
 
-    def should_stop(self) -> bool:
-        return self.interruption.signal != 0
-
     @contextmanager
-    def session(self, settings: Settings, timeout_s: float) -> Iterator[Session]:
+    def session(self, client: Client, timeout_s: float) -> Iterator[Session]:
         progress = self._progress
-        self.interruption.listen(lambda: progress.draw(f"waiting for the Serf agent at {settings.rpc_addr}"))
+        self.interruption.listen(
+            lambda: progress.draw(f"waiting for the Serf agent at {client.settings.rpc_addr}")
+        )
         try:
-            with open_session(settings, timeout_s, watch=progress, should_stop=self.should_stop) as session:
+            with client.session(self.stop, timeout_s, watch=progress) as session:
                 progress.members = session.members
                 self.interruption.defer_signals()
                 try:
                     yield session
                 finally:
-                    progress.end(session.undecodable_answers, session.rolled_back)
+                    # A waiter comes here again and again.
+                    progress.end(
+                        session.undecodable_answers, sorted({*session.rolled_back} - self._rolled_back)
+                    )
+                    self._rolled_back.update(session.rolled_back)
         finally:
             progress.clear()
 
     @contextmanager
-    def giving_back(self, held: HeldRole) -> Iterator[Callable[[], bool]]:
+    def giving_back(self, held: HeldRole) -> Iterator[Stop]:
         slow = f"still giving {held.job.role} back; Ctrl-C leaves that to the voter on {held.node}"
         status, interruption = terminal.StatusLine(), Interruption()
         interruption.listen(lambda: status.draw(slow), has_asked=True)
         try:
-            yield lambda: interruption.signal != 0
+            yield interruption
         except (PolityError, Interrupted) as error:
             if interruption.signal:
                 raise PolityError("interrupted") from error

@@ -6,7 +6,7 @@ from polity_cli.cli.decision import Decision, decide
 from polity_cli.cli.invocation import Invocation
 from polity_cli.cli.results import holder_and_term
 from polity_cli.client.explain import error_of
-from polity_cli.client.seats import Seat, Seating, all_held, read_seats, seats_to_stand_for
+from polity_cli.client.seats import Seat, Seating, all_held, read_seats, seat_names, seats_to_stand_for
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.system.clock import Deadline
 
@@ -49,7 +49,8 @@ class OnSeats:
         return decision._replace(role=self._name)
 
     def _elect(self, role: str, *, deadline: Deadline, retry: bool) -> Outcome:
-        self.seating = seats_to_stand_for(self._session, role, self._count, deadline)
+        names = seat_names(self._session, role, self._count, deadline)
+        self.seating = seats_to_stand_for(self._session, role, names, deadline)
         seats = self.seating.seats
         candidates = [*self._own(), *(seat for seat in seats if seat.tenure.is_vacant)]
         for seat in candidates or seats[:1]:
@@ -59,7 +60,8 @@ class OnSeats:
         return outcome
 
     def _resign(self, role: str, *, deadline: Deadline, retry: bool) -> Outcome:
-        self.seating = read_seats(self._session, role, self._count, deadline)
+        names = seat_names(self._session, role, self._count, deadline)
+        self.seating = read_seats(self._session, role, names, deadline)
         resigned = None
         # Without a seat of this node, one recall yields the refusal.
         for seat in self._own() or (self.seating.held or self.seating.seats)[:1]:

@@ -31,7 +31,7 @@ def succeed(location: Location) -> int:
         say("polity: nothing to do: the configuration has no table [roles.NAME]")
     log_to_terminal()
     stop_signal = StopSignal()
-    service = FailoverService(settings, wait=stop_signal.wait)
+    service = FailoverService(settings, stop_signal)
     if not service.run_once():
         say("polity: another process on this node manages the roles already")
     return 128 + stop_signal.number if stop_signal.number else 0

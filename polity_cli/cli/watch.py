@@ -122,7 +122,7 @@ def watch(
         watch_settings,
         node=node,
         state=state,
-        wait=stop_signal.wait,
+        stop=stop_signal,
         since=last_terms,
         lines=lines,
         subscribes=not no_events,

@@ -18,7 +18,7 @@ from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.explain import how_to_fill, never_held
 from polity_cli.client.gate import Caller
 from polity_cli.client.local import known_tenure, stored_name
-from polity_cli.client.seats import Seat, Seating, check_seats, read_seats, seat_name
+from polity_cli.client.seats import Seat, Seating, check_seats, read_seats, seat_name, seat_names
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import queue_of, voting_ledger, waiting_nodes
 from polity_cli.consensus.operation import Purpose
@@ -102,7 +102,8 @@ def _read_seats(
 
     def ask() -> Seating:
         with invocation.admitted(Caller.OTHER):
-            return read_seats(session, role, count, invocation.deadline)
+            names = seat_names(session, role, count, invocation.deadline)
+            return read_seats(session, role, names, invocation.deadline)
 
     seating = invocation.with_retries(ask)
     tenure = max((seat.tenure for seat in seating.seats), key=lambda tenure: tenure.is_leased)

@@ -20,13 +20,14 @@ from polity_cli.consensus.operation import Pace, Purpose, Verdict
 from polity_cli.consensus.rollback import RollbackDetector, Source
 from polity_cli.errors import OutcomeUnknown, SerfError, TwoPolities
 from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
 from polity_cli.transport.port import Network, Received
 from polity_cli.wire import electorate_codec
 
 Watch = Callable[["Sent | Replied | Waiting"], None]
 
-_STOP_CHECK_S = 0.2
-"""How often a wait checks whether the caller wants to stop."""
+_TICK_S = 0.2
+"""An operation that gets no answer wakes this often: for the gate's heartbeat and for a stop."""
 _NAMING_S = 0.3
 """How long to collect more answers when another polity has answered, so that the error can name its nodes."""
 
@@ -96,9 +97,9 @@ class SystemRandomness:
 class Broadcaster:
     """Talks to the voters of one network. Not to be shared between threads.
 
-    `watch` is called with each event, so that a command can show its progress. `should_stop` is polled about
-    five times a second; a stopped operation ends as if its deadline had passed. Every method may raise
-    SerfError. `rollbacks` detects ledgers that were rolled back, using the serial numbers `remembered` from
+    `watch` is called with each event, so that a command can show its progress. After `stop`, an operation
+    ends as if its deadline had passed. Every method may raise SerfError.
+    `rollbacks` detects ledgers that were rolled back, using the serial numbers `remembered` from
     earlier operations.
 
     `electorate` is the newest record that the last operation saw. `polities` maps each node that answered the
@@ -111,7 +112,7 @@ class Broadcaster:
         network: Network,
         *,
         watch: Watch = lambda event: None,
-        should_stop: Callable[[], bool] = lambda: False,
+        stop: Stop | None = None,
         clock: Callable[[], float] = monotonic,
         rng: Randomness | None = None,
         remembered: Mapping[Source, int] | None = None,
@@ -130,7 +131,7 @@ class Broadcaster:
         self._attempts: set[bytes] = set()
         self.rng: Randomness = rng or SystemRandomness()
         self.watch = watch
-        self.should_stop = should_stop
+        self.stop = stop or Stop()
         self.clock = clock
 
     def start(self) -> None:
@@ -163,7 +164,7 @@ class Broadcaster:
         sent = unsent or step.state
         while True:
             state = step.state
-            if state.outcome is None and (self.clock() >= self._end_s(deadline) or self.should_stop()):
+            if state.outcome is None and (self.clock() >= self._end_s(deadline) or self.stop.is_set()):
                 # Drop unsent messages at the deadline, so that they cannot take effect later.
                 state = machine.give_up(sent if step.send else state).state
             if state.outcome is not None:
@@ -218,7 +219,7 @@ class Broadcaster:
             due_s = ask_at
             if self.backlog is not None and asks and not answered and now_s >= ask_at:
                 due_s = self.backlog.repeat_at_s(frozenset())
-            if now_s >= end_s or self.should_stop() or (now_s >= due_s and is_over(asks)):
+            if now_s >= end_s or self.stop.is_set() or (now_s >= due_s and is_over(asks)):
                 return
             if now_s >= due_s:
                 self.ask(query, again=asks > 0)
@@ -241,11 +242,11 @@ class Broadcaster:
         self.watch(Sent(message, again))
 
     def listen(self, until_s: float) -> Received | None:
-        """Wait for the next answer until `until_s`, but for _STOP_CHECK_S at most.
+        """Wait for the next answer until `until_s`, but for _TICK_S at most.
 
         Returns None if no answer arrives, or if the answer is from a voter whose ledger was rolled back.
         """
-        received = self.network.listen(max(0.0, min(until_s - self.clock(), _STOP_CHECK_S)))
+        received = self.network.listen(max(0.0, min(until_s - self.clock(), _TICK_S)))
         if self.backlog is not None:
             self.backlog.listened(received)
         if received is not None and received.reply.attempt in self._attempts:
@@ -279,7 +280,7 @@ class Broadcaster:
             return
         until_s = self.clock() + _NAMING_S
         with suppress(SerfError):
-            while self.clock() < until_s and not self.should_stop():
+            while self.clock() < until_s and not self.stop.is_set():
                 self.listen(until_s)
         raise two_polities(mine, self.polities, warning)
 

@@ -1,105 +1,134 @@
-"""Opens connections to the Serf agent that the settings name, and sessions on them."""
+"""Opens what a client reaches outside of its process: Serf, this node's agent, and this node's ledger."""
 
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
-from functools import partial
-from typing import Any
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from time import monotonic
 
+from polity_cli.client.broadcast import SystemRandomness
 from polity_cli.client.local import node_name
-from polity_cli.client.session import Session
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
-from polity_cli.consensus.electorate import Electorate
-from polity_cli.errors import BadConfiguration, SerfError
+from polity_cli.consensus.machine import Randomness
+from polity_cli.errors import BadConfiguration
 from polity_cli.serf.client import SerfClient
+from polity_cli.system.threads import start_thread
+from polity_cli.transport import direct
 from polity_cli.transport.access import AgentAddress, token_of
-from polity_cli.transport.direct import DirectNetwork, is_served
+from polity_cli.transport.news import News
+from polity_cli.voter.ledger import BUSY_TIMEOUT_S, Ledger, ledger_path
+from polity_cli.voter.schema import DiskFull
 
+SERF_LIMIT_S = 10.0
+"""Serf answers within milliseconds, but a starved machine may not run it for seconds."""
 _TOKEN_LIMIT_S = 0.25
 """Short, because a holder may be waiting. The next attempt reads the token again."""
 
 
-def connect_to_serf(settings: Settings, limit_s: float = 10.0) -> SerfClient:
+def connect_to_serf(settings: Settings, limit_s: float = SERF_LIMIT_S) -> SerfClient:
     """Connect to the Serf agent. `limit_s` limits this and each later call, to 5 and 10 seconds at most."""
     return SerfClient.connect(
         settings.rpc_addr,
         auth_key=settings.rpc_auth,
         serf_user=settings.rpc_user,
-        connect_timeout_s=min(5.0, limit_s),
-        timeout_s=min(10.0, limit_s),
+        connect_timeout_s=min(SERF_LIMIT_S / 2, limit_s),
+        timeout_s=min(SERF_LIMIT_S, limit_s),
     )
 
 
-def check_reload(old: Settings, new: Settings, process: str, limit_s: float = 10.0) -> None:
+def check_reload(old: Settings, new: Settings, process: str, limit_s: float = SERF_LIMIT_S) -> None:
     """Raise a PolityError if new settings would move a `process` to another voter, or cannot reach Serf."""
     for key in ("state_dir", "namespace"):
         if getattr(old, key) != getattr(new, key):
             raise BadConfiguration(
                 f"another {key} makes this node another voter", hint=f"if you want that, restart {process}"
             )
-    if (old.rpc_addr, old.rpc_auth, old.rpc_user) != (new.rpc_addr, new.rpc_auth, new.rpc_user):
+    if destination(old) != destination(new):
         with connect_to_serf(new, limit_s) as serf:
             node_name(serf)
 
 
-@contextmanager
-def open_session(settings: Settings, limit_s: float = 10.0, **options: Any) -> Iterator[Session]:
-    """Open a session for a `with` block, on a connection of its own. `options` are those of `Session`."""
-    with (
-        connect_to_serf(settings, limit_s) as serf,
-        Session(serf, namespace=settings.namespace, state_dir=settings.state_dir, **options) as session,
-    ):
-        yield session
-
-
-@contextmanager
-def open_holder_session(
-    settings: Settings,
-    node: str,
-    electorate: Electorate | None,
-    *,
-    limit_s: float,
-    fallback_limit_s: float,
-    **options: Any,
-) -> Iterator[Session]:
-    """Like `open_session`, but the session does without Serf for as long as `polity agent` runs on `node`.
-
-    Serf is then only the fallback, and gets `fallback_limit_s` for each call.
-    """
-    has_agent = electorate is not None and is_agent_up(settings, node)
-    with ExitStack() as stack:
-        try:
-            serf = stack.enter_context(connect_to_serf(settings, fallback_limit_s if has_agent else limit_s))
-        except SerfError:
-            if not has_agent:
-                raise
-            serf = SerfClient(settings.rpc_addr)  # not connected, so each call fails at once
-        session = Session(
-            serf,
-            namespace=settings.namespace,
-            state_dir=settings.state_dir,
-            node=node,
-            electorate=electorate,
-            **options,
-        )
-        if isinstance(network := session.voters.network, DirectNetwork):
-            network.on_reconnect = partial(serf.set_timeout, fallback_limit_s)
-            if network.has_agent and electorate is not None:  # the agent may have started since the check
-                serf.set_timeout(fallback_limit_s)
-        yield stack.enter_context(session)
+def destination(settings: Settings) -> tuple[str | None, ...]:
+    """The settings on which a connection depends."""
+    return settings.rpc_addr, settings.rpc_auth, settings.rpc_user, settings.state_dir, settings.namespace
 
 
 def is_agent_up(settings: Settings, node: str) -> bool:
     """Whether `polity agent` listens on this node, and this user may use it."""
-    return is_served(agent_address(settings, node))
+    return direct.is_served(Dialer().agent(settings, node))
 
 
-def agent_address(settings: Settings, node: str) -> AgentAddress:
-    """The address of this node's `polity agent`. It connects to Serf whenever it needs the agent's token."""
+class OwnLedger:
+    """Keeps this node's ledger open. The voter may create the file later, and a person may replace it."""
 
-    def read_token() -> str:
-        with connect_to_serf(settings, _TOKEN_LIMIT_S) as serf:
-            return token_of(serf.members(), settings.namespace, node)
+    def __init__(self, path: str, node: str, busy_timeout_s: float) -> None:
+        self._path = path
+        self._node = node
+        self._busy_timeout_s = busy_timeout_s
+        self._ledger: Ledger | None = None
+        self._file = 0, 0
 
-    path = file_of(settings.state_dir, settings.namespace, node, "socket")
-    return AgentAddress(path, settings.rpc_addr, read_token)
+    def current(self) -> Ledger | None:
+        """Return None if there is no ledger that this user can write. Raises LedgerError."""
+        try:
+            found = os.stat(self._path)
+        except OSError:
+            self.close()
+            return None
+        if self._ledger is None or self._file != (found.st_dev, found.st_ino):
+            self.close()
+            self._ledger, self._file = self._open(), (found.st_dev, found.st_ino)
+        return self._ledger
+
+    def close(self) -> None:
+        ledger, self._ledger = self._ledger, None
+        if ledger is not None:
+            ledger.close()
+
+    def _open(self) -> Ledger | None:
+        if not os.access(self._path, os.R_OK | os.W_OK, effective_ids=True):
+            return None
+        try:
+            return Ledger.open_existing(
+                self._path, self._node, busy_timeout_s=self._busy_timeout_s, one_thread=False
+            )
+        except DiskFull:  # operations also work without a ledger, with more round trips
+            return None
+
+
+class Dialer:
+    """Gives a client its connections, its clock and its chance. A simulator has a dialer of its own."""
+
+    clock: Callable[[], float] = staticmethod(monotonic)
+
+    def randomness(self) -> Randomness:
+        return SystemRandomness()
+
+    def in_background(self, name: str, work: Callable[[], object]) -> None:
+        """Do work that may also stay undone, as it does if no thread can be started."""
+        with suppress(RuntimeError):
+            start_thread(name, work)
+
+    def serf(self, settings: Settings, limit_s: float) -> SerfClient:
+        return connect_to_serf(settings, limit_s)
+
+    def agent(self, settings: Settings, node: str, serf: SerfClient | None = None) -> AgentAddress:
+        """The address of the node's agent. Without `serf`, it connects when it needs the agent's token."""
+
+        def read_token() -> str:
+            if serf is not None:
+                return token_of(serf.members(), settings.namespace, node)
+            with connect_to_serf(settings, _TOKEN_LIMIT_S) as own:
+                return token_of(own.members(), settings.namespace, node)
+
+        path = file_of(settings.state_dir, settings.namespace, node, "socket")
+        return AgentAddress(path, settings.rpc_addr, read_token)
+
+    def network(self, settings: Settings, serf: SerfClient, agent: AgentAddress) -> direct.DirectNetwork:
+        return direct.connect(serf, settings.namespace, agent)
+
+    def news(self, agent: AgentAddress, node: str) -> News:
+        return News(agent, node)
+
+    def ledger(self, settings: Settings, node: str, busy_timeout_s: float = BUSY_TIMEOUT_S) -> OwnLedger:
+        return OwnLedger(ledger_path(settings.state_dir, settings.namespace, node), node, busy_timeout_s)

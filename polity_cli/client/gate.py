@@ -26,12 +26,13 @@ from typing import NamedTuple
 
 from polity_cli.client.backlog import Backlog
 from polity_cli.client.session import DEFAULT_TIMEOUT_S, Session
-from polity_cli.config.paths import file_of
 from polity_cli.system.byte_locks import lock_byte, locked_byte, unlock_all
 
 _RANKS_PER_S = 1_000_000
 _POLL_FIRST_S, _POLL_S = 0.02, 0.1
+"""A wait for a lock can have no time limit. The next command polls often, and a hundred others rarely."""
 _STALLED_S = 5.0
+"""A command that works beats five times a second, so one that is silent for this long is stopped."""
 _SHUFFLE_S = 10.0
 """Cron starts jobs in the same order on all nodes. In that order, all nodes would contend for each job."""
 _BEHIND_S = 2.5
@@ -52,7 +53,6 @@ class Caller(Enum):
 @contextmanager
 def admitted(
     session: Session,
-    state_dir: str,
     caller: Caller,
     limit_s: float,
     *,
@@ -61,7 +61,7 @@ def admitted(
     is_fixed: bool = False,
     on_wait: Callable[[str], None] = lambda text: None,
 ) -> Iterator[None]:
-    """Wait at the gate, for `wait_s` at most or until the session should stop, and then mind the backlog.
+    """Wait at the gate, for `wait_s` at most or until the session's stop is set, and then mind the backlog.
 
     For `limit_s` and `is_fixed` see `Backlog`. `on_wait` shows progress. Do not sleep in the block.
     """
@@ -72,9 +72,7 @@ def admitted(
         return
     if had_agent and caller is not Caller.CANDIDATE:
         caller = Caller.HURRIED
-    first, holders = (
-        _Gate(file_of(state_dir, session.namespace, session.node, kind)) for kind in ("gate", "holders")
-    )
+    first, holders = (_Gate(session.file_of(kind)) for kind in ("gate", "holders"))
     own = holders if caller is Caller.HOLDER else first
     started_s = monotonic()
     precedence = _Precedence(first, holders)
@@ -93,10 +91,10 @@ def admitted(
                     own.step_aside()
                 else:
                     own.line_up(rank_s)
-                if voters.should_stop() or (left_s := started_s + wait_s - monotonic()) <= 0:
+                if voters.stop.is_set() or (left_s := started_s + wait_s - monotonic()) <= 0:
                     break
                 on_wait(f"other commands on {session.node} ask the voters first")
-                sleep(min(left_s, _POLL_FIRST_S if own.is_next else _POLL_S))
+                voters.stop.wait(min(left_s, _POLL_FIRST_S if own.is_next else _POLL_S))
                 own.replace_if_stalled()
         voters.backlog = Backlog(
             session.node,
@@ -104,7 +102,7 @@ def admitted(
             voters.clock,
             has_company=lambda: rank_s is not None or first.has_others() or holders.has_others(),
             on_wait=lambda: own.beat(is_candidate=caller is Caller.CANDIDATE),
-            has_new_agent=lambda: not had_agent and session.connect_agent(),
+            has_new_agent=lambda: not had_agent and session.connections.network.connect_agent(),
             is_likely=expects_backlog,
             is_fixed=is_fixed,
         )

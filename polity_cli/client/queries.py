@@ -176,7 +176,7 @@ def _with_late(
     """Return the answers of a quorum, plus the answers of other voters that arrive shortly afterwards."""
     silent = voters.alive(electorate.voters) - {answer.voter for answer in answers}
     until_s = min(deadline.at_s, voters.clock() + voters.ask_again_s())
-    while silent and voters.clock() < until_s and not voters.should_stop():
+    while silent and voters.clock() < until_s and not voters.stop.is_set():
         node, reply = voters.listen(until_s) or ("", None)
         if (
             isinstance(reply, m.RegisterList)

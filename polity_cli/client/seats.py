@@ -81,9 +81,8 @@ def seat_names(session: Session, role: str, seats: int, deadline: Deadline) -> l
     return [session.names.name_of(seat_name(role, n), deadline=deadline) for n in range(1, seats + 1)]
 
 
-def read_seats(session: Session, role: str, seats: int, deadline: Deadline) -> Seating:
-    """Ask a quorum about all seats by one list. Raises the errors of a query."""
-    names = seat_names(session, role, seats, deadline)
+def read_seats(session: Session, role: str, names: Sequence[str], deadline: Deadline) -> Seating:
+    """Ask a quorum about the seats with these `seat_names` by one list. Raises the errors of a query."""
     electorate, stem = session.electorate(deadline=deadline), composed(role)
     # In byte order, all seats come after the name without its last character, and before ROLE$.
     listed = queries.list_holders(
@@ -96,17 +95,17 @@ def read_seats(session: Session, role: str, seats: int, deadline: Deadline) -> S
         is_listed = name not in unsettled and name == seat_name(stem, number)
         tenure = tenures.get(name, VACANT) if is_listed else session.tenure_of(name, deadline=deadline)
         found.append(Seat(number, name, tenure))
-    others = ((number, seat_name(role, number)) for number in range(seats + 1, MAX_SEATS + 1))
+    others = ((number, seat_name(role, number)) for number in range(len(names) + 1, MAX_SEATS + 1))
     above = [Seat(n, name, tenures[name]) for n, name in others if not tenures.get(name, VACANT).is_vacant]
     return Seating(role, found, above)
 
 
-def seats_to_stand_for(session: Session, role: str, seats: int, deadline: Deadline) -> Seating:
+def seats_to_stand_for(session: Session, role: str, names: Sequence[str], deadline: Deadline) -> Seating:
     """Like `read_seats`, but all seats are vacant if the election has yet to found the polity."""
     try:
-        return read_seats(session, role, seats, deadline)
+        return read_seats(session, role, names, deadline)
     except NotFounded:
-        return Seating(role, [Seat(n, seat_name(role, n), VACANT) for n in range(1, seats + 1)])
+        return Seating(role, [Seat(number, name, VACANT) for number, name in enumerate(names, 1)])
 
 
 def all_held(session: Session, seating: Seating, *, takes_over: bool = False) -> LostElection | Busy:

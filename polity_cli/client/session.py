@@ -5,14 +5,14 @@ ledger) and runs the operation to its outcome. The library adds futures, and the
 """
 
 import os
-from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import closing, contextmanager, suppress
+import re
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
-from typing import Self
 
 from polity_cli.client import queries
-from polity_cli.client.broadcast import Broadcaster, Watch
-from polity_cli.client.local import find_agent, node_name
+from polity_cli.client.broadcast import Broadcaster
+from polity_cli.client.connections import Connections, Holding
 from polity_cli.client.operations import run_operation
 from polity_cli.client.records import ElectorateRecords
 from polity_cli.client.role_names import RoleNames, answered
@@ -23,7 +23,7 @@ from polity_cli.consensus.messages import NO_POLITY, Lease, Register
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict
 from polity_cli.consensus.places import Place
-from polity_cli.consensus.rollback import NO_CHECK, Source
+from polity_cli.consensus.rollback import NO_CHECK
 from polity_cli.consensus.slot import NO_SLOT, check_slot
 from polity_cli.consensus.tenure import (
     LEASED,
@@ -36,19 +36,15 @@ from polity_cli.consensus.tenure import (
     usable_reason,
 )
 from polity_cli.errors import BadInput, LedgerError
-from polity_cli.serf.client import SerfClient
 from polity_cli.system.clock import Deadline
-from polity_cli.system.threads import start_thread
 from polity_cli.transport import outcomes
-from polity_cli.transport.direct import DirectNetwork, connect
+from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.lending import RunFiles, report_end
 from polity_cli.transport.port import Node
-from polity_cli.voter.identity import Identity
-from polity_cli.voter.ledger import Ledger, ledger_path
-from polity_cli.voter.schema import DiskFull
+from polity_cli.voter.ledger import Ledger
 
 DEFAULT_TIMEOUT_S = 15.0
-_SAVE_TIMEOUT_S = 0.5
+"""Enough for several rounds of an election by hooks on a busy cluster."""
 TENURES = 20
 """The default length of a role's log."""
 _FEW_NAMES = 10
@@ -57,74 +53,54 @@ _ROLES_PER_QUERY = 10
 
 
 class Session:
-    """Operations on the roles of a polity. Not to be shared between threads; close it, or use `with`.
+    """Operations on the roles of a polity, for one thread and one piece of work. A `Client` lends it.
 
     Every operation raises BadInput for invalid names, SerfError if the Serf agent fails, NotFounded if there
     is no polity, Unfit if this node or the electorate has another problem, and NoQuorum if too few voters
     answer. Without a `deadline`, an operation may take DEFAULT_TIMEOUT_S.
 
     `ledger` is None if this node has no ledger that this user can write. If this session founded the polity,
-    `founded` is the first record of the electorate. If an `electorate` is given, the session uses only the
-    polity of that electorate. If the name of this `node` is given too, the session needs no Serf agent for as
-    long as `polity agent` runs. With the `serials` that voters have shown, the session leaves the ledger
-    alone.
+    `founded` is the first record of the electorate. `connections`, `voters`, `records` and `names` are for
+    the modules of this package alone.
     """
 
     def __init__(
-        self,
-        serf: SerfClient,
-        *,
-        namespace: str,
-        state_dir: str,
-        node: str = "",
-        electorate: Electorate | None = None,
-        serials: Mapping[Source, int] | None = None,
-        watch: Watch = lambda event: None,
-        should_stop: Callable[[], bool] = lambda: False,
+        self, connections: Connections, voters: Broadcaster, ledger: Ledger | None, holding: Holding | None
     ) -> None:
-        self.serf = serf
-        self.namespace = namespace
-        self.node = node or node_name(serf)
+        self.connections = connections
+        self.serf = connections.serf
+        self.namespace = connections.settings.namespace
+        self.node = connections.node
+        self.stop = voters.stop
         self.founded: Electorate | None = None
-        path = ledger_path(state_dir, namespace, self.node)
-        self.ledger = _open_ledger(path, self.node) if serials is None else None
-        voters = [voter.node for voter in electorate.voters] if node and electorate else []
-        self.agent = find_agent(serf, state_dir, namespace, self.node)
-        self.run_files = RunFiles(self.agent)
-        self._network = connect(serf, namespace, self.agent, voters)
-        try:
-            if not self.has_agent:  # an agent has checked its machine, and may serve containers of any name
-                Identity(state_dir, namespace, self.node).refuse_copy()
-            serials = serials if self.ledger is None else self.ledger.known_serials()
-            self.voters = Broadcaster(self._network, watch=watch, should_stop=should_stop, remembered=serials)
-            self._network.serial_entries = self.voters.rollbacks.serial_entries
-            if os.path.exists(counts := file_of(state_dir, namespace, self.node, "counts")):
-                self.voters.on_outcome = partial(outcomes.report, counts)
-            self.records = ElectorateRecords(self.voters, self.ledger, electorate)
-            self.names = RoleNames(self.voters, self.records, self.ledger, self.node)
-        except BaseException:
-            self.close()  # a long-running process retries, and must not leak descriptors
-            raise
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        self.close()
-
-    def close(self) -> None:
-        self._network.close()
-        if self.ledger is not None:
-            self.ledger.close()
+        self.ledger = ledger
+        self.voters = voters
+        self.records = ElectorateRecords(voters, ledger, holding.electorate if holding else None)
+        self.names = RoleNames(voters, self.records, ledger, self.node)
+        self.run_files = RunFiles(connections.agent)
+        self._network = connections.network
+        self._network.serial_entries = voters.rollbacks.serial_entries
+        if os.path.exists(counts := self.file_of("counts")):
+            voters.on_outcome = partial(outcomes.report, counts)
+        if holding is not None:
+            voters.ignores_other_polities, voters.base_pace = True, holding.pace
+            if holding.role:
+                self.names.remember_name(holding.role, holding.role)
 
     @property
     def has_agent(self) -> bool:
         """Whether messages go through this node's `polity agent`."""
-        return isinstance(self._network, DirectNetwork) and self._network.has_agent
+        return self._network.has_agent
 
-    def connect_agent(self) -> bool:
-        """Connect to this node's `polity agent` if it has started meanwhile. Returns `has_agent`."""
-        return isinstance(self._network, DirectNetwork) and self._network.connect_agent()
+    @property
+    def answer_s(self) -> float:
+        """How long the voters currently take to answer; 0 if that is not known yet."""
+        return self._network.answer_s
+
+    @property
+    def is_crowded(self) -> bool:
+        """Whether other commands of this node wait at the gate, or the hooks have a backlog."""
+        return self.voters.backlog is not None and self.voters.backlog.is_seen
 
     @property
     def undecodable_answers(self) -> int:
@@ -145,27 +121,19 @@ class Session:
         """The nodes that Serf knows now."""
         return self._network.members()
 
-    def save_serials(self, *, in_background: bool = False) -> None:
-        """Save the serial numbers of other voters in this node's ledger, to detect rollbacks later.
+    def status_of(self, nodes: Collection[str]) -> dict[str, str]:
+        """Serf's status of these nodes, as far as it knows them. In a large cluster `members` costs more."""
+        names = "|".join(re.escape(name) for name in sorted(nodes))
+        members = self.serf.members_filtered(name=f"({names})") if names else ()
+        return {member.name: member.status for member in members}
 
-        This waits for the disk, so report the outcome first. It also works after `close`.
-        """
-        serials = self.voters.rollbacks.new_serials()
-        if self.ledger is None or not serials:
-            return
-        arguments = self.ledger.path, self.node, serials
-        if in_background:
-            start_thread("polity serials", _save_serials, *arguments)
-        else:
-            _save_serials(*arguments)
+    def file_of(self, kind: str) -> str:
+        """The path of one of this node's files in the state directory."""
+        return file_of(self.connections.settings.state_dir, self.namespace, self.node, kind)
 
     def note_end(self, role: str, term: int, polity: bytes) -> None:
         """Record with this node's voter, if possible, that all commands up to this term have ended here."""
-        if self.ledger is None or self.agent.is_known:  # the agent then has another state directory
-            report_end(self.agent, role, term, polity)
-        if self.ledger is not None:
-            with suppress(LedgerError):  # the next holder then waits for the lease
-                self.ledger.save_end(role, term, polity)
+        save_end(self.connections.agent, self.ledger, role, term, polity)
 
     def has_own_voter(self, deadline: Deadline) -> bool:
         """Whether the agent runs an enrolled voter. Questions about queues then go to that voter alone."""
@@ -182,6 +150,15 @@ class Session:
     def keep_to_own_polity(self) -> None:
         """Ignore voters of another polity in the same Serf cluster, if this node belongs to a polity."""
         self.voters.ignores_other_polities = self.ledger is not None and self.ledger.me().polity != NO_POLITY
+
+    @contextmanager
+    def ignoring_other_polities(self) -> Iterator[None]:
+        """Within the block, a voter of another polity in the same Serf cluster fails no operation."""
+        before, self.voters.ignores_other_polities = self.voters.ignores_other_polities, True
+        try:
+            yield
+        finally:
+            self.voters.ignores_other_polities = before
 
     def electorate(self, *, deadline: Deadline | None = None) -> Electorate:
         """Return the current record of the electorate."""
@@ -325,6 +302,10 @@ class Session:
         order = Order(Purpose.QUERY, role, self.node, self.voters.rng.id(), retry=retry)
         return self._run(order, deadline)
 
+    def name_of(self, role: str, *, holder: str | None = None, deadline: Deadline) -> str:
+        """See `RoleNames.name_of`."""
+        return self.names.name_of(role, holder=holder, deadline=deadline)
+
     def who_is_meant(
         self, role: str, *, deadline: Deadline | None = None, retry: bool = False
     ) -> tuple[str, Outcome]:
@@ -343,14 +324,14 @@ class Session:
         """Return every role that was ever decided, in byte order."""
         return self.names.all(deadline or Deadline(DEFAULT_TIMEOUT_S))
 
-    def tenure_of(self, name: str, *, deadline: Deadline | None = None, retry: bool = False) -> Tenure:
-        """Return the tenure of a role that the voters have listed under exactly this name.
-
-        Raises the errors of a query.
-        """
+    def query(self, name: str, *, deadline: Deadline | None = None, retry: bool = False) -> Outcome:
+        """Like `who`, for a role that the voters know under exactly this name."""
         order = Order(Purpose.QUERY, name, self.node, self.voters.rng.id(), retry=retry)
-        outcome = self._run_exactly(order, deadline or Deadline(DEFAULT_TIMEOUT_S))
-        return answered(name, outcome, self.electorate())
+        return self._run_exactly(order, deadline or Deadline(DEFAULT_TIMEOUT_S))
+
+    def tenure_of(self, name: str, *, deadline: Deadline | None = None, retry: bool = False) -> Tenure:
+        """Return the tenure that `query` finds. Raises the errors of a query."""
+        return answered(name, self.query(name, deadline=deadline, retry=retry), self.electorate())
 
     def holders(
         self,
@@ -370,8 +351,7 @@ class Session:
         # Query a few roles one by one: voters of earlier versions cannot list the holders, and it takes
         # seconds to find that out.
         if roles is None or (len(roles) > _FEW_NAMES and self.is_listing_quicker(len(roles))):
-            with self._following(deadline) as electorate:
-                listed = queries.list_holders(self.voters, electorate, deadline=deadline)
+            listed = self.list_holders(deadline)
         if roles is None:
             found, names = ({}, self.roles(deadline=deadline)) if listed is None else listed
             for name in names:
@@ -385,6 +365,11 @@ class Session:
             name, outcome = self.who_is_meant(role, deadline=deadline, retry=retry)
             found[name] = answered(name, outcome, self.electorate())
         return dict(sorted(found.items(), key=lambda item: item[0].encode()))
+
+    def list_holders(self, deadline: Deadline) -> tuple[dict[str, Tenure], Sequence[str]] | None:
+        """See `queries.list_holders`."""
+        with self._following(deadline) as electorate:
+            return queries.list_holders(self.voters, electorate, deadline=deadline)
 
     def is_listing_quicker(self, count: int) -> bool:
         """Whether a list of all roles probably takes less time than questions about `count` of them."""
@@ -433,8 +418,11 @@ class Session:
             queries.renew(self.voters, electorate, role, self.node, term, lasts_s, deadline=deadline)
 
     def renew_place(self, role: str, place: Place, lasts_s: int, *, deadline: Deadline) -> None:
-        """Have a quorum record a place in the queue for `lasts_s`. With 0 seconds, the waiter leaves."""
-        name = place.name(self.names.name_of(role, deadline=deadline))
+        """Have a quorum record a place in the queue for `lasts_s`. With 0 seconds, the waiter leaves.
+
+        `role` is spelt as the voters know it.
+        """
+        name = place.name(role)
         term = place.ticket if lasts_s else place.ticket + 1
         with self._following(deadline) as electorate:
             queries.renew(self.voters, electorate, name, place.node, term, lasts_s, deadline=deadline)
@@ -530,19 +518,9 @@ def _votes_by(quorum_func: Callable[[int], int]) -> Callable[[Electorate], int]:
     return lambda electorate: max(quorum_func(roll.n) for roll in electorate.rolls)
 
 
-def _open_ledger(path: str, node: str) -> Ledger | None:
-    """Open this node's ledger if possible. Operations also work without it, with more round trips."""
-    if not os.access(path, os.R_OK | os.W_OK):
-        return None
-    try:
-        return Ledger.open_existing(path, node, one_thread=False)  # a pool lends a session to many threads
-    except DiskFull:
-        return None
-
-
-def _save_serials(path: str, node: str, serials: Mapping[Source, int]) -> None:
-    with suppress(LedgerError):  # without the serial numbers, only some rollbacks go undetected
-        ledger = Ledger.open_existing(path, node, busy_timeout_s=_SAVE_TIMEOUT_S)
-        if ledger is not None:
-            with closing(ledger):
-                ledger.remember(serials)
+def save_end(agent: AgentAddress, ledger: Ledger | None, role: str, term: int, polity: bytes) -> None:
+    if ledger is None or agent.is_known:  # the agent then has another state directory
+        report_end(agent, role, term, polity)
+    if ledger is not None:
+        with suppress(LedgerError):  # the next holder then waits for the lease
+            ledger.save_end(role, term, polity)

@@ -28,6 +28,11 @@ def queue_of(session: Session, role: str, *, deadline: Deadline) -> RoleQueue | 
     return None
 
 
+def has_local_queues(session: Session, deadline: Deadline) -> bool:
+    """Whether `queue_of` needs no other node."""
+    return voting_ledger(session, deadline) is not None or session.has_own_voter(deadline)
+
+
 def voting_ledger(session: Session, deadline: Deadline) -> Ledger | None:
     """This node's ledger, if this user can read it and its voter receives the messages about roles."""
     ledger = session.ledger

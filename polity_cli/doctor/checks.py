@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 
 from polity_cli.client.broadcast import Broadcaster
+from polity_cli.client.client import Client
 from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.local import find_agent, known_roles, node_name, tenure_in
-from polity_cli.client.session import Session
 from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings, namespace_words
 from polity_cli.config.voter_tag import tag_obstacle
 from polity_cli.doctor.address import check_address, configured_address, join_command, running_address
@@ -135,6 +135,7 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
     has_quorum = any(finding.check == "quorum" and finding.level != FAIL for finding in findings)
     with (
         suppress(LedgerError),
-        Session(serf, namespace=settings.namespace, state_dir=settings.state_dir) as session,
+        Client(settings, serf=serf) as client,
+        client.session() as session,
     ):
         yield from check_holders(session, has_quorum=has_quorum)

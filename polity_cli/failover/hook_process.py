@@ -36,7 +36,7 @@ def manage_roles(state_dir: str, namespace: str, event: str) -> int:
     stop_signal = StopSignal()
     service = FailoverService(
         load(state_dir=state_dir, namespace=namespace),
-        wait=stop_signal.wait,
+        stop_signal,
         is_settled=event in ("member-failed", "member-leave"),
     )
     service.run_after_event()

@@ -2,47 +2,51 @@
 
 The manager polls the local Serf agent four times a second for the status of the holders' nodes. Serf's member
 events would come later, because the agent batches them for a second or more. The manager reads the tenures
-from this node's own ledger, and now and then from a quorum, in case the ledger has missed a change.
+from this node's own ledger, at once after a change, and now and then from a quorum, in case the ledger has
+missed a change.
 
 The manager runs one operation at a time and observes every role again before the next one. Observations are
 kept in memory only, so a restarted manager waits for the whole delay again, which is safe. Time is measured
 with a clock that runs on while the machine is suspended, so that earlier observations count as old.
 """
 
-import re
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import closing, suppress
 
+from polity_cli.client.client import Client
 from polity_cli.client.explain import error_of
 from polity_cli.client.local import stored_name
 from polity_cli.client.session import Session
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.config.fitness import FitnessCheck
-from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.consensus.names import composed
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, SerfError
 from polity_cli.failover import policy as rules
 from polity_cli.failover.policy import Action, Observation, RoleView, State
-from polity_cli.failover.schedule import QuerySchedule
-from polity_cli.serf.client import SerfClient
+from polity_cli.failover.schedule import DEFAULT_INTERVAL_S, QuerySchedule
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger, occurrence
+from polity_cli.system.stop import Stop
 from polity_cli.wire import electorate_codec
 
 _POLL_S = 0.25
+"""Adds little to the seconds that Serf needs to declare a node failed."""
 _CHECK_POLL_S = 0.05
+"""While `only_if` runs, a take-over waits for it."""
 _MEMBERS_POLL_S = 1.0
 """The list of all nodes is read less often than the status of the holders alone."""
 _OPERATION_S = 4.0
 """Shorter than `MAX_BLIND_S`, so that an operation does not restart the timers of other roles."""
 _RETRY_S = 2.0
 """The pause after a failed `only_if`, and after an error of the Serf agent."""
-_SESSION_S = 20.0
 _QUERY_S = 2.0
+"""Enough for an answer by hooks, and short because no role is observed meanwhile."""
 _SOON_S = 3.0
+"""Longer than `_QUERY_S`, so that a query never delays an action."""
 _HISTORY_LIMIT = 10
 """A voter may have recorded several tenures for one term, of which one was chosen."""
 _SYNC_S = 30.0
@@ -52,12 +56,13 @@ _SYNC_S = 30.0
 class FailoverManager:
     """Manages the configured roles of one node. `FailoverService` runs it and describes the arguments."""
 
-    def __init__(self, settings: Settings, wait: Callable[[float], bool], is_settled: bool) -> None:
-        self._settings = settings
+    def __init__(self, client: Client, stop: Stop, is_settled: bool) -> None:
+        settings = client.settings
+        self._client = client
         self._policies = {
             policy.role: policy for policy in settings.roles if policy.candidate or policy.recall
         }
-        self._wait = wait
+        self._stop = stop
         self._polity = NO_POLITY
         self._views: dict[str, RoleView] = {}
         self._decided: dict[str, Tenure] = {}
@@ -66,7 +71,7 @@ class FailoverManager:
         self._unfit: dict[str, str] = {}
         self.schedule = QuerySchedule(self._policies, settings.reconcile.tend_every_s)
         self._alive: frozenset[str] = frozenset()
-        self._members_read_s = float("-inf")
+        self._members_read_s = self._counted_s = float("-inf")
         self._quorum_since_s = boottime_s() - (rules.SETTLE_S if is_settled else 0.0)
         self._observed_s = boottime_s()
 
@@ -90,50 +95,33 @@ class FailoverManager:
             check.kill()
         self._checks.clear()
 
-    def run_session(self, serf: SerfClient) -> bool:
-        """Manage the roles for up to 20 seconds. Returns True if `schedule.is_once` and they are settled.
+    def run(self, node: str) -> Iterator[None]:
+        """Manage the roles until the stop is set, or until they are settled if `schedule.is_once`.
 
-        The session is short because another process may replace the ledger.
+        Yields after each step that has succeeded. Raises PolityError.
         """
-        with self._session(serf) as session:
-            self.schedule.nodes = len(session.members())
-            # The local voter creates its ledger when it answers its first query.
-            deadline = boottime_s() + (_SESSION_S if session.ledger is not None else _RETRY_S)
-            try:
-                while not self._wait(0.0):
-                    if boottime_s() > self._observed_s + rules.MAX_GAP_S:
-                        self._distrust_members(_SYNC_S)  # the machine was suspended, and Serf with it
-                    self._observed_s = boottime_s()
-                    try:
-                        pause_s = self._step(serf, session)
-                    except NotFounded:
-                        if self.schedule.is_once:
-                            raise
-                        pause_s = _RETRY_S
-                    # An operation returns no pause, because the roles have to be observed again after it.
-                    if self.schedule.is_once and pause_s > 0.0 and self._is_settled():
-                        return True
-                    if boottime_s() >= deadline:
-                        break
-                    self._wait(pause_s)
-            finally:
-                session.save_serials()
-        return False
+        with closing(self._client.follow(node, [*map(composed, self._policies)], self._stop)) as follower:
+            while not self._stop.is_set():
+                if boottime_s() > self._observed_s + rules.MAX_GAP_S:
+                    self._distrust_members(_SYNC_S)  # the machine was suspended, and Serf with it
+                self._observed_s = boottime_s()
+                try:
+                    with self._client.session(self._stop) as session, session.ignoring_other_polities():
+                        pause_s = self._step(session)
+                except NotFounded:
+                    if self.schedule.is_once:
+                        raise
+                    pause_s = _RETRY_S
+                yield
+                # An operation returns no pause, because the roles have to be observed again after it.
+                if pause_s > 0.0:
+                    if self.schedule.is_once and self._is_settled():
+                        return
+                    follower.wait(pause_s)
 
-    def _session(self, serf: SerfClient) -> Session:
-        session = Session(
-            serf,
-            namespace=self._settings.namespace,
-            state_dir=self._settings.state_dir,
-            should_stop=lambda: self._wait(0.0),
-        )
-        # Voters of another polity in the same Serf cluster must not prevent a take-over in this one.
-        session.voters.ignores_other_polities = True
-        return session
-
-    def _step(self, serf: SerfClient, session: Session) -> float:
+    def _step(self, session: Session) -> float:
         """Observe the roles and run one operation at most; return the seconds until the next observation."""
-        self._observe(serf, session)
+        self._observe(session)
         now_s = boottime_s()
         due = self._due_actions(session, now_s)
         for role in self._checks.keys() - {role for role, (_, due_s) in due.items() if due_s <= now_s}:
@@ -145,6 +133,8 @@ class FailoverManager:
                 return 0.0
         # Skip the query if an action is due soon: the action reads the tenure too, and spares busy voters.
         soon = {role for role, (_, due_s) in due.items() if due_s < now_s + _SOON_S} - self._unfit.keys()
+        if self._counted_s + DEFAULT_INTERVAL_S <= now_s:
+            self.schedule.nodes, self._counted_s = len(session.members()), now_s
         queries = [role for role in self.schedule.due(now_s) if role not in soon]
         if queries:
             self._query(session, queries[0])
@@ -167,13 +157,11 @@ class FailoverManager:
                 due[role] = action
         return due
 
-    def _observe(self, serf: SerfClient, session: Session) -> None:
+    def _observe(self, session: Session) -> None:
         """Update the view of each role from its newest tenure and from Serf's status of its holder."""
         newest = {role: found for role in self._policies if (found := self._newest(session, role))}
         holders = {tenure.holder for tenure, _ in newest.values() if tenure.holder}
-        names = "|".join(re.escape(name) for name in sorted(holders))
-        members = serf.members_filtered(name=f"({names})") if names else ()
-        status = {member.name: member.status for member in members}
+        status = session.status_of(holders)
         now_s = boottime_s()
         for role, (tenure, recorded) in newest.items():
             before = self._views.get(role)

@@ -23,6 +23,7 @@ from typing import NamedTuple
 
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.system.clock import backoff_s
 
 VACANCY_DELAY_S = 2.0
 UNLISTED_DELAY_S = 10.0
@@ -133,7 +134,7 @@ def next_action(
 
 def back_off(view: RoleView, now_s: float) -> RoleView:
     """Return the view after a failed attempt: the pause before the retry doubles each time."""
-    pause_s = min(_LONGEST_BACKOFF_S, 2.0 ** min(view.failures, 10))
+    pause_s = backoff_s(view.failures + 1, 1.0, _LONGEST_BACKOFF_S)
     return view._replace(failures=view.failures + 1, retry_s=now_s + pause_s)
 
 

@@ -8,6 +8,8 @@ flood the voters.
 import random
 from collections.abc import Collection
 
+from polity_cli.system.clock import backoff_s
+
 DEFAULT_INTERVAL_S = 20.0
 _PER_ROLE_S = 2.0
 _PER_NODE_S = 4.0
@@ -44,10 +46,8 @@ class QuerySchedule:
 
     def query_sent(self, role: str, now_s: float) -> None:
         """Schedule a retry with exponential backoff, because silent voters may be overloaded."""
-        tries = self._unanswered.get(role, 0)
-        self._unanswered[role] = tries + 1
-        pause_s = min(self._pause_s(), _RETRY_S * 2.0 ** min(tries, 10))
-        self._next_s[role] = now_s + pause_s * _jitter()
+        tries = self._unanswered[role] = self._unanswered.get(role, 0) + 1
+        self._next_s[role] = now_s + backoff_s(tries, _RETRY_S, self._pause_s()) * _jitter()
 
     def query_answered(self, role: str, now_s: float) -> None:
         """Note that a quorum has answered."""

@@ -4,7 +4,6 @@ A check must not wait for the disk: a quorum of other voters can confirm the hol
 """
 
 import asyncio
-import threading
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import closing, suppress
@@ -13,7 +12,6 @@ from typing import NamedTuple, TypeVar
 from polity_cli.client.local import entered_record, known_roles
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.names import as_seen, composed
-from polity_cli.consensus.rollback import Source
 from polity_cli.errors import LedgerError
 from polity_cli.http.held_roles import HeldRolesFile
 from polity_cli.http.holding import TenureReading
@@ -30,11 +28,10 @@ _PAUSE_S = 0.25
 class _Contents(NamedTuple):
     electorate: Electorate | None
     roles: Sequence[str]
-    serials: Mapping[Source, int]
 
 
 class LedgerView:
-    """Belongs to `loop`, which calls `load` and then `run`. Any thread may call `serials` and `reload`.
+    """Belongs to `loop`, which calls `load` and then `run`. Any thread may call `reload`.
 
     Attributes:
         node: This node's name; empty until `load` has read the ledger.
@@ -52,21 +49,13 @@ class LedgerView:
         self.beyond_ascii: list[str] = []
         self._loop = loop
         self._disk = Worker("http-ledger")
-        self._serials: dict[Source, int] = {}
-        self._serials_lock = threading.Lock()
         self._has_work = asyncio.Event()
         self._is_outdated = False
         self._next_reload: Future[None] = shared_future()
         self._unsaved: Mapping[str, TenureReading] | None = None
 
-    def serials(self, seen: Mapping[Source, int]) -> dict[Source, int]:
-        """Add the serial numbers that voters have shown, and return the highest number of each voter."""
-        with self._serials_lock:
-            self._serials |= {source: n for source, n in seen.items() if n > self._serials.get(source, 0)}
-            return dict(self._serials)
-
     def reload(self) -> Future[None]:
-        """Have the ledger read again, and then the serial numbers saved."""
+        """Have the ledger read again."""
         reloaded = self._next_reload  # taken first, because the loop replaces it when the reload starts
         self._loop.call(self._mark_outdated)
         return reloaded
@@ -106,16 +95,12 @@ class LedgerView:
     async def _synchronize(self, path: str) -> None:
         reloaded, self._next_reload, self._is_outdated = self._next_reload, shared_future(), False
         try:
-            if (contents := await self._disk.run(_in_ledger, path, self.node, _contents)) is None:
-                return
-            self._show(contents)
+            if contents := await self._disk.run(_in_ledger, path, self.node, _contents):
+                self._show(contents)
         finally:
             reloaded.set_result(None)
-        if new := {s: n for s, n in self.serials({}).items() if n > contents.serials.get(s, 0)}:
-            await self._disk.run(_in_ledger, path, self.node, Ledger.remember, new)
 
     def _show(self, contents: _Contents) -> None:
-        self.serials(contents.serials)
         self.electorate = contents.electorate
         self.role_count = len(contents.roles)
         self.beyond_ascii = [role for role in contents.roles if not role.isascii()]
@@ -131,7 +116,7 @@ def _in_ledger(path: str, node: str, function: Callable[..., T], *args: object) 
 
 
 def _contents(ledger: Ledger) -> _Contents:
-    return _Contents(entered_record(ledger), known_roles(ledger), ledger.known_serials())
+    return _Contents(entered_record(ledger), known_roles(ledger))
 
 
 def _held_claims(ledger: Ledger, node: str) -> dict[str, bytes]:

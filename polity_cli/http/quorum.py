@@ -1,31 +1,31 @@
 """The queries by which an agent asks a quorum about roles for HTTP clients. None of them touches the disk."""
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from concurrent.futures import wait
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from math import inf
 
-from polity_cli.client import queries
-from polity_cli.client.connect import is_agent_up, open_holder_session
+from polity_cli.client.client import Client
+from polity_cli.client.connections import Holding
 from polity_cli.client.resolver import Resolver
 from polity_cli.client.session import Session
-from polity_cli.config.settings import Settings
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import BadInput, NoQuorum
 from polity_cli.http.ledger_view import LedgerView
-from polity_cli.system.clock import Deadline, boottime_s, utc
+from polity_cli.system.clock import Deadline, backoff_s, boottime_s, utc
 from polity_cli.system.log import logger, occurrence
+from polity_cli.system.stop import Stop
 
 TIMEOUT_S = 1.5
 """A slower answer is of little use to a load balancer."""
-SESSION_S = 10.0
-"""The lifetime of a session, whose view of this node and the electorate goes stale."""
+_VIEW_S = 10.0
+"""How old the view of the ledger may get while clients ask. Reading it takes long with many roles."""
 _SERF_FALLBACK_S = 0.25
 """The time limit for calls to Serf while the agent's direct connections can do without it."""
 _RELOAD_S = 0.1
-"""How long a new session waits for the ledger. After that it starts from the earlier view."""
+"""How long a query waits for a new view. After that it goes by the earlier view."""
 _LIST_S = 1.0
+"""Leaves a client time for a query about its role, if the list fails."""
 _NO_LIST_S = 10.0, 600.0
 """How long to do without lists after the first list that failed, and at most. Older versions ignore lists."""
 _ROLES_PER_QUERY = 10
@@ -36,7 +36,7 @@ _MAX_LISTED_BY_SERF = 30
 """Each query by Serf lists about ten roles, so a longer list would come too late."""
 
 
-class RoleList:
+class ListedTenures:
     """The tenures of all roles, except the `unsettled` roles, which need a query each."""
 
     def __init__(self, tenures: Mapping[str, Tenure], unsettled: Collection[str]) -> None:
@@ -61,26 +61,20 @@ class RoleList:
 
 
 class Quorum:
-    """Keeps a session for one thread. Call the queries within `attempt`.
+    """Asks for one thread, by a `client` that does not use the ledger. Call the queries within `attempt`.
 
     Attributes:
         problem: Why the last attempt failed; empty if it succeeded.
         failed_s: When the last attempt failed, by `boottime_s`; minus infinity if it succeeded.
     """
 
-    def __init__(self, settings: Settings, view: LedgerView, should_stop: Callable[[], bool]) -> None:
+    def __init__(self, client: Client, view: LedgerView, stop: Stop) -> None:
         self.problem = ""
-        self.failed_s = -inf
-        self._settings = settings
+        self.failed_s = self._viewed_s = self._no_list_until_s = -inf
+        self._client = client
         self._view = view
-        self._should_stop = should_stop
-        self._failures = 0
-        self._stack = ExitStack()
-        self._open: Session | None = None
-        self._learned: Electorate | None = None
-        self._session_end = Deadline(SESSION_S)
-        self._no_list: Deadline | None = None
-        self._no_list_s = _NO_LIST_S[0]
+        self._stop = stop
+        self._failures = self._failed_lists = 0
 
     @contextmanager
     def attempt(self) -> Iterator[None]:
@@ -95,84 +89,56 @@ class Quorum:
             logger.warning(
                 "cannot read roles for HTTP clients: %s", self.problem, extra=occurrence(self._failures)
             )
-            self._close()
+            self._viewed_s = -inf  # this node may belong to another polity by now
         else:
             if self._failures:
                 logger.info("roles can be read for HTTP clients again")
             self._failures, self.problem, self.failed_s = 0, "", -inf
 
-    def close(self) -> None:
-        """Close the session of a thread that is idle, and have its serial numbers saved."""
-        if self._open is not None:
-            self._close()
-            self._view.reload()
-
-    def _close(self) -> None:
-        if self._open is not None:
-            self._view.serials(self._open.voters.rollbacks.new_serials())
-            self._learned, self._open = self._open.records.current, None
-        self._stack.close()
-
     def role(self, role: str) -> tuple[str, Tenure]:
         """Return the name that the voters know for a role, and its tenure. Raises a query's errors."""
-        session, deadline = self._session(), Deadline(TIMEOUT_S)
-        resolver = Resolver(
-            lambda: self._view.beyond_ascii, lambda name: session.tenure_of(name, deadline=deadline)
-        )
-        try:
-            return resolver.meant(session.names.name_of(role, deadline=deadline))
-        except BadInput:  # no node can ever hold a role of this name, or several roles look like it
-            return role, VACANT
+        with self._session() as session:
+            deadline = Deadline(TIMEOUT_S)
+            resolver = Resolver(
+                lambda: self._view.beyond_ascii, lambda name: session.tenure_of(name, deadline=deadline)
+            )
+            try:
+                return resolver.meant(session.name_of(role, deadline=deadline))
+            except BadInput:  # no node can ever hold a role of this name, or several roles look like it
+                return role, VACANT
 
     def is_listing_quicker(self, count: int) -> bool:
         """Whether a list of all roles probably takes less time than queries about `count` of them."""
-        if count < 2 or (self._no_list is not None and self._no_list.left_s()):
+        if count < 2 or boottime_s() < self._no_list_until_s:
             return False
-        session, roles = self._session(), self._view.role_count
-        if not session.has_agent:
-            return roles <= min(_ROLES_PER_QUERY * count, _MAX_LISTED_BY_SERF)
-        return roles <= count * max(_ROLES_PER_QUERY, session.voters.network.answer_s / _LISTED_ROLE_S)
+        with self._session() as session:
+            roles = self._view.role_count
+            if not session.has_agent:
+                return roles <= min(_ROLES_PER_QUERY * count, _MAX_LISTED_BY_SERF)
+            return roles <= count * max(_ROLES_PER_QUERY, session.answer_s / _LISTED_ROLE_S)
 
-    def all_roles(self) -> RoleList | None:
+    def all_roles(self) -> ListedTenures | None:
         """Return the list of all roles, or None if no quorum sends it in time. Raises a query's errors."""
-        session = self._session()
-        electorate = session.electorate(deadline=Deadline(TIMEOUT_S))
-        with suppress(NoQuorum):  # a query about a single role tells whether there is a quorum
-            if listed := queries.list_holders(session.voters, electorate, deadline=Deadline(_LIST_S)):
-                session.records.follow(electorate)
-                self._no_list_s = _NO_LIST_S[0]
-                return RoleList(*listed)
-        self._no_list, self._no_list_s = Deadline(self._no_list_s), min(4 * self._no_list_s, _NO_LIST_S[1])
+        with self._session() as session:
+            session.electorate(deadline=Deadline(TIMEOUT_S))
+            with suppress(NoQuorum):  # a query about a single role tells whether there is a quorum
+                if listed := session.list_holders(Deadline(_LIST_S)):
+                    self._failed_lists = 0
+                    return ListedTenures(*listed)
+        self._failed_lists += 1
+        self._no_list_until_s = boottime_s() + backoff_s(self._failed_lists, *_NO_LIST_S)
         return None
 
     def date(self, name: str, tenure: Tenure, deadline: Deadline) -> str | None:
         """Return when a tenure started, by the voters' clocks. Raises a query's errors."""
-        entries = self._session().tenures(name, current=tenure, limit=1, deadline=deadline)
+        with self._session() as session:
+            entries = session.tenures(name, current=tenure, limit=1, deadline=deadline)
         return next((utc(entry.at) for entry in entries if entry.term == tenure.term), None)
 
-    def _is_outdated(self, session: Session) -> bool:
-        is_detour = not session.has_agent and is_agent_up(self._settings, session.node)
-        return is_detour or not self._session_end.left_s()
-
-    def _session(self) -> Session:
-        if self._open is not None and self._is_outdated(self._open):
-            self._close()
-        if self._open is None:
+    def _session(self) -> AbstractContextManager[Session]:
+        if boottime_s() >= self._viewed_s + _VIEW_S:
             wait([self._view.reload()], _RELOAD_S)
-            electorate, learned = self._view.electorate, self._learned
-            if electorate and learned and learned.polity == electorate.polity:
-                electorate = learned if learned.epoch > electorate.epoch else electorate
-            self._open = self._stack.enter_context(
-                open_holder_session(
-                    self._settings,
-                    self._view.node,
-                    electorate,
-                    limit_s=TIMEOUT_S,
-                    fallback_limit_s=_SERF_FALLBACK_S,
-                    should_stop=self._should_stop,
-                    serials=self._view.serials({}),
-                )
-            )
-            self._open.voters.ignores_other_polities = electorate is not None
-            self._session_end = Deadline(SESSION_S)
-        return self._open
+            self._viewed_s = boottime_s()
+        electorate = self._view.electorate
+        holding = electorate and Holding(self._view.node, electorate, _SERF_FALLBACK_S)
+        return self._client.session(self._stop, TIMEOUT_S, holding=holding)

@@ -5,9 +5,9 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from polity_cli.http.holding import VALID_S
-from polity_cli.http.quorum import SESSION_S, Quorum
+from polity_cli.http.quorum import Quorum
 from polity_cli.system.clock import boottime_s
-from polity_cli.system.loop import Worker, wait_for_event
+from polity_cli.system.loop import Worker
 
 T = TypeVar("T")
 
@@ -38,13 +38,8 @@ class QuorumWorker:
 
     async def serve(self, work: Callable[[], Awaitable[bool]], pause_s: float) -> None:
         """Call `work` whenever there is some, and pause if it returns that it has asked the voters."""
-        try:
-            while True:
-                if await wait_for_event(self.has_work, SESSION_S):
-                    self.has_work.clear()
-                    if await work():
-                        await asyncio.sleep(pause_s)
-                else:
-                    await self._worker.run(self.quorum.close)
-        finally:
-            self._worker.stop(then=self.quorum.close)
+        while True:
+            await self.has_work.wait()
+            self.has_work.clear()
+            if await work():
+                await asyncio.sleep(pause_s)

@@ -16,12 +16,14 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.http.holding import VALID_S, TenureReading, is_valid, updated
 from polity_cli.http.ledger_view import LedgerView
-from polity_cli.http.quorum import SESSION_S, Quorum
+from polity_cli.http.quorum import Quorum
 from polity_cli.http.quorum_worker import QuorumWorker
 from polity_cli.system.clock import Deadline, boottime_s
 
 _PAUSE_S = 0.05
 """The pause once all roles are read, which gathers the requests for many roles into few lists."""
+_SWEEP_S = 10.0
+"""How often forgotten roles leave the cache, which takes a look at every role."""
 _DATE_S = 0.5
 """The time limit for the start date of a tenure. Short, because the next read waits meanwhile."""
 
@@ -125,7 +127,7 @@ class RoleReader:
             self.readings[role] = updated(previous, tenure, found.started_s, ended_s)
             if previous is None or previous.tenure != tenure:
                 self._view.save(self.readings)
-        if found.started_s // SESSION_S != self.read_s // SESSION_S:
+        if found.started_s // _SWEEP_S != self.read_s // _SWEEP_S:
             for role, reading in list(self.readings.items()):
                 if reading.tenure.is_unused and role not in found.roles and not is_valid(reading, ended_s):
                     del self.readings[role]

@@ -2,9 +2,9 @@
 
 import asyncio
 import socket
-import threading
 from contextlib import suppress
 
+from polity_cli.client.client import Client
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.messages import Announce
@@ -22,6 +22,7 @@ from polity_cli.http.unknown_names import UnknownNames
 from polity_cli.serf.types import Event, UserEvent
 from polity_cli.system.log import logger
 from polity_cli.system.loop import EventLoop, Worker, contain_errors
+from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
 from polity_cli.transport.exchange.listener import listen_locally
 from polity_cli.transport.outcomes import reports
@@ -42,10 +43,11 @@ class HttpService:
         self._loop = EventLoop()
         self._ledger = "", ""
         self._has_ledger = asyncio.Event()
-        self._stopping = threading.Event()
+        self._stopping = Stop()
+        self._client = Client(settings, is_service=True, uses_ledger=False)
         self._view = LedgerView(self._loop)
-        self._reader = RoleReader(Quorum(settings, self._view, self._stopping.is_set), self._view)
-        self._unknown = UnknownNames(Quorum(settings, self._view, self._stopping.is_set))
+        self._reader = RoleReader(Quorum(self._client, self._view, self._stopping), self._view)
+        self._unknown = UnknownNames(Quorum(self._client, self._view, self._stopping))
         self._roles = RoleRoute(self._reader, self._unknown, self._view)
         self._health = Health()
         routes = web.routes(settings, self._durations) | {
@@ -57,7 +59,8 @@ class HttpService:
         self._server = Server(settings.http.host, settings.http.port, routes, self._hosts.check)
 
     def run(self) -> None:
-        self._loop.run(self._serve())
+        with self._client:
+            self._loop.run(self._serve())
 
     def stop(self) -> None:
         self._stopping.set()
@@ -95,7 +98,9 @@ class HttpService:
     async def _follow_roles(self, node: str, path: str) -> None:
         """Start the readers with what the disk knows of this node's roles, and run them."""
         held_roles = HeldRolesFile(file_of(self._state_dir, self._namespace, node, "http"), node)
-        readings = self._reader.readings = await Worker("http-held-roles").run(held_roles.load)
+        disk = Worker("http-start")
+        readings = self._reader.readings = await disk.run(held_roles.load)
+        await disk.run(self._client.read_disk, node)
         for role, claim in (await self._view.load(path, node)).items():
             if role not in readings or readings[role].tenure.claim != claim:
                 self._reader.request(role, Urgency.AHEAD)

@@ -8,7 +8,7 @@ import asyncio
 from math import inf
 
 from polity_cli.http.holding import REFRESH_S, VALID_S
-from polity_cli.http.quorum import Quorum, RoleList
+from polity_cli.http.quorum import ListedTenures, Quorum
 from polity_cli.http.quorum_worker import QuorumWorker
 from polity_cli.system.clock import boottime_s
 
@@ -26,7 +26,7 @@ class UnknownNames:
     def __init__(self, quorum: Quorum) -> None:
         self.voters = QuorumWorker("http-unknown-names", quorum)
         self._answers: dict[str, tuple[float, bool]] = {}
-        self._list: tuple[float, RoleList | None] = -inf, None
+        self._list: tuple[float, ListedTenures | None] = -inf, None
         self._waiting = 0
         self._wanted: set[str] = set()
         self._done = asyncio.Event()
@@ -76,14 +76,14 @@ class UnknownNames:
         self._answers = {name: it for name, it in self._answers.items() if now_s <= it[0] + VALID_S}
         is_several = len(roles | self._answers.keys()) > 1 or now_s <= self._list[0] + VALID_S
         match await self.voters.ask(_query, role, is_several):
-            case RoleList() as listed:
+            case ListedTenures() as listed:
                 self._list = now_s, listed
             case (asked_s, exists):
                 self._answers[role] = asked_s, exists
         return True
 
 
-def _query(quorum: Quorum, role: str, may_list: bool) -> RoleList | tuple[float, bool]:
+def _query(quorum: Quorum, role: str, may_list: bool) -> ListedTenures | tuple[float, bool]:
     """Return the list of all roles, or else when the voters were asked about `role` and whether it exists."""
     if may_list and quorum.is_listing_quicker(_LIST_WORTH) and (listed := quorum.all_roles()):
         return listed

@@ -254,9 +254,7 @@ def _await_voters(session: Session, nodes: Collection[str], deadline: Deadline) 
     """Ask these nodes again, and go on while Serf shows a quorum alive and no quorum answers."""
     found = voter_list(session, deadline=deadline, awaited=nodes)
     alive = sum(row.enrolled and row.status == "alive" for row in found.voters)
-    while (
-        found.spare < 0 and alive >= found.quorum and deadline.left_s() and not session.voters.should_stop()
-    ):
+    while found.spare < 0 and alive >= found.quorum and deadline.left_s() and not session.stop.is_set():
         again = voter_list(session, deadline=deadline, awaited=nodes)
         found = max(again, found, key=lambda each: each.spare)  # the deadline may have cut the last one short
     return found

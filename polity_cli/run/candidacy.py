@@ -1,7 +1,5 @@
 """Wins a role for a run, in a term that no other run shares."""
 
-from time import sleep
-
 from polity_cli.client.explain import error_of, slot_taken
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
@@ -21,6 +19,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.voter.run_locks import RunLock
 
 _FOUNDING_RETRY_S = 0.4
+"""Two gossip ticks, in which a voter that has just started becomes known."""
 _NEW_TERM = "polity run begins a term of its own"
 """The reason in the role's log when a node transfers the role to itself, unless the user gives a reason."""
 
@@ -84,12 +83,12 @@ class Candidacy:
                 )
             except (NoQuorum, FoundingRefused) as error:
                 # The stand-by retries too, and does not keep the other commands of this node waiting.
-                if session.voters.backlog is not None and session.voters.backlog.is_seen:
+                if session.is_crowded:
                     raise
-                if not job.wait or deadline.left_s() <= _FOUNDING_RETRY_S or self._frontend.should_stop():
+                if not job.wait or deadline.left_s() <= _FOUNDING_RETRY_S or self._frontend.stop.is_set():
                     raise
                 self._frontend.show_progress(str(error))
-                sleep(_FOUNDING_RETRY_S)
+                self._frontend.stop.wait(_FOUNDING_RETRY_S)
 
     def _start_term(
         self, session: Session, job: Job, lock: RunLock, held: Tenure, deadline: Deadline

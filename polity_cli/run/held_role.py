@@ -1,23 +1,20 @@
 """A role that this node holds for a job: confirming it, recording the end of its command, giving it back."""
 
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, closing, contextmanager, suppress
+from contextlib import AbstractContextManager, suppress
 from typing import NamedTuple
 
-from polity_cli.client.connect import agent_address, open_holder_session
+from polity_cli.client.client import Client
+from polity_cli.client.connections import Holding
 from polity_cli.client.explain import error_of
 from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.session import Session
-from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Outcome, Pace, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.errors import BadConfiguration, NoQuorum, OutcomeUnknown, PolityError
+from polity_cli.errors import BadConfiguration, NoQuorum, OutcomeUnknown
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.system.clock import Deadline
-from polity_cli.system.locks import is_writable
-from polity_cli.transport.lending import report_end
-from polity_cli.voter.ledger import Ledger, ledger_path
+from polity_cli.system.stop import Stop
 from polity_cli.voter.run_locks import RunLock
 
 
@@ -25,7 +22,7 @@ class HeldRole(NamedTuple):
     """The role of a job in the tenure that its run has won."""
 
     job: Job
-    settings: Settings
+    client: Client
     node: str
     tenure: Tenure
     electorate: Electorate
@@ -34,34 +31,17 @@ class HeldRole(NamedTuple):
     confirmed_s: float = 0.0
     """When a quorum last confirmed the tenure, by `boottime_s`. 0 until the command may start."""
 
-    @contextmanager
-    def session(self, limit_s: float, should_stop: Callable[[], bool] = lambda: False) -> Iterator[Session]:
-        """Open a session that needs only one of this node's two agents, Serf's or polity's.
-
-        Neither a Serf agent that hangs nor a lost message may use up much of the grace.
-        """
+    def session(self, limit_s: float, stop: Stop) -> AbstractContextManager[Session]:
+        """Borrow a session in which neither a Serf that hangs nor a lost message costs much of the grace."""
         grace_s = self.job.bounds.grace_s
-        with (
-            open_holder_session(
-                self.settings,
-                self.node,
-                self.electorate,
-                limit_s=limit_s,
-                fallback_limit_s=min(limit_s, grace_s / 4),
-                should_stop=should_stop,
-            ) as session,
-            in_one_polity(session),
-        ):
-            session.names.remember_name(self.job.role, self.job.role)
-            session.voters.base_pace = Pace(ask_again_s=min(Pace().ask_again_s, grace_s / 5))
-            yield session
+        pace = Pace(ask_again_s=min(Pace().ask_again_s, grace_s / 5))
+        holding = Holding(self.node, self.electorate, min(limit_s, grace_s / 4), self.job.role, pace)
+        return self.client.session(stop, limit_s, holding=holding)
 
     def admitted(self, session: Session, limit_s: float, wait_s: float) -> AbstractContextManager[None]:
         """Wait for the holders on this node that came earlier, but for `wait_s` at most."""
         caller = Caller.HOLDER if self.job.bounds.spare_s else Caller.HURRIED
-        return admitted(
-            session, self.settings.state_dir, caller, limit_s, wait_s=wait_s, expects_backlog=True
-        )
+        return admitted(session, caller, limit_s, wait_s=wait_s, expects_backlog=True)
 
     def confirm(self, session: Session, deadline: Deadline) -> Tenure:
         """Renew the lease of the command, and then ask a quorum who holds the role.
@@ -96,28 +76,13 @@ class HeldRole(NamedTuple):
         """Whether this node still holds the role for this run, given that `tenure` is the current tenure."""
         return (tenure.holder, tenure.term) == (self.node, self.tenure.term)
 
-    def newest_term_here(self) -> int:
-        """The newest term that this node's own voter knows, decided or only proposed."""
-        ledger = self._own_ledger()
-        if ledger is None:
-            return 0
-        with closing(ledger):
-            register = ledger.register(self.job.role)
-            return max(register.confirmed.term, register.tenure.term)
-
     def note_end(self) -> None:
         """Record with this node's voter that the command of this tenure has ended, or will never start.
 
         Other nodes ask this voter before they start their command. Without the record they wait for the
         lease.
         """
-        with suppress(PolityError):
-            ledger = self._own_ledger()
-            if ledger is None or self.lock.is_lent:
-                report_end(agent_address(self.settings, self.node), *self._end)
-            if ledger is not None:
-                with closing(ledger):
-                    ledger.save_end(*self._end)
+        self.client.note_end(self.node, *self._end)
 
     def note_survivors(self) -> None:
         """Record that processes of the command may still run.
@@ -134,18 +99,16 @@ class HeldRole(NamedTuple):
         released: bool,
         reason: str,
         spares_slot: bool = False,
-        should_stop: Callable[[], bool] = lambda: False,
-        borrowed: AbstractContextManager[Session] | None = None,
+        stop: Stop | None = None,
     ) -> bool:
         """Resign. Returns False if this node did not hold the role in this term any more.
 
         `released` records that the command has ended, as `note_end` does. `spares_slot` records that no
         command has started in this term or will start, so the slot stays free. Raises PolityError if the role
         could not be given back. The run file then still names the role, and this node's voter retries.
-        The lender of a `borrowed` session saves its serial numbers.
         """
         role, timeout_s = self.job.role, self.job.timeout_s
-        with borrowed or self.session(min(timeout_s, QUERY_TIMEOUT_S), should_stop) as session:
+        with self.session(min(timeout_s, QUERY_TIMEOUT_S), stop or Stop()) as session:
             try:
                 # The lease must not run out meanwhile, or a take-over would log the command as cut off.
                 with self.admitted(session, timeout_s, self.job.bounds.spare_s / 2):
@@ -162,9 +125,6 @@ class HeldRole(NamedTuple):
                 if released:
                     session.note_end(*self._end)
             check_given_back(session, role, outcome)
-            if session.ledger is not None and borrowed is None:
-                with suppress(PolityError):  # without the serial numbers, only some rollbacks go undetected
-                    session.ledger.remember(session.voters.rollbacks.new_serials())
         with suppress(BadConfiguration):  # an agent will find nothing to give back, and clear the file
             self.lock.clear()
         return outcome.verdict is Verdict.RECALLED
@@ -176,10 +136,6 @@ class HeldRole(NamedTuple):
     def _end(self) -> tuple[str, int, bytes]:
         return self.job.role, self.tenure.term, self.electorate.polity
 
-    def _own_ledger(self) -> Ledger | None:
-        path = ledger_path(self.settings.state_dir, self.settings.namespace, self.node)
-        return Ledger.open_existing(path, self.node) if is_writable(path) else None
-
 
 def check_given_back(session: Session, role: str, outcome: Outcome) -> None:
     """Raise the error that explains the outcome of a recall, if the node may still hold the role."""
@@ -187,13 +143,3 @@ def check_given_back(session: Session, role: str, outcome: Outcome) -> None:
         error = error_of((Purpose.RECALL, role), outcome, session.electorate())
         assert error is not None
         raise error
-
-
-@contextmanager
-def in_one_polity(session: Session) -> Iterator[None]:
-    """Ignore voters of other polities: a node of theirs that joins Serf must not stop a command."""
-    session.voters.ignores_other_polities = True
-    try:
-        yield
-    finally:
-        session.voters.ignores_other_polities = False

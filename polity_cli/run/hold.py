@@ -3,15 +3,12 @@
 import asyncio
 import os
 import threading
-from collections.abc import Callable, Iterator
-from concurrent.futures import Future
-from contextlib import AbstractContextManager, contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from types import TracebackType
-from typing import Self, TypeVar
+from typing import Self
 
-from polity_cli.client.connect import agent_address
-from polity_cli.client.session import Session
-from polity_cli.config.settings import Settings
+from polity_cli.client.client import Client
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import (
@@ -25,20 +22,16 @@ from polity_cli.errors import (
 )
 from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.held_role import HeldRole, in_one_polity
+from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Ended, Run, Work
 from polity_cli.run.validity import Validity
 from polity_cli.system.clock import boottime_s
-from polity_cli.system.kill_timer import KillTimer
 from polity_cli.system.log import logger
-from polity_cli.system.threads import run_in_thread
-from polity_cli.transport.news import Subscription
+from polity_cli.system.loop import Worker
+from polity_cli.system.stop import Stop
+from polity_cli.system.timers import KillTimer
 
-T = TypeVar("T")
-LendSession = Callable[[Callable[[], bool]], AbstractContextManager[Session]]
-
-_SHORT_BLOCK_S = 0.25
 _open_holds: "set[Hold]" = set()
 """The holds of this process that wait for their role or have it."""
 
@@ -52,15 +45,13 @@ class Hold:
     other exception is under way.
     """
 
-    def __init__(
-        self, job: Job, settings: Settings, lend: LendSession, closed: threading.Event, *, kill: bool = False
-    ) -> None:
+    def __init__(self, job: Job, client: Client, closed: Stop, *, kill: bool = False) -> None:
         self._job = job
-        self._key = settings.rpc_addr, settings.namespace, composed(job.role)
+        self._key = client.settings.rpc_addr, client.settings.namespace, composed(job.role)
         self._closed = closed
         self._kills = kill
-        self._frontend = _ProgramFrontend(lend, closed)
-        self._run = Run(job, Work(), lambda: settings, self._frontend)
+        self._frontend = Frontend(Stop(closed))
+        self._run = Run(job, Work(), client, self._frontend)
         self._validity = Validity()
         self._confirmer: Confirmer | None = None
         self._held: HeldRole | None = None
@@ -145,12 +136,13 @@ class Hold:
         assert task is not None
         self._open(task)
         # A thread of its own, because waiters would use up the loop's default executor.
-        entering = run_in_thread(f"polity hold {self.role}", self._acquire)
+        worker = Worker(f"polity hold {self.role}")
         try:
-            await asyncio.shield(_awaitable(entering))
+            await asyncio.shield(worker.run(self._acquire))
         except asyncio.CancelledError:
-            self._frontend.is_aborted = self._is_leaving = True
-            await asyncio.shield(_awaitable(run_in_thread("polity hold", lambda: self._undo(entering))))
+            self._is_leaving = True
+            self._frontend.stop.set()
+            await asyncio.shield(worker.run(self._undo))
             raise
         self._is_in_block, self._earlier_cancellations = True, task.cancelling()
         self.on_loss(lambda: self._cancel_soon(task))
@@ -163,8 +155,7 @@ class Hold:
         self._is_in_block, self._is_leaving = False, True
         self._validity.finish()
         is_own = self._has_cancelled and self._task.uncancel() <= self._earlier_cancellations
-        leaving = run_in_thread("polity hold", lambda: self._release(0 if kind is None else 1))
-        await asyncio.shield(_awaitable(leaving))
+        await asyncio.shield(Worker("polity hold").run(self._release, 0 if kind is None else 1))
         if self.lost.is_set() and (kind is None or (is_own and kind is asyncio.CancelledError)):
             raise self._loss() from error
 
@@ -195,7 +186,7 @@ class Hold:
             held = self._win()
             self._validity.start(held, timer)
             timer = None
-            self._confirmer = Confirmer(held, self._on_answer, _news_of(held))
+            self._confirmer = Confirmer(held, self._on_answer)
             self._validity.on_loss(self._confirmer.stop)  # a renewal would make the successor wait longer
             self._confirmer.start()
             self._held = held
@@ -207,7 +198,7 @@ class Hold:
                 self._run.abandon()
             finally:
                 self._close()
-            if isinstance(error, PolityError) and self._frontend.should_stop():
+            if isinstance(error, PolityError) and self._frontend.stop.is_set():
                 raise ElectionAborted(
                     f"the wait for {self.role} was aborted", may_take_effect=False
                 ) from None
@@ -252,9 +243,9 @@ class Hold:
         finally:
             self._close()
 
-    def _undo(self, entering: Future[Self]) -> None:
-        """Wait until an aborted entry has ended, and give back the role if it was won all the same."""
-        if entering.exception() is None and self._releasing.acquire(blocking=False):
+    def _undo(self) -> None:
+        """After an aborted entry, give back the role if it was won all the same."""
+        if self._held is not None and self._releasing.acquire(blocking=False):
             self._finish()
             try:
                 self._run.abandon()
@@ -296,50 +287,11 @@ class Hold:
 _CLOSED = "its Polity was closed"
 
 
-def lose_all(closed: threading.Event) -> None:
+def lose_all(closed: Stop) -> None:
     """Signal a loss to the blocks of the `Polity` that has set `closed`. They keep their roles."""
     for hold in list(_open_holds):
         if hold._closed is closed:
             hold._validity.lose(_CLOSED)
-
-
-class _ProgramFrontend(Frontend):
-    """Takes sessions from the pool of a `Polity`, and stops when that is closed."""
-
-    def __init__(self, lend: LendSession, closed: threading.Event) -> None:
-        self._lend = lend
-        self._closed = closed
-        self.is_aborted = False
-
-    def should_stop(self) -> bool:
-        return self.is_aborted or self._closed.is_set()
-
-    @contextmanager
-    def session(self, settings: Settings, timeout_s: float) -> Iterator[Session]:
-        with self._lend(self.should_stop) as session:
-            yield session
-
-    def session_to_give_back(self, held: HeldRole) -> AbstractContextManager[Session] | None:
-        # The pool's sessions need Serf, which is known to work only just after the election.
-        is_short = boottime_s() < held.confirmed_s + _SHORT_BLOCK_S
-        return self._borrow(held) if is_short and not self.should_stop() else None
-
-    @contextmanager
-    def _borrow(self, held: HeldRole) -> Iterator[Session]:
-        with self._lend(lambda: False) as session, in_one_polity(session):
-            session.names.remember_name(held.job.role, held.job.role)
-            yield session
-
-
-def _awaitable(future: Future[T]) -> "asyncio.Future[T]":
-    """Like `asyncio.wrap_future`, but an error that nobody awaits any more is not logged."""
-    wrapped = asyncio.wrap_future(future)
-    wrapped.add_done_callback(lambda done: done.cancelled() or done.exception())
-    return wrapped
-
-
-def _news_of(held: HeldRole) -> Subscription:
-    return Subscription(agent_address(held.settings, held.node), held.node, held.job.role)
 
 
 def _kill_timer() -> KillTimer:

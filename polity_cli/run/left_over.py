@@ -9,15 +9,16 @@ from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import NoQuorum, NotFounded, OutcomeUnknown
-from polity_cli.run.held_role import check_given_back, in_one_polity
+from polity_cli.run.held_role import check_given_back
 from polity_cli.run.job import QUERY_TIMEOUT_S
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.log import logger
 from polity_cli.system.processes import of_environment
 from polity_cli.voter.run_locks import RunLock, RunRecord, orphans
 
 _REASON = "left held by an earlier run"
 _FIRST_RETRY_S, _LONGEST_RETRY_S = 1.0, 10.0
+"""The agent looks once a second, and a waiter on another node should not wait long after an outage."""
 
 
 class AbandonedRoles:
@@ -30,8 +31,8 @@ class AbandonedRoles:
     def __init__(self, settings: Settings, node: str, delay_s: float) -> None:
         self._place = settings.state_dir, settings.namespace, node
         self._delay_s = delay_s
-        self._attempts: dict[RunRecord | None, tuple[float, float]] = {}
-        """For each file: when the next attempt is due, and the pause after that attempt."""
+        self._attempts: dict[RunRecord | None, tuple[float, int]] = {}
+        """For each file: when the next attempt is due, and how many attempts were made."""
 
     def due(self) -> set[str]:
         """Raises OSError."""
@@ -40,11 +41,12 @@ class AbandonedRoles:
         for role, _, lock in orphans(*self._place):
             record = lock.record()
             delay_s = 0.0 if record and (record.is_block or record.is_lent) else self._delay_s
-            due_s, pause_s = earlier.get(record, (monotonic() + delay_s, _FIRST_RETRY_S))
+            due_s, attempts = earlier.get(record, (monotonic() + delay_s, 0))
             if monotonic() >= due_s:
                 roles.add(role)
-                due_s, pause_s = monotonic() + pause_s, min(2 * pause_s, _LONGEST_RETRY_S)
-            self._attempts[record] = due_s, pause_s
+                attempts += 1
+                due_s = monotonic() + backoff_s(attempts, _FIRST_RETRY_S, _LONGEST_RETRY_S)
+            self._attempts[record] = due_s, attempts
         return roles
 
 
@@ -54,7 +56,7 @@ def give_back(session: Session, settings: Settings, roles: Container[str] | None
         if (record := lock.record()) is None or (roles is not None and role not in roles):
             continue
         try:
-            with in_one_polity(session):
+            with session.ignoring_other_polities():
                 was_held = _recall(session, record, Deadline(QUERY_TIMEOUT_S))
         except (NoQuorum, OutcomeUnknown):
             continue  # the next check retries

@@ -8,7 +8,7 @@
 6. Give the role back.
 
 A run that loses the role before step 5 starts over. A job that may wait also retries after a lost election or
-a missing quorum, when its turn in the role's queue has come (`waiter.py`). If the role has several seats,
+a missing quorum, when it is next in the role's queue (`waiter.py`). If the role has several seats,
 each attempt takes these steps for one seat, which is an ordinary role (`client/seats.py`).
 
 Whenever this process may hold the role, the run file (`voter/run_locks.py`) names the role. So an agent or
@@ -22,10 +22,9 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
 from functools import partial
 from math import ceil
-from time import sleep
 from typing import NamedTuple
 
-from polity_cli.client.connect import open_session
+from polity_cli.client.client import Client
 from polity_cli.client.explain import shell_word
 from polity_cli.client.gate import Caller
 from polity_cli.client.seats import seat_name
@@ -44,13 +43,13 @@ from polity_cli.run.reload import LastGoodSettings
 from polity_cli.run.slots.runs import NOT_STARTED, ended_with, not_run
 from polity_cli.run.takeover import first_lease_s
 from polity_cli.run.waiter import Waiter
-from polity_cli.system.clock import Deadline, boottime_s
+from polity_cli.system.clock import Deadline, backoff_s, boottime_s
 from polity_cli.system.forks import no_fork
 from polity_cli.system.log import logger
 from polity_cli.voter.run_locks import RunLock, has_runner, lock_run
 
-_FIRST_HANDOVER_POLL_S, _HANDOVER_POLL_S = 0.02, 1.0
-_LOCK_POLL_S = 0.02
+_POLL_S, _LONGEST_POLL_S = 0.02, 1.0
+"""Nothing announces the end of an earlier run. Most end at once, and hooks bear one query a second."""
 _SHORTAGES = (OSError, MemoryError)
 """Raised when open files or memory run out. Such an error must not hide the command's exit code."""
 
@@ -86,14 +85,19 @@ class Work:
 
 
 class Run:
-    """One run of a job. `load_settings` is called for each attempt (`reload.py`).
+    """One run of a job. `load_settings` renews the settings of `client` for each attempt (`reload.py`).
 
     `held` is the role once it is won. `has_started` says whether the run has reached step 5, and `given_back`
     whether it has given the role back.
     """
 
     def __init__(
-        self, job: Job, work: Work, load_settings: Callable[[], Settings], frontend: Frontend
+        self,
+        job: Job,
+        work: Work,
+        client: Client,
+        frontend: Frontend,
+        load_settings: Callable[[], Settings] | None = None,
     ) -> None:
         self.job = job
         self.node = ""
@@ -104,11 +108,12 @@ class Run:
         self._role = job.role
         """The name of the role and of its first seat. `job` names the seat of the latest attempt."""
         self._work = work
-        self._settings = LastGoodSettings(load_settings, frontend)
+        self._client = client
+        self._settings = load_settings and LastGoodSettings(client, load_settings, frontend)
         self._frontend = frontend
+        self._stop = frontend.stop
         self._candidacy = Candidacy(frontend)
-        self._standby = Waiter(job, self._settings.current, frontend)
-        self._last_session: Session | None = None
+        self._waiter = Waiter(job, client, frontend)
         self._ended_up_to: Counter[str] = Counter()
         """For each seat: no command of this node runs in this term or in an earlier term."""
         self._earlier_until_s = 0.0
@@ -132,15 +137,10 @@ class Run:
         self._work.close()
         return ended
 
-    def save_serials(self) -> None:
-        """Save the serial numbers of the voters. This waits for the disk, so report the result first."""
-        if self._last_session is not None and not self.given_back:  # giving back has saved newer numbers
-            self._last_session.save_serials()
-
     def acquire(self) -> HeldRole:
         """Take steps 1 to 4, and retry where the job allows it. Raises PolityError."""
         try:
-            while not self._frontend.should_stop():
+            while not self._stop.is_set():
                 try:
                     if held := self._attempt():
                         return held
@@ -149,20 +149,21 @@ class Run:
                     if not self._may_retry(error):
                         raise
                     self._stand_back(error)
+                self._waiter.sleep(has_role=self.held is not None)
             raise not_started()
         except BaseException as error:
             self._work.dismiss()
             if isinstance(error, PolityError | KeyboardInterrupt):
-                self._standby.give_up()
+                self._waiter.give_up()
             raise
         finally:
-            self._standby.close()
+            self._waiter.close()
 
     def abandon(self) -> None:
         """Undo `acquire`, however far it has come, in a process that lives on without the work."""
         self._give_back_unused()
         if self.held is None and self.lock is not None and self.lock.read() is not None:
-            with suppress(PolityError), open_session(self._settings.current(), QUERY_TIMEOUT_S) as session:
+            with suppress(PolityError), self._client.session(limit_s=QUERY_TIMEOUT_S) as session:
                 left_over.clear(session, self.lock, Deadline(QUERY_TIMEOUT_S))  # an election is in doubt
 
     def close(self) -> None:
@@ -175,7 +176,7 @@ class Run:
         """Close a child's copies of the run's descriptors after a fork."""
         if self.lock is not None:
             self.lock.close_inherited()
-        self._standby.close()
+        self._waiter.close()
 
     def _give_back_unused(self) -> None:
         if self.held is not None:
@@ -194,14 +195,16 @@ class Run:
         self._give_back(held, reason, released=not ended.may_run_on, spares_slot=bool(ended.unstarted))
 
     def _attempt(self) -> HeldRole | None:
-        """Take steps 1 to 4 once. Returns None if the role was lost on the way."""
-        settings = self._settings.reload(has_worked=self._last_session is not None)
-        with self._frontend.session(settings, self.job.timeout_s) as session:
-            self.node, self._last_session = session.node, session
-            if self.held is None and self._await_turn(session, settings):
+        """Take steps 1 to 4 once. Returns None if no seat is due, or the role was lost on the way."""
+        if self._settings is not None:
+            self._settings.reload(has_worked=bool(self.node))
+        settings = self._client.settings
+        with self._frontend.session(self._client, self.job.timeout_s) as session:
+            self.node = session.node
+            if self.held is None and self._choose_seat(session, settings):
                 lock = self._lock(session, settings)
-                with self._standby.admitted(session, Caller.CANDIDATE):
-                    won = self._win(session, settings, lock)
+                with self._waiter.admitted(session, Caller.CANDIDATE):
+                    won = self._win(session, lock)
                     # Confirm before leaving the gate: the losers wait until the slot is used.
                     if won is not None and not self._is_earlier_running(session, won):
                         return self._confirm(session, won)
@@ -219,30 +222,28 @@ class Run:
             session, self.job.query_timeout_s, min(bounds.spare_s, first_lease_s(bounds) / 3)
         )
 
-    def _await_turn(self, session: Session, settings: Settings) -> bool:
-        """Wait until this run may stand for the role. Returns False if the session is too old by then."""
+    def _choose_seat(self, session: Session, settings: Settings) -> bool:
+        """Continue with the seat to stand for now. Returns False if there is none."""
         self.job = self.job._replace(role=self._role, seat=1)
-        self._role = self._resolve_name(session)
+        if not self._waiter.is_following:
+            self._role = self._resolve_name(session)
         policy = settings.failover_of(self._role)
-        is_fit = partial(check_fit, policy, session.node, self._frontend.should_stop)
+        is_fit = partial(check_fit, policy, session.node, self._stop)
         try:
-            if not self._standby.has_place:
-                is_fit()
-            if not self._standby.await_turn(session, self.job, policy.priority if policy else 0, is_fit):
-                return False
+            seat = self._waiter.choose_seat(session, self.job, policy.priority if policy else 0, is_fit)
         except NotFit:
-            self._standby.leave_queue(session)
+            self._waiter.leave_queue(session)
             raise
-        if (seat := self._standby.seat) > 1:
+        if seat:
             self.job = self.job._replace(role=seat_name(self._role, seat), seat=seat)
             self._resolve_name(session)
-        return True
+        return bool(seat)
 
     def _stand_back(self, error: PolityError) -> None:
         """Prepare for the next attempt after this error."""
         self._unlock()
         tenure, self._candidacy.lost_in = self._candidacy.lost_in, None
-        self._standby.after_failure(error, tenure, has_role=self.held is not None)
+        self._waiter.after_failure(error, tenure, has_role=self.held is not None)
 
     def _unlock(self) -> None:
         """Leave the lock to other runs on this node, unless this run has the role."""
@@ -258,12 +259,12 @@ class Run:
         # would cost the role and its slot.
         is_handing_over = self.held is not None and boottime_s() < self._earlier_until_s
         if self.job.wait:
-            may_wait = self._standby.has_time or self.held is not None
+            may_wait = self._waiter.has_time or self.held is not None
         else:
             may_wait = (
-                is_handing_over or isinstance(error, HolderInDoubt) or self._standby.may_try_next_seat(error)
+                is_handing_over or isinstance(error, HolderInDoubt) or self._waiter.may_try_next_seat(error)
             )
-        return may_wait and not is_final and not self._frontend.should_stop()
+        return may_wait and not is_final and not self._stop.is_set()
 
     def _lock(self, session: Session, settings: Settings) -> RunLock:
         """Lock the role on this node. Raises Busy if another run has the lock."""
@@ -278,7 +279,7 @@ class Run:
                 )
             if lock is not None:
                 break
-            if self._frontend.should_stop():
+            if self._stop.is_set():
                 raise not_started()
             # The other run may be another job that is about to use this job's slot, which must be reported.
             if not deadline.left_s() or (not self.job.slot and has_runner(*place, agent=address)):
@@ -286,27 +287,27 @@ class Run:
                     raise error
                 raise run_under_way(role, session.node)
             self._frontend.show_progress(f"another `polity run` of {role} on {session.node}")
-            sleep(_LOCK_POLL_S)
+            self._stop.wait(_POLL_S)
         self._work.prepare(self.job, session.node, lock)
         return lock
 
-    def _win(self, session: Session, settings: Settings, lock: RunLock) -> HeldRole | None:
-        if self._frontend.should_stop():
+    def _win(self, session: Session, lock: RunLock) -> HeldRole | None:
+        if self._stop.is_set():
             raise not_started()
-        job = self.job._replace(timeout_s=self._standby.limited(self.job.timeout_s))
+        job = self.job._replace(timeout_s=self._waiter.limited(self.job.timeout_s))
         ended_up_to = left_over.clear(session, lock, Deadline(job.timeout_s))
         self._ended_up_to[job.role] = max(self._ended_up_to[job.role], ended_up_to)
         tenure = self._candidacy.win(session, job, lock)
         if tenure is None:
             return None
         self._resolve_name(session, holder=session.node)  # of two stored forms, the election chooses one
-        self.held = HeldRole(self.job, settings, session.node, tenure, session.electorate(), lock)
+        self.held = HeldRole(self.job, self._client, session.node, tenure, session.electorate(), lock)
         self._earlier_until_s, self.given_back = 0.0, False
         # Write after setting `held`: if the disk is full, `execute` then gives the role back.
         lock.write(self.job.role, tenure.term)
         if note := session.names.note_on_case(self.job.role, tenure):
             logger.warning("%s", note)
-        self._standby.leave_queue(session)
+        self._waiter.leave_queue(session)
         return self.held
 
     def _resolve_name(self, session: Session, holder: str | None = None) -> str:
@@ -318,7 +319,7 @@ class Run:
     def _give_back_if_unfit(self, settings: Settings, held: HeldRole) -> None:
         """Run `only_if` once more, because a hand-over may take a minute. Raises NotFit."""
         try:
-            check_fit(settings.failover_of(self._role), self.node, self._frontend.should_stop)
+            check_fit(settings.failover_of(self._role), self.node, self._stop)
         except NotFit:
             self._give_back(held, NOT_STARTED, released=True, spares_slot=True)
             self.held = None
@@ -326,21 +327,21 @@ class Run:
 
     def _wait_for_earlier_commands(self, session: Session, held: HeldRole) -> bool:
         """Returns False if there was nothing to wait for."""
-        poll_s = _FIRST_HANDOVER_POLL_S if session.has_agent else _HANDOVER_POLL_S
-        has_waited = self._earlier_until_s > 0
-        while not self._frontend.should_stop():
-            if has_waited:
-                sleep(max(0.0, min(self._earlier_until_s - boottime_s(), poll_s)))
-                poll_s = min(2 * poll_s, _HANDOVER_POLL_S)
+        first_s = _POLL_S if session.has_agent else _LONGEST_POLL_S
+        polls = int(self._earlier_until_s > 0)
+        while not self._stop.is_set():
+            if polls:
+                pause_s = backoff_s(polls, first_s, _LONGEST_POLL_S)
+                self._stop.wait(min(self._earlier_until_s - boottime_s(), pause_s))
             with self._as_holder(session, held):
                 if not self._is_earlier_running(session, held):
-                    return has_waited
-            has_waited = True
+                    return polls > 0
+            polls += 1
         raise not_started()
 
     def _is_earlier_running(self, session: Session, held: HeldRole) -> bool:
         """Ask whether an earlier command may still run, and report it if so."""
-        if self._frontend.should_stop():
+        if self._stop.is_set():
             raise not_started()
         role, term, deadline = held.job.role, held.tenure.term, Deadline(self.job.query_timeout_s)
         ended_up_to = self._ended_up_to[role]
@@ -354,7 +355,7 @@ class Run:
             self._ended_up_to[role] = term  # this term's command has not started yet
             return False
         where = f" on {wait.node}" if wait.node else ""
-        self._standby.report_once(
+        self._waiter.report_once(
             f"{self.node} holds {role} (term {term}); the command starts once the earlier one{where} has "
             f"ended, in {ceil(left_s)} s at most",
             topic=term,
@@ -378,13 +379,12 @@ class Run:
     def _give_back(self, held: HeldRole, reason: str, *, released: bool, spares_slot: bool) -> None:
         """Give the role back. A failure is only reported, because this node's voter retries."""
         try:
-            with self._frontend.giving_back(held) as should_stop:
+            with self._frontend.giving_back(held) as stop:
                 self.given_back = held.give_back(
                     released=released,
                     spares_slot=spares_slot,
                     reason=reason,
-                    should_stop=should_stop,
-                    borrowed=self._frontend.session_to_give_back(held),
+                    stop=stop,
                 )
         except (PolityError, *_SHORTAGES) as error:
             if released:

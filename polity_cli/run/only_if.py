@@ -1,19 +1,19 @@
 """Has a run obey `only_if` of its role's table."""
 
 import signal
-from collections.abc import Callable
 from contextlib import ExitStack
 from threading import current_thread, main_thread
-from time import sleep
 
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.config.fitness import FitnessCheck
 from polity_cli.errors import NotFit
+from polity_cli.system.stop import Stop
 
 _POLL_S = 0.005
+"""Most checks end within milliseconds, and a hand-over waits for them."""
 
 
-def check_fit(policy: FailoverPolicy | None, node: str, should_stop: Callable[[], bool]) -> None:
+def check_fit(policy: FailoverPolicy | None, node: str, stop: Stop) -> None:
     """Run the table's `only_if`, if there is one. Raises NotFit unless the command succeeds."""
     if policy is None or not policy.only_if:
         return
@@ -23,8 +23,8 @@ def check_fit(policy: FailoverPolicy | None, node: str, should_stop: Callable[[]
             undo.callback(signal.signal, signal.SIGCHLD, signal.signal(signal.SIGCHLD, signal.SIG_DFL))
         check = FitnessCheck(policy, node)
         undo.callback(check.kill)
-        while (why := check.poll()) is None and not should_stop():
-            sleep(_POLL_S)
+        while (why := check.poll()) is None and not stop.wait(_POLL_S):
+            pass
     if why != "":
         raise NotFit(
             f"{node} is not fit for {policy.role}: {why or 'interrupted'}",

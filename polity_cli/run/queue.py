@@ -14,6 +14,7 @@ _PLACE_S = 30
 """How long a place lasts without a renewal. In a longer queue it lasts a second for each waiter, which limits
 the voters to three renewals a second."""
 _LEAVE_TIMEOUT_S = 2.0
+"""Enough for one answer by hooks. A winner must not wait longer, since its place lapses anyway."""
 
 
 class OwnPlace:
@@ -23,17 +24,13 @@ class OwnPlace:
         number, self._socket = lock_number(session.namespace, session.node, role, agent=own_address(session))
         self.place = Place(session.node, priority, queue.next_ticket(time()), number)
         self._role = role
-        self._renew_at_s = 0.0
-
-    @property
-    def is_due(self) -> bool:
-        return monotonic() >= self._renew_at_s
+        self.renew_at_s = 0.0
 
     def renew(self, session: Session, waiters: int, deadline: Deadline) -> None:
         """Raises NoQuorum, SerfError. A place that has lapsed comes back with its ticket."""
         lasts_s = max(_PLACE_S, waiters)
         session.renew_place(self._role, self.place, lasts_s, deadline=deadline)
-        self._renew_at_s = monotonic() + lasts_s / 3
+        self.renew_at_s = monotonic() + lasts_s / 3
 
     def ahead_in(self, queue: RoleQueue) -> list[Place]:
         """The places before this one, except a place that an earlier waiter has left under the same name."""

@@ -6,6 +6,7 @@ run keeps its last good settings instead.
 
 from collections.abc import Callable
 
+from polity_cli.client.client import Client
 from polity_cli.client.connect import check_reload
 from polity_cli.config.settings import Settings
 from polity_cli.errors import PolityError
@@ -16,32 +17,24 @@ _SERF_LIMIT_S = 1.0
 
 
 class LastGoodSettings:
-    """The settings of one run, as `load` has last returned them in a usable state."""
+    """Gives the client of one run the settings that `load` has last returned in a usable state."""
 
-    def __init__(self, load: Callable[[], Settings], frontend: Frontend) -> None:
+    def __init__(self, client: Client, load: Callable[[], Settings], frontend: Frontend) -> None:
+        self._client = client
         self._load = load
         self._frontend = frontend
-        self._settings: Settings | None = None
         self._reported = ""
 
-    def current(self) -> Settings:
-        """Return the settings in use. Raises PolityError if the run has never had good ones."""
-        if self._settings is None:
-            self._settings = self._load()
-        return self._settings
-
-    def reload(self, *, has_worked: bool) -> Settings:
-        """Like `current`, but read the settings again first. Reports each mistake once.
+    def reload(self, *, has_worked: bool) -> None:
+        """Read the settings again. Reports each mistake once.
 
         Unless the run `has_worked` with its settings, it may have started before its node was set up. It then
         follows any valid change.
         """
-        if self._settings is None:
-            return self.current()
         try:
             new = self._load()
             if has_worked:
-                check_reload(self._settings, new, "`polity run`", _SERF_LIMIT_S)
+                check_reload(self._client.settings, new, "`polity run`", _SERF_LIMIT_S)
         except PolityError as error:
             if str(error) != self._reported:
                 self._frontend.report(
@@ -51,5 +44,4 @@ class LastGoodSettings:
         else:
             if self._reported:
                 self._frontend.report("the configuration is usable again")
-            self._settings, self._reported = new, ""
-        return self._settings
+            self._client.settings, self._reported = new, ""

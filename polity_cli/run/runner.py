@@ -20,7 +20,7 @@ from contextlib import suppress
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
-from polity_cli.run.confirmer import ANSWERED, Confirmer
+from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Ended, Work
@@ -38,8 +38,11 @@ ROLE_LOST = 122
 """The exit code of a run that has lost its role."""
 _START_FAILURES = {errno.ENOENT: 127, errno.EAGAIN: 125, errno.ENOMEM: 125}
 _INSPECT_EVERY_S = 0.5
-"""How often the runner checks that the watchdog works and that the confirmer has started."""
+"""How often the runner reaps unrelated orphans, if it may adopt any, or retries to start the confirmer."""
 _POLL_S = 0.05
+"""How often the runner kills what is left of a command whose watchdog is late."""
+_ANSWERED = b"\0"
+"""Signal numbers arrive through the same pipe, and no signal has the number 0."""
 _WATCHDOG_LATE_S = 0.25
 """How late the command may end before the runner kills it in place of the watchdog."""
 _WATCHDOG_LATE_SHARE = 0.05
@@ -85,8 +88,9 @@ class Runner:
         self._bounds = held.job.bounds
         self._deadline_s = held.confirmed_s + self._bounds.grace_s
         self._watchdog = watchdog
-        self._confirmer = Confirmer(held)
-        self._wake = -1
+        self._confirmer = Confirmer(held, self._pass_answer)
+        self._answers: list[tuple[float, Tenure | PolityError]] = []
+        self._wake = self._waker = -1
         """A pipe that receives the number of each signal, and a byte for each answer of the confirmer."""
         self._pid = 0
         self._ended: Ended | None = None
@@ -96,8 +100,6 @@ class Runner:
         """No quorum answered the last query."""
         self._doubts = 0
         """How often the role has become doubtful."""
-        # A short command ends before it needs the confirmer.
-        self._inspect_at_s = min(boottime_s() + _INSPECT_EVERY_S, held.confirmed_s + self._bounds.check_s)
 
     def start(self, cancelled_by: Callable[[], int]) -> None:
         """Start the command. From now on signals are passed on to it.
@@ -105,10 +107,10 @@ class Runner:
         If `cancelled_by` returns the number of an earlier signal, nothing is started.
         """
         try:
-            self._wake, self._confirmer.wake = os.pipe()
-            for fd in (self._wake, self._confirmer.wake):
+            self._wake, self._waker = os.pipe()
+            for fd in (self._wake, self._waker):
                 os.set_blocking(fd, False)
-            _pass_signals_to(self._confirmer.wake)
+            _pass_signals_to(self._waker)
             self._watchdog.prepare(self._held.job, self._held.node, self._held.lock)
         except OSError as error:  # too little memory, or too many processes or open files
             self._ended = self._unstarted(error.errno or 0)
@@ -138,7 +140,10 @@ class Runner:
         return self._ended
 
     def _wait_for_events(self, ready: select.poll, orphans: Orphans) -> None:
-        for fd, _ in ready.poll(1000 * max(0.0, self._inspect_at_s - boottime_s())):
+        left_s = self._latest_end_s() - boottime_s()
+        if not self._start_confirmer() or orphans.may_be_unrelated:
+            left_s = min(left_s, _INSPECT_EVERY_S)
+        for fd, _ in ready.poll(1000 * (left_s if left_s > 0 else _POLL_S)):
             if fd == self._wake:
                 self._forward_signals()
             elif events := os.read(fd, 4096):
@@ -146,20 +151,28 @@ class Runner:
                     self._handle_event(*event.split())
             else:
                 self._end_without_watchdog(orphans)
-        while self._confirmer.answers:
-            self._apply(*self._confirmer.answers.pop(0))
-        if self._ended is None and boottime_s() >= self._inspect_at_s:
+        while self._answers:
+            self._apply(*self._answers.pop(0))
+        if self._ended is None:
             self._check_watchdog(orphans)
-            if not self._confirmer.is_alive():
-                with suppress(RuntimeError):  # this user has reached the limit of threads; retry later
-                    self._confirmer.start()
-            left_s = self._latest_end_s() - boottime_s()
-            self._inspect_at_s = boottime_s() + (min(_INSPECT_EVERY_S, left_s) if left_s > 0 else _POLL_S)
+
+    def _start_confirmer(self) -> bool:
+        """Returns False if this user has reached the limit of threads."""
+        with suppress(RuntimeError):
+            if self._confirmer.ident is None:
+                self._confirmer.start()
+        return self._confirmer.ident is not None
+
+    def _pass_answer(self, asked_s: float, answer: Tenure | PolityError) -> None:
+        """Called in the confirmer's thread."""
+        self._answers.append((asked_s, answer))
+        with suppress(OSError):
+            os.write(self._waker, _ANSWERED)
 
     def _forward_signals(self) -> None:
         with suppress(BlockingIOError):
             for number in os.read(self._wake, 4096):
-                if number != ANSWERED[0]:
+                if number != _ANSWERED[0]:
                     self._watchdog.order(f"signal {number}")
 
     def _handle_event(self, word: str, *rest: str) -> None:
@@ -265,14 +278,13 @@ class Runner:
     def _check_watchdog(self, orphans: Orphans) -> None:
         """Kill the command if the watchdog has missed the deadline, and the watchdog too if it is frozen."""
         pid = self._watchdog.pid
-        state = processes.state_of(pid)
-        if state not in ("", "Z"):
+        if orphans.may_be_unrelated and processes.state_of(pid) not in ("", "Z"):
             orphans.note_unrelated()
         late_s = boottime_s() - self._latest_end_s()
         if late_s < 0:
             return
         # A working watchdog may still wait for killed processes to disappear.
-        is_frozen = state == "T" or late_s >= KILL_TAKES_S
+        is_frozen = processes.state_of(pid) == "T" or late_s >= KILL_TAKES_S
         command = [member for member in processes.family(pid) if member != pid] if self._pid else []
         processes.signal_all([pid, *command] if is_frozen else command, signal.SIGKILL)
         self._lose(f"no quorum has confirmed it for {self._bounds.grace_s:g} s")

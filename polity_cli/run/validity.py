@@ -6,16 +6,17 @@ For a command the watchdog does this. A block cannot be stopped, so it is told; 
 import os
 import threading
 from collections.abc import Callable
-from time import sleep
+from contextlib import ExitStack, closing
+from math import inf
 
 from polity_cli.run.held_role import HeldRole
 from polity_cli.system.clock import boottime_s
-from polity_cli.system.kill_timer import KillTimer
 from polity_cli.system.log import logger
 from polity_cli.system.threads import start_thread
+from polity_cli.system.timers import Alarm, KillTimer
 
-_READ_CLOCK_S = 0.25
-"""Python's time-outs do not count the time in which the machine sleeps."""
+_LINGER_S = 0.25
+"""How long the thread of the deadlines outlives the last hold, so that short blocks in a row share it."""
 
 
 class Validity:
@@ -46,7 +47,7 @@ class Validity:
             self._timer = timer
             self._extend(held, held.confirmed_s)
             self._held = held
-        _deadlines.add(self)
+        _deadlines.add(self, self._until_s)
 
     def confirm(self, asked_s: float) -> None:
         """Record that a quorum has confirmed the role, in answer to a query that started at `asked_s`."""
@@ -140,33 +141,48 @@ class _Deadlines:
     def reset(self) -> None:
         self._lock = threading.Lock()
         self._watched: set[Validity] = set()
-        self._is_running = False
+        self._alarm: Alarm | None = None
+        """Exists while the thread runs."""
+        self._ring_at_s = inf
 
-    def add(self, validity: Validity) -> None:
+    def add(self, validity: Validity, due_s: float) -> None:
+        """Raises OSError, RuntimeError."""
         with self._lock:
+            if self._alarm is None:
+                with ExitStack() as on_error:
+                    alarm = on_error.enter_context(closing(Alarm()))
+                    start_thread("polity deadlines", self._run, alarm)
+                    on_error.pop_all()
+                self._alarm, self._ring_at_s = alarm, inf
             self._watched.add(validity)
-            if not self._is_running:
-                start_thread("polity deadlines", self._run)
-                self._is_running = True
+            self._ring_by(due_s)
 
     def discard(self, validity: Validity) -> None:
         with self._lock:
             self._watched.discard(validity)
+            if not self._watched:
+                self._ring_by(boottime_s() + _LINGER_S)
 
-    def _run(self) -> None:
+    def _ring_by(self, at_s: float) -> None:
+        if self._alarm is not None and at_s < self._ring_at_s:
+            self._alarm.set(at_s)
+            self._ring_at_s = at_s
+
+    def _run(self, alarm: Alarm) -> None:
         while True:
+            alarm.wait()
             with self._lock:
-                watched = list(self._watched)
+                watched, self._ring_at_s = list(self._watched), inf
                 if not watched:
-                    self._is_running = False
+                    self._alarm = None
+                    alarm.close()
                     return
-            next_s = boottime_s() + _READ_CLOCK_S
             for validity in watched:
                 if (due_s := validity.check_deadlines()) is None:
                     self.discard(validity)
                 else:
-                    next_s = min(next_s, due_s)
-            sleep(max(0.0, next_s - boottime_s()))
+                    with self._lock:
+                        self._ring_by(due_s)
 
 
 _deadlines = _Deadlines()

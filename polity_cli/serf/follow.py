@@ -12,6 +12,7 @@ from typing import NamedTuple
 from polity_cli.errors import SerfError, SerfProtocolError, SerfTimeout, SerfUnreachable
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Event, StreamOverflow
+from polity_cli.system.clock import backoff_s
 
 
 class Change(NamedTuple):
@@ -67,8 +68,8 @@ def follow(
                     failures = 0
                     yield client, event
         except (SerfUnreachable, SerfTimeout, SerfProtocolError) as error:
-            retry_s = min(longest_retry_s, first_retry_s * 2 ** min(failures, 30)) * (1.0 - draw() / 2)
             failures += 1
+            retry_s = backoff_s(failures, first_retry_s, longest_retry_s) * (1.0 - draw() / 2)
             on_change(Change(False, error, retry_s))
             if wait(retry_s):
                 return

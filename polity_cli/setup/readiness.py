@@ -5,7 +5,8 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple, TypeVar
 
-from polity_cli.client.connect import connect_to_serf, open_session
+from polity_cli.client.client import open_session
+from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate

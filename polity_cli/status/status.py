@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from time import monotonic, thread_time, time
 from typing import NamedTuple
 
-from polity_cli.client.connect import open_session
+from polity_cli.client.client import Client
 from polity_cli.client.explain import recall_words
 from polity_cli.client.local import known_roles, tenure_in
 from polity_cli.client.session import Session
@@ -57,7 +57,7 @@ class Status:
 
     def __init__(self, settings: Settings, *, is_once: bool = False) -> None:
         self._is_once = is_once
-        self._settings = settings
+        self._client = Client(settings)
         self._view = View({}, b"")
         self._expires_s = self._cpu_s = 0.0
         self._node: str | None = None
@@ -85,7 +85,7 @@ class Status:
         error: PolityError | None = None
         electorate: dict[str, object] | None = None
         try:
-            with open_session(self._settings, _SERF_S) as session:
+            with self._client.session(limit_s=_SERF_S) as session:
                 self._node = session.node
                 try:
                     electorate = summary(voter_list(session, deadline=Deadline(_VOTERS_S)))

@@ -29,6 +29,11 @@ def utc(at: int) -> str:
     return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(at))
 
 
+def backoff_s(failures: int, first_s: float, longest_s: float) -> float:
+    """The pause after this many failures in a row. It doubles with each failure."""
+    return min(longest_s, first_s * 2.0 ** min(failures - 1, 64))
+
+
 class Deadline:
     """The moment at which an operation gives up. All steps of the operation share one deadline."""
 

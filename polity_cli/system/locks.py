@@ -11,6 +11,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from time import monotonic, sleep
 
+from polity_cli.system.clock import backoff_s
+
 # The delay between attempts doubles from the first value up to the second.
 _FIRST_DELAY_S = 0.001
 _MAX_DELAY_S = 0.05
@@ -31,7 +33,7 @@ def acquire(
     OSError.
     """
     deadline_s = monotonic() + timeout_s
-    delay_s = _FIRST_DELAY_S
+    failures = 0
     while True:
         fd = _open(path, flags, mode)
         try:
@@ -39,8 +41,8 @@ def acquire(
                 if give_up(fd) or (left_s := deadline_s - monotonic()) <= 0:
                     os.close(fd)
                     return None
-                sleep(min(delay_s, left_s))
-                delay_s = min(delay_s * 2, _MAX_DELAY_S)
+                failures += 1
+                sleep(min(backoff_s(failures, _FIRST_DELAY_S, _MAX_DELAY_S), left_s))
             if _is_same_file(fd, path):
                 return fd
         except BaseException:
@@ -52,13 +54,13 @@ def acquire(
 def acquire_open(fd: int, timeout_s: float) -> int | None:
     """Like `acquire`, for a file that is open already. Takes over `fd`, and may return another number."""
     deadline_s = monotonic() + timeout_s
-    delay_s = _FIRST_DELAY_S
+    failures = 0
     try:
         while not _try_lock(fd, fcntl.LOCK_EX):
             if monotonic() >= deadline_s:
                 return None
-            sleep(delay_s)
-            delay_s = min(delay_s * 2, _MAX_DELAY_S)
+            failures += 1
+            sleep(backoff_s(failures, _FIRST_DELAY_S, _MAX_DELAY_S))
         return fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, 3)  # never stdin, stdout or stderr
     finally:
         os.close(fd)

@@ -6,6 +6,8 @@ import signal
 import threading
 from collections.abc import Callable
 
+from polity_cli.system.stop import Stop
+
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 """The signals that ask a command to stop."""
 _SERVICE_STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
@@ -31,23 +33,20 @@ def on_stop_signal(stop: Callable[[int], object], *more: int) -> None:
         signal.signal(number, lambda number, _: received.put(number))
 
 
-class StopSignal:
-    """Waits for SIGINT or SIGTERM. `number` is 0 until a signal arrives.
+class StopSignal(Stop):
+    """Is set by SIGINT or SIGTERM. `number` is 0 until a signal arrives.
 
     A second signal makes the process exit immediately.
     """
 
     def __init__(self) -> None:
+        super().__init__()
         self.number = 0
-        self._received = threading.Event()
-        on_stop_signal(self._handle)
+        for number in _SERVICE_STOP_SIGNALS:
+            signal.signal(number, self._handle)
 
-    def _handle(self, number: int) -> None:
+    def _handle(self, number: int, _: object) -> None:
         if self.number:
             os._exit(128 + number)
         self.number = number
-        self._received.set()
-
-    def wait(self, seconds: float) -> bool:
-        """Wait up to `seconds` for a signal, and return whether a signal has arrived."""
-        return self._received.wait(seconds)
+        self.set()

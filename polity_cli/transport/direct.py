@@ -31,7 +31,6 @@ from polity_cli.transport.access import AgentAddress, Handshake
 from polity_cli.transport.port import Node, Received
 from polity_cli.transport.query_budget import take_query
 from polity_cli.transport.serf_fallback import SerfFallback
-from polity_cli.transport.serf_queries import SerfNetwork
 from polity_cli.wire import codec
 from polity_cli.wire.fields import pack
 from polity_cli.wire.frames import MAX_BYTES, REPLY_BYTES, frame, take_frame
@@ -49,24 +48,18 @@ _MANY = (ListBallots, ListRegisters, PrepareMany, AcceptMany)
 _BACKOFF_S = 0.2
 """A query for which the node has no budget left is tried again after up to this time."""
 _SEND_TIMEOUT_S = 1.0
+"""An agent that leaves a full socket unread for this long hangs."""
 _PROOF_TIMEOUT_S = 2.0
+"""An agent proves itself within milliseconds, even on a busy machine within this time."""
 _MEMBERS_CACHE_S = 1.0
+"""Serf itself needs several seconds to notice a failed node."""
 
 
-def connect(
-    serf: SerfClient, namespace: str, agent: AgentAddress, voters: Collection[str] = ()
-) -> "DirectNetwork":
-    """Return a transport that uses Serf, and also this node's agent whenever that listens.
-
-    The holder of a role passes the nodes of the `voters`. The agent alone is then enough: Serf may fail. And
-    its queries need no budget, so that no other process can cost it its role.
-    """
+def connect(serf: SerfClient, namespace: str, agent: AgentAddress) -> "DirectNetwork":
+    """Return a transport that uses Serf, and also this node's agent whenever that listens."""
     link = AgentLink(agent, is_optional=True)
-    if voters:
-        by_serf = SerfFallback(serf, namespace, voters, lambda: link.is_open)
-        return DirectNetwork(link, by_serf, reconnect=link.reconnect)
     may_query = partial(take_query, agent.path.removesuffix("socket") + "queries")
-    return DirectNetwork(link, SerfNetwork(serf, namespace), reconnect=link.reconnect, may_query=may_query)
+    return DirectNetwork(link, SerfFallback(serf, namespace, lambda: link.is_open), may_query=may_query)
 
 
 def is_served(agent: AgentAddress | str) -> bool:
@@ -130,6 +123,17 @@ class AgentLink:
         """Open a closed connection again, if an agent listens now."""
         with suppress(OSError):
             self._connect()
+
+    def notice_hang_up(self) -> None:
+        """Close the connection if the agent has ended, or hangs and has let it fill up.
+
+        The kernel withholds POLLOUT from a socket that is a quarter full, long before a send has to wait.
+        """
+        if self.is_open:
+            state = select.poll()
+            state.register(self._socket, select.POLLOUT | select.POLLRDHUP)
+            if state.poll(0) != [(self.fileno(), select.POLLOUT)]:
+                self.close()
 
     def fileno(self) -> int:
         return self._socket.fileno()
@@ -236,22 +240,19 @@ class _Request:
 class DirectNetwork:
     """Implements `Network` with this node's agent and with Serf queries. Not thread-safe.
 
-    `reconnect` tries to open `link` again. `may_query` is asked before a query replaces a direct message.
+    `may_query` is asked before a query replaces a direct message.
     `own_voter` is this node's name if its voter is known to be enrolled, and so knows the queues.
     """
 
     def __init__(
         self,
         link: AgentLink,
-        by_serf: SerfNetwork,
+        by_serf: SerfFallback,
         *,
         clock: Callable[[], float] = monotonic,
-        reconnect: Callable[[], None] = lambda: None,
         may_query: Callable[[], bool] = lambda: True,
     ) -> None:
         self.own_voter = ""
-        self._reconnect = reconnect
-        self.on_reconnect: Callable[[], None] = lambda: None
         self._may_query = may_query
         self._is_agent_silent = False
         self._link = link
@@ -268,6 +269,22 @@ class DirectNetwork:
     def close(self) -> None:
         self._link.close()
         self._by_serf.close()
+
+    def start_session(self, voters: Collection[str]) -> None:
+        """Forget what may be outdated after a pause. The holder of a role passes the nodes of its `voters`.
+
+        For a holder the agent alone is enough: Serf may fail. And its queries need no budget, so that no
+        other process can cost it its role.
+        """
+        self._link.notice_hang_up()
+        self._by_serf.is_for_holder = bool(voters)
+        self.own_voter, self.undecodable = "", 0
+        if self._clock() >= self._members_until_s:
+            self._by_serf.assume_members(voters)
+
+    @property
+    def has_serf(self) -> bool:
+        return self._by_serf.works
 
     @property
     def has_agent(self) -> bool:
@@ -317,11 +334,8 @@ class DirectNetwork:
 
     def connect_agent(self) -> bool:
         """Open the connection to the agent again if it is closed. Returns whether it is open."""
-        if self.has_agent:
-            return True
-        self._reconnect()
-        if self._link.is_open:
-            self.on_reconnect()
+        if not self.has_agent:
+            self._link.reconnect()
         return self._link.is_open
 
     def forget(self) -> None:
@@ -368,7 +382,7 @@ class DirectNetwork:
             if not request.needs_query and request.silent == request.asked:
                 self._is_agent_silent = True
             request.needs_query = True
-            if self._may_query():
+            if self._by_serf.is_for_holder or self._may_query():
                 request.is_queried = True
                 self._ask_by_serf(request.message, request.again)
             else:

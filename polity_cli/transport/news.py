@@ -5,30 +5,69 @@ carries no data, so the process then reads the role itself. Of the waiters for a
 first, because the others could not get the role anyway.
 """
 
+import os
 import select
+import threading
+import weakref
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
-from time import monotonic, sleep
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from math import inf
+from queue import Empty, SimpleQueue
+from time import monotonic
 
 from polity_cli.consensus.places import KEY_LENGTH, Place, key_of
+from polity_cli.system.clock import backoff_s
+from polity_cli.system.stop import Stop
 from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.direct import AgentLink
 
 SUBSCRIBE = b"news of "
+_CANCEL = SUBSCRIBE + b"no more "
+"""An agent of an earlier version takes this for a subscription, and so gives itself away by a reply."""
 _NEWS = b"!"
-_RETRY_S = 1.0
+_MOST_SUBSCRIPTIONS = 4096
+"""For each connection."""
+_RETRY_S = 1.0, 10.0
+"""An agent restarts within a second. But nodes with hooks never have one, and each look costs Serf a call."""
+_LONGEST_SLEEP_S = 86_400.0
+"""poll(2) takes no more than 24 days."""
+
+Reply = Callable[[bytes], object]
 
 
 class Subscribers:
     """The agent's side. Belongs to the thread of its event loop."""
 
     def __init__(self) -> None:
-        self._ranks: dict[bytes, dict[Callable[[bytes], object], bytes]] = defaultdict(dict)
+        self._ranks: dict[bytes, dict[Reply, bytes]] = defaultdict(dict)
         """By the key of a role: how to reply to each subscriber, and its rank if it is a waiter."""
 
     @contextmanager
-    def subscribed(self, request: bytes, reply: Callable[[bytes], object]) -> Iterator[None]:
+    def of_connection(self) -> Iterator[Callable[[int, bytes, Reply], None]]:
+        """Yield a function that handles a request, given with its number. The subscriptions end with it."""
+        ends: dict[bytes, ExitStack] = {}
+
+        def handle(number: int, request: bytes, reply: Reply) -> None:
+            is_cancel = request.startswith(_CANCEL)
+            name = request.removeprefix(_CANCEL) if is_cancel else b"%d" % number
+            ends.pop(name, ExitStack()).close()
+            if is_cancel:
+                return
+            if len(ends) < _MOST_SUBSCRIPTIONS:
+                ends.setdefault(name, ExitStack()).enter_context(self.subscribed(request, reply))
+            else:
+                reply(b"")
+
+        try:
+            yield handle
+        finally:
+            for end in ends.values():
+                end.close()
+
+    @contextmanager
+    def subscribed(self, request: bytes, reply: Reply) -> Iterator[None]:
         request = request.removeprefix(SUBSCRIBE)
         key, rank = request[:KEY_LENGTH], request[KEY_LENGTH:]
         self._ranks[key][reply] = rank
@@ -55,49 +94,172 @@ class Subscribers:
 
 
 class Subscription:
-    """A process's side. It works without an agent too, but then nothing ends a wait early.
+    """The roles that one thread follows. The agent has confirmed those in `served`."""
 
-    A waiter passes its `place`, and the further `seats` of its role.
+    def __init__(self, place: Place | None = None) -> None:
+        self._rank = "" if place is None else f"{place.priority:08}{place.ticket:020}{place.number:08}"
+        self.numbers: dict[str, int] = {}
+        """For each role, the number of its request on the present connection."""
+        self.served: set[str] = set()
+        self.changed: set[str] = set()
+        self.woken: SimpleQueue[None] = SimpleQueue()
+
+    def request(self, role: str) -> bytes:
+        return SUBSCRIBE + (key_of(role) + self._rank).encode()
+
+
+class News:
+    """A process's side: one connection for all subscriptions, while there are any. Thread-safe.
+
+    It has no thread, because `polity run` forks its watchdog after it has waited. One of the waiting threads
+    reads for all, and another one takes over when the reader returns.
     """
 
-    def __init__(
-        self,
-        agent: AgentAddress | str,
-        node: str,
-        role: str,
-        place: Place | None = None,
-        seats: Sequence[str] = (),
-    ) -> None:
-        rank = "" if place is None else f"{place.priority:08}{place.ticket:020}{place.number:08}"
-        self._requests = [SUBSCRIBE + (key_of(name) + rank).encode() for name in (role, *seats)]
+    def __init__(self, agent: AgentAddress, node: str) -> None:
         self._agent = agent
         self._node = node
+        self._lock = threading.Lock()
         self._link: AgentLink | None = None
+        self._bell = -1
+        """An eventfd(2) that interrupts the reader."""
         self._retry_at_s = 0.0
-        self.is_served = False
-        """Whether an agent has confirmed the subscription. Agents of earlier versions do not."""
+        self._failures = 0
+        self._subscriptions: set[Subscription] = set()
+        self._requests: dict[int, tuple[Subscription, str]] = {}
+        self._last_cancel = -1
+        self._waiting: set[Subscription] = set()
+        self._reader: Subscription | None = None
 
-    def wait(self, timeout_s: float) -> bool:
-        """Sleep until the agent has news, but for `timeout_s` at most. Returns True if it has."""
-        if self._link is None and monotonic() >= self._retry_at_s:
-            self._retry_at_s = monotonic() + _RETRY_S
-            with suppress(OSError):
-                self._link = AgentLink(self._agent)
-                for request in self._requests:
-                    self._link.ask(request, [self._node])
-        if self._link is None or not self._link.is_open:
-            self.close()
-            sleep(timeout_s)
-            return False
-        readable = select.poll()
-        readable.register(self._link, select.POLLIN)
-        readable.poll(1000 * timeout_s)
-        has_news = False
-        while (reply := self._link.next()) is not None:
-            has_news = self.is_served = reply[2] == _NEWS
-        return has_news
+    def subscribe(self, subscription: Subscription, role: str) -> None:
+        with self._lock:
+            self._subscriptions.add(subscription)
+            subscription.numbers[role] = 0
+            self._send(subscription, role)
 
-    def close(self) -> None:
+    def cancel(self, subscription: Subscription) -> None:
+        with self._lock:
+            if subscription not in self._subscriptions:
+                return
+            self._subscriptions.remove(subscription)
+            if self._link is not None:
+                self._link.notice_hang_up()  # a send that waits under this lock would delay all holders
+            for number in subscription.numbers.values():
+                if self._requests.pop(number, None) and self._link is not None and self._subscriptions:
+                    self._last_cancel = self._link.ask(_CANCEL + b"%d" % number, [self._node])
+            if self._link is not None and not (self._subscriptions and self._link.is_open):
+                self._disconnect()
+
+    def wait(self, subscription: Subscription, timeout_s: float, stop: Stop) -> set[str]:
+        """Sleep until the agent has news, and return their roles. The end of the agent is news too."""
+        until_s = monotonic() + timeout_s
+        self._connect()
+        link = self._link
+        with stop.waking(partial(self._wake, subscription)), self._in_line(subscription):
+            while True:
+                with self._lock:
+                    self._reader = self._reader or subscription
+                is_over = subscription.changed or stop.is_set() or self._link is not link
+                left_s = 0.0 if is_over else max(0.0, min(until_s - monotonic(), _LONGEST_SLEEP_S))
+                if self._reader is subscription and link is not None:
+                    self._read(link, left_s)
+                else:
+                    with suppress(Empty):
+                        subscription.woken.get(timeout=left_s)
+                if not left_s:
+                    break
+        with self._lock:
+            changed, subscription.changed = subscription.changed, set()
+        return changed
+
+    def close_inherited(self) -> None:
+        """After a fork: otherwise the parent's waiters would stay the first of their node after its death."""
+        self._lock, self._subscriptions = threading.Lock(), set()
         if self._link is not None:
             self._link.close()
-        self._link, self.is_served = None, False
+
+    @contextmanager
+    def _in_line(self, subscription: Subscription) -> Iterator[None]:
+        try:
+            with self._lock:
+                self._waiting.add(subscription)
+            yield
+        finally:
+            with self._lock:
+                self._waiting.discard(subscription)
+                if self._reader is subscription:
+                    self._reader = None
+                if self._reader is None and self._waiting and self._link is not None:
+                    self._wake(next(iter(self._waiting)))
+
+    def _wake(self, subscription: Subscription) -> None:
+        """Takes no lock, because `Stop.set` calls it."""
+        if self._reader is subscription and self._bell >= 0:
+            os.eventfd_write(self._bell, 1)
+        if subscription.woken.empty():
+            subscription.woken.put(None)
+
+    def _connect(self) -> None:
+        with self._lock:
+            if self._link is not None or not self._subscriptions or monotonic() < self._retry_at_s:
+                return
+            self._retry_at_s = inf  # one thread connects, without the lock: that may take a call to Serf
+        link = None
+        try:
+            with suppress(OSError):
+                if self._bell < 0:
+                    self._bell = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
+                    weakref.finalize(self, os.close, self._bell)
+                link = AgentLink(self._agent)
+        finally:
+            with self._lock:
+                self._link, self._failures = link, self._failures + 1 if link is None else 0
+                self._retry_at_s = monotonic() + backoff_s(max(1, self._failures), *_RETRY_S)
+                for subscription in self._subscriptions:
+                    for role in subscription.numbers:
+                        self._send(subscription, role)
+                if link is not None and self._reader is not None:
+                    self._wake(self._reader)  # it sleeps without a connection, and so reads for nobody
+
+    def _send(self, subscription: Subscription, role: str) -> None:
+        if self._link is not None:
+            number = subscription.numbers[role] = self._link.ask(subscription.request(role), [self._node])
+            self._requests[number] = subscription, role
+            if not self._link.is_open:
+                self._disconnect()
+
+    def _read(self, link: AgentLink, timeout_s: float) -> None:
+        readable = select.poll()
+        readable.register(self._bell, select.POLLIN)
+        with self._lock:
+            if link is not self._link:
+                return
+            readable.register(link, select.POLLIN)
+        readable.poll(1000 * timeout_s)
+        with self._lock:
+            while link is self._link and (reply := link.next()) is not None:
+                self._take(reply[0], reply[2])
+            if link is self._link and not link.is_open:
+                self._disconnect()
+        with suppress(BlockingIOError):
+            os.eventfd_read(self._bell)
+
+    def _take(self, number: int, answer: bytes | None) -> None:
+        if number == self._last_cancel:  # this agent ends subscriptions only with their connection
+            self._disconnect()
+            self._retry_at_s = 0.0
+        elif number in self._requests and answer == _NEWS:
+            subscription, role = self._requests[number]
+            subscription.served.add(role)
+            subscription.changed.add(role)
+            self._wake(subscription)
+
+    def _disconnect(self) -> None:
+        assert self._link is not None
+        self._link.close()
+        self._link, self._requests, self._last_cancel = None, {}, -1
+        if not self._subscriptions:
+            self._retry_at_s = 0.0
+        for subscription in self._subscriptions:
+            subscription.changed |= subscription.served  # or a thread about to wait would miss the end
+            subscription.served = set()
+            self._wake(subscription)

@@ -1,31 +1,38 @@
-"""Serf queries for a process that has this node's agent, and must go on while Serf is down or hangs."""
+"""Serf queries beside this node's agent. With the agent, a holder goes on while Serf is down or hangs."""
 
-from collections.abc import Callable, Iterable
+import select
+from collections.abc import Callable, Collection
 
 from polity_cli.consensus.messages import Query
-from polity_cli.errors import SerfError
+from polity_cli.errors import SerfError, SerfUnreachable
 from polity_cli.serf.client import SerfClient
 from polity_cli.transport.port import Node, Received
 from polity_cli.transport.serf_queries import SerfNetwork
 
 
 class SerfFallback(SerfNetwork):
-    """Treats a failure of Serf as a lost message for as long as `has_agent` returns True.
+    """For a holder, treats a failure of Serf as a lost message for as long as `has_agent` returns True.
 
     A call to a Serf agent that hangs delays the direct answers. So after a failure only repeated messages go
-    by Serf, until a call succeeds again. The `voters` count as alive until Serf has listed its members.
+    by Serf, until a call succeeds again.
     """
 
-    def __init__(
-        self, serf: SerfClient, namespace: str, voters: Iterable[str], has_agent: Callable[[], bool]
-    ) -> None:
+    def __init__(self, serf: SerfClient, namespace: str, has_agent: Callable[[], bool]) -> None:
         super().__init__(serf, namespace)
-        self._nodes = tuple(Node(name, "alive", votes=True) for name in voters)
+        self.is_for_holder = False
         self._has_agent = has_agent
         self._has_failed = False
 
+    @property
+    def works(self) -> bool:
+        return not self._has_failed and not is_lost(self._serf)
+
+    def assume_members(self, voters: Collection[str]) -> None:
+        """Forget the members. The `voters` count as alive until Serf has listed its members again."""
+        self._nodes = tuple(Node(name, "alive", votes=True) for name in voters)
+
     def ask(self, message: Query, *, again: bool) -> None:
-        if again or not (self._has_failed and self._has_agent()):
+        if again or not (self._has_failed and self._is_optional()):
             try:
                 super().ask(message, again=again)
                 self._has_failed = False
@@ -47,8 +54,23 @@ class SerfFallback(SerfNetwork):
                 self._tolerate(error)
         return self.last_members
 
+    def _is_optional(self) -> bool:
+        return self.is_for_holder and self._has_agent()
+
     def _tolerate(self, error: SerfError) -> None:
-        if not self._has_agent():
+        if not self._is_optional():
             raise error
         self._has_failed = True
         self.forget()
+
+
+def is_lost(serf: SerfClient) -> bool:
+    """Whether the Serf agent has closed the connection. The client itself notices only at its next call."""
+    if serf.closed:
+        return True
+    hang_up = select.poll()
+    try:
+        hang_up.register(serf.fileno(), select.POLLRDHUP)
+    except (SerfUnreachable, ValueError):  # another thread has just closed it
+        return True
+    return bool(hang_up.poll(0))

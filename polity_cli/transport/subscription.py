@@ -23,7 +23,6 @@ safely.
 """
 
 import os
-import threading
 from collections.abc import Callable
 from contextlib import closing
 from time import monotonic
@@ -36,6 +35,7 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change, follow
 from polity_cli.serf.streams import Stream
 from polity_cli.serf.types import Event, QueryEvent
+from polity_cli.system.stop import Stop
 from polity_cli.wire import codec
 
 DISCONNECT_TIMEOUT_S = 10.0
@@ -51,7 +51,7 @@ def subscribe(
     namespace: str,
     handle: Callable[[SerfClient, Event | None], None],
     *,
-    stop: threading.Event,
+    stop: Stop,
     on_change: Callable[[Change], None] = lambda change: None,
     more: tuple[str, ...] = (),
     votes: bool = True,

@@ -13,12 +13,15 @@ from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.errors import PolityError
+from polity_cli.system.clock import backoff_s
 from polity_cli.system.log import logger, occurrence
+from polity_cli.system.stop import Stop
 from polity_cli.watch.outbox import Outbox, RoleChange
 from polity_cli.watch.sinks import DeliveryFailed, DeliveryStopped, Sink, SinkClosed
 
 FIRST_RETRY_S = 1.0
 LONGEST_RETRY_S = 300.0
+"""A receiver that restarts gets its changes at once, and one that is down for days a call in 5 minutes."""
 LONGEST_PAUSE_S = 86_400.0
 """The longest pause that a receiver can ask for."""
 
@@ -41,7 +44,7 @@ class DeliveryWorker(threading.Thread):
         sink: Sink,
         outbox: Outbox,
         *,
-        stop: threading.Event,
+        stop: Stop,
         first_retry_s: float = FIRST_RETRY_S,
         longest_retry_s: float = LONGEST_RETRY_S,
         now_s: Callable[[], float] = monotonic,
@@ -114,14 +117,13 @@ class DeliveryWorker(threading.Thread):
             logger.error("%s delivered, but %s; after a restart it is delivered again", name, error)
 
     def _schedule_retry(self, change: RoleChange, name: str, error: DeliveryFailed) -> None:
-        failures = self._retries.get(change.role, _Retry(0, 0.0)).failures
-        pause_s = min(self._longest_retry_s, self._first_retry_s * 2 ** min(failures, 30))
+        failures = self._retries.get(change.role, _Retry(0, 0.0)).failures + 1
+        pause_s = backoff_s(failures, self._first_retry_s, self._longest_retry_s)
         # The jitter keeps many watchers from calling a recovered receiver at the same moment.
         pause_s *= random.uniform(0.75, 1.0)
         if error.pause_s:
             pause_s = max(pause_s, min(error.pause_s, LONGEST_PAUSE_S))
             self._paused_until_s = self._now_s() + pause_s
-        failures += 1
         self._retries[change.role] = _Retry(failures, self._now_s() + pause_s)
         logger.warning(
             "%s not delivered yet%s: %s; trying again in %.3g s, later every %g s",

@@ -2,25 +2,23 @@
 
 import asyncio
 import logging
-import threading
 import weakref
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from concurrent import futures
-from contextlib import AbstractContextManager, closing, suppress
+from contextlib import closing, suppress
 from functools import partial
-from typing import Self
+from time import monotonic
+from typing import NamedTuple, Self
 
-from polity_cli.client.session import Session
-from polity_cli.config.settings import Settings
+from polity_cli.client.client import Client
+from polity_cli.client.follow import Follower
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import MAX_TERM, check_role
 from polity_cli.errors import BadInput
+from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
-from polity_cli.watch.hints import LocalHints
 from polity_cli.watch.outbox import Outbox, RoleChange
-from polity_cli.watch.poller import LastTerm, Poller, Reading, read_roles
-
-LendSession = Callable[[Callable[[], bool]], AbstractContextManager[Session]]
+from polity_cli.watch.poller import LastTerm, Poller, Reading, ask_quorum
 
 CLOSE_TIMEOUT_S = 2.0
 """The thread ends within 0.2 s, unless it is in a call to a Serf agent that hangs."""
@@ -39,24 +37,20 @@ class Feed:
         since: Mapping[str, int],
         *,
         every_s: float,
-        lend: LendSession,
-        settings: Settings,
+        client: Client,
         node: str,
         log: logging.Logger,
     ) -> None:
         _check(roles, since, every_s)
-        self._lend = lend
+        self._client = client
         self._outbox = Outbox(None, [_SINK], since)
-        self._stop = threading.Event()
-        self._is_abandoned = False
+        self._stop = Stop()
         self._failure: Exception | None = None
         self._async_waiters: set[Callable[[], object]] = set()
-        self._hints = LocalHints(settings, node, all_roles=not roles, should_stop=self._should_stop)
-        for role in roles:
-            self._hints.follow(composed(role))  # a forgotten role has no reading
+        self._follower = client.follow(node, [*map(composed, roles)] or None, self._stop)
         poller = Poller(
             self._outbox,
-            self._hints,
+            _FollowerHints(self._follower, self._stop),
             node=node,
             roles=roles,
             every_s=every_s,
@@ -73,7 +67,7 @@ class Feed:
 
     def abandon(self) -> None:
         """Have the thread end. Takes no lock, because the garbage collector may call this anywhere."""
-        self._is_abandoned = True
+        self._stop.set()
 
     def next(self) -> RoleChange:
         with self._outbox.updated:
@@ -112,14 +106,9 @@ class Feed:
             with suppress(RuntimeError):  # the waiter's loop is closed
                 wake()
 
-    def _should_stop(self) -> bool:
-        if self._is_abandoned:
-            self._stop.set()
-        return self._stop.is_set()
-
     def _run(self, poller: Poller) -> None:
         try:
-            with closing(self._hints):
+            with closing(self._follower):
                 poller.run()
         except Exception as error:  # noqa: BLE001 - a bug, which the caller's loop raises
             self._failure = error
@@ -127,15 +116,24 @@ class Feed:
             self.stop()
 
     def _ask(self, roles: frozenset[str] | None, last_term: LastTerm) -> Iterator[Reading]:
-        with self._lend(self._should_stop) as session:
-            ignored_others = session.voters.ignores_other_polities
-            session.keep_to_own_polity()
-            for reading in read_roles(session, roles, last_term):
-                if reading.role:
-                    self._hints.follow(reading.role)
-                yield reading
-                self._notify()  # the poller has saved the reading by now
-            session.voters.ignores_other_polities = ignored_others  # an election may get the session next
+        for reading in ask_quorum(self._client, self._stop, roles, last_term):
+            if reading.role:
+                self._follower.add(reading.role)
+            yield reading
+            self._notify()  # the poller has saved the reading by now
+
+
+class _FollowerHints(NamedTuple):
+    follower: Follower
+    stop: Stop
+
+    def wait(self, timeout_s: float, is_new: Callable[[str, int], bool]) -> frozenset[str] | None:
+        until_s = monotonic() + timeout_s
+        while not self.stop.is_set() and (left_s := until_s - monotonic()) > 0:
+            changed = self.follower.wait(left_s, is_urgent=True)
+            if roles := frozenset(role for role, term in changed.items() if is_new(role, term)):
+                return roles
+        return None
 
 
 class Watch:

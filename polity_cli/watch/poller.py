@@ -17,16 +17,16 @@ from time import monotonic
 from typing import NamedTuple, Protocol
 
 from polity_cli.client.addresses import Contact, contacts
-from polity_cli.client.connect import open_session
+from polity_cli.client.client import Client
 from polity_cli.client.session import Session
-from polity_cli.config.settings import Settings
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import Announce
 from polity_cli.consensus.names import as_seen, composed
 from polity_cli.errors import BadConfiguration, NoQuorum, NotFounded, PolityError
 from polity_cli.serf.types import Event, UserEvent
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.log import logger, occurrence
+from polity_cli.system.stop import Stop
 from polity_cli.watch.outbox import Outbox
 from polity_cli.wire import codec
 
@@ -34,9 +34,10 @@ LastTerm = Callable[[str, str], int | None]
 Ask = Callable[[frozenset[str] | None, LastTerm], Iterable["Reading"]]
 
 _MIN_PAUSE_S = 0.2
+"""One gossip tick: a flood of events must not cause a flood of queries."""
 _MAX_NAMES = 1000
 _FIRST_RETRY_S = 1.0
-_QUERY_TIMEOUT_S = 5.0
+"""A Serf agent or a voter that restarts is back by then."""
 _LIST_TIMEOUT_S = 15.0
 """The same timeout as for `polity roles`: slow hooks need 6 s to list a hundred roles."""
 _HISTORY_TIMEOUT_S = 60.0
@@ -135,7 +136,7 @@ class Poller:
         roles: Collection[str],
         every_s: float,
         ask: Ask,
-        stop: threading.Event,
+        stop: Stop,
         log: logging.Logger = logger,
     ) -> None:
         self._log = log
@@ -161,8 +162,7 @@ class Poller:
                 due_s = monotonic() + self._every_s
             left_s = due_s - monotonic()
             if not succeeded:
-                left_s = min(self._every_s, _FIRST_RETRY_S * 2 ** min(self._failures - 1, 10))
-            # A flood of events must not cause a flood of queries.
+                left_s = backoff_s(self._failures, _FIRST_RETRY_S, self._every_s)
             pause_s = min(_MIN_PAUSE_S, max(0.0, left_s))
             if self._stop_requested.wait(pause_s):
                 return
@@ -240,24 +240,17 @@ class Poller:
 
 
 def ask_quorum(
-    settings: Settings, roles: frozenset[str] | None, last_term: LastTerm, *, should_stop: Callable[[], bool]
+    client: Client, stop: Stop, roles: frozenset[str] | None, last_term: LastTerm
 ) -> Iterator[Reading]:
-    """Ask a quorum who holds these roles (None: all known roles); see `Poller`. Raises PolityError.
-
-    Each call opens its own session, because the Serf agent or the electorate may have changed meanwhile.
-    """
-    with open_session(settings, should_stop=should_stop) as session:
+    """Ask a quorum who holds these roles (None: all known roles); see `Poller`. Raises PolityError."""
+    with client.session(stop) as session:
         session.keep_to_own_polity()
-        try:
-            yield from read_roles(session, roles, last_term)
-        finally:
-            session.save_serials()
+        yield from _read_roles(session, roles, last_term)
 
 
-def read_roles(session: Session, roles: frozenset[str] | None, last_term: LastTerm) -> Iterator[Reading]:
-    """Like `ask_quorum`, with the caller's session."""
+def _read_roles(session: Session, roles: frozenset[str] | None, last_term: LastTerm) -> Iterator[Reading]:
     known_contacts = cache(partial(contacts, session.serf))  # most polls find no change, and need none
-    electorate = session.electorate(deadline=Deadline(_QUERY_TIMEOUT_S))
+    electorate = session.electorate(deadline=Deadline(_LIST_TIMEOUT_S))
     polity = electorate.polity.hex()
     tenures = session.holders(roles, deadline=Deadline(_LIST_TIMEOUT_S))
     if not tenures:

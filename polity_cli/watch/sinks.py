@@ -4,7 +4,6 @@ A worker delivers one change at a time by calling `deliver`. The call returns af
 raises DeliveryFailed if the delivery has to be retried, and DeliveryStopped if the watcher is stopping.
 """
 
-import contextlib
 import json
 import math
 import os
@@ -12,7 +11,6 @@ import select
 import signal
 import subprocess
 import sys
-import threading
 from collections.abc import Callable
 from time import monotonic, sleep
 from typing import Protocol
@@ -20,6 +18,8 @@ from typing import Protocol
 from polity_cli.system import locks, processes
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
+from polity_cli.system.stop import Stop
+from polity_cli.system.threads import run_in_thread
 from polity_cli.watch.outbox import RoleChange
 
 
@@ -29,10 +29,12 @@ class Sink(Protocol):
     def deliver(self, change: RoleChange) -> None: ...
 
 
-_STOP_CHECK_S = 0.2
 _EXIT_CHECK_S = 0.02
+"""Nothing announces the end of a whole process group."""
 _KILL_GRACE_S = 5.0
+"""From TERM to KILL: enough for a script to clean up, and far less than systemd waits for the agent."""
 _LOG_WAIT_AFTER_S = 1.0
+"""A shorter wait for the lock is normal after a restart."""
 
 
 class DeliveryFailed(Exception):
@@ -109,7 +111,7 @@ class CommandSink:
         *,
         timeout_s: float,
         lock_path: str | None,
-        stop: threading.Event,
+        stop: Stop,
         kill_grace_s: float = _KILL_GRACE_S,
     ) -> None:
         self._command = command
@@ -187,10 +189,9 @@ class CommandSink:
 
     def _wait(self, process: subprocess.Popen[bytes]) -> int | None:
         """Return the exit code, or None after a time-out or a stop request."""
-        deadline = Deadline(self._timeout_s)
-        while deadline.left_s() and not self._stop_requested.is_set():
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                return process.wait(min(_STOP_CHECK_S, deadline.left_s()))
+        # The command stays a zombie, so that `_terminate` still owns the number of its group.
+        ended = run_in_thread("exec", lambda: os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT))
+        self._stop_requested.wait(self._timeout_s, until=ended)
         return process.poll()
 
     def _terminate(self, process: subprocess.Popen[bytes]) -> None:

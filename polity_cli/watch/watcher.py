@@ -6,10 +6,11 @@ table [watch]. Serf's events only speed a watcher up. Without them, the next reg
 
 import os
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 
+from polity_cli.client.client import Client
 from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.local import node_name
 from polity_cli.config.paths import file_of
@@ -19,6 +20,7 @@ from polity_cli.errors import PolityError, Unfit
 from polity_cli.serf.follow import Change
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
+from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
 from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S, subscribe
 from polity_cli.watch.delivery import FIRST_RETRY_S, LONGEST_RETRY_S, DeliveryWorker
@@ -28,8 +30,11 @@ from polity_cli.watch.sinks import CommandSink, LineSink, Sink, SinkClosed
 from polity_cli.watch.webhook import WebhookSink, import_requests
 
 _TICK_S = 0.5
+"""How soon the subscription notices a stop while Serf has no events."""
 _FAILURE_CHECK_S = 1.0
+"""How soon a watcher without changes notices that the reader of its stdout is gone."""
 _RESTART_S = 10.0
+"""A person has to mend most causes, so an earlier restart would only fill the log."""
 _CLOSE_TIMEOUT_S = 8.0
 """Longer than the five seconds between TERM and KILL that a running command gets to exit."""
 
@@ -54,7 +59,7 @@ class Watcher:
         first_retry_s: float = FIRST_RETRY_S,
         longest_retry_s: float = LONGEST_RETRY_S,
     ) -> None:
-        self.stopping = threading.Event()
+        self.stopping = Stop()
         self.wake_up = wake_up or WakeUp()
         self._lines = lines
         sinks = _sinks(plan, state, lines, self.stopping)
@@ -110,29 +115,25 @@ class Watcher:
         self.outbox.close()
 
 
-def asker(settings: Settings, should_stop: Callable[[], bool]) -> Ask:
-    """Return the function by which a poller asks the cluster of these settings."""
-    return partial(ask_quorum, settings, should_stop=should_stop)
-
-
 def run_watcher(
     settings: Settings,
     plan: WatchSettings,
     *,
     node: str,
     state: str | None,
-    wait: Callable[[float], bool],
+    stop: Stop,
     since: Mapping[str, int] | None = None,
     lines: LineSink | None = None,
     wake_up: WakeUp | None = None,
     subscribes: bool = False,
 ) -> Exception | None:
-    """Run a watcher until it fails or `wait` returns True. Returns its `failure`; raises as `Watcher` does.
+    """Run a watcher until it fails or `stop` is set. Returns its `failure`; raises as `Watcher` does.
 
-    `wait(seconds)` sleeps, and returns True to stop the watcher. If the watcher `subscribes`, it receives
-    Serf's events on a connection of its own. A caller that has the events already passes them to `wake_up`.
+    If the watcher `subscribes`, it receives Serf's events on a connection of its own. A caller that has the
+    events already passes them to `wake_up`.
     """
-    ask = asker(settings, lambda: wait(0.0))
+    client = Client(settings, is_service=True)
+    ask = partial(ask_quorum, client, stop)
     watcher = Watcher(plan, node=node, ask=ask, state=state, since=since, lines=lines, wake_up=wake_up)
     subscriber = None
     try:
@@ -140,11 +141,12 @@ def run_watcher(
             follow = partial(follow_events, settings, watcher.wake_up, stop=watcher.stopping)
             subscriber = start_thread("events", follow)
         watcher.start()
-        while watcher.failure is None and not wait(_FAILURE_CHECK_S):
+        while watcher.failure is None and not stop.wait(_FAILURE_CHECK_S):
             continue
         return watcher.failure
     finally:
         watcher.close()
+        client.close()
         if subscriber is not None:
             subscriber.join(DISCONNECT_TIMEOUT_S + 2.0)
 
@@ -155,7 +157,7 @@ class AgentWatcher(threading.Thread):
     The agent passes its events to `wake_up`.
     """
 
-    def __init__(self, settings: Settings, stop: threading.Event) -> None:
+    def __init__(self, settings: Settings, stop: Stop) -> None:
         super().__init__(name="watcher", daemon=True)
         self.wake_up = WakeUp()
         self._settings = settings
@@ -174,9 +176,7 @@ class AgentWatcher(threading.Thread):
                 with connect_to_serf(settings) as serf:
                     node = node_name(serf)
                 state = file_of(settings.state_dir, settings.namespace, node, "watch")
-                failure = run_watcher(
-                    settings, plan, node=node, state=state, wait=stop.wait, wake_up=self.wake_up
-                )
+                failure = run_watcher(settings, plan, node=node, state=state, stop=stop, wake_up=self.wake_up)
                 if failure is not None and not stop.is_set():
                     logger.error("the watcher failed and is restarted: %s", failure)
             except PolityError as error:
@@ -192,7 +192,7 @@ class AgentWatcher(threading.Thread):
         super().join(timeout)
 
 
-def follow_events(settings: Settings, wake_up: WakeUp, *, stop: threading.Event) -> None:
+def follow_events(settings: Settings, wake_up: WakeUp, *, stop: Stop) -> None:
     """Wake the poller for Serf's events until `stop` is set."""
 
     def connection_changed(change: Change) -> None:
@@ -215,9 +215,7 @@ def follow_events(settings: Settings, wake_up: WakeUp, *, stop: threading.Event)
         logger.error("cannot receive events any more, so changes are reported later: %s", error)
 
 
-def _sinks(
-    plan: WatchSettings, state: str | None, lines: LineSink | None, stop: threading.Event
-) -> list[Sink]:
+def _sinks(plan: WatchSettings, state: str | None, lines: LineSink | None, stop: Stop) -> list[Sink]:
     sinks: list[Sink] = [] if lines is None else [lines]
     if plan.exec is not None:
         sinks.append(

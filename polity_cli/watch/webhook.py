@@ -12,7 +12,6 @@ that the user did not name.
 import hashlib
 import hmac
 import json
-import threading
 from collections.abc import Callable
 from concurrent import futures
 from email.utils import parsedate_to_datetime
@@ -23,7 +22,7 @@ from urllib.parse import quote, urlsplit
 
 from polity_cli.config.environment import unquoted
 from polity_cli.errors import BadInput, Unfit
-from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
 from polity_cli.system.text import RICH_TEXT, decoded
 from polity_cli.system.threads import run_in_thread
 from polity_cli.version import __version__
@@ -35,7 +34,6 @@ MIN_SECRET_BYTES = 16
 _TEMPORARY_REFUSALS = (408, 425, 429)
 _BAD_SIGNATURE = (400, 401, 403)
 _MAX_HANGING = 4
-_STOP_CHECK_S = 0.1
 
 
 def import_requests() -> ModuleType:
@@ -122,7 +120,7 @@ class WebhookSink:
         secret_file: str,
         *,
         timeout_s: float,
-        stop: threading.Event,
+        stop: Stop,
         now_s: Callable[[], float] = time,
     ) -> None:
         self._requests = import_requests()
@@ -141,12 +139,11 @@ class WebhookSink:
         # the request runs in a thread, which can be abandoned.
         request = run_in_thread("webhook request", lambda: self._post(change))
         self._unfinished.append(request)
-        deadline = Deadline(CONNECT_TIMEOUT_S + self._timeout_s)
-        while not futures.wait([request], _STOP_CHECK_S).done:
-            if self._stop_requested.is_set():
+        is_stopped = self._stop_requested.wait(CONNECT_TIMEOUT_S + self._timeout_s, until=request)
+        if not request.done():
+            if is_stopped:
                 raise DeliveryStopped
-            if not deadline.left_s():
-                raise DeliveryFailed(f"{self._host()}: no answer for {self._timeout_s:g} s")
+            raise DeliveryFailed(f"{self._host()}: no answer for {self._timeout_s:g} s")
         code, pause_s = request.result()
         if 200 <= code < 300:
             return

@@ -20,7 +20,6 @@ from collections.abc import Callable
 from pathlib import Path
 
 from polity_cli.client.broadcast import SystemRandomness
-from polity_cli.client.session import Session
 from polity_cli.consensus.messages import Announce, Fetch, Register
 from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.consensus.quorum import SimpleMajority, fast_quorum
@@ -45,6 +44,7 @@ from tests.bench.recipes import measure_recipes
 from tests.bench.soak import measure_long_life
 from tests.bench.takeover import measure_busy_machine, measure_take_overs
 from tests.bench.ticks import moments, wait_for_moment
+from tests.support.sessions import session_on
 
 ROLE = "bench"
 
@@ -135,7 +135,7 @@ def measure_all_elections(report: Report, rounds: int) -> None:
     for size in (5, 7):
         with DevCluster(size, voters="agent") as cluster:
             wait_until_voting(cluster)
-            with session(cluster.nodes[0]) as own:
+            with session_on(cluster.nodes[0]) as own:
                 found(own, deadline=Deadline(30))
             measure_elections(report, cluster, rounds)
             measure_crowd(report, cluster, rounds // 3)
@@ -180,10 +180,6 @@ def ms(seconds: float) -> str:
 
 def p95(times_s: list[float]) -> float:
     return sorted(times_s)[int(len(times_s) * 0.95)]
-
-
-def session(node: DevNode) -> Session:
-    return Session(node.serf().__enter__(), namespace="polity", state_dir=str(node.state_dir))
 
 
 def timed(node: DevNode, after_s: float, work: Callable[[], Outcome], *expected: Verdict) -> float:
@@ -233,7 +229,7 @@ def wait_until_settled(cluster: DevCluster) -> None:
             wait_for(settled, 1, "all voters to hear the announcement")
             return
         newest = max(ledgers(cluster), key=lambda register: register.confirmed_ballot)
-        with session(cluster.running[0]) as own:
+        with session_on(cluster.running[0]) as own:
             head = own.electorate()[:2]
             own.voters.network.announce(Announce(*head, ROLE, newest.confirmed_ballot, newest.confirmed))
     raise SerfTimeout(f"voters do not hear the announcement: {ledgers(cluster)}")
@@ -245,7 +241,7 @@ def wait_until_voting(cluster: DevCluster) -> None:
 
 
 def recall(node: DevNode) -> None:
-    with session(node) as own:
+    with session_on(node) as own:
         assert own.recall(ROLE).verdict in (Verdict.RECALLED, Verdict.VACANT)
 
 
@@ -263,12 +259,12 @@ def measure_elections(report: Report, cluster: DevCluster, rounds: int) -> None:
         wait_until_settled(cluster)
         after_s = [next(moment) for moment in when]
         bare.append(bare_query(first, fast, after_s[0]))
-        with session(first) as own:
+        with session_on(first) as own:
             won.append(timed(first, after_s[1], lambda: own.elect(ROLE), Verdict.WON))
         wait_until_settled(cluster)
         before = ledgers(cluster)
         bare_majority.append(bare_query(second, SimpleMajority(size), after_s[2]))
-        with session(second) as own:
+        with session_on(second) as own:
             lost.append(timed(second, after_s[3], lambda: own.elect(ROLE), Verdict.LOST))
             asked.append(timed(second, after_s[4], lambda: own.who(ROLE), Verdict.ANSWER))
         assert ledgers(cluster) == before, "a lost election or a query wrote to a ledger"
@@ -294,7 +290,7 @@ def measure_crowd(report: Report, cluster: DevCluster, rounds: int) -> None:
         def stand(
             node: DevNode, times: dict[str, tuple[float, Verdict]] = times, gate: threading.Barrier = gate
         ) -> None:
-            with session(node) as own:
+            with session_on(node) as own:
                 gate.wait()
                 started = time.perf_counter()
                 verdict = own.elect(ROLE).verdict
@@ -323,13 +319,13 @@ def measure_after_death(report: Report, cluster: DevCluster, rounds: int) -> Non
         wait_until_settled(cluster)
         victim = cluster.nodes[-1]
         victim.kill()
-        with session(cluster.nodes[0]) as own:
+        with session_on(cluster.nodes[0]) as own:
             times.append(timed(cluster.nodes[0], after_s, lambda: own.elect(ROLE), Verdict.WON))
             own.recall(ROLE)
         cluster.heal()
         wait_until_voting(cluster)
         # A voter that was down learns the last tenure from the next query.
-        with session(cluster.nodes[0]) as own:
+        with session_on(cluster.nodes[0]) as own:
             own.who(ROLE)
             own.elect(ROLE)
         recall(cluster.nodes[1])

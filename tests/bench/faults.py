@@ -11,13 +11,13 @@ from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
 
-from polity_cli.client.session import Session
 from polity_cli.config.direct import DEFAULT_PORT
 from polity_cli.consensus.operation import Verdict
 from polity_cli.devcluster import wait_for
 from tests.bench.ticks import moments, wait_for_moment
 from tests.netns.cluster import NetCluster
 from tests.netns.namespace import obstacle
+from tests.support.sessions import session_on
 
 ALL = ("n1", "n2", "n3", "n4", "n5")
 CLOSED = "all ports are closed"
@@ -65,12 +65,7 @@ def _clusters(stack):
 def _election_s(cluster, candidates, role, after_s):
     """Seconds until all candidates know the outcome."""
     with ExitStack() as stack, ThreadPoolExecutor(len(candidates)) as pool:
-        sessions = []
-        for node in (cluster[name] for name in candidates):
-            serf = stack.enter_context(node.serf())
-            sessions.append(
-                stack.enter_context(Session(serf, namespace="polity", state_dir=str(node.state_dir)))
-            )
+        sessions = [stack.enter_context(session_on(cluster[name])) for name in candidates]
         wait_for_moment(cluster["n1"], after_s)
         started_s = time.perf_counter()
         verdicts = list(pool.map(lambda session: session.elect(role, retry=True).verdict, sessions))

@@ -13,7 +13,6 @@ from functools import partial
 from itertools import count, pairwise
 from statistics import median
 
-from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Verdict
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import PolityError
@@ -24,6 +23,7 @@ from tests.bench.load import etcd_pair, per_second
 from tests.bench.ticks import moments, wait_for_moment
 from tests.netns.cluster import NetCluster
 from tests.netns.namespace import obstacle
+from tests.support.sessions import session_on
 
 _ROLES = (f"role-{number}" for number in count())
 _BUSY_CLIENTS = 16
@@ -53,13 +53,6 @@ def _cluster():
         yield cluster
 
 
-@contextmanager
-def _session(node, state_dir=None):
-    state_dir = str(state_dir or node.state_dir)
-    with node.serf() as serf, Session(serf, namespace="polity", state_dir=state_dir) as session:
-        yield session
-
-
 def _election_s(session):
     started_s = time.monotonic()
     assert session.elect(next(_ROLES), retry=True).verdict is Verdict.WON
@@ -76,7 +69,7 @@ def _measure_slow_links(report, cluster, round_trip_s, rounds):
     with round_trips_of(cluster, round_trip_s):
         before, times_s = _queries(cluster["n1"]), []
         for _ in range(rounds):
-            with _session(cluster["n1"]) as session:
+            with session_on(cluster["n1"]) as session:
                 times_s.append(_election_s(session))
         queries = _queries(cluster["n1"]) - before
     name = f"round trips of {1000 * round_trip_s:.0f} ms"
@@ -97,9 +90,9 @@ def _measure_node_without_agent(report, cluster, rounds):
             taken.append(time.monotonic() - started_s)
         return taken
 
-    with _session(node, node.folder / "nowhere") as alone, ExitStack() as stack:
+    with session_on(node, node.folder / "nowhere") as alone, ExitStack() as stack:
         idle_s = times_s()
-        sessions = [stack.enter_context(_session(cluster.nodes[i % 2])) for i in range(_BUSY_CLIENTS)]
+        sessions = [stack.enter_context(session_on(cluster.nodes[i % 2])) for i in range(_BUSY_CLIENTS)]
         with ThreadPoolExecutor(1) as pool:
             load = pool.submit(per_second, [partial(_election_s, it) for it in sessions], 2 * sum(idle_s) + 5)
             time.sleep(1)
@@ -110,7 +103,7 @@ def _measure_node_without_agent(report, cluster, rounds):
 
 def _measure_cut(report, cluster, cut_s):
     """The node keeps asking during the cut, so that its links fail."""
-    with _session(cluster["n1"]) as peer, _session(cluster["n3"]) as session:
+    with session_on(cluster["n1"]) as peer, session_on(cluster["n3"]) as session:
         quick_s = 3 * median(_election_s(peer) for _ in range(20))
         cluster.isolate("n3")
         healing = Deadline(cut_s)
@@ -134,7 +127,7 @@ def _measure_gaps(report, cluster):
         "killed": (cluster["n3"].kill_voter, signal.SIGKILL),
     }
     for name, (fault, number) in faults.items():
-        with _session(cluster["n1"]) as session:
+        with session_on(cluster["n1"]) as session:
             ours_s = _gap_s(partial(_election_s, session), fault)
         cluster.heal()
         with etcd_servers() as etcd:

@@ -5,10 +5,10 @@ import sys
 
 import pytest
 
-from polity_cli.client.session import Session
 from polity_cli.devcluster import DevCluster
 from tests.cli.on_nodes import ask, run
 from tests.support.commands import polity
+from tests.support.sessions import session_on
 
 
 def test_one_node_wins_and_others_lose(nodes: DevCluster) -> None:
@@ -140,10 +140,7 @@ def test_who_names_the_holders_address_and_tags_but_no_token(nodes, flags):
 
 def test_who_has_no_address_for_a_holder_that_serf_does_not_know(nodes):
     ask(nodes["n1"], "elect", "reaped", code=0)
-    with (
-        nodes["n1"].serf() as serf,
-        Session(serf, namespace="polity", state_dir=str(nodes["n1"].state_dir)) as session,
-    ):
+    with session_on(nodes["n1"]) as session:
         session.transfer("reaped", "gone", anew=True)
     assert ask(nodes["n1"], "who", "reaped", code=0)["address"] is None
     out, err = run(nodes["n1"], "who", "reaped", "--address", code=8)

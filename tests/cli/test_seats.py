@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from polity_cli.client.seats import check_seats, read_seats, split_seat
+from polity_cli.client.seats import check_seats, read_seats, seat_names, split_seat
 from polity_cli.errors import BadInput
 from polity_cli.system.clock import Deadline
 from tests.cli.on_nodes import ask, run
@@ -75,5 +75,5 @@ def test_all_seats_are_read_by_a_list_among_many_roles(simulated, role):
     for name in (role, *(f"{role}{sign}{n}" for sign in "!#z" for n in range(2, 30)), "a"):
         session.elect(name)
     cluster.done.clear()
-    seating = read_seats(session, role, 20, Deadline(5))
+    seating = read_seats(session, role, seat_names(session, role, 20, Deadline(5)), Deadline(5))
     assert (len(seating.held), len(seating.above), cluster.done) == (20, 9, [])

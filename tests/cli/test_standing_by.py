@@ -3,21 +3,14 @@
 import os
 import subprocess
 import sys
-from contextlib import contextmanager
 
 import pytest
 
-from polity_cli.client.session import Session
 from polity_cli.consensus.places import Place
 from polity_cli.system.clock import Deadline
 from tests.cli.on_nodes import ask, run
+from tests.support.sessions import session_on
 from tests.support.terminals import read_to_end
-
-
-@contextmanager
-def session_on(node):
-    with node.serf() as serf, Session(serf, namespace="polity", state_dir=str(node.state_dir)) as session:
-        yield session
 
 
 def hold(nodes, role, *waiters):

@@ -20,6 +20,7 @@ from polity_cli.consensus.rollback import ROLLED_BACK, RollbackDetector
 from polity_cli.errors import BadInput, NoQuorum, OutcomeUnknown, SerfUnreachable, TwoPolities
 from polity_cli.membership.founding import run_founding
 from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
 from polity_cli.transport.port import Received
 from tests.simulator.calls import TIMEOUT_S, elect, holds, operations, recall, run, who
 from tests.simulator.cluster import ROUND_TRIP_S, Cluster, founded, node_names, unreliable
@@ -350,10 +351,15 @@ def test_an_operation_stopped_before_its_proposal_is_no_quorum() -> None:
 def test_a_decided_operation_reports_its_outcome_although_it_was_stopped() -> None:
     cluster, record = founded(5)
     got: list[Replied] = []
-    busy = cluster.broadcaster(
-        watch=lambda event: got.append(event) if isinstance(event, Replied) else None,
-        should_stop=lambda: len(got) >= record.current.f,
-    )
+    stop = Stop()
+
+    def watch(event):
+        if isinstance(event, Replied):
+            got.append(event)
+        if len(got) >= record.current.f:
+            stop.set()
+
+    busy = cluster.broadcaster(watch=watch, stop=stop)
     order = Order(Purpose.ELECT, ROLE, "n1", b"my claim")
     outcome = run_operation(
         busy, order, record, local=m.Register(), deadline=Deadline(TIMEOUT_S, cluster.clock)

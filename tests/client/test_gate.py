@@ -26,8 +26,11 @@ class Node:
         for act in self.others:
             act()
 
+    def file_of(self, kind):
+        return file_of(self.folder, "polity", "n1", kind)
+
     def gate(self, kind):
-        return self._stack.enter_context(closing(_Gate(file_of(self.folder, "polity", "n1", kind))))
+        return self._stack.enter_context(closing(_Gate(self.file_of(kind))))
 
     def inside(self, kind):
         other = self.gate(kind)
@@ -52,11 +55,12 @@ class Node:
         self.others.append(act)
 
     @contextmanager
-    def admitted(self, caller, should_stop=lambda: False, has_agent=False, **options):
+    def admitted(self, caller, is_stopped=lambda: False, has_agent=False, **options):
         rng = SimpleNamespace(jitter=lambda: 0.0)
-        voters = SimpleNamespace(backlog=None, rng=rng, should_stop=should_stop, clock=lambda: self.now_s)
-        session = SimpleNamespace(voters=voters, has_agent=has_agent, namespace="polity", node="n1")
-        with admitted(session, self.folder, caller, 15, **options):
+        stop = SimpleNamespace(is_set=is_stopped, wait=self.sleep)
+        voters = SimpleNamespace(backlog=None, rng=rng, stop=stop, clock=lambda: self.now_s)
+        session = SimpleNamespace(voters=voters, has_agent=has_agent, node="n1", file_of=self.file_of)
+        with admitted(session, caller, 15, **options):
             yield voters.backlog
 
     def wait_of(self, caller, **options):
@@ -111,7 +115,7 @@ def test_a_command_waits_as_long_as_the_one_inside_shows_life(node):
 
 def test_a_stop_request_and_a_time_limit_end_the_wait(node):
     node.keep_busy("gate", 1000)
-    assert node.wait_of(Caller.CANDIDATE, should_stop=lambda: node.now_s > 2) == 2
+    assert node.wait_of(Caller.CANDIDATE, is_stopped=lambda: node.now_s > 2) == 2
     assert node.wait_of(Caller.OTHER, wait_s=3) == 3
 
 

@@ -11,7 +11,9 @@ from typing import Any
 
 import pytest
 
-from polity_cli.client.session import Session
+from polity_cli.client.client import Client
+from polity_cli.client.connections import Holding
+from polity_cli.config.settings import Settings
 from polity_cli.errors import FoundingRefused, LedgerError, NoQuorum, NotFounded, TwoPolities
 from polity_cli.membership.founding import found
 from polity_cli.system.clock import Deadline
@@ -20,7 +22,11 @@ from polity_cli.voter.schema import ledger_error
 from tests.simulator.electorates import MAJORITY
 from tests.simulator.faults import Slow
 
-SERF: Any = SimpleNamespace(members=tuple, addr="127.0.0.1:1", stats=lambda: {"agent": {"name": "n1"}})
+SERF: Any = SimpleNamespace(members=tuple, closed=True, stats=lambda: {"agent": {"name": "n1"}})
+
+
+def own_session(folder):
+    return Client(Settings("mock.invalid:1", None, str(folder), "polity", None), serf=SERF).session()
 
 
 def test_a_new_node_enters_the_polity_that_it_has_asked(simulated):
@@ -34,7 +40,7 @@ def test_a_session_that_is_bound_to_a_polity_leaves_the_own_voter_alone(simulate
     """The node may have left that polity on purpose."""
     cluster = simulated(3, 4)
     newer = cluster.enter(cluster.record._replace(epoch=3), "n1", "n2", "n3")
-    session = cluster.session("n4", electorate=cluster.record)
+    session = cluster.session("n4", holding=Holding("n4", cluster.record, serf_limit_s=1))
     session.who("job")
     assert (session.electorate(), cluster.ledger("n4").me().epoch) == (newer, 0)
 
@@ -98,8 +104,8 @@ def test_a_damaged_ledger_leaks_no_descriptors(
     gc.collect()  # close what earlier tests left open
     before = len(os.listdir("/proc/self/fd"))
     for _ in range(3):
-        with pytest.raises(LedgerError):
-            Session(SERF, namespace="polity", state_dir=str(tmp_path))
+        with pytest.raises(LedgerError), own_session(tmp_path):
+            pass
     assert len(os.listdir("/proc/self/fd")) == before
 
 
@@ -111,7 +117,7 @@ def test_a_node_with_a_full_disk_can_ask_the_others(tmp_path: Path, monkeypatch:
         raise ledger_error(OSError(errno.ENOSPC, "no space"), path)
 
     monkeypatch.setattr(Ledger, "open_existing", full)
-    with Session(SERF, namespace="polity", state_dir=str(tmp_path)) as node:
+    with own_session(tmp_path) as node:
         assert node.ledger is None
 
 

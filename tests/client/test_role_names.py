@@ -8,12 +8,13 @@ from pathlib import Path
 
 import pytest
 
+from polity_cli.client.client import Client, open_session
 from polity_cli.client.local import known_tenure, open_ledger
 from polity_cli.client.session import Session
 from polity_cli.config.settings import load
 from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import BadInput
-from polity_cli.serf.client import SerfClient
+from polity_cli.system.stop import Stop
 from polity_cli.watch.poller import ask_quorum
 
 DATA = Path(__file__).parents[1] / "data" / "names.sql"
@@ -34,12 +35,13 @@ def node(cluster, tmp_path):
     return node
 
 
+def settings_of(node, state_dir):
+    return load(rpc_addr=node.rpc_addr, state_dir=str(state_dir), config=os.devnull, environ={})
+
+
 @pytest.fixture
 def session(node):
-    with (
-        SerfClient.connect(node.rpc_addr) as serf,
-        Session(serf, namespace="polity", state_dir=str(node.state_dir)) as session,
-    ):
+    with open_session(settings_of(node, node.state_dir)) as session:
         yield session
 
 
@@ -54,11 +56,9 @@ def test_every_role_of_an_earlier_version_is_found_by_what_people_type(node, ses
         session.who("new\u200b")
 
     # Watchers report a role under one name, which the keys of webhooks contain.
-    settings = load(rpc_addr=node.rpc_addr, state_dir=str(node.state_dir), config=os.devnull, environ={})
-
     def reported(name):
-        readings = ask_quorum(settings, frozenset({name}), lambda *_: None, should_stop=lambda: False)
-        return [reading.role for reading in readings]
+        with Client(settings_of(node, node.state_dir)) as client:
+            return [it.role for it in ask_quorum(client, Stop(), frozenset({name}), lambda *_: None)]
 
     assert [reported(name) for name in FROM_A_MAC] == [[FROM_A_MAC[1]]] * 2
     assert [reported(name) for name in SEEN] == [[name] for name in PASTED]
@@ -79,10 +79,7 @@ def test_every_role_of_an_earlier_version_is_found_by_what_people_type(node, ses
 
 
 def test_a_user_who_cannot_read_the_ledger_finds_a_role_by_what_people_see(node, tmp_path):
-    with (
-        SerfClient.connect(node.rpc_addr) as serf,
-        Session(serf, namespace="polity", state_dir=str(tmp_path / "none")) as session,
-    ):
+    with open_session(settings_of(node, tmp_path / "none")) as session:
         assert [session.who_is_meant(seen)[0] for seen in (*SEEN, "we")] == [*PASTED, "we"]
 
 
@@ -117,10 +114,7 @@ def test_a_role_with_an_invisible_character_is_found_by_what_people_see(node, se
     assert "2 roles look like my job: $'my\\U000000a0job' and $'my\\U00002009job'" in unclear.stderr
 
     # An election is for the typed name itself, whatever a node knows: so two nodes cannot win it.
-    with (
-        SerfClient.connect(node.rpc_addr) as serf,
-        Session(serf, namespace="polity", state_dir=str(tmp_path / "none")) as ignorant,
-    ):
+    with open_session(settings_of(node, tmp_path / "none")) as ignorant:
         assert ignorant.elect(SEEN[1]).tenure.term == 1
     assert session.elect(SEEN[1]).verdict is Verdict.HELD
     assert session.who_is_meant(SEEN[1])[0] == SEEN[1]

@@ -9,10 +9,8 @@ from unicodedata import normalize
 
 import pytest
 
-from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Verdict
 from polity_cli.devcluster import DevCluster
-from polity_cli.serf.client import SerfClient
 from tests.cluster.commands import (
     NO,
     OK,
@@ -26,6 +24,7 @@ from tests.cluster.commands import (
     wait_until_all_know,
 )
 from tests.support.clusters import ClusterFactory
+from tests.support.sessions import session_on
 from tests.support.shapes import mismatches
 
 
@@ -229,11 +228,8 @@ def test_a_name_is_one_role_however_it_was_typed(nodes: DevCluster) -> None:
     # An earlier version has filled a role under the other form of its name.
     composed, decomposed = normalize("NFC", "naïve"), normalize("NFD", "naïve")
     node = nodes["n1"]
-    with (
-        SerfClient.connect(node.rpc_addr) as serf,
-        Session(serf, namespace="polity", state_dir=node.env["POLITY_STATE_DIR"]) as session,
-    ):
-        session.names._names[decomposed] = decomposed
+    with session_on(node) as session:
+        session.names.remember_name(decomposed, decomposed)
         assert session.elect(decomposed).verdict is Verdict.WON
     for name in (composed, decomposed):
         lost = ask(nodes["n2"], "elect", name)

@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.client.session import Session
 from polity_cli.consensus.places import Place
 from polity_cli.devcluster import wait_for
 from polity_cli.devcluster.children import Children
@@ -20,6 +19,7 @@ from tests.cluster.commands import OK
 from tests.netns.namespace import ENV
 from tests.support.http_nodes import AGENT_WITH_HTTP, PORT, host_of
 from tests.support.needs import demand
+from tests.support.sessions import session_on
 
 DASHBOARD = Path(__file__).parents[2] / "docs" / "samples" / "grafana-dashboard.json"
 
@@ -32,7 +32,7 @@ def test_each_panel_of_the_dashboard_has_data(cluster, tmp_path):
     assert n1.polity("found", "--expect", "3", "--wait").returncode == OK
     assert n1.polity("elect", "web").returncode == OK
     assert n1.polity("run", "backup", "--slot-id", "7", "--", "true").returncode == OK
-    with n1.serf() as serf, Session(serf, namespace="polity", state_dir=str(n1.state_dir)) as session:
+    with session_on(n1) as session:
         session.renew_place("web", Place("n3", 0, 2, 0), 600, deadline=Deadline(10))
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = "{}:{}".format(*free.getsockname())

@@ -6,11 +6,12 @@ import json
 import shutil
 import subprocess
 import sys
+from contextlib import ExitStack
 
 import pytest
 
 from polity_cli.devcluster import DevCluster, wait_for
-from tests.support.releases import RELEASES, ROOT, export
+from tests.support.releases import RELEASES, ROOT, export, install
 
 AGENT = 'PYTHONPATH=$(cat "$POLITY_STATE_DIR/../source") exec "$0" -m polity_cli agent'
 
@@ -100,4 +101,51 @@ def test_a_run_that_stands_by_while_its_files_are_replaced_starts_its_command(ea
             assert run.wait(60) == 42, log.read_text()
         finally:
             run.kill()
+        assert holder.polity("who", "web").returncode == 4, "the role was given back"
+
+
+@pytest.mark.slow
+def test_a_run_holds_through_the_upgrade_of_its_node_and_hands_over_to_a_new_run(earlier, tmp_path):
+    """The new run stands by beside an agent of the earlier version."""
+    work = f"echo $0 >>{tmp_path}/starts; until [ -e {tmp_path}/$0 ]; do sleep 0.05; done; exit 42"
+    with DevCluster(3, voters="agent") as cluster, ExitStack() as runs:
+        holder, waiter, _ = cluster.nodes
+
+        def run(name, node, source):
+            words = [
+                "-P",
+                "-m",
+                "polity_cli",
+                "run",
+                "web",
+                "--wait",
+                "--check",
+                "0.5",
+                "--",
+                "sh",
+                "-c",
+                work,
+            ]
+            env = {**node.env, "PYTHONPATH": str(source)}
+            with (tmp_path / f"{name}.log").open("w") as stderr:
+                process = runs.enter_context(
+                    subprocess.Popen([sys.executable, *words, name], env=env, stderr=stderr)
+                )
+            runs.callback(process.kill)
+            return process
+
+        for node in (holder, waiter):
+            install(node, shutil.copytree(earlier, tmp_path / node.name))
+        assert holder.polity("found", "--expect", "3", "--min-votes", "2", "--wait").returncode == 0
+        old = run("old", holder, earlier)
+        wait_for((tmp_path / "starts").exists, 30, "the old run to start its command")
+        new = run("new", waiter, ROOT)
+        wait_for(lambda: "standing by" in (tmp_path / "new.log").read_text(), 30, "the new run to stand by")
+        shutil.rmtree(earlier / "polity_cli")
+        shutil.copytree(ROOT / "polity_cli", earlier / "polity_cli")
+        install(holder, ROOT)
+        assert (old.poll(), (tmp_path / "starts").read_text()) == (None, "old\n")
+        for name, process in ("old", old), ("new", new):
+            (tmp_path / name).touch()
+            assert process.wait(60) == 42, (tmp_path / f"{name}.log").read_text()
         assert holder.polity("who", "web").returncode == 4, "the role was given back"

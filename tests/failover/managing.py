@@ -9,6 +9,7 @@ from polity_cli.config.failover import FailoverPolicy
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.failover.service import FailoverService
 from polity_cli.system.processes import children
+from polity_cli.system.stop import Stop
 from tests.simulator.calls import elect, recall
 from tests.support.pidfd import pidfd_open
 
@@ -30,15 +31,19 @@ def manage(cluster, method="run", *, until_s=60.0, is_settled=False, **policy):
     number of its `queries`, and when it ended (`ended_s`).
     """
 
-    def wait(seconds):
-        if 0.0 < seconds < 0.1:
-            _wait_for_command(0.002)
-        cluster.sleep(seconds)
-        return cluster.now_s >= until_s
+    class Timed(Stop):
+        def is_set(self):
+            return cluster.now_s >= until_s
+
+        def wait(self, timeout_s):
+            if 0.0 < timeout_s < 0.1:
+                _wait_for_command(0.002)
+            cluster.sleep(max(timeout_s, 1e-6))
+            return self.is_set()
 
     cluster.caplog.clear()
     settings = cluster.settings("n2")._replace(roles=(FailoverPolicy("job", **policy),))
-    getattr(FailoverService(settings, wait=wait, is_settled=is_settled), method)()
+    getattr(FailoverService(settings, Timed(), is_settled=is_settled), method)()
     acts = [done for done in cluster.done if done.outcome.verdict in _ACTIONS]
     return SimpleNamespace(
         log=cluster.caplog.messages,

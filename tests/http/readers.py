@@ -3,8 +3,10 @@
 import asyncio
 from types import SimpleNamespace
 
+from polity_cli.client.client import Client
 from polity_cli.http.ledger_view import LedgerView
 from polity_cli.http.quorum import Quorum
+from polity_cli.system.stop import Stop
 from polity_cli.voter.ledger import Ledger, ledger_path
 
 
@@ -14,7 +16,9 @@ def quorum_of(cluster, node, patch):
     patch.setattr("polity_cli.http.quorum._RELOAD_S", 0)
     view = LedgerView(SimpleNamespace(call=lambda *_: None))  # never reloads
     asyncio.run(view.load(ledger_path(cluster.folder, "polity", node), node))
-    return Quorum(cluster.settings(node), view, lambda: False), view
+    client = Client(cluster.settings(node), uses_ledger=False)
+    client.read_disk(node)
+    return Quorum(client, view, Stop()), view
 
 
 def record_queries(quorum, patch):

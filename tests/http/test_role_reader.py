@@ -2,18 +2,15 @@
 
 import asyncio
 import threading
-from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
 
 from polity_cli.client import queries
-from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import VACANT
-from polity_cli.http import quorum as quorum_module
 from polity_cli.http.held_roles import HeldRolesFile
 from polity_cli.http.ledger_view import LedgerView
-from polity_cli.http.quorum import RoleList
+from polity_cli.http.quorum import ListedTenures
 from polity_cli.http.role_reader import RoleReader, Urgency
 from polity_cli.system.clock import boottime_s
 from polity_cli.voter.ledger import Ledger
@@ -57,17 +54,9 @@ def test_a_read_does_not_wait_for_the_disk(n1, monkeypatch):
     assert n1.reader.dates["a"][1]
 
 
-def test_a_voter_that_was_rolled_back_confirms_no_holder(n1):
-    n1.view.serials({source: serial + 1 for source, serial in serials_of(n1.cluster).items()})
-    assert read(n1.reader, "a") == []
-
-
-def test_the_serials_of_one_session_pass_to_the_next(n1):
-    read(n1.reader, "a")
-    n1.reader.voters.quorum.close()
-    seen = n1.view.serials({})
-    assert len(seen) >= 2
-    assert seen.items() <= serials_of(n1.cluster).items()
+def test_a_voter_that_was_rolled_back_confirms_no_holder(n1, monkeypatch):
+    n1.cluster.ledger("n1").remember({source: n + 1 for source, n in serials_of(n1.cluster).items()})
+    assert read(RoleReader(*quorum_of(n1.cluster, "n1", monkeypatch)), "a") == []
 
 
 def serials_of(cluster):
@@ -75,7 +64,7 @@ def serials_of(cluster):
     return {(node, me.voter): me.serial for node, me in voters.items()}
 
 
-def test_the_view_saves_serials_and_roles_and_the_loop_does_not_wait_for_that(tmp_path):
+def test_the_view_saves_roles_and_the_loop_does_not_wait_for_that(tmp_path):
     path, disk = str(tmp_path / "ledger"), threading.Event()
     Ledger.open(path, "n1").close()
 
@@ -89,7 +78,6 @@ def test_the_view_saves_serials_and_roles_and_the_loop_does_not_wait_for_that(tm
         view = LedgerView(SimpleNamespace(call=loop.call_soon_threadsafe))
         await view.load(path, "n1")
         running = asyncio.create_task(view.run(path, SimpleNamespace(save=save)))
-        view.serials({("n2", b"voter--2"): 7})
         await asyncio.wait_for(asyncio.wrap_future(view.reload()), 5)
         view.save({"web": None})
         assert await asyncio.wait_for(saved.get(), 5) == {"web": None}
@@ -97,8 +85,6 @@ def test_the_view_saves_serials_and_roles_and_the_loop_does_not_wait_for_that(tm
         disk.set()
 
     asyncio.run(main())
-    with closing(Ledger.open(path, "n1")) as ledger:
-        assert ledger.known_serials() == {("n2", b"voter--2"): 7}
 
 
 def test_one_list_refreshes_all_readings(n1):
@@ -125,16 +111,6 @@ def test_a_check_of_an_own_role_overtakes_the_other_reads(n1):
         n1.reader.request(role, urgency)
     assert read(n1.reader, "b", Urgency.OWN) == ["n1"]
     assert n1.asked == ["b", "c", "a"]
-
-
-def test_a_session_by_serf_is_replaced_as_soon_as_the_agent_listens(n1, monkeypatch):
-    closed = []
-    monkeypatch.setattr(Session, "close", lambda session: closed.append(session))
-    read(n1.reader, "a"), read(n1.reader, "a")
-    assert not closed
-    monkeypatch.setattr(quorum_module, "is_agent_up", lambda *_: True)
-    read(n1.reader, "a")
-    assert closed
 
 
 def during_a_read(n1, monkeypatch, act):
@@ -183,7 +159,7 @@ def test_a_role_that_a_list_lacks_gets_a_query_of_its_own(n1, monkeypatch):
 
 
 def test_a_list_finds_other_spellings_and_is_silent_on_unsettled_roles():
-    listed = RoleList({"cle\u0301": HELD, "web\u200b": HELD}, ["db", "cafe\u0301"])
+    listed = ListedTenures({"cle\u0301": HELD, "web\u200b": HELD}, ["db", "cafe\u0301"])
     assert listed.find("clé") == ("cle\u0301", HELD)
     assert listed.find("web") == ("web\u200b", HELD)
     assert listed.find("other") == ("other", VACANT)

@@ -11,7 +11,7 @@ import pytest
 
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.http import unknown_names
-from polity_cli.http.quorum import RoleList
+from polity_cli.http.quorum import ListedTenures
 from polity_cli.http.role_reader import RoleReader
 from polity_cli.http.roles import RoleRoute
 from polity_cli.http.unknown_names import UnknownNames
@@ -36,7 +36,7 @@ class Voters:
 
     def all_roles(self):
         self.queries += 1
-        return RoleList({"web": HELD}, [])
+        return ListedTenures({"web": HELD}, [])
 
     def close(self):
         pass

@@ -4,12 +4,12 @@ from contextlib import contextmanager
 
 import pytest
 
-from polity_cli.client.session import Session
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import FoundingRefused
 from polity_cli.membership.first_election import elect_or_found
 from polity_cli.membership.founding import found_if_planned, rule_for
 from polity_cli.system.clock import Deadline
+from tests.support.sessions import session_on
 
 
 @contextmanager
@@ -19,7 +19,7 @@ def expecting(node, voters):
         # Serf loses one of two changes of tags that overlap, so the agents set their tags first.
         wait_for(lambda: all("polity-direct" in member.tags for member in serf.members()), 20, "the agents")
         serf.tags({"polity-expect": str(voters)})
-        with Session(serf, namespace="polity", state_dir=str(node.state_dir)) as session:
+        with session_on(node) as session:
             yield session
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.client.connect import open_session
+from polity_cli.client.client import open_session
 from polity_cli.config.settings import ReconcileSettings, load
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.enrolment import MOST_VOTERS

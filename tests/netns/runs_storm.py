@@ -46,6 +46,7 @@ INSTANT_S = 2.0
 _ORDERS = 0.4
 """Probability of an additional recall or transfer."""
 _LOOK_S = 0.1
+_LEAST_HANDOVERS, _LEAST_WRITES = 2, 20
 _PATIENCE_S = 60.0
 
 
@@ -79,8 +80,8 @@ class FaultInjector:
             (runs.pause_machine, 1),
         )
 
-    def run(self, seconds: float) -> int:
-        """Causes faults for this many seconds, every third for long; returns their number.
+    def run(self, seconds: float, is_enough: Callable[[], bool]) -> int:
+        """Causes faults for `seconds` and until `is_enough`, every third for long; returns their number.
 
         The wall clocks of all nodes are wrong meanwhile.
         """
@@ -88,7 +89,7 @@ class FaultInjector:
             self._step_clock(node.name)
         until_s = time.monotonic() + seconds
         count = 0
-        while time.monotonic() < until_s:
+        while time.monotonic() < until_s or not is_enough():
             kinds, lasts_s = (self._short, SHORT_S) if count % 3 else (self._long, LONG_S)
             with self._change_of_voters() if self._changes_voters else contextlib.nullcontext():
                 for role in POSTS:
@@ -238,7 +239,13 @@ def runs_storm(
             _wait_at_work(runs, 0.0)
             jobs = SlotJobs(runs, folder, PERIODS_S, BOUNDS)
             injector = FaultInjector(runs, jobs, Random(f"{seed} runs"), changes_voters=take_over)
-            count = injector.run(seconds)
+
+            def is_enough() -> bool:
+                """On a busy machine few faults fit into the time, and they may all miss the holders."""
+                so_far = runs.judge(instant_s=INSTANT_S)
+                return so_far.handovers >= _LEAST_HANDOVERS and so_far.wrote >= _LEAST_WRITES
+
+            count = injector.run(seconds, is_enough)
             injector.undo()
             cluster.heal()
             _wait_at_work(runs, boottime_s())

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
+from polity_cli.client.client import Client
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Enrolled, first_record
 from polity_cli.consensus.quorum import QuorumRule
@@ -34,7 +35,7 @@ def held_role(
     assert lock is not None
     return HeldRole(
         job=Job("job", argv, bounds, slot, connection_options=("--state-dir", str(folder)), **job),
-        settings=SETTINGS._replace(state_dir=str(folder)),
+        client=Client(SETTINGS._replace(state_dir=str(folder))),
         node="n1",
         tenure=Tenure(7, "n1", b"claim---", slot="2026-W9"),
         electorate=ELECTORATE,

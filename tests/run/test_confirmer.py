@@ -1,132 +1,72 @@
-"""The thread that asks whether the role is still held."""
-
-from __future__ import annotations
-
-import os
-from contextlib import nullcontext
-from pathlib import Path
-from types import SimpleNamespace
+"""The thread that asks whether the role is still held, on n1 of a simulated cluster."""
 
 import pytest
 
-from polity_cli.errors import NoQuorum, SerfUnreachable
-from polity_cli.run import confirmer as confirmer_module
-from polity_cli.run.confirmer import ANSWERED, Confirmer
-from polity_cli.run.held_role import HeldRole
+from polity_cli.consensus.messages import Renew
+from polity_cli.errors import NoQuorum
+from polity_cli.run import confirmer
 from polity_cli.run.job import Bounds
-from polity_cli.system.clock import boottime_s
 from tests.run.jobs import held_role
-
-
-@pytest.fixture(autouse=True)
-def _no_gate(monkeypatch):
-    monkeypatch.setattr(HeldRole, "admitted", lambda *_: nullcontext())
-
-
-def test_each_answer_or_error_wakes_the_runner_and_has_the_time_of_its_question(tmp_path, monkeypatch):
-    held, error = held_role(tmp_path, bounds=Bounds(check_s=0.0, grace_s=3.0)), NoQuorum("nobody answers")
-    confirmer, asked = Confirmer(held), []
-
-    def confirm(_, session, deadline):
-        asked.append((boottime_s(), deadline.left_s()))
-        if len(asked) == 1:
-            raise error
-        confirmer.stop()
-        return held.tenure
-
-    monkeypatch.setattr(HeldRole, "session", lambda *_: nullcontext())
-    monkeypatch.setattr(HeldRole, "confirm", confirm)
-    woken, confirmer.wake = os.pipe()
-    confirmer.run()
-    os.close(confirmer.wake)
-    with open(woken, "rb") as pipe:
-        assert pipe.read() == 2 * ANSWERED
-    assert [answer for _, answer in confirmer.answers] == [error, held.tenure]
-    for (dated_s, _), (began_s, timeout_s) in zip(confirmer.answers, asked, strict=True):
-        assert dated_s <= began_s
-        assert 1.0 < timeout_s <= 1.5, "the grace leaves room for a second question"
-
-
-def test_a_newer_term_causes_one_question(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(confirmer_module, "_READ_LEDGER_S", 0.01)
-    newest = [7]
-    monkeypatch.setattr(HeldRole, "newest_term_here", lambda _: newest[0])
-    confirmer = Confirmer(held_role(tmp_path))
-
-    def waits_for(seconds: float) -> bool:
-        until_s = boottime_s() + seconds
-        assert not confirmer._wait_until(until_s)
-        return boottime_s() >= until_s
-
-    assert waits_for(0.3)
-    newest[0] = 8
-    assert not waits_for(30)
-    assert waits_for(0.3)
-
-
-@pytest.mark.parametrize(("ago_s", "waits_s"), [(0.0, 5.0), (2.0, 3.0), (9.0, -4.0)])
-def test_the_next_question_counts_from_the_last(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ago_s: float, waits_s: float
-) -> None:
-    """After a slow first answer, it comes at once: little of the grace is left."""
-    held, until_s = held_role(tmp_path, ago_s=ago_s), list[float]()
-    monkeypatch.setattr(Confirmer, "_wait_until", lambda _, next_s: until_s.append(next_s) or True)
-    Confirmer(held).run()
-    assert until_s == [pytest.approx(boottime_s() + waits_s, abs=1.0)]
-
-
-class Played:
-    """Runs a confirmer with a lease of 2 s on a clock of its own. Each query takes `takes_s`."""
-
-    def __init__(self, tmp_path, monkeypatch):
-        self.now_s, self.takes_s, self.errors = 0.0, 0.0, {}
-        self.opened, self.asked, self.ledger_reads = [], [], []
-        self._held = held_role(tmp_path, bounds=Bounds.of_lease(2))._replace(confirmed_s=0.0)
-        monkeypatch.setattr(confirmer_module, "boottime_s", lambda: self.now_s)
-        monkeypatch.setattr(HeldRole, "session", lambda *_: self._open())
-        monkeypatch.setattr(HeldRole, "confirm", lambda _, session, deadline: self._confirm(deadline))
-        monkeypatch.setattr(HeldRole, "newest_term_here", lambda _: self.ledger_reads.append(self.now_s) or 0)
-
-    def run(self, for_s):
-        def wait(timeout_s):
-            self.now_s += timeout_s
-            return self.now_s > for_s
-
-        confirmer = Confirmer(self._held)
-        confirmer._stopped = SimpleNamespace(wait=wait, is_set=bool)
-        confirmer.run()
-        return [answer for _, answer in confirmer.answers]
-
-    def _open(self):
-        self.opened.append(round(self.now_s, 1))
-        return nullcontext()
-
-    def _confirm(self, deadline):
-        assert deadline.left_s() > self.takes_s
-        self.asked.append(round(self.now_s, 1))
-        self.now_s += self.takes_s
-        if error := self.errors.get(len(self.asked)):
-            raise error
-        return self._held.tenure
+from tests.simulator.faults import Slow
 
 
 @pytest.fixture
-def played(tmp_path, monkeypatch):
-    return Played(tmp_path, monkeypatch)
+def cluster(simulated):
+    made = simulated(3)
+    made.keep_time_of(confirmer)
+    return made
 
 
-def test_frequent_renewals_share_a_session_and_open_no_ledger(played):
-    assert len(played.run(6.1)) == 30
-    assert (len(played.opened), played.ledger_reads) == (2, [])
+@pytest.fixture
+def confirm(cluster, tmp_path):
+    """Holds the role from the time 0 on, and returns the time and the answer of each query."""
+
+    def run(bounds, for_s, *, ago_s=0.0):
+        tenure = cluster.session("n1").elect("job").tenure
+        held = held_role(tmp_path, bounds=bounds)._replace(
+            client=cluster.client("n1"), electorate=cluster.record, tenure=tenure, confirmed_s=-ago_s
+        )
+        answers = []
+        thread = confirmer.Confirmer(held, lambda asked_s, answer: answers.append((asked_s, answer)))
+        cluster.at(for_s, thread.stop)
+        thread.run()
+        return answers
+
+    return run
 
 
-def test_after_a_slow_answer_the_next_query_follows_at_once(played):
-    played.takes_s = 0.6  # by Serf, with one lost message
-    played.run(1.5)
-    assert played.asked == [0.2, 0.8, 1.4]
+def times(answers):
+    return [round(asked_s, 1) for asked_s, _ in answers]
 
 
-def test_a_connection_that_broke_since_the_last_query_is_replaced_at_once_and_silently(played):
-    played.errors = {2: SerfUnreachable("closed")}
-    assert not any(isinstance(answer, Exception) for answer in played.run(0.7))
-    assert (played.opened, played.asked) == ([0.2, 0.4], [0.2, 0.4, 0.4, 0.6])
+def test_a_holder_asks_at_each_check_and_no_more(confirm):
+    answers = confirm(Bounds(), 16)
+    assert times(answers) == [5, 10, 15]
+    assert {answer.holder for _, answer in answers} == {"n1"}
+
+
+def test_an_answer_has_the_time_of_its_question(cluster, confirm):
+    cluster.faults = [Slow(node, 0.1) for node in cluster.voters()]
+    sent_s = []
+    cluster.on_ask = lambda message: isinstance(message, Renew) and sent_s.append(cluster.now_s)
+    ((asked_s, _),) = confirm(Bounds(), 9)
+    assert asked_s <= sent_s[0]
+
+
+def test_a_failed_query_leaves_room_for_another_within_the_grace(cluster, confirm):
+    cluster.at(0.5, cluster.kill, "n2", "n3")
+    answers = confirm(Bounds(check_s=1.0, grace_s=3.0), 3)
+    assert [type(answer) for _, answer in answers[:2]] == [NoQuorum, NoQuorum]
+    assert answers[1][0] <= 2.5
+
+
+def test_a_newer_term_in_the_ledger_causes_one_question(cluster, confirm):
+    cluster.at(1.2, cluster.session("n2").recall, "job")
+    ((asked_s, answer),) = confirm(Bounds(), 4.9)
+    assert (1.2 <= asked_s < 1.8, answer.is_vacant) == (True, True)
+
+
+@pytest.mark.parametrize(("ago_s", "first_s"), [(2.0, 3.0), (9.0, 0.0)])
+def test_the_next_question_counts_from_the_last(confirm, ago_s, first_s):
+    """After a slow first answer, it comes at once: little of the grace is left."""
+    assert times(confirm(Bounds(), 4, ago_s=ago_s)) == [first_s]

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from polity_cli.consensus.messages import Accept, Prepare, Read, Renew
-from polity_cli.consensus.tenure import VACANT, Tenure
+from polity_cli.consensus.tenure import VACANT
 from polity_cli.errors import NoQuorum, OutcomeUnknown
 from polity_cli.run.job import Bounds
 from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
 from polity_cli.voter.ledger import ledger_path
 from tests.run.jobs import held_role
-from tests.support.ledgers import open_ledger
 
 
 @pytest.mark.parametrize(("lost_at", "error"), [(Prepare, NoQuorum), (Accept, OutcomeUnknown)])
@@ -39,9 +38,7 @@ def test_a_later_term_of_the_same_node_belongs_to_another_run(tmp_path):
 def test_the_run_file_names_the_role_until_it_is_given_back(simulated, tmp_path):
     cluster = simulated(3)
     won = cluster.session("n1").elect("job").tenure
-    held = held_role(tmp_path)._replace(
-        settings=cluster.settings("n1"), electorate=cluster.record, tenure=won
-    )
+    held = held_role(tmp_path)._replace(client=cluster.client("n1"), electorate=cluster.record, tenure=won)
     held.lock.write("job", 1)
     with cluster.without("n2", "n3"), pytest.raises(NoQuorum):
         held.give_back(released=True, reason="")
@@ -61,18 +58,7 @@ def test_with_survivors_the_run_file_names_no_term(tmp_path):
 def test_a_node_without_a_voter_gets_no_ledger_from_a_run(tmp_path):
     held = held_role(tmp_path)
     held.note_end()
-    assert held.newest_term_here() == 0
     assert not Path(ledger_path(str(tmp_path), "polity", "n1")).exists()
-
-
-def test_a_term_that_the_own_voter_has_only_accepted_counts_as_the_newest(tmp_path):
-    held = held_role(tmp_path)
-    with (
-        closing(open_ledger(ledger_path(str(tmp_path), "polity", "n1"), "n1")) as ledger,
-        ledger.transaction("job") as transaction,
-    ):
-        transaction.save(transaction.register._replace(tenure=Tenure(8, None, b"claim--8")))
-    assert held.newest_term_here() == 8
 
 
 def test_the_lease_is_renewed_before_the_question_for_the_holder(simulated, tmp_path):
@@ -89,8 +75,8 @@ def test_the_lease_is_renewed_before_the_question_for_the_holder(simulated, tmp_
 def test_a_job_asks_only_its_own_polity(simulated, tmp_path):
     cluster = simulated(3, 4)
     cluster.found_another("n4")
-    held = held_role(tmp_path)._replace(settings=cluster.settings("n1"), electorate=cluster.record)
-    with held.session(1.0) as session:
+    held = held_role(tmp_path)._replace(client=cluster.client("n1"), electorate=cluster.record)
+    with held.session(1.0, Stop()) as session:
         assert held.confirm(session, Deadline(1.0)) == VACANT
 
 
@@ -98,7 +84,7 @@ def test_a_job_asks_only_its_own_polity(simulated, tmp_path):
 def test_a_lost_message_takes_little_of_a_short_grace(simulated, tmp_path, lost):
     cluster = simulated(3)
     held = held_role(tmp_path, bounds=Bounds.of_lease(2))
-    held = held._replace(settings=cluster.settings("n1"), electorate=cluster.record)
+    held = held._replace(client=cluster.client("n1"), electorate=cluster.record)
     sent_s = []
 
     def lose_all(message):
@@ -107,6 +93,6 @@ def test_a_lost_message_takes_little_of_a_short_grace(simulated, tmp_path, lost)
             cluster.kill("n1", "n2", "n3")
 
     cluster.on_ask = lose_all
-    with held.session(1.0) as session, pytest.raises(NoQuorum):
+    with held.session(1.0, Stop()) as session, pytest.raises(NoQuorum):
         held.confirm(session, Deadline(1.0))
     assert sent_s[1] - sent_s[0] < 0.35

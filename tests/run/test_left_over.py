@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
-from contextlib import closing
+from contextlib import closing, nullcontext
 from types import SimpleNamespace
 
 import pytest
@@ -22,7 +22,7 @@ def session_of(**verdicts):
     """A session on n1 whose recall of each role has this verdict."""
     return SimpleNamespace(
         node="n1",
-        voters=SimpleNamespace(),
+        ignoring_other_polities=nullcontext,
         electorate=lambda: ELECTORATE,
         recall=lambda role, **_: Outcome(verdicts[role], None, None, frozenset(), frozenset(), 2, 3, 1),
     )

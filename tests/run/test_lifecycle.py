@@ -18,13 +18,11 @@ from polity_cli.errors import (
     SerfUnreachable,
     TwoPolities,
 )
-from polity_cli.run import candidacy, hints, lifecycle, openings, queue, takeover
-from polity_cli.run import waiter as standby
+from polity_cli.run import candidacy, lifecycle, queue, seats, takeover, waiter
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.system.clock import Deadline
-from polity_cli.transport import news
 from polity_cli.voter.run_locks import lock_run
 from tests.simulator.faults import Slow
 
@@ -34,14 +32,14 @@ JOB = Job("job", ("true",), Bounds(check_s=1.0, grace_s=4.0, kill_grace_s=1.0))
 @pytest.fixture
 def cluster(simulated, monkeypatch):
     made = simulated(3, 4)
-    made.keep_time_of(candidacy, hints, lifecycle, news, openings, queue, standby, takeover)
-    monkeypatch.setattr(standby, "random", Random(1))
+    made.keep_time_of(candidacy, seats, lifecycle, queue, waiter, takeover)
+    monkeypatch.setattr(waiter, "random", Random(1))
     return made
 
 
 def acquire(cluster, error=None, match=None, *, job=JOB, timeout_s=15.0):
     """Returns the run, which fails with `error` if given; `noted` is the term in its run file."""
-    run = Run(job._replace(timeout_s=timeout_s), Mock(), lambda: cluster.settings("n1"), Frontend())
+    run = Run(job._replace(timeout_s=timeout_s), Mock(), cluster.client("n1"), Frontend())
     with pytest.raises(error, match=match) if error else nullcontext():
         run.acquire()
     with closing(run.lock) as lock:
@@ -207,8 +205,8 @@ def test_the_end_of_a_command_on_one_seat_says_nothing_about_another_seat(cluste
         n2.recall("job", released=True)
     cluster.before("renew", cluster.session("n3").transfer, "job", "n3")
     frontend = Frontend()
-    frontend.should_stop = lambda: cluster.now_s > 10
-    run = Run(JOB._replace(seats=2), Mock(), lambda: cluster.settings("n1"), frontend)
+    cluster.at(10, frontend.stop.set)
+    run = Run(JOB._replace(seats=2), Mock(), cluster.client("n1"), frontend)
     with pytest.raises(PolityError, match="interrupted"):
         run.acquire()
     run.close()

@@ -8,21 +8,21 @@ from unittest.mock import Mock
 import pytest
 
 from polity_cli.client import connect
+from polity_cli.client.client import Client
 from polity_cli.config.settings import load
-from polity_cli.errors import BadConfiguration, SerfUnreachable
-from polity_cli.run import candidacy, hints, lifecycle, openings, queue, takeover
-from polity_cli.run import waiter as standby
+from polity_cli.errors import SerfUnreachable
+from polity_cli.run import candidacy, lifecycle, queue, seats, takeover, waiter
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.reload import LastGoodSettings
-from polity_cli.transport import news
 
 GOOD = "[roles.job]\npriority = 1\n"
 
 
 class Listener(Frontend):
     def __init__(self):
+        super().__init__()
         self.warnings = []
 
     def report(self, text, *, hint="", is_urgent=False):
@@ -39,8 +39,8 @@ def config(tmp_path):
 
 def test_a_waiter_outlives_a_typo_and_gets_the_role(simulated, monkeypatch, config):
     cluster = simulated(3, 4)
-    cluster.keep_time_of(candidacy, hints, lifecycle, news, openings, queue, standby, takeover)
-    monkeypatch.setattr(standby, "random", Random(1))
+    cluster.keep_time_of(candidacy, seats, lifecycle, queue, waiter, takeover)
+    monkeypatch.setattr(waiter, "random", Random(1))
     monkeypatch.setattr(queue, "time", cluster.clock)
     n2, frontend = cluster.session("n2"), Listener()
     n2.elect("job")
@@ -50,10 +50,12 @@ def test_a_waiter_outlives_a_typo_and_gets_the_role(simulated, monkeypatch, conf
     def settings():
         return cluster.settings("n1")._replace(roles=load(config=str(config), environ={}).roles)
 
-    run = Run(Job("job", ("true",), wait=True, wait_for_s=300), Mock(), settings, frontend)
+    run = Run(
+        Job("job", ("true",), wait=True, wait_for_s=300), Mock(), Client(settings()), frontend, settings
+    )
     with closing(run):
         held = run.acquire()
-    assert (held.tenure.holder, held.settings.failover_of("job").priority) == ("n1", 1)
+    assert (held.tenure.holder, held.client.settings.failover_of("job").priority) == ("n1", 1)
     (warning,) = frontend.warnings
     assert warning.startswith(f"keeping the old configuration: in {config}, line 3")
 
@@ -76,14 +78,19 @@ def test_a_mistake_is_reported_once_and_its_repair_is_used(config, monkeypatch, 
 
     monkeypatch.setattr(connect, "connect_to_serf", refuse)
     frontend = Listener()
-    settings = LastGoodSettings(lambda: load(config=str(config), environ={}), frontend)
-    reload = partial(settings.reload, has_worked=True)
-    good = reload()
+    read = partial(load, config=str(config), environ={})
+    client = Client(good := read())
+    settings = LastGoodSettings(client, read, frontend)
+
+    def reload():
+        settings.reload(has_worked=True)
+        return client.settings
+
     if text is None:
         config.unlink()
     else:
         config.write_text(text)
-    assert reload() == reload() == settings.current() == good
+    assert reload() == reload() == good
     (warning,) = frontend.warnings
     assert error in warning
     config.write_text(GOOD.replace("1", "2"))
@@ -91,14 +98,8 @@ def test_a_mistake_is_reported_once_and_its_repair_is_used(config, monkeypatch, 
 
 
 def test_a_run_that_has_never_reached_serf_follows_the_setup_of_its_node(config):
-    settings = LastGoodSettings(lambda: load(config=str(config), environ={}), Frontend())
-    settings.current()
+    read = partial(load, config=str(config), environ={})
+    client = Client(read())
     config.write_text('namespace = "blue"')
-    assert settings.reload(has_worked=False).namespace == "blue"
-
-
-def test_a_run_does_not_start_with_a_bad_configuration(config):
-    config.write_text("[role.web]\n")
-    job = Job("job", ("true",), wait=True)
-    with pytest.raises(BadConfiguration):
-        Run(job, Mock(), lambda: load(config=str(config), environ={}), Frontend()).acquire()
+    LastGoodSettings(client, read, Frontend()).reload(has_worked=False)
+    assert client.settings.namespace == "blue"

@@ -205,19 +205,13 @@ def test_a_thread_that_cannot_be_started_is_tried_again(
     assert len(tries) > 1
 
 
-def test_unrelated_orphans_are_reaped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """In a container polity may be the first process, which adopts all orphans."""
-    orphans: list[int] = []
-
-    def leave_an_orphan(*_: str) -> None:
-        done = subprocess.run(["sh", "-c", "sleep 0.1 >&2 & echo $!"], stdout=subprocess.PIPE, check=True)
-        orphans.append(int(done.stdout))
-        monkeypatch.undo()
-
-    runner = make_runner(tmp_path, "/bin/sleep", "1.5")
-    monkeypatch.setattr(runner, "_handle_event", leave_an_orphan)  # instead of the event `started`
-    assert run(runner) == Ended(0)
-    assert not Path(f"/proc/{orphans[0]}").exists()
+def test_unrelated_orphans_are_reaped(tmp_path: Path) -> None:
+    """A script may start a job before it executes polity, which then adopts the orphans of that job."""
+    started, orphan = tmp_path / "started", tmp_path / "orphan"
+    job = f"until [ -e {started} ]; do sleep 0.02; done; sleep 0.1 & echo $! >{orphan}"
+    reaped = f"touch {started}; until [ -s {orphan} ] && [ ! -e /proc/$(cat {orphan}) ]; do sleep 0.05; done"
+    with subprocess.Popen(["sh", "-c", job]):
+        assert run(make_runner(tmp_path, "/usr/bin/timeout", "20", "sh", "-c", reaped)) == Ended(0)
 
 
 def test_a_server_that_went_into_the_background_is_named_with_what_to_do(caplog, tmp_path: Path) -> None:
@@ -283,9 +277,9 @@ def test_nothing_is_started_after_the_deadline(tmp_path: Path) -> None:
 
 def test_the_lease_is_not_renewed_once_the_role_is_lost(tmp_path: Path) -> None:
     runner = make_runner(tmp_path, "/bin/true")
-    confirmer = runner._confirmer = Confirmer(runner._held)
     runner._lose("n2 holds it (term 3)")
-    assert confirmer._wait_until(boottime_s() + 9), "it stops"
+    runner._confirmer.run()  # it returns at once
+    assert runner._answers == []
 
 
 def test_a_watchdog_that_reads_no_orders_does_not_block_the_runner(tmp_path: Path) -> None:

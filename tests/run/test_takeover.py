@@ -6,19 +6,18 @@ from unittest.mock import Mock
 
 import pytest
 
+from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.places import Place
 from polity_cli.errors import Busy, LostElection, NoQuorum, NotFit, OutcomeUnknown, SlotTaken
-from polity_cli.run import candidacy, hints, lifecycle, openings, queue, takeover
-from polity_cli.run import waiter as standby
+from polity_cli.run import candidacy, lifecycle, queue, seats, takeover, waiter
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.system.clock import Deadline
-from polity_cli.transport import news
 
 SERVICE = Job("job", ("true",), Bounds.of_lease(2), wait=True, wait_for_s=100, takes_over=True)
 NIGHTLY = Job("job", ("true",), slot="8", takes_over=True)
@@ -28,8 +27,8 @@ WAITER = Job("job", ("true",), wait=True, wait_for_s=100)
 @pytest.fixture
 def cluster(simulated, monkeypatch):
     made = simulated(3, 4)
-    made.keep_time_of(candidacy, hints, lifecycle, news, openings, queue, standby, takeover)
-    monkeypatch.setattr(standby, "random", Random(1))
+    made.keep_time_of(candidacy, seats, lifecycle, queue, waiter, takeover)
+    monkeypatch.setattr(waiter, "random", Random(1))
     monkeypatch.setattr(queue, "time", made.clock)
     return made
 
@@ -38,7 +37,7 @@ def acquire(cluster, job, node="n1", **table):
     settings = cluster.settings(node)
     if table:
         settings = settings._replace(roles=(FailoverPolicy("job", **table),))
-    run = Run(job, Mock(), lambda: settings, Frontend())
+    run = Run(job, Mock(), Client(settings), Frontend())
     try:
         return run.acquire()
     finally:

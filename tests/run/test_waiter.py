@@ -3,6 +3,7 @@
 import pytest
 
 from polity_cli.cli.run_frontend import TerminalFrontend
+from polity_cli.client.client import Client
 from polity_cli.errors import LostElection, SerfUnreachable, SlotTaken
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
@@ -18,13 +19,17 @@ def test_it_says_each_reason_once_and_for_a_slot_only_what_calls_for_a_person(ca
     """Without a failover policy a person has to recall the role. cron mails every line."""
     job = Job("job", ("true",), slot=slot)
     frontend = TerminalFrontend(job, verbose=False)
-    frontend.interruption.signal = 1  # so that it does not sleep
-    waiting = Waiter(job, lambda: SETTINGS, frontend)
+    waiting = Waiter(job, Client(SETTINGS), frontend)
     for is_gone in (False, False, True, True):
         text = "n2 holds job (term 3)" + ", and is failed in Serf" * is_gone
         why = LostElection(text, holder="n2", term=3, is_gone=is_gone, hint="recall it")
         waiting.after_failure(why)
     assert capfd.readouterr().err.splitlines() == said
+
+
+def fail(waiter, why, *, has_role=False):
+    waiter.after_failure(why, has_role=has_role)
+    waiter.sleep(has_role=has_role)
 
 
 def test_runs_for_a_cron_line_do_not_pile_up_while_the_agent_is_down(tmp_path):
@@ -33,26 +38,26 @@ def test_runs_for_a_cron_line_do_not_pile_up_while_the_agent_is_down(tmp_path):
     first, last = (
         Waiter(
             Job("job", ("true",), Bounds(0.1), slot, line="0 * * * *", wait=True),
-            lambda: settings,
+            Client(settings),
             Frontend(),
         )
         for slot in ("2026-12-21T03:00Z", "2026-12-21T04:00Z")
     )
     for waiting in (first, last):
-        waiting.after_failure(why)
-    first.after_failure(why, has_role=True)  # it has won its role meanwhile
+        fail(waiting, why)
+    fail(first, why, has_role=True)  # it has won its role meanwhile
     with pytest.raises(SlotTaken, match="for the slot 2026-12-21T03:00Z of job: no Serf agent") as caught:
-        first.after_failure(why)
+        fail(first, why)
     assert caught.value.hint == "a run for 2026-12-21T04:00Z waits on this node now"
-    last.after_failure(why)
+    fail(last, why)
 
 
 def test_a_second_run_for_the_same_slot_on_one_node_says_that_it_gives_way(tmp_path):
     """It is another cron line, which would be dropped on every node."""
     settings = SETTINGS._replace(state_dir=str(tmp_path))
     job = Job("job", ("true",), Bounds(0.1), "2026-12-21T03:00Z", line="0 * * * *", wait=True)
-    first, second = (Waiter(job, lambda: settings, Frontend()) for _ in range(2))
-    first.after_failure(why := SerfUnreachable("no Serf agent answers"))
+    first, second = (Waiter(job, Client(settings), Frontend()) for _ in range(2))
+    fail(first, why := SerfUnreachable("no Serf agent answers"))
     with pytest.raises(SlotTaken, match="waits on this node") as caught:
-        second.after_failure(why)
+        fail(second, why)
     assert caught.value.is_news

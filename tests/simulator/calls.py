@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from types import SimpleNamespace
 from unittest import mock
 
 from polity_cli.client.operations import run_operation
@@ -23,7 +24,8 @@ class Died(Exception):
 def operations(cluster, *, told=None, stop_at_s=float("inf"), **options):
     """A runner that adds what it does to the list `told`, and is asked to stop at a time."""
     watch = (lambda event: None) if told is None else told.append
-    return cluster.broadcaster(watch=watch, should_stop=lambda: cluster.now_s >= stop_at_s, **options)
+    stop = SimpleNamespace(is_set=lambda: cluster.now_s >= stop_at_s)
+    return cluster.broadcaster(watch=watch, stop=stop, **options)
 
 
 def run(cluster, record, purpose, node="n1", role=ROLE, *, timeout_s=TIMEOUT_S, hint=False, by=None, **order):

@@ -28,6 +28,8 @@ class SimPort:
     is_asked = True
     answer_s = 0.0
     serial_entries = list
+    has_serf = works = True
+    has_agent = is_for_holder = False
 
     def __init__(self, net: SimNet, home: str, caller: Caller | None = None) -> None:
         self.name = f"port of {home}"
@@ -48,13 +50,21 @@ class SimPort:
         """Connect to the agent of this node, if one runs, as `transport.direct.connect` does."""
         if self._net.agent(self.home) is None:
             return self
-        self.link = SimLink(self._net, self.home, self._caller)
+        self.link = SimLink(self._net, self.home, self._caller, reconnects=False)
         return _BothWays(self.link, self, clock=self._net.clock)
 
     def reconnecting_network(self) -> DirectNetwork:
         """Like `network`, but also use an agent that starts later."""
-        self.link = SimLink(self._net, self.home, self._caller)
-        return _BothWays(self.link, self, clock=self._net.clock, reconnect=self.link.reconnect)
+        self.link = SimLink(self._net, self.home, self._caller, reconnects=True)
+        return _BothWays(self.link, self, clock=self._net.clock)
+
+    def start_session(self, voters) -> None:
+        self.last_members = ()
+
+    assume_members = start_session
+
+    def connect_agent(self) -> bool:
+        return False
 
     def receive(self, parcel: Parcel) -> None:
         if self.link is None or parcel.route is Route.SERF:
@@ -106,7 +116,8 @@ class SimPort:
 class SimLink:
     """The connection to the agent of a node, like `AgentLink`. It closes when that agent ends."""
 
-    def __init__(self, net: SimNet, home: str, caller: Caller) -> None:
+    def __init__(self, net: SimNet, home: str, caller: Caller, *, reconnects: bool) -> None:
+        self._reconnects = reconnects
         self.inbox: list[tuple[int, str, bytes | None]] = []
         self._net = net
         self._home = home
@@ -119,7 +130,11 @@ class SimLink:
         return self._agent is not None and self._net.agent(self._home) is self._agent
 
     def reconnect(self) -> None:
-        self._agent = self._net.agent(self._home)
+        if self._reconnects:
+            self._agent = self._net.agent(self._home)
+
+    def notice_hang_up(self) -> None:
+        pass
 
     def ask(self, data: bytes, nodes: list[str] | None) -> int:
         """Have the agent pass a message on. It knows at once which voters it cannot reach at present."""

@@ -11,26 +11,26 @@ Only Serf's agents, the ledgers' files and the clocks are replaced. `simulated` 
 from __future__ import annotations
 
 import re
-from contextlib import AbstractContextManager
-from functools import partial
+from contextlib import ExitStack
+from math import inf
 from pathlib import Path
 from types import SimpleNamespace
 from typing import NamedTuple
-from unittest.mock import Mock
 
 import pytest
 
 from polity_cli.client import session as session_module
-from polity_cli.client.broadcast import Broadcaster
+from polity_cli.client.client import Client
 from polity_cli.client.operations import run_operation
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.operation import Order, Outcome
 from polity_cli.serf.client import SerfClient
 from polity_cli.system import clock
-from polity_cli.transport.access import AgentAddress
+from polity_cli.system.stop import Stop
 from polity_cli.voter.ledger import Ledger, ledger_path
 from tests.simulator.cluster import Cluster, ClusterPort
+from tests.simulator.dialer import GivenLedger, SimDialer, SimSerf
 from tests.simulator.electorates import MAJORITY
 from tests.simulator.network import Seeded
 
@@ -68,9 +68,8 @@ class SessionCluster(Cluster):
         super().__init__(nodes)
         self.rng = Seeded(1, lambda: self.tick)  # rounds grow with time, as in real clusters
         patch.setattr(SerfClient, "connect", lambda addr, **_: _Agent(self, addr.partition(":")[0]))
-        patch.setattr(session_module, "connect", lambda agent, *_: ClusterPort(self, agent.node))
-        patch.setattr(AgentAddress, "connect_shared", Mock(side_effect=FileNotFoundError))
-        patch.setattr(session_module, "Broadcaster", partial(Broadcaster, clock=self.clock, rng=self.rng))
+        patch.setattr(Client, "dialer", _Dialer(self))
+        self._sessions = ExitStack()
         patch.setattr(session_module, "run_operation", self._run_operation)
         patch.setattr(Ledger, "open_existing", lambda _, node, **__: self.ledger(node))
         patch.setattr(Ledger, "open", lambda _, node, **__: self.ledger(node))
@@ -91,11 +90,17 @@ class SessionCluster(Cluster):
     def settings(self, node):
         return Settings(f"{node}:7373", None, self.folder, "polity", None)
 
-    def session(self, node, **options):
-        return Session(_Agent(self, node), namespace="polity", state_dir=self.folder, **options)
+    def client(self, node):
+        return Client(self.settings(node))
+
+    def session(self, node, stop=None, **options):
+        """A session that lasts to the end of the test. `options` are those of `Client.session`."""
+        return self._sessions.enter_context(self.client(node).session(stop, **options))
 
     def keep_time_of(self, *modules):
-        """Make these modules read the simulated clock, and sleep by it."""
+        """Make these modules read the simulated clock, and sleep by it. A `Stop` then waits by it too."""
+        if modules != (clock,):
+            self._patch.setattr(Stop, "wait", lambda stop, timeout_s=inf: self._wait(stop, timeout_s))
         for module in modules:
             for name, own in (("monotonic", self.clock), ("boottime_s", self.clock), ("sleep", self.sleep)):
                 if hasattr(module, name):
@@ -103,6 +108,11 @@ class SessionCluster(Cluster):
 
     def sleep(self, seconds):
         self.run(self.now_s + seconds)
+
+    def _wait(self, stop, timeout_s):
+        if timeout_s > 0:
+            self.run(self.now_s + max(timeout_s, 1e-6), done=stop.is_set)
+        return stop.is_set()
 
     def at(self, at_s, act, *args, **options):
         """Call `act` with these arguments at that time."""
@@ -126,16 +136,30 @@ class SessionCluster(Cluster):
         return outcome
 
 
-class _Agent(AbstractContextManager):
+class _Dialer(SimDialer):
+    def __init__(self, cluster):
+        super().__init__(cluster.clock, lambda: cluster.rng)
+        self._cluster = cluster
+
+    def network(self, settings, serf, agent):
+        return _Port(self._cluster, serf.node)
+
+    def ledger(self, settings, node, busy_timeout_s=0.0):
+        path = Path(ledger_path(settings.state_dir, settings.namespace, node))
+        return GivenLedger(lambda: self._cluster.ledger(node) if path.exists() else None)
+
+
+class _Port(ClusterPort):
+    has_serf = property(lambda self: not self._net.serf_errors)
+
+
+class _Agent(SimSerf):
     """A connection to the Serf agent of a node."""
 
     def __init__(self, cluster, node):
         self._cluster, self.node = cluster, node
         self.addr = node
         self._call()
-
-    def __exit__(self, *error):
-        pass
 
     def stats(self):
         return {"agent": {"name": self.node}}

@@ -8,7 +8,7 @@ from pathlib import Path
 from polity_cli.devcluster import wait_for
 
 ROOT = Path(__file__).parents[2]
-RELEASES = ("691cdb0", "290e780", "8834521")
+RELEASES = ("691cdb0", "290e780", "eca6b01")
 BEFORE_TAKE_OVER = "290e780"
 """A release whose runs neither mark their tenures nor queue."""
 WITH_HORIZONS = "290e780"

@@ -1,4 +1,4 @@
-"""Times for JSON, and the boot ID."""
+"""Times for JSON, the boot ID, and pauses after failures."""
 
 from __future__ import annotations
 
@@ -23,3 +23,7 @@ def test_the_boot_id_is_empty_only_for_a_service_that_may_not_read_it(monkeypatc
     assert str(uuid.UUID(clock.boot_id())) == clock.boot_id()
     monkeypatch.setattr(clock, "open", refuse, raising=False)
     assert clock.boot_id() == ""
+
+
+def test_a_pause_doubles_with_each_failure_up_to_its_limit():
+    assert [clock.backoff_s(failures, 0.5, 3.0) for failures in (1, 2, 3, 4, 10**6)] == [0.5, 1, 2, 3, 3]

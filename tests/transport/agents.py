@@ -1,5 +1,7 @@
 """Exchanges in threads, with a Serf and voters that the tests control."""
 
+import os
+import socket
 import ssl
 import threading
 from contextlib import contextmanager, suppress
@@ -7,7 +9,7 @@ from contextlib import contextmanager, suppress
 from polity_cli.devcluster import wait_for
 from polity_cli.serf.types import Member
 from polity_cli.transport.direct import NOTICE
-from polity_cli.transport.endpoint import tag_name
+from polity_cli.transport.endpoint import socket_address, tag_name
 from polity_cli.transport.exchange.server import Exchange
 from polity_cli.transport.exchange.tls import client_context
 
@@ -93,6 +95,15 @@ def agents(serf, tmp_path, *nodes, has_tag=True, listen_on=("127.0.0.1", 0), len
         for thread in started.values():
             thread.join(10)
             assert not thread.is_alive()
+
+
+def hanging_agent(path):
+    """A socket that takes connections and never reads."""
+    listener = socket.socket(socket.AF_UNIX)
+    with socket_address(os.path.dirname(path)) as folder:
+        listener.bind(f"{folder}/{os.path.basename(path)}")
+    listener.listen(100)
+    return listener
 
 
 def next_answer(link):

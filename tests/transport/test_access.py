@@ -8,13 +8,13 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import BadConfiguration, SerfUnreachable
-from polity_cli.transport import access, direct
+from polity_cli.system.stop import Stop
+from polity_cli.transport import access, direct, news
 from polity_cli.transport.access import AGENT, MESSAGES, AgentAddress, proof, shared_name, token_of
 from polity_cli.transport.direct import AgentLink
 from polity_cli.transport.exchange import link
-from polity_cli.transport.exchange import server as exchange
 from polity_cli.transport.lending import RunFiles
-from polity_cli.transport.news import SUBSCRIBE, Subscription
+from polity_cli.transport.news import SUBSCRIBE, News, Subscription
 from polity_cli.voter.lender import Lender
 from polity_cli.voter.run_locks import lock_run, orphans
 from tests.transport.agents import FakeSerf, agents, answers
@@ -42,9 +42,12 @@ def is_answered(address):
 
 
 def test_the_token_is_enough_to_ask_and_to_subscribe(serf, address, tmp_path):
-    with agents(serf, tmp_path, "n1"), closing(Subscription(address, "n1", "job")) as subscription:
+    with agents(serf, tmp_path, "n1"):
         assert is_answered(address)
-        wait_for(lambda: subscription.wait(0.1), 10, "the agent's confirmation")
+        follower, subscription = News(address, "n1"), Subscription()
+        follower.subscribe(subscription, "job")
+        assert follower.wait(subscription, 20, Stop()) == {"job"}
+        follower.cancel(subscription)
 
 
 def test_a_known_agent_is_reached_while_serf_is_down(serf, address, tmp_path):
@@ -114,7 +117,7 @@ def test_a_run_without_a_directory_outlasts_a_restart_but_needs_an_agent(serf, a
 
 
 def test_subscriptions_are_capped(serf, address, tmp_path, monkeypatch):
-    monkeypatch.setattr(exchange, "_MAX_SUBSCRIPTIONS", 1)
+    monkeypatch.setattr(news, "_MOST_SUBSCRIPTIONS", 1)
     with agents(serf, tmp_path, "n1"), closing(AgentLink(address)) as connection:
         replies = [answers(connection, 1, connection.ask(SUBSCRIBE + b"key", ["n1"])) for _ in range(2)]
     assert replies == [{"n1": b"!"}, {"n1": b""}]

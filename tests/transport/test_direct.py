@@ -46,12 +46,16 @@ class Link(Silent):
         self.asked.append((codec.decode_with_serials(data, len(data))[0], nodes))
         return len(self.asked)
 
+    def reconnect(self):
+        pass
+
     def next(self):
         return self.answers.pop(0) if self.answers else None
 
 
 class Serf(Silent):
     is_asked = True
+    is_for_holder = False
     answer_s = 0.1
     serial_entries = list
     undecodable = 0

@@ -1,30 +1,190 @@
 """The agent wakes the processes that follow a role."""
 
-from contextlib import ExitStack, closing
+import os
+import socket
+import threading
+from concurrent.futures import wait
+from contextlib import ExitStack, contextmanager
+from math import inf
+from time import monotonic
+
+import pytest
 
 from polity_cli.consensus.places import Place, key_of
-from polity_cli.transport.news import Subscription
-from tests.transport.agents import FakeSerf, agents
+from polity_cli.devcluster import wait_for
+from polity_cli.system.stop import Stop
+from polity_cli.system.threads import run_in_thread
+from polity_cli.transport import news as news_module
+from polity_cli.transport.access import AgentAddress
+from polity_cli.transport.news import News, Subscribers, Subscription
+from tests.transport.agents import FakeSerf, agents, hanging_agent
+
+LIMIT_S = 20
+FIRST, SECOND = Place("n1", 0, 8, 0), Place("n1", 0, 10, 0)
 
 
-def test_the_first_waiter_and_all_observers_are_woken(tmp_path):
-    with agents(FakeSerf("n1"), tmp_path, "n1") as (agent,), ExitStack() as stack:
+class Address(AgentAddress):
+    """Keeps the connections that it has made."""
 
-        def subscribe(role, place=None):
-            made = Subscription(str(tmp_path / "n1" / "socket"), "n1", role, place)
-            assert stack.enter_context(closing(made)).wait(10)
-            assert made.is_served
-            return made
+    def __init__(self, path):
+        super().__init__(path)
+        self.tries, self.made = 0, []
 
-        second, first = (subscribe("job", Place("n1", 0, ticket, 0)) for ticket in (10, 8))
-        observer, other = subscribe("job"), subscribe("other")
-        agent.notify(key_of("job"))
-        assert (first.wait(10), observer.wait(10)) == (True, True)
-        assert (second.wait(0.05), other.wait(0.05)) == (False, False)
-        first.close()
-        assert second.wait(10)
+    def connect(self):
+        self.tries += 1
+        sock, handshake = super().connect()
+        self.made.append(sock)
+        return sock, handshake
 
 
-def test_without_an_agent_a_wait_just_ends(tmp_path):
-    subscription = Subscription(str(tmp_path / "socket"), "n1", "job")
-    assert (subscription.wait(0.01), subscription.is_served) == (False, False)
+@pytest.fixture
+def address(tmp_path):
+    return Address(str(tmp_path / "n1" / "socket"))
+
+
+@pytest.fixture
+def news(address):
+    yield News(address, "n1")
+    for sock in address.made:
+        sock.close()
+
+
+@pytest.fixture
+def agent(tmp_path):
+    with agents(FakeSerf("n1"), tmp_path, "n1") as (started,):
+        yield started
+
+
+@pytest.fixture
+def old_agent(monkeypatch, request):
+    """It takes each request for a subscription, which lasts as long as its connection."""
+
+    @contextmanager
+    def of_connection(subscribers):
+        with ExitStack() as stack:
+            yield lambda _, request, reply: stack.enter_context(subscribers.subscribed(request, reply))
+
+    monkeypatch.setattr(Subscribers, "of_connection", of_connection)
+    return request.getfixturevalue("agent")
+
+
+def subscribe(news, role, place=None):
+    news.subscribe(made := Subscription(place), role)
+    return made
+
+
+def served(news, role, place=None):
+    made = subscribe(news, role, place)
+    assert (heard(news, made), made.served) == ({role}, {role})
+    return made
+
+
+def heard(news, subscription, timeout_s=LIMIT_S):
+    return news.wait(subscription, timeout_s, Stop())
+
+
+def waiting(news, subscription, stop=None):
+    """Wait without a limit in a thread, which has had some time to fall asleep."""
+    future = run_in_thread("wait", lambda: news.wait(subscription, inf, stop or Stop()))
+    assert not wait([future], 0.02).done
+    return future
+
+
+def test_the_first_waiter_and_all_observers_are_woken(news, agent):
+    second, first = (served(news, "job", place) for place in (SECOND, FIRST))
+    observer, other = served(news, "job"), served(news, "other")
+    agent.notify(key_of("job"))
+    assert heard(news, first) == heard(news, observer) == {"job"}
+    assert heard(news, second, 0.05) == heard(news, other, 0.05) == set()
+
+
+def test_the_next_waiter_is_woken_when_the_first_cancels_and_the_connection_stays(news, address, agent):
+    second, first = (served(news, "job", place) for place in (SECOND, FIRST))
+    news.cancel(first)
+    assert heard(news, second) == {"job"}
+    assert len(address.made) == 1
+    news.cancel(second)
+    assert address.made[0].fileno() < 0
+    served(news, "job")
+
+
+def test_an_old_agent_learns_of_a_cancel_by_a_new_connection(news, address, old_agent):
+    second, first = (served(news, "job", place) for place in (SECOND, FIRST))
+    news.cancel(first)
+    wait_for(lambda: heard(news, second, 0.1) and second.served, LIMIT_S, "a new subscription")
+    assert [sock.fileno() >= 0 for sock in address.made] == [False, True]
+    old_agent.notify(key_of("job"))
+    assert heard(news, second) == {"job"}
+
+
+def test_each_of_many_threads_gets_its_own_news_whichever_thread_reads(news, address, agent):
+    def follow(role):
+        for _ in range(5):
+            subscription = served(news, role)
+            for _ in range(5):
+                agent.notify(key_of(role))
+                assert news.wait(subscription, inf, Stop()) == {role}
+            news.cancel(subscription)
+
+    served(news, "keeps the connection")
+    for done in [run_in_thread("follow", lambda n=n: follow(f"job{n}")) for n in range(20)]:
+        done.result(LIMIT_S)
+    assert len(address.made) == 1
+
+
+def test_a_stop_wakes_the_reader_or_another_thread_and_the_last_one_reads_on(news, agent):
+    stops = Stop(), Stop(), Stop()
+    waits = [waiting(news, served(news, f"job{n}"), stop) for n, stop in enumerate(stops)]
+    for n in (1, 0):
+        stops[n].set()
+        assert waits[n].result(LIMIT_S) == set()
+    agent.notify(key_of("job2"))
+    assert waits[2].result(LIMIT_S) == {"job2"}
+
+
+def test_a_thread_that_fell_asleep_while_another_one_connected_holds_up_no_news(news, address, agent):
+    connect, is_connecting, may_connect = address.connect, threading.Event(), threading.Event()
+    address.connect = lambda: (is_connecting.set(), may_connect.wait(LIMIT_S), connect())[-1]
+    connecting = waiting(news, subscribe(news, "job"))
+    assert is_connecting.wait(LIMIT_S)
+    waiting(news, subscribe(news, "other"))
+    may_connect.set()
+    assert connecting.result(LIMIT_S) == {"job"}
+
+
+def test_the_end_of_the_agent_is_news_also_for_a_thread_that_waits_only_later(news, tmp_path):
+    with agents(FakeSerf("n1"), tmp_path, "n1"):
+        early, late = served(news, "job"), served(news, "other")
+        reader = waiting(news, early)
+    assert reader.result(LIMIT_S) == {"job"}
+    assert (heard(news, late, 0), late.served) == ({"other"}, set())
+    with agents(FakeSerf("n1"), tmp_path, "n1"):
+        wait_for(lambda: heard(news, late, 0.1) and late.served, LIMIT_S, "a new subscription")
+
+
+def test_a_child_does_not_keep_the_place_of_its_parent(news, address, agent):
+    first = served(news, "job", FIRST)
+    inherited = os.dup(address.made[0].fileno())
+    news.close_inherited()
+    news.cancel(first)
+    assert address.made[0].fileno() < 0
+    os.write(inherited, b"")  # fails if the child has ended the connection for both
+    os.close(inherited)
+
+
+def test_without_an_agent_a_wait_just_ends_and_looks_for_one_less_and_less_often(news, address, monkeypatch):
+    subscription, started_s = subscribe(news, "job"), monotonic()
+    assert (heard(news, subscription, 0.01), subscription.served) == (set(), set())
+    for second in range(60):
+        monkeypatch.setattr(news_module, "monotonic", lambda second=second: started_s + second)
+        heard(news, subscription, 0)
+    assert 5 <= address.tries <= 10
+
+
+def test_subscriptions_that_come_and_go_never_wait_for_an_agent_that_hangs(news, address, monkeypatch):
+    monkeypatch.setattr(socket.socket, "sendall", lambda *_: pytest.fail("the socket is full"))
+    os.mkdir(os.path.dirname(address.path))
+    with hanging_agent(address.path):
+        heard(news, subscribe(news, "lasts"), 0)
+        for _ in range(2000):
+            news.cancel(subscribe(news, "job"))

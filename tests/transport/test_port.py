@@ -7,6 +7,7 @@ from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.transport.direct import DirectNetwork
 from polity_cli.transport.port import Node, Received
+from polity_cli.transport.serf_fallback import SerfFallback
 from polity_cli.transport.serf_queries import SerfNetwork
 from polity_cli.wire import codec
 from tests.transport.serf_agent import POLITY, Agent
@@ -32,6 +33,9 @@ class Cluster(Agent):
             return self.event("polity", data)
         return self._numbers.setdefault(data, 1 + len(self._numbers))
 
+    def reconnect(self):
+        pass
+
     def next(self):
         return self._answers.pop(0) if self._answers else None
 
@@ -50,9 +54,10 @@ def cluster():
 
 @pytest.fixture(params=["Serf", "the agent", "an agent that has ended"])
 def network(request, cluster):
-    by_serf = SerfNetwork(cluster, "polity")
+    if request.param == "Serf":
+        return SerfNetwork(cluster, "polity")
     cluster.is_open = request.param == "the agent"
-    return by_serf if request.param == "Serf" else DirectNetwork(cluster, by_serf)
+    return DirectNetwork(cluster, SerfFallback(cluster, "polity", lambda: cluster.is_open))
 
 
 def reply_to(message):

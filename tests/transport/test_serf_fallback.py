@@ -16,10 +16,19 @@ CALLS = {
 }
 
 
-def failing(call, *, has_agent):
+def failing(call, *, has_agent, is_for_holder=True):
     serf = Agent("n1")
     setattr(serf, call, Mock(side_effect=SerfTimeout("it hangs")))
-    return serf, SerfFallback(serf, "polity", ["n1", "n2"], lambda: has_agent)
+    network = SerfFallback(serf, "polity", lambda: has_agent)
+    network.is_for_holder = is_for_holder
+    network.assume_members(["n1", "n2"])
+    return serf, network
+
+
+@pytest.mark.parametrize("call", CALLS)
+def test_only_a_holder_does_without_serf(call):
+    with pytest.raises(SerfTimeout):
+        CALLS[call](failing(call, has_agent=True, is_for_holder=False)[1])
 
 
 @pytest.mark.parametrize("call", CALLS)

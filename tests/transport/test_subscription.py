@@ -1,12 +1,12 @@
 """Subscriptions to a scripted agent; `tests/cluster/test_voter_processes.py` disconnects from real ones."""
 
-import threading
 from types import SimpleNamespace
 
 import pytest
 
 from polity_cli.errors import SerfRequestError, SerfTimeout, SerfUnreachable
 from polity_cli.serf.types import QueryEvent
+from polity_cli.system.stop import Stop
 from polity_cli.transport import subscription
 from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S, SafeDisconnect, subscribe
 
@@ -66,7 +66,7 @@ def now(monkeypatch):
 
 def received(agents, *, stop_after, votes=True):
     """The payloads that a subscription to one agent after the other handles; stops after so many."""
-    stop = threading.Event()
+    stop = Stop()
     payloads = []
 
     def handle(client, event):

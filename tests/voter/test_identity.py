@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from polity_cli.client.connect import open_session
+from polity_cli.client.client import open_session
 from polity_cli.config.settings import load
 from polity_cli.errors import Unfit
 from polity_cli.voter.identity import Identity

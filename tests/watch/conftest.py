@@ -5,7 +5,8 @@ import threading
 
 import pytest
 
-from polity_cli.watch.watcher import asker
+from polity_cli.system.stop import Stop
+from polity_cli.watch.poller import ask_quorum
 
 
 @pytest.fixture(autouse=True)
@@ -26,11 +27,12 @@ class Roles:
 
     def __init__(self, cluster):
         self.cluster, self.asked = cluster, []
+        self._client = cluster.client("n2")
         self._lock = threading.Lock()
 
     def move(self, **terms):
         """Bring roles to these terms: n1 holds odd terms, and even ones are vacant."""
-        with self._lock, self.cluster.session("n1") as session:
+        with self._lock, self.cluster.client("n1").session() as session:
             for role, term in terms.items():
                 while (tenure := session.who(role).tenure).term < term:
                     (session.elect if tenure.is_vacant else session.recall)(role)
@@ -38,4 +40,4 @@ class Roles:
     def ask(self, roles, last_term):
         with self._lock:
             self.asked.append(roles)
-            yield from asker(self.cluster.settings("n2"), lambda: False)(roles, last_term)
+            yield from ask_quorum(self._client, Stop(), roles, last_term)

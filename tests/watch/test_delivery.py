@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from polity_cli.system.stop import Stop
 from polity_cli.watch.delivery import DeliveryWorker
 from polity_cli.watch.outbox import Outbox, RoleChange
 from polity_cli.watch.sinks import DeliveryFailed, SinkClosed
@@ -17,7 +18,7 @@ from tests.support.watching import FakeSink, add, until
 
 @contextmanager
 def serving(*sinks: FakeSink, outbox: Outbox, first_retry_s: float = 0.01) -> Iterator[list[DeliveryWorker]]:
-    stop = threading.Event()
+    stop = Stop()
     workers = [
         DeliveryWorker(
             sink,
@@ -114,7 +115,7 @@ def test_pauses_between_retries_double_up_to_a_limit(monkeypatch) -> None:
     worker = DeliveryWorker(
         sink,
         outbox,
-        stop=threading.Event(),
+        stop=Stop(),
         longest_retry_s=300.0,
         now_s=lambda: now[0],
     )
@@ -144,7 +145,7 @@ def test_a_receiver_that_asks_for_a_pause_gets_no_change_of_any_role_before() ->
     outbox = Outbox(None, ("fake",))
     add(outbox, "backup", 1)
     add(outbox, "primary", 1)
-    worker = DeliveryWorker(Busy(), outbox, stop=threading.Event(), now_s=lambda: now[0])
+    worker = DeliveryWorker(Busy(), outbox, stop=Stop(), now_s=lambda: now[0])
     first = worker._wait_for_change()
     assert first is not None
     worker._deliver(first)

@@ -118,8 +118,8 @@ def test_the_command_names_the_address_too(nodes, polity):
 
 def test_an_idle_watch_asks_no_quorum(polity, monkeypatch):
     polity.run_election("idle").result()
-    polls, read_roles = [], iterator.read_roles
-    monkeypatch.setattr(iterator, "read_roles", lambda *args: polls.append(1) or read_roles(*args))
+    polls, ask_quorum = [], iterator.ask_quorum
+    monkeypatch.setattr(iterator, "ask_quorum", lambda *args: polls.append(1) or ask_quorum(*args))
     with polity.watch("idle") as watch:
         take(watch)
         threading.Event().wait(1.2)
@@ -180,7 +180,7 @@ def test_async_waiting_needs_no_executor_and_a_time_out_loses_nothing(polity):
 
 
 def test_a_bug_in_the_thread_reaches_the_loop(polity, monkeypatch):
-    monkeypatch.setattr(iterator, "read_roles", lambda *_: 1 / 0)
+    monkeypatch.setattr(iterator, "ask_quorum", lambda *_: 1 / 0)
     with polity.watch("buggy") as watch, pytest.raises(ZeroDivisionError):
         take(watch)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -14,10 +15,10 @@ from polity_cli.consensus.messages import Announce, Fetch
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import TwoPolities
 from polity_cli.serf.types import QueryEvent, UserEvent
+from polity_cli.system.stop import Stop
 from polity_cli.watch import poller as module
 from polity_cli.watch.outbox import Outbox
 from polity_cli.watch.poller import Poller, Reading, WakeUp
-from polity_cli.watch.watcher import asker
 from polity_cli.wire import codec
 from tests.simulator.electorates import voter_id
 from tests.simulator.memory_ledger import MemoryLedger
@@ -31,7 +32,7 @@ def announced(role: str, term: int, *, name: str = "polity") -> UserEvent:
 
 
 def set_up(ask, *, roles=(), every_s=600, state=None):
-    made = SimpleNamespace(outbox=Outbox(state, ("fake",)), wake_up=WakeUp(), stop=threading.Event())
+    made = SimpleNamespace(outbox=Outbox(state, ("fake",)), wake_up=WakeUp(), stop=Stop())
     made.seen = lambda: [(change.role, change.term) for change in made.outbox.pending("fake")]
     options = {"roles": roles, "every_s": every_s, "ask": ask, "stop": made.stop}
     made.poller = Poller(made.outbox, made.wake_up, node="n9", **options)
@@ -103,7 +104,7 @@ def test_a_polity_is_reported_only_after_an_operation_in_it_succeeded(simulated)
     cluster = simulated(3, 4)
     cluster.found_another("n4")
     cluster.add("n5")
-    found = module.ask_quorum(cluster.settings("n5"), None, lambda *_: None, should_stop=lambda: False)
+    found = module.ask_quorum(cluster.client("n5"), Stop(), None, lambda *_: None)
     with pytest.raises(TwoPolities):
         next(found)
 
@@ -240,7 +241,7 @@ def test_repeated_errors_are_logged_ever_more_rarely(roles, caplog) -> None:
 
 def test_a_founding_is_not_logged_as_a_recovery(simulated, caplog):
     cluster = simulated(0, 3)
-    made = set_up(asker(cluster.settings("n2"), lambda: False))
+    made = set_up(partial(module.ask_quorum, cluster.client("n2"), Stop()))
     assert not made.poller.poll()
     cluster.found(3)
     assert made.poller.poll()
@@ -288,7 +289,7 @@ def test_an_older_term_is_not_reported():
 
 
 def test_an_error_caused_by_the_stop_is_not_logged(roles, caplog):
-    made = set_up(asker(roles.cluster.settings("n2"), lambda: True))
+    made = set_up(lambda *asked: module.ask_quorum(roles.cluster.client("n2"), made.stop, *asked))
     made.stop.set()
     assert not made.poller.poll()
     assert caplog.messages == []

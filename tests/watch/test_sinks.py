@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli.system.processes import is_running
+from polity_cli.system.stop import Stop
 from polity_cli.watch.outbox import RoleChange
 from polity_cli.watch.sinks import CommandSink, DeliveryFailed, DeliveryStopped, LineSink, SinkClosed
 from tests.support.watching import change, until
@@ -90,7 +91,7 @@ class Commands:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.stop = threading.Event()
+        self.stop = Stop()
 
     def sink(self, command: str, *, timeout_s: float = 20, kill_grace_s: float = 5) -> CommandSink:
         return CommandSink(
@@ -176,11 +177,12 @@ def test_the_next_watcher_waits_for_the_command_of_a_killed_one(
     up, go, output = tmp_path / "up", tmp_path / "go", tmp_path / "output"
     text = f"touch {up}; until test -e {go}; do sleep 0.02; done; echo $POLITY_TERM >>{output}"
     program = (
-        "import sys, threading\n"
+        "import sys\n"
+        "from polity_cli.system.stop import Stop\n"
         "from polity_cli.watch.sinks import CommandSink\n"
         "from tests.support.watching import change\n"
         "sink = CommandSink(sys.argv[1], timeout_s=60, lock_path=sys.argv[2], "
-        "stop=threading.Event())\n"
+        "stop=Stop())\n"
         "sink.deliver(change(term=1))\n"
     )
     killed = subprocess.Popen([sys.executable, "-c", program, text, str(tmp_path / "state.running")])
@@ -212,7 +214,7 @@ def test_a_background_process_of_a_command_does_not_delay_the_next(
 
 
 def test_without_a_lock_file_nothing_is_delivered(tmp_path: Path) -> None:
-    sink = CommandSink("exit 0", timeout_s=1, lock_path=str(tmp_path / "no" / "lock"), stop=threading.Event())
+    sink = CommandSink("exit 0", timeout_s=1, lock_path=str(tmp_path / "no" / "lock"), stop=Stop())
     with pytest.raises(DeliveryFailed, match="No such file"):
         sink.deliver(change())
 
@@ -232,7 +234,7 @@ def test_without_stderr_the_output_is_discarded(
 
 def test_a_command_gets_the_holders_address_and_tags(tmp_path):
     command = f'echo "$POLITY_HOLDER_ADDRESS,$POLITY_HOLDER_TAGS" >>{tmp_path}/seen'
-    sink = CommandSink(command, timeout_s=30, lock_path=None, stop=threading.Event())
+    sink = CommandSink(command, timeout_s=30, lock_path=None, stop=Stop())
     sink.deliver(change()._replace(address="192.0.2.1", tags={"port": "5432"}))
     sink.deliver(change(holder=None))
     assert (tmp_path / "seen").read_text() == '192.0.2.1,{"port": "5432"}\n,{}\n'

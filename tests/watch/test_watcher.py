@@ -15,6 +15,7 @@ import pytest
 
 from polity_cli.config.watch import WatchSettings
 from polity_cli.errors import SerfUnreachable
+from polity_cli.system.stop import Stop
 from polity_cli.watch.poller import Reading
 from polity_cli.watch.sinks import LineSink, SinkClosed
 from polity_cli.watch.watcher import AgentWatcher, Watcher, run_watcher
@@ -186,7 +187,7 @@ def test_an_agent_s_watcher_waits_for_serf_and_logs_that_once(roles, tmp_path, m
     roles.move(backup=1)
     roles.cluster.serf_errors += [SerfUnreachable("no Serf agent answers", hint="start it")] * 3
     settings = roles.cluster.settings("n2")._replace(watch=WatchSettings(exec=f"touch {tmp_path}/delivered"))
-    stop = threading.Event()
+    stop = Stop()
     thread = AgentWatcher(settings, stop)
     thread.start()
     try:
@@ -203,7 +204,7 @@ def test_an_agent_s_watcher_imports_requests_before_serf_answers(roles, monkeypa
     monkeypatch.setattr("polity_cli.watch.watcher.import_requests", lambda: imports.append("requests"))
     roles.cluster.serf_errors += [SerfUnreachable("no Serf agent answers")]
     plan = WatchSettings(webhook="http://127.0.0.1:1/", secret_file="secret")
-    stop = threading.Event()
+    stop = Stop()
     thread = AgentWatcher(roles.cluster.settings("n2")._replace(watch=plan), stop)
     thread.start()
     until(lambda: caplog.messages, "the error")
@@ -228,7 +229,7 @@ def test_a_watcher_that_fails_waits_for_its_subscription_to_disconnect(roles, mo
         WatchSettings(),
         node="n2",
         state=None,
-        wait=threading.Event().wait,
+        stop=Stop(),
         lines=LineSink(writing, str),
         subscribes=True,
     )

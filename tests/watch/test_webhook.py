@@ -18,6 +18,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli.errors import BadInput, Unfit
+from polity_cli.system.stop import Stop
 from polity_cli.watch import webhook
 from polity_cli.watch.delivery import DeliveryWorker
 from polity_cli.watch.outbox import Outbox, RoleChange
@@ -34,12 +35,12 @@ def _without_proxy(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def sink_of(server: Receiver, folder: Path, *, timeout_s: float = 5) -> WebhookSink:
-    return WebhookSink(server.url, secret_file(folder), timeout_s=timeout_s, stop=threading.Event())
+    return WebhookSink(server.url, secret_file(folder), timeout_s=timeout_s, stop=Stop())
 
 
 @contextmanager
 def serving(sink: WebhookSink, outbox: Outbox) -> Iterator[None]:
-    stop = threading.Event()
+    stop = Stop()
     worker = DeliveryWorker(sink, outbox, stop=stop, first_retry_s=0.01, longest_retry_s=0.05)
     worker.start()
     try:
@@ -73,9 +74,7 @@ def test_the_receiver_among_the_samples_takes_each_signed_change_once(
     sample = runpy.run_path(str(Path(__file__).parents[2] / "docs" / "samples" / "webhook.py"))
     with HTTPServer(("127.0.0.1", 0), sample["Hook"]) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
-        sink = WebhookSink(
-            f"http://127.0.0.1:{server.server_port}", secret, timeout_s=5, stop=threading.Event()
-        )
+        sink = WebhookSink(f"http://127.0.0.1:{server.server_port}", secret, timeout_s=5, stop=Stop())
         sink.deliver(change())
         sink.deliver(change())
         Path(secret).write_text("another secret that is long enough")
@@ -88,15 +87,13 @@ def test_the_receiver_among_the_samples_takes_each_signed_change_once(
 def test_without_the_library_the_error_names_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "requests", None)
     with pytest.raises(Unfit, match="need the Python library requests"):
-        WebhookSink("http://localhost", "secret", timeout_s=1, stop=threading.Event())
+        WebhookSink("http://localhost", "secret", timeout_s=1, stop=Stop())
 
 
 def test_each_try_has_the_same_body_and_key_and_a_new_time_stamp(tmp_path: Path) -> None:
     now = [1_789_000_000.9]
     with receiver() as server:
-        sink = WebhookSink(
-            server.url, secret_file(tmp_path), timeout_s=5, stop=threading.Event(), now_s=lambda: now[0]
-        )
+        sink = WebhookSink(server.url, secret_file(tmp_path), timeout_s=5, stop=Stop(), now_s=lambda: now[0])
         sink.deliver(change())
         now[0] += 100
         sink.deliver(change())
@@ -144,7 +141,7 @@ def test_the_pause_that_the_receiver_asks_for_is_passed_on(tmp_path: Path, code:
         connection.sendall(f"HTTP/1.1 {code} No\r\nRetry-After: 90\r\nContent-Length: 0\r\n\r\n".encode())
 
     with answering(answer) as url, pytest.raises(DeliveryFailed, match=code) as caught:
-        WebhookSink(url, secret_file(tmp_path), timeout_s=5, stop=threading.Event()).deliver(change())
+        WebhookSink(url, secret_file(tmp_path), timeout_s=5, stop=Stop()).deliver(change())
     assert caught.value.pause_s == 90
 
 
@@ -191,7 +188,7 @@ def answering(answer: Callable[[socket.socket], None]) -> Iterator[str]:
 
 
 def plain_sink(url: str, folder: Path, timeout_s: float = 5) -> WebhookSink:
-    return WebhookSink(url, secret_file(folder), timeout_s=timeout_s, stop=threading.Event())
+    return WebhookSink(url, secret_file(folder), timeout_s=timeout_s, stop=Stop())
 
 
 def test_an_invalid_answer_does_not_confirm_the_delivery(tmp_path: Path) -> None:
@@ -262,7 +259,7 @@ def test_the_number_of_hanging_requests_is_limited(tmp_path: Path, monkeypatch: 
 
 
 def test_stopping_the_watcher_ends_the_wait_for_an_answer(tmp_path: Path) -> None:
-    released, stop = threading.Event(), threading.Event()
+    released, stop = threading.Event(), Stop()
 
     def hang(request: Request) -> int:
         stop.set()
@@ -351,7 +348,7 @@ def test_a_secret_in_quotes_may_have_them_at_the_receiver_or_not(
     with receiver(
         lambda request: 204 if request.headers["X-Polity-Signature"] == request.signature(secret) else 401
     ) as server:
-        WebhookSink(server.url, str(path), timeout_s=5, stop=threading.Event()).deliver(change())
+        WebhookSink(server.url, str(path), timeout_s=5, stop=Stop()).deliver(change())
 
 
 @pytest.mark.parametrize(

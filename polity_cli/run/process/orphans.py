@@ -9,6 +9,7 @@ from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
 
 _POLL_S = 0.005
+"""A killed process is gone within milliseconds, and its children may still work meanwhile."""
 
 
 class Orphans:
@@ -24,6 +25,8 @@ class Orphans:
         self._earlier = set(processes.children(os.getpid())) - {watchdog}
         """Children from before the run are not reaped here, since other code may wait for them."""
         self._unrelated = self._earlier
+        self.may_be_unrelated = os.getpid() == 1 or bool(self._earlier)
+        """Whether this process can adopt orphans that do not descend from the command."""
 
     def note_unrelated(self) -> None:
         """Record the current children as unrelated, and reap them. The watchdog must be alive."""

@@ -40,7 +40,7 @@ class SlotLock:
 
 
 def slot_lock_of(settings: Settings, role: str, slot: str) -> SlotLock:
-    """The turn of a run on this node. Raises OSError.
+    """The lock of a run on this node. Raises OSError.
 
     The file is named after the Serf agent's address, because the node's name is unknown while Serf is down.
     """

@@ -6,7 +6,6 @@ have restarted with another key.
 """
 
 import random
-import threading
 from collections.abc import Callable
 from math import inf
 from time import monotonic
@@ -14,6 +13,7 @@ from time import monotonic
 from polity_cli.errors import SerfError
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import SerfKeyError
+from polity_cli.system.stop import Stop
 
 _REMOVAL = "serf: Received remove-key query"
 _NO_ENCRYPTION = frozenset({""})
@@ -32,7 +32,7 @@ class KeyWatch:
         self._on_removal = on_removal
         self._keys: frozenset[str] = frozenset()
 
-    def run(self, stop: threading.Event) -> None:
+    def run(self, stop: Stop) -> None:
         while not stop.is_set():
             try:
                 with self._connect() as serf:
@@ -40,7 +40,7 @@ class KeyWatch:
             except SerfError:  # the voter logs that Serf is away
                 stop.wait(_TICK_S)
 
-    def _follow(self, serf: SerfClient, stop: threading.Event) -> None:
+    def _follow(self, serf: SerfClient, stop: Stop) -> None:
         known, self._keys = self._keys, _list_keys(serf)
         if known - self._keys:
             self._on_removal()

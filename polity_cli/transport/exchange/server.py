@@ -16,7 +16,7 @@ import asyncio
 import secrets
 import socket
 from collections.abc import Callable, Collection
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from functools import partial
 from io import FileIO
 from math import inf
@@ -68,8 +68,6 @@ _MAX_QUEUED = 100
 """How many messages may wait for a worker. More are dropped."""
 _PER_COMMIT, _MAX_QUEUED_VOTES = 256, 4096
 _MAX_CALLS = 1024
-_MAX_SUBSCRIPTIONS = 256
-"""For each connection."""
 
 
 class RunFileLender(Protocol):
@@ -280,19 +278,14 @@ class Exchange:
             connection.send(number, pack([node, answer]))
 
         process = WaitingProcess(lambda node: forward(NOTICE, node, None))
-        subscribed = 0
-        with ExitStack() as subscriptions:
+        with self._subscribers.of_connection() as subscribe:
             while True:
                 number, data = await connection.receive()
                 nodes, message = msgpack.unpackb(data)
                 if nodes is None:
                     self._announce(message)
                 elif message.startswith(SUBSCRIBE):
-                    reply = partial(forward, number, self._node)
-                    if (subscribed := subscribed + 1) <= _MAX_SUBSCRIPTIONS:
-                        subscriptions.enter_context(self._subscribers.subscribed(message, reply))
-                    else:
-                        reply(b"")
+                    subscribe(number, message, partial(forward, number, self._node))
                 elif nodes:
                     self._ask_nodes(process, nodes, message, partial(forward, number))
                 else:

@@ -18,7 +18,7 @@ from polity_cli.run.held_role import HeldRole
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.runner import Runner
 from polity_cli.voter import leases
-from tests.simulation.runs.plan import LONG_BOUNDS, Incident, Kind, RunPlan, Schedule
+from tests.simulation.runs.plan import LONG_BOUNDS, Incident, Kind, RunPlan, Schedule, Stall
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -251,10 +251,8 @@ DIRECTED = {
     ),
     "a_new_term_does_not_wait_for_the_term_before": plan_of(
         # The second run finds the role held, and takes it over when the first command has just started.
-        Incident(0.5, "n0", Kind.LOSE),
-        RunPlan(1.0, "n0", seconds=15.0, obeys_s=9.0, in_container=True),
-        RunPlan(1.305, "n0", seconds=9.0, in_container=True),
-        Incident(3.0, "n0", Kind.CLEAR),
+        RunPlan(1.0, "n0", seconds=15.0, obeys_s=9.0, in_container=True, stalls=(Stall("renew", 1.0),)),
+        RunPlan(1.5, "n0", seconds=9.0, in_container=True, stalls=(Stall("leases", 1.5, is_after=True),)),
     ),
     "voters_do_not_learn_of_the_slot": plan_of(
         RunPlan(1.0, "n0", slot="monday"), RunPlan(5.0, "n1", slot="monday")

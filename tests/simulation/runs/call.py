@@ -68,7 +68,9 @@ class Call:
     def make_run(self, *arguments):
         """Make the shipped run, and keep it for signals and for its lock."""
         self._run = Run(*arguments)
-        self._run._frontend.interruption.signal = self._signal
+        self._interruption = arguments[3].interruption
+        if self._signal:
+            self.stop()
         return self._run
 
     @property
@@ -88,7 +90,8 @@ class Call:
         """Send it a TERM, which it passes on to its command."""
         self._signal = SIGTERM
         if self._run is not None:
-            self._run._frontend.interruption.signal = SIGTERM
+            self._interruption.signal = SIGTERM
+            self._interruption.set()
         if self.watchdog is not None:
             self.watchdog.obey("signal")
 

@@ -8,7 +8,6 @@ role back by the shipped command with the arguments that the runner gave it.
 from __future__ import annotations
 
 import signal
-import threading
 from math import inf
 from typing import TYPE_CHECKING
 
@@ -21,7 +20,6 @@ from tests.simulation.runs.process import Process, current
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from polity_cli.run.confirmer import Confirmer
     from polity_cli.run.held_role import HeldRole
     from tests.simulation.runs.environment import Environment
     from tests.simulation.runs.plan import RunPlan
@@ -128,22 +126,6 @@ class FakeLink:
         self.order("done")
 
 
-class _Stop(threading.Event):
-    """Replaces the event on which the confirmer waits, and also wakes the runner if there are answers."""
-
-    def __init__(self, confirmer: Confirmer, runner: Process, sleep: Callable[[float], None]) -> None:
-        super().__init__()
-        self._sleep = sleep
-        self._confirmer = confirmer
-        self._runner = runner
-
-    def wait(self, timeout: float | None = None) -> bool:
-        if self._confirmer.answers:
-            self._runner.wake()
-        self._sleep(timeout or 0.0)
-        return self.is_set()
-
-
 class FakeRunner(Runner):
     """Uses the shipped runner to apply a quorum's answers. `make_watchdog` starts the simulated watchdog."""
 
@@ -171,21 +153,24 @@ class FakeRunner(Runner):
         self._link.order(f"until {self._deadline_s}")
         self._link.order("go")
         self._pid = 1
-        confirmer = self._confirmer
-        confirmer._stopped = _Stop(confirmer, current(), self._environment.machines.sleep)
+        self._process = current()
         self.confirmer = Process(
-            self._environment.net, f"confirmer of {current().name}", self._node, confirmer.run
+            self._environment.net, f"confirmer of {current().name}", self._node, self._confirmer.run
         )
 
     def wait(self) -> Ended:
         while self._ended is None:
             self._read_reports()
-            while self._confirmer.answers:
-                self._apply(*self._confirmer.answers.pop(0))
+            while self._answers:
+                self._apply(*self._answers.pop(0))
             if self._ended is None:
                 current().sleep_until(inf)
         self._confirmer.stop()
         return self._ended
+
+    def _pass_answer(self, *answer) -> None:
+        self._answers.append(answer)
+        self._process.wake()
 
     def _read_reports(self) -> None:
         """Take the events of the simulated watchdog."""

@@ -11,39 +11,37 @@ import os
 import re
 import sys
 import time
-from functools import partial
+from contextlib import AbstractContextManager
 from itertools import product
+from math import inf
 from typing import TYPE_CHECKING
 
 from polity_cli.cli import terminal
 from polity_cli.cli.interruption import Interruption
-from polity_cli.client import connect, gate, local
-from polity_cli.client import session as session_module
-from polity_cli.client.broadcast import Broadcaster
+from polity_cli.client import gate
+from polity_cli.client.client import Client, open_session
 from polity_cli.client.session import Session
 from polity_cli.config.environment import DEFAULT_NAMESPACE
+from polity_cli.config.settings import Settings
 from polity_cli.errors import SerfUnreachable
 from polity_cli.failover import schedule
-from polity_cli.run import hints, queue, runner
-from polity_cli.run import waiter as standby
+from polity_cli.run import queue, runner, waiter
 from polity_cli.run.slots import runs as slots
-from polity_cli.serf.client import SerfClient
 from polity_cli.system import clock
 from polity_cli.system.log import logger
+from polity_cli.system.stop import Stop
 from polity_cli.transport.port import Node
 from polity_cli.voter import registers, run_locks
-from polity_cli.voter.ledger import Ledger
 from polity_cli.voter.schema import ledger_path
 from tests.simulation.runs.command import FakeLink
 from tests.simulation.runs.machines import Machines, NodeLedger
-from tests.simulation.runs.news import FakeSubscription
+from tests.simulation.runs.news import SimNews
 from tests.simulation.runs.process import Process, current
+from tests.simulator.dialer import GivenLedger, SimDialer, SimSerf
 from tests.simulator.electorates import enter, founding_record, voter_id
 from tests.simulator.network import DETECTION_S, Seeded, SimNet, SimPort
 
 if TYPE_CHECKING:
-    from typing import Any, Self
-
     import pytest
 
     from tests.simulator.electorates import Voters
@@ -80,16 +78,16 @@ class Environment:
         self._cut_since: dict[frozenset[str], float] = {}
         self.reported_failed: set[str] = set()
         """Serf shows these nodes as failed on all other nodes, although they reach them."""
-        self._ledgers: dict[str, NodeLedger] = {}
+        self.ledgers: dict[str, NodeLedger] = {}
         self._containers: dict[str, str] = {}
         for i, node in enumerate(self.nodes):
             path = ledger_path(folder, DEFAULT_NAMESPACE, node)
-            ledger = self._ledgers[path] = NodeLedger.create(path, node, voter_id(i))
+            ledger = self.ledgers[path] = NodeLedger.create(path, node, voter_id(i))
             enter(ledger, founding_record(voters))
             self.net.add(node, ledger)
 
     def close(self) -> None:
-        for ledger in self._ledgers.values():
+        for ledger in self.ledgers.values():
             ledger.shut_down()
 
     def set_up(self, patch: pytest.MonkeyPatch) -> None:
@@ -109,7 +107,7 @@ class Environment:
                 patch.setattr(module, name, played[name])
         patch.setattr(schedule, "_jitter", lambda: self.net.chance.uniform(0.5, 1.5))
         patch.setattr(gate, "_is_starved", lambda limit_s: False)
-        patch.setattr(standby, "random", self.net.chance)
+        patch.setattr(waiter, "random", self.net.chance)
         # The names of these sockets are shared by the whole machine, which may run several simulations at
         # once.
         place = run_locks._node_socket
@@ -118,15 +116,9 @@ class Environment:
             "_node_socket",
             lambda namespace, node, role, agent: place(namespace, node, role, f"{self._place()} {agent}"),
         )
-        for module in (local, connect):  # no agent has a shared socket
-            patch.setattr(module, "token_of", lambda *_: "")
-        patch.setattr(hints, "Subscription", partial(FakeSubscription, self))
+        patch.setattr(Client, "dialer", _Dialer(self))
+        patch.setattr(Stop, "wait", lambda stop, timeout_s=inf: self._wait(stop, timeout_s))
         patch.setattr(runner, "WatchdogLink", FakeLink)
-        patch.setattr(session_module, "Broadcaster", self._operation_runner)
-        patch.setattr(session_module, "connect", lambda agent, *_: _Port(self, agent.node).network())
-        patch.setattr(Ledger, "open", lambda path, *_, **__: self._ledgers[path])
-        patch.setattr(Ledger, "open_existing", lambda path, *_, **__: self._ledgers[path])
-        patch.setattr(SerfClient, "connect", lambda addr, **_: _Agent(self, addr.partition(":")[0]))
         patch.setattr(Interruption, "listen", lambda *_, **__: current().check_alive())
         patch.setattr(Interruption, "defer_signals", lambda self: None)
         for module in (slots, queue, registers):
@@ -167,10 +159,9 @@ class Environment:
     def address(self, node: str) -> str:
         return f"{node}:{_PORT}"
 
-    def session(self, node: str) -> Session:
+    def session(self, node: str) -> AbstractContextManager[Session]:
         """A session for a user on that node."""
-        agent: Any = _Agent(self, node)
-        return Session(agent, namespace=DEFAULT_NAMESPACE, state_dir=self.folder)
+        return open_session(Settings(self.address(node), None, self.folder, DEFAULT_NAMESPACE, None))
 
     def part(self, groups: list[set[str]]) -> None:
         """Cut the network between these groups. Nodes that are in none of them form another group."""
@@ -198,9 +189,31 @@ class Environment:
             node._replace(status="failed") if node.name in failed else node for node in self.net.members()
         )
 
-    def _operation_runner(self, port: _Port, **rest: Any) -> Broadcaster:
-        rng = Seeded(self.net.chance.getrandbits(64), self.net.clock)
-        return Broadcaster(port, clock=self.net.clock, rng=rng, **rest)
+    def _wait(self, stop: Stop, timeout_s: float) -> bool:
+        if timeout_s > 0 and not stop.is_set():
+            with stop.waking(current().wake):
+                self.machines.sleep(timeout_s)
+        return stop.is_set()
+
+
+class _Dialer(SimDialer):
+    def __init__(self, environment):
+        net = environment.net
+        super().__init__(net.clock, lambda: Seeded(net.chance.getrandbits(64), net.clock))
+        self._environment = environment
+
+    def serf(self, settings, limit_s):
+        return _Agent(self._environment, settings.rpc_addr.partition(":")[0])
+
+    def network(self, settings, serf, agent):
+        return _Port(self._environment, serf.node).reconnecting_network()
+
+    def news(self, agent, node):
+        return SimNews(self._environment, node)
+
+    def ledger(self, settings, node, busy_timeout_s=0.0):
+        path = ledger_path(settings.state_dir, settings.namespace, node)
+        return GivenLedger(lambda: self._environment.ledgers.get(path))
 
 
 class _Log(logging.Handler):
@@ -212,7 +225,7 @@ class _Log(logging.Handler):
         self._environment.say(f"polity: {record.getMessage()}")
 
 
-class _Agent:
+class _Agent(SimSerf):
     """A connection to the Serf agent of a node."""
 
     def __init__(self, environment: Environment, node: str) -> None:
@@ -220,15 +233,6 @@ class _Agent:
             raise SerfUnreachable(f"{node} is down")
         self.node = self.addr = node
         self._environment = environment
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        pass
-
-    def set_timeout(self, timeout_s: float) -> None:
-        pass
 
     def stats(self) -> dict[str, dict[str, str]]:
         return {"agent": {"name": self.node}}

@@ -1,51 +1,51 @@
-"""Simulates the socket by which an agent wakes the waiters of its node. The shipped code decides whom."""
+"""Simulates the socket by which an agent wakes the processes of its node. The shipped code decides whom."""
 
-from __future__ import annotations
-
+from collections import defaultdict
 from contextlib import ExitStack
-from typing import TYPE_CHECKING
+from functools import partial
 
-from polity_cli.transport.news import Subscription
 from tests.simulation.runs.process import current
-
-if TYPE_CHECKING:
-    from tests.simulation.runs.environment import Environment
+from tests.simulator.dialer import NoNews
 
 
-class FakeSubscription(Subscription):
+class SimNews(NoNews):
     """No agent serves a run in a container, or on a node with an old voter."""
 
-    def __init__(self, environment: Environment, *arguments) -> None:
-        super().__init__(*arguments)
-        self._machines = environment.machines
-        self._process = current()
-        self._has_news = self._is_waiting = False
-        self._subscribed = ExitStack()
+    def __init__(self, environment, node):
         self._environment = environment
-        self._subscribe()
+        self._node = node
+        self._is_in_container = environment.is_in_container()
+        self._ends = defaultdict(ExitStack)
+        self._waiting = {}
 
-    def _subscribe(self) -> None:
-        node, net = self._node, self._environment.net
-        if net.agent(node) and not net.ledger(node).is_old and not self._environment.is_in_container():
-            subscribers = self._machines.subscribers[node]
-            for request in self._requests:
-                self._subscribed.enter_context(subscribers.subscribed(request, self._hear))
-            self.is_served = True
+    def subscribe(self, subscription, role):
+        subscription.numbers[role] = 0
 
-    def wait(self, timeout_s: float) -> bool:
-        if not self.is_served:
-            self._subscribe()
-        if not self._has_news:
-            self._is_waiting = True
-            self._machines.sleep(timeout_s)
-        has_news, self._has_news, self._is_waiting = self._has_news, False, False
-        return has_news
+    def cancel(self, subscription):
+        self._ends.pop(subscription, ExitStack()).close()
+        subscription.served.clear()
 
-    def close(self) -> None:
-        self._subscribed.close()
-        self.is_served = False
+    def wait(self, subscription, timeout_s, stop):
+        net, process = self._environment.net, current()
+        if not net.agent(self._node):
+            self.cancel(subscription)
+        elif not net.ledger(self._node).is_old and not self._is_in_container:
+            subscribers = self._environment.machines.subscribers[self._node]
+            for role in sorted(subscription.numbers.keys() - subscription.served):
+                hear = partial(self._hear, subscription, role)
+                self._ends[subscription].enter_context(
+                    subscribers.subscribed(subscription.request(role), hear)
+                )
+        if not subscription.changed and not stop.is_set():
+            self._waiting[subscription] = process
+            with stop.waking(process.wake):
+                process.sleep(max(1e-6, timeout_s))
+            del self._waiting[subscription]
+        changed, subscription.changed = subscription.changed, set()
+        return changed
 
-    def _hear(self, _: bytes) -> None:
-        self._has_news = True
-        if self._is_waiting:
-            self._process.wake()
+    def _hear(self, subscription, role, _):
+        subscription.served.add(role)
+        subscription.changed.add(role)
+        if subscription in self._waiting:
+            self._waiting[subscription].wake()

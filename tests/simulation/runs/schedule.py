@@ -29,6 +29,7 @@ from polity_cli.run import runner
 from polity_cli.run.left_over import give_back
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
 from polity_cli.wire import codec
 from tests.judges.operation import Violation
 from tests.judges.runs import Event, judge_runs, spans
@@ -68,7 +69,7 @@ class Simulation:
         self.calls: list[Call] = []
         self._by_name: dict[str, Call] = {}
         self._helpers: list[Process] = []
-        self._is_calm = False
+        self._calm = Stop()
         self.takeovers = 0
         self._judge_of_takeovers = TakeoverJudge(self.environment.net.clock, self._plan_of)
         self.environment.machines.rates.update(zip(self.environment.nodes, schedule.rates, strict=False))
@@ -127,7 +128,7 @@ class Simulation:
     def _disturb(self, few: tuple[str, ...], isolated_after: tuple[str, ...] = ()) -> None:
         """For a while, let accepts reach only `few` nodes. After that cut off the nodes of `isolated_after`
         in turn."""
-        if few and not self._is_calm:
+        if few and not self._calm.is_set():
             self._set_faults(Only(Way.ASK, _Reaches(few)))
             self.environment.tell("the network", f"accepts reach only {', '.join(few)}")
             now_s = self.environment.net.now_s
@@ -138,7 +139,7 @@ class Simulation:
 
     def _on_end(self, call: Call) -> None:
         plan = call.plan
-        if plan.repeats and not self._is_calm:
+        if plan.repeats and not self._calm.is_set():
             at_s = self.environment.net.now_s + plan.rest_s
             self.environment.net.call_at(at_s, self._call, plan._replace(repeats=plan.repeats - 1))
 
@@ -153,7 +154,7 @@ class Simulation:
         return None if call is None else call.plan
 
     def _call(self, plan: RunPlan) -> None:
-        if self.environment.net.is_up(plan.node) and not self._is_calm:
+        if self.environment.net.is_up(plan.node) and not self._calm.is_set():
             call = self._add(plan, f"run {len(self.calls) + 1} on {plan.node}")
             self._disturb(plan.reached_at_call)
             self.environment.net.call_at(
@@ -181,7 +182,7 @@ class Simulation:
 
     def _plan_incident(self, incident: Incident) -> None:
         self.environment.net.call_at(
-            incident.at_s, lambda _: None if self._is_calm else self._apply_incident(incident)
+            incident.at_s, lambda _: None if self._calm.is_set() else self._apply_incident(incident)
         )
 
     def _apply_incident(self, incident: Incident) -> None:
@@ -274,13 +275,7 @@ class Simulation:
             rpc_addr=self.environment.address(node), state_dir=self.environment.folder, config=os.devnull
         )
         settings = settings._replace(roles=(self.schedule.policy,))
-
-        def wait(seconds: float) -> bool:
-            if seconds > 0.0:
-                self.environment.machines.sleep(seconds)
-            return self._is_calm
-
-        work = FailoverService(settings, wait=wait).run
+        work = FailoverService(settings, self._calm).run
         self._helpers.append(Process(self.environment.net, f"agent {node}", node, work))
 
     def _give_back(self, session: Session) -> None:
@@ -290,7 +285,7 @@ class Simulation:
     def _finish(self) -> None:
         """End all faults and runs, and check the promises."""
         net, nodes = self.environment.net, self.environment.nodes
-        self._is_calm = True
+        self._calm.set()
         self._apply_incident(Incident(0.0, "all", Kind.CLEAR))
         for node in nodes:
             net.resume(node)
@@ -354,7 +349,7 @@ class Simulation:
         return survivor.runner is not None or judge.may_stay_held(ROLE)
 
     def _kill_all(self) -> None:
-        self._is_calm = True
+        self._calm.set()
         for helper in self._helpers:
             helper.kill()
         for call in self.calls:

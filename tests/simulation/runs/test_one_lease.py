@@ -14,7 +14,6 @@ from polity_cli.voter import leases
 from tests.judges.operation import Violation
 from tests.judges.runs import spans
 from tests.simulation.runs.bugs import plan_of
-from tests.simulation.runs.environment import _Port
 from tests.simulation.runs.plan import LONG_BOUNDS, Incident, Kind, RunPlan, Schedule, Stall
 from tests.simulation.runs.schedule import IN_MEMORY, Simulation, simulate
 from tests.simulation.runs.takeover_bugs import reboot, service
@@ -117,7 +116,6 @@ def test_a_voter_that_returns_with_a_long_lease_of_an_earlier_term_delays_nothin
 )
 def test_runs_that_start_before_the_agents_go_on_as_soon_as_these_vote(monkeypatch, agents_s, bounds):
     """There are no hooks, so no voter answers until then. Two runs on a node are company for each other."""
-    monkeypatch.setattr(_Port, "network", _Port.reconnecting_network)
     runs = [
         service(1.0, "n0", seconds=1.0, role=role, bounds=bounds, timeout_s=15.0) for role in ("web", "mail")
     ]

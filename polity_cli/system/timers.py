@@ -1,7 +1,8 @@
-"""A timer of the kernel that kills this process. It needs neither a thread nor the interpreter lock."""
+"""Timers of the kernel that count while the machine sleeps, which no timer of Python 3.11 does."""
 
 import ctypes
 import os
+import select
 import signal
 import time
 from contextlib import suppress
@@ -23,7 +24,7 @@ class _SignalEvent(ctypes.Structure):
 
 
 class KillTimer:
-    """See timer_create(2); the standard library has no timer that counts while the machine sleeps.
+    """Kills this process, and needs neither a thread nor the interpreter lock for that. See timer_create(2).
 
     A child process does not inherit the timer. Raises OSError.
     """
@@ -35,11 +36,34 @@ class KillTimer:
 
     def set(self, at_s: float) -> None:
         """Kill at this time, by `boottime_s`, instead of at any earlier setting."""
-        interval_and_time = (ctypes.c_long * 4)(0, 0, int(at_s), int(at_s % 1 * 1e9))
-        _check(_library().timer_settime(self._id, _TIMER_ABSTIME, interval_and_time, None))
+        _check(_library().timer_settime(self._id, _TIMER_ABSTIME, _once_at(at_s), None))
 
     def close(self) -> None:
         _library().timer_delete(self._id)
+
+
+class Alarm:
+    """Wakes one thread. Any thread may set it. See timerfd_create(2). Raises OSError."""
+
+    def __init__(self) -> None:
+        self._fd = _check(_library().timerfd_create(time.CLOCK_BOOTTIME, os.O_CLOEXEC))
+
+    def set(self, at_s: float) -> None:
+        """Ring at this time, by `boottime_s`, instead of at any earlier setting."""
+        _check(_library().timerfd_settime(self._fd, _TIMER_ABSTIME, _once_at(at_s), None))
+
+    def wait(self) -> None:
+        ringing = select.poll()
+        ringing.register(self._fd, select.POLLIN)
+        ringing.poll()
+
+    def close(self) -> None:
+        os.close(self._fd)
+
+
+def _once_at(at_s: float) -> "ctypes.Array[ctypes.c_long]":
+    """A `struct itimerspec` without an interval."""
+    return (ctypes.c_long * 4)(0, 0, int(at_s), int(at_s % 1 * 1e9))
 
 
 @cache
@@ -49,7 +73,8 @@ def _library() -> ctypes.CDLL:
     return ctypes.CDLL(None, use_errno=True)
 
 
-def _check(result: int) -> None:
-    if result:
+def _check(result: int) -> int:
+    if result < 0:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number))
+    return result

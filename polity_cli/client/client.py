@@ -1,0 +1,298 @@
+"""`Client`: the access of a process to the voters, for as long as the process lives.
+
+The client lends a `Session` for each piece of work. A session is cheap and never goes stale, because it is
+made anew on connections that last (`connections.py`). What the sessions learn, the client keeps: the serial
+numbers of the voters, and the electorate.
+"""
+
+import os
+import threading
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
+from functools import partial
+from math import inf
+from typing import Self
+from weakref import WeakSet
+
+from polity_cli.client.broadcast import Broadcaster, Watch
+from polity_cli.client.connect import SERF_LIMIT_S, Dialer, destination
+from polity_cli.client.connections import Connections, Holding
+from polity_cli.client.follow import Follower, Sources
+from polity_cli.client.session import Session, save_end
+from polity_cli.config.settings import Settings
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.places import Place
+from polity_cli.consensus.rollback import ROLLED_BACK, Source
+from polity_cli.errors import LedgerError, NoQuorum, PolityError, SerfError, TwoPolities
+from polity_cli.serf.client import SerfClient
+from polity_cli.system.stop import Stop
+from polity_cli.transport.serf_fallback import is_lost
+
+_SAVE_EVERY_S = 10.0
+"""Saving serial numbers takes the voter's write lock and a sync, and newer numbers add little."""
+_SAVE_TIMEOUT_S = 0.5
+"""A command should not wait long for a locked ledger after it has printed its answer."""
+_ELECTORATE_KEPT_S = 60.0
+"""Without a ledger, nothing else shows that the polity was dissolved and another one founded."""
+_KEPT_WHEN_IDLE = _KEPT_PER_SESSION = 4
+"""So busy threads share a set of connections, and the set shrinks again when their work ends."""
+
+
+class Client:
+    """Thread-safe. It connects when a session needs that, so it may be made while Serf is down.
+
+    `settings` may be replaced at any time. With `serf`, sessions use that connection of the caller's, unless
+    they are a holder's. The client saves serial numbers when it is closed. A client that `is_service` also
+    saves them meanwhile, in a thread. Without `uses_ledger`, no session waits for the disk.
+    """
+
+    dialer = Dialer()
+
+    def __init__(
+        self,
+        settings: Settings,
+        *,
+        serf: SerfClient | None = None,
+        is_service: bool = False,
+        uses_ledger: bool = True,
+    ) -> None:
+        self.settings = settings
+        self._given_serf = self._serf = serf
+        self._is_service = is_service
+        self._uses_ledger = uses_ledger
+        self._is_closed = False
+        self._electorate: Electorate | None = None
+        self._learned_s = self._saved_s = -inf
+        self._serials: dict[Source, int] = {}
+        self._unsaved_on = ""
+        """The node whose ledger lacks some of the serial numbers."""
+        self._start_empty()
+        _clients.add(self)
+
+    def _start_empty(self) -> None:
+        self._lock = threading.Lock()
+        self._idle: list[Connections] = []
+        self._sessions = 0
+        self._sources: dict[object, Sources] = {}
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Save the serial numbers, which waits for the disk, and close the idle connections.
+
+        Holders can still give their roles back afterwards.
+        """
+        with self._lock:
+            self._is_closed = True
+            idle, self._idle, sources, self._sources = self._idle, [], self._sources, {}
+        try:
+            if self._unsaved_on:
+                self._sync_serials(self._unsaved_on)
+        finally:
+            for connections in idle:
+                connections.close()
+            for source in sources.values():
+                source.close()
+            if self._serf is not None and self._serf is not self._given_serf:
+                self._serf.close()
+
+    def serf(self) -> SerfClient:
+        """A connection for calls of the caller's own, which is replaced once Serf is back after a loss.
+
+        The first call raises SerfError if Serf is down.
+        """
+        old = self._serf
+        if old is not None and (old is self._given_serf or self._is_closed or not is_lost(old)):
+            return old
+        try:
+            new = self.dialer.serf(self.settings, SERF_LIMIT_S)
+        except SerfError:
+            if old is None:
+                raise
+            return old
+        with self._lock:
+            unwanted, self._serf = (old, new) if self._serf is old else (new, self._serf or new)
+        if unwanted is not None:
+            unwanted.close()
+        return self._serf
+
+    def replace_serf(self, serf: SerfClient) -> None:
+        """Go on with this connection and its agent. Whoever had to close the old one closes this one."""
+        self.settings = self.settings._replace(
+            rpc_addr=serf.addr, rpc_auth=serf.auth_key, rpc_user=serf.serf_user
+        )
+        with self._lock:
+            self._serf, self._given_serf = serf, self._given_serf and serf
+            idle, self._idle = self._idle, []
+        for connections in idle:
+            connections.close()
+
+    @contextmanager
+    def session(
+        self,
+        stop: Stop | None = None,
+        limit_s: float = SERF_LIMIT_S,
+        *,
+        watch: Watch = lambda event: None,
+        holding: Holding | None = None,
+    ) -> Iterator[Session]:
+        """Lend a session to this thread. Do not sleep for long in the block. Raises PolityError.
+
+        `stop` ends an operation as if its time were over. `limit_s` limits each call to Serf. `watch` gets
+        the progress of operations.
+        """
+        connections, is_sound = self._borrow(limit_s, holding), False
+        try:
+            session = self._make_session(connections, stop or Stop(), watch, holding)
+            known = session.records.current
+            try:
+                yield session
+            finally:
+                self._learn_from(session, known, may_save=holding is None or not self._uses_ledger)
+            is_sound = True
+        except PolityError as error:
+            is_sound = not isinstance(error, SerfError | LedgerError)
+            if isinstance(error, TwoPolities | NoQuorum):
+                self._learned_s = -inf
+            raise
+        finally:
+            self._take_back(connections, is_sound)
+
+    def follow(
+        self,
+        node: str,
+        roles: Collection[str] | None,
+        stop: Stop,
+        *,
+        with_queue: bool = False,
+        place: Place | None = None,
+    ) -> Follower:
+        """Follow these roles, or all roles, without asking a quorum. `node` is this node. See `Follower`."""
+        settings = self.settings
+        with self._lock:
+            if (key := (destination(settings), node)) not in self._sources:
+                self._sources[key] = Sources(self.dialer, settings, node)
+            return Follower(self._sources[key], roles, stop, with_queue=with_queue, place=place)
+
+    def note_end(self, node: str, role: str, term: int, polity: bytes) -> None:
+        """Like `Session.note_end`, but this needs no Serf agent."""
+        with suppress(LedgerError), closing(self.dialer.ledger(self.settings, node)) as ledger:
+            save_end(self.dialer.agent(self.settings, node), ledger.current(), role, term, polity)
+
+    def read_disk(self, node: str) -> None:
+        """Give a client that does not use the ledger its first serial numbers. This waits for the disk."""
+        self._sync_serials(node)
+
+    def _borrow(self, limit_s: float, holding: Holding | None) -> Connections:
+        settings = self.settings
+        with self._lock:
+            self._sessions += 1
+        connections = None
+        try:
+            while (connections := self._pop(holding)) and not connections.prepare(settings, limit_s, holding):
+                connections.close()
+            if connections is None:
+                serf = None if holding else self._given_serf
+                connections = Connections(self.dialer, settings, limit_s, holding, serf)
+                connections.prepare(settings, limit_s, holding)
+        except BaseException:
+            self._take_back(connections, is_sound=False)
+            raise
+        return connections
+
+    def _pop(self, holding: Holding | None) -> Connections | None:
+        with self._lock:
+            found = next((it for it in reversed(self._idle) if it.suits(holding)), None)
+            if found is not None:
+                self._idle.remove(found)
+        return found
+
+    def _take_back(self, connections: Connections | None, is_sound: bool) -> None:
+        unwanted: list[Connections] = []
+        with self._lock:
+            self._sessions -= 1
+            if connections is not None:
+                (self._idle if is_sound else unwanted).append(connections)
+            most = 0 if self._is_closed else _KEPT_WHEN_IDLE + _KEPT_PER_SESSION * self._sessions
+            while len(self._idle) > most:
+                unwanted.append(self._idle.pop(0))
+        for connections in unwanted:
+            connections.close()
+
+    def _make_session(
+        self, connections: Connections, stop: Stop, watch: Watch, holding: Holding | None
+    ) -> Session:
+        ledger = connections.ledger.current() if self._uses_ledger else None
+        if ledger is not None:
+            self._add_serials(ledger.known_serials())  # other processes may have found a rollback
+        voters = Broadcaster(
+            connections.network,
+            watch=watch,
+            stop=stop,
+            clock=self.dialer.clock,
+            rng=self.dialer.randomness(),
+            remembered=self._serials,
+        )
+        learned = self._electorate
+        if holding and learned and learned.polity == holding.electorate.polity:
+            holding = holding._replace(electorate=max(holding.electorate, learned, key=lambda it: it.epoch))
+        session = Session(connections, voters, ledger, holding)
+        if holding is None and ledger is None and self.dialer.clock() < self._learned_s + _ELECTORATE_KEPT_S:
+            session.records.current = learned
+        return session
+
+    def _learn_from(self, session: Session, known: Electorate | None, *, may_save: bool) -> None:
+        """A holder saves nothing meanwhile, because an idle service should not write for that."""
+        now_s = self.dialer.clock()
+        if session.records.current not in (None, known):
+            self._electorate, self._learned_s = session.records.current, now_s
+        if new := session.voters.rollbacks.new_serials():
+            self._add_serials(new)
+            self._unsaved_on = session.node
+        is_due = may_save and self._unsaved_on and now_s >= self._saved_s + _SAVE_EVERY_S
+        if self._is_service and (is_due or ROLLED_BACK in new.values()):
+            self._saved_s = now_s
+            self.dialer.in_background("polity serials", partial(self._sync_serials, session.node))
+
+    def _add_serials(self, seen: Mapping[Source, int]) -> None:
+        with self._lock:  # sessions keep the old dictionary
+            known = self._serials
+            self._serials = known | {source: n for source, n in seen.items() if n > known.get(source, 0)}
+
+    def _sync_serials(self, node: str) -> None:
+        """Exchange serial numbers with the ledger. After a failure, only some rollbacks go undetected."""
+        self._unsaved_on = ""
+        with suppress(LedgerError), closing(self.dialer.ledger(self.settings, node, _SAVE_TIMEOUT_S)) as own:
+            if ledger := own.current():
+                self._add_serials(saved := ledger.known_serials())
+                if new := {source: n for source, n in self._serials.items() if n > saved.get(source, 0)}:
+                    ledger.remember(new)
+
+    def _leave_to_parent(self) -> None:
+        """After a fork. Closing a connection to Serf would end it for the parent too, so they stay unused."""
+        for sources in self._sources.values():
+            sources.news.close_inherited()
+        _inherited.append((self._idle, self._sources, self._serf))
+        self._serf, self._unsaved_on = self._given_serf, ""
+        self._start_empty()
+
+
+@contextmanager
+def open_session(settings: Settings, limit_s: float = SERF_LIMIT_S) -> Iterator[Session]:
+    """A session on a client of its own, for a command that needs only one session."""
+    with Client(settings) as client, client.session(limit_s=limit_s) as session:
+        yield session
+
+
+def _after_fork() -> None:
+    for client in _clients:
+        client._leave_to_parent()
+
+
+_clients: WeakSet[Client] = WeakSet()
+_inherited: list[object] = []
+os.register_at_fork(after_in_child=_after_fork)

@@ -1,0 +1,97 @@
+"""The connections of one session at a time, and the one rule for when they are replaced.
+
+Connections last until Serf fails. The agent and the ledger need no new connections: each session reaches
+them again if they were away.
+"""
+
+from contextlib import ExitStack
+from typing import NamedTuple
+
+from polity_cli.client.connect import SERF_LIMIT_S, Dialer, destination
+from polity_cli.client.local import node_name
+from polity_cli.config.settings import Settings
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.operation import Pace
+from polity_cli.errors import SerfError
+from polity_cli.serf.client import SerfClient
+from polity_cli.transport.direct import is_served
+from polity_cli.voter.identity import Identity
+
+_WITHOUT_SERF_S = 4.0
+"""How long a holder does without a Serf agent that has failed. If Serf hangs, each try delays a renewal."""
+
+
+class Holding(NamedTuple):
+    """The terms of a session on which a role depends. Nothing but the voters of `electorate` may fail it.
+
+    The session needs only one of the two agents on `node`, polity's or Serf's. Beside polity's agent, each
+    call to Serf gets `serf_limit_s`. The session ignores other polities, and its queries need no budget.
+    `role` is spelt as the voters know it.
+    """
+
+    node: str
+    electorate: Electorate
+    serf_limit_s: float
+    role: str = ""
+    pace: Pace = Pace()
+
+
+class Connections:
+    """Opens a connection to Serf, unless `serf` is given, and one to the agent. Raises SerfError, Unfit."""
+
+    def __init__(
+        self,
+        dialer: Dialer,
+        settings: Settings,
+        limit_s: float,
+        holding: Holding | None,
+        serf: SerfClient | None = None,
+    ) -> None:
+        self.settings = settings
+        self._clock = dialer.clock
+        self._owns_serf = serf is None
+        self._has_serfs_name = holding is None
+        with ExitStack() as opened:
+            self.serf = serf or _connect(dialer, settings, limit_s, holding)
+            if self._owns_serf:
+                opened.callback(self.serf.close)
+            self.node = holding.node if holding else node_name(self.serf)
+            self.agent = dialer.agent(settings, self.node, self.serf)
+            self.network = dialer.network(settings, self.serf, self.agent)
+            opened.callback(self.network.close)
+            # An agent has checked its machine, and may serve containers of any name.
+            if not self.network.has_agent:
+                Identity(settings.state_dir, settings.namespace, self.node).refuse_copy()
+            self.ledger = dialer.ledger(settings, self.node)
+            opened.callback(self.ledger.close)
+            self.close = opened.pop_all().close
+        self._opened_s = self._clock()
+
+    def suits(self, holding: Holding | None) -> bool:
+        """A holder sets the time limit of its Serf connection, and other sessions go by Serf's node name."""
+        return self._has_serfs_name if holding is None else self._owns_serf and self.node == holding.node
+
+    def prepare(self, settings: Settings, limit_s: float, holding: Holding | None) -> bool:
+        """Get ready for a session. Returns False if new connections would serve it better."""
+        self._limit_serf(min(limit_s, SERF_LIMIT_S))
+        self.network.start_session([voter.node for voter in holding.electorate.voters] if holding else ())
+        needs_serf = True
+        if self.network.connect_agent() and holding is not None:
+            self._limit_serf(holding.serf_limit_s)
+            needs_serf = self._clock() >= self._opened_s + _WITHOUT_SERF_S
+        return destination(settings) == destination(self.settings) and (
+            self.network.has_serf or not needs_serf
+        )
+
+    def _limit_serf(self, limit_s: float) -> None:
+        if self._owns_serf:
+            self.serf.set_timeout(limit_s)
+
+
+def _connect(dialer: Dialer, settings: Settings, limit_s: float, holding: Holding | None) -> SerfClient:
+    if holding is None or not is_served(dialer.agent(settings, holding.node)):
+        return dialer.serf(settings, limit_s)
+    try:
+        return dialer.serf(settings, holding.serf_limit_s)
+    except SerfError:
+        return SerfClient(settings.rpc_addr)  # not connected, so each call fails at once

@@ -1,0 +1,122 @@
+"""Tells a waiter, a holder or a watch when a role may have changed: by the agent's news, or else the ledger.
+
+A change is a hint, which only says when to ask a quorum. Serf's events would do too, but Serf can crash when
+their reader disconnects, and programs come and go.
+"""
+
+import threading
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from math import inf
+
+from polity_cli.client.connect import Dialer
+from polity_cli.config.settings import Settings
+from polity_cli.consensus.places import Place
+from polity_cli.consensus.tenure import MAX_SEATS, MAX_TERM
+from polity_cli.errors import LedgerError
+from polity_cli.system.stop import Stop
+from polity_cli.transport.news import Subscription
+from polity_cli.voter.ledger import Ledger
+
+_READ_OFTEN_S, _READ_RARELY_S = 0.05, 0.5
+"""Hooks wake nobody, so the ledger is read: within a gossip tick for a hand-over, and else at little cost."""
+
+
+class Sources:
+    """What all followers of a process share: one connection to the agent, and one to the ledger."""
+
+    def __init__(self, dialer: Dialer, settings: Settings, node: str) -> None:
+        self.clock = dialer.clock
+        self.agent = dialer.agent(settings, node)
+        self.news = dialer.news(self.agent, node)
+        self.ledger = dialer.ledger(settings, node)
+        self.reading = threading.Lock()
+
+    def close(self) -> None:
+        with self.reading:
+            self.ledger.close()
+
+
+class Follower:
+    """Follows the terms of `roles`, spelt as the voters know them, or of all roles. Belongs to one thread.
+
+    `with_queue`, changes of the queues count too. Of the followers with a `place` in a queue, the agent wakes
+    only the first on its node.
+    """
+
+    def __init__(
+        self,
+        sources: Sources,
+        roles: Collection[str] | None,
+        stop: Stop,
+        *,
+        with_queue: bool,
+        place: Place | None,
+    ) -> None:
+        self._sources = sources
+        self._stop = stop
+        self._with_queue = with_queue
+        self._follows_all = roles is None
+        self._roles: set[str] = set()
+        self._subscription = Subscription(place)
+        self._seen: dict[str, object] = {}
+        self._has_ledger = True
+        for role in roles or ():
+            self.add(role)
+
+    @property
+    def is_served(self) -> bool:
+        """Whether the agent reports all changes. Agents of earlier versions do not."""
+        return not self._follows_all and self._subscription.served >= self._roles
+
+    def add(self, role: str) -> None:
+        """Follow one more role. A long list is read from the ledger, to leave room for other followers."""
+        if role not in self._roles and len(self._roles) < MAX_SEATS:
+            self._sources.news.subscribe(self._subscription, role)
+        self._roles.add(role)
+
+    def wait(self, timeout_s: float, *, is_urgent: bool = False) -> dict[str, int]:
+        """Sleep until roles have changed, the stop is set, or the time is over. Returns the changed roles.
+
+        Each role has its newest term, decided or only proposed, or MAX_TERM if the follower does not know it.
+        The first call reports all roles, because they may have changed since the caller has read them.
+        """
+        clock = self._sources.clock
+        until_s = clock() + timeout_s
+        while True:
+            often = is_urgent and self._has_ledger and not self._follows_all
+            pause_s = inf if self.is_served else _READ_OFTEN_S if often else _READ_RARELY_S
+            news = self._sources.news.wait(self._subscription, min(pause_s, until_s - clock()), self._stop)
+            changed = self._changes(news) if news or not self.is_served else {}
+            if changed or self._stop.is_set() or clock() >= until_s:
+                return changed
+
+    def close(self) -> None:
+        self._sources.news.cancel(self._subscription)
+
+    def _changes(self, news: Collection[str]) -> dict[str, int]:
+        unchecked = dict.fromkeys(news, MAX_TERM)
+        if news and (self._with_queue or self._sources.agent.is_known):  # that agent has another ledger
+            return unchecked
+        with self._sources.reading, suppress(LedgerError):  # the caller's next query finds the change
+            self._has_ledger = (ledger := self._sources.ledger.current()) is not None
+            if ledger is not None:
+                return self._read(ledger)
+        return unchecked
+
+    def _read(self, ledger: Ledger) -> dict[str, int]:
+        """A vote counts when it is cast and when it is confirmed, so a vote that fails counts only once."""
+        if self._with_queue:
+            queues = ((role, ledger.queue(role)) for role in self._roles)
+            found = {role: (it.tenure.term, (it.tenure, it.places)) for role, it in queues}
+            return self._new_in(found)
+        if self._follows_all:
+            registers = ledger.registers(limit=-1)
+        else:
+            registers = [(role, ledger.register(role)) for role in self._roles]
+        terms = {role: (it.tenure.term, it.confirmed.term) for role, it in registers}
+        return self._new_in({role: (max(both), both) for role, both in terms.items()})
+
+    def _new_in(self, found: Mapping[str, tuple[int, object]]) -> dict[str, int]:
+        before, self._seen = self._seen, {role: state for role, (_, state) in found.items()}
+        return {role: term for role, (term, state) in found.items() if state != before.get(role)}

@@ -1,0 +1,65 @@
+"""What the simulators give the shipped `Client` in place of sockets, files, threads and chance."""
+
+from typing import NamedTuple
+
+from polity_cli.client.connect import Dialer
+from polity_cli.config.paths import file_of
+from polity_cli.transport.access import AgentAddress
+
+
+class SimDialer(Dialer):
+    """A subclass adds `serf`, `network` and `ledger`. No agent has a socket, so none has news."""
+
+    def __init__(self, clock, randomness):
+        self.clock, self.randomness = clock, randomness
+
+    def agent(self, settings, node, serf=None):
+        return AgentAddress(file_of(settings.state_dir, settings.namespace, node, "socket"))
+
+    def news(self, agent, node):
+        return NoNews()
+
+    def in_background(self, name, work):
+        work()
+
+
+class SimSerf:
+    """The part of a connection to Serf that has nothing to simulate."""
+
+    closed = False
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *error):
+        pass
+
+    def close(self):
+        pass
+
+    def set_timeout(self, timeout_s):
+        pass
+
+
+class GivenLedger(NamedTuple):
+    """Stands for `OwnLedger`. `current` returns the ledger, or None."""
+
+    current: object
+
+    def close(self):
+        pass
+
+
+class NoNews:
+    def subscribe(self, subscription, role):
+        pass
+
+    def cancel(self, subscription):
+        pass
+
+    def wait(self, subscription, timeout_s, stop):
+        stop.wait(timeout_s)
+        return set()
+
+    def close_inherited(self):
+        pass

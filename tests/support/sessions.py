@@ -1,0 +1,15 @@
+"""Sessions on the nodes of a real cluster."""
+
+from contextlib import AbstractContextManager
+from pathlib import Path
+
+from polity_cli.client.client import open_session
+from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
+from polity_cli.devcluster import DevNode
+
+
+def session_on(node: DevNode, state_dir: Path | None = None) -> AbstractContextManager[Session]:
+    """A session on a client of its own. With another `state_dir`, it finds neither ledger nor agent."""
+    folder = str(state_dir or node.state_dir)
+    return open_session(Settings(node.rpc_addr, node.settings.rpc_auth, folder, "polity", None))
