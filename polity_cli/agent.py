@@ -397,7 +397,7 @@ def _check(ledger: Ledger) -> None:
             f"the ledger {ledger.path} is damaged: {damages[0]}",
             hint="this node does not vote. Move the file away (keep it): the node becomes a new voter",
         )
-    ledger.remember({})  # writes nothing, but fails on a read-only ledger
+    ledger.check_writable()
 
 
 def _notify_systemd(state: str) -> None:

@@ -408,7 +408,7 @@ class Polity:
                 with self._session(election._abort) as session:
                     deadline = Deadline(timeout_s)
                     outcome = operation(session, role, deadline=deadline)
-                    if other := session.names.meant_instead(role, outcome, deadline):
+                    if other := session.meant_instead(role, outcome, deadline):
                         outcome = operation(session, other, deadline=deadline)
                     error = error_of((purpose, role), outcome, session.electorate(), session.last_members)
                 if error is not None:

@@ -1,4 +1,4 @@
-"""Each package imports only from packages in lower layers."""
+"""Each package imports only from packages in lower layers, and leaves the parts of the client alone."""
 
 from __future__ import annotations
 
@@ -42,6 +42,10 @@ PURE = {
     "unicodedata",
 }
 
+# Above `client/`, code uses the operations of a session, and not the parts that the session is made of.
+SESSION_PARTS = {"connections", "ledger", "names", "records", "serf", "voters"}
+CLIENT_INTERNALS = {"Broadcaster", "Connections", "ignores_other_polities", "new_serials", "remember"}
+
 
 def imports(tree):
     """Yield the modules that the code imports anywhere: also inside functions, and for annotations."""
@@ -54,8 +58,19 @@ def imports(tree):
                 yield from (f"{module}.{name.name}" for name in names) if is_package else [module]
 
 
+def client_parts(tree):
+    """Yield the parts of the client that the code uses."""
+    for node in ast.walk(tree):
+        match node:
+            case ast.Attribute(attr=name) | ast.alias(name=name) if name in CLIENT_INTERNALS:
+                yield name
+            case ast.Attribute(value=ast.Name(id=owner) | ast.Attribute(attr=owner), attr=name):
+                if owner.endswith("session") and name in SESSION_PARTS:
+                    yield f"{owner}.{name}"
+
+
 def violations(package, source):
-    """Return the imports in `source`, a file of `package`, that are not allowed."""
+    """Return what `source`, a file of `package`, imports or uses although that is not allowed."""
     found = []
     for module in imports(ast.parse(source)):
         top, _, rest = module.partition(".")
@@ -65,6 +80,8 @@ def violations(package, source):
             found.append(f"{module} is not below {package}")
         if top != "polity_cli" and package == "consensus" and module not in PURE:
             found.append(f"{module} is not pure")
+    if LAYER_OF[package] > LAYER_OF["client"]:
+        found += [f"{name} belongs to client/" for name in client_parts(ast.parse(source))]
     return found
 
 
@@ -93,7 +110,10 @@ def test_modules_import_each_other_in_no_circle():
         ("run", "import polity_cli.watch.poller"),
         ("consensus", "try:\n    pass\nexcept E:\n    import random"),
         ("consensus", "if TYPE_CHECKING:\n    from polity_cli.wire.codec import Garbled"),
+        ("run", "self._session.ledger.lease(role)"),
+        ("doctor", "from polity_cli.client.broadcast import Broadcaster"),
+        ("http", "ledger.remember(serials)"),
     ],
 )
-def test_a_wrong_import_is_found(package, source):
+def test_a_violation_is_found(package, source):
     assert len(violations(package, source)) == 1

@@ -61,7 +61,7 @@ def decide(
         with invocation.admitted(_CALLERS.get(purpose, Caller.OTHER)):
             deadline = invocation.deadline
             outcome = operation(role, deadline=deadline, retry=retry)
-            if not is_exact_name and (look_alike := session.names.meant_instead(role, outcome, deadline)):
+            if not is_exact_name and (look_alike := session.meant_instead(role, outcome, deadline)):
                 return operation(look_alike, deadline=deadline, retry=retry)
             return outcome
 

@@ -1,5 +1,7 @@
 """`polity dissolve`."""
 
+from contextlib import closing
+
 import click
 
 from polity_cli.cli.answer import Answer
@@ -7,6 +9,7 @@ from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, with_options
 from polity_cli.cli.results import sentence
 from polity_cli.cli.terminal import printable
+from polity_cli.client.local import open_ledger
 from polity_cli.errors import BadInput
 from polity_cli.membership import dissolve as dissolution
 from polity_cli.membership.dissolve import Inventory, rows
@@ -42,7 +45,10 @@ def dissolve(yes: bool, options: Options) -> int:
             outcome, text, hint = "planned", _describe(inventory), _consequences(inventory)
             error = BadInput("nothing was done: this cannot be undone, so it needs --yes", hint=hint)
         else:
-            kept = dissolution.leave(session, inventory)
+            with closing(
+                open_ledger(invocation.settings.state_dir, session.namespace, session.node)
+            ) as ledger:
+                kept = dissolution.leave(ledger, session.node, inventory)
             outcome, hint = "dissolved", _next_steps(session.node, inventory)
             text = (
                 f"{_describe(inventory)}\n{session.node} has left polity {inventory.polity.hex()}\n"

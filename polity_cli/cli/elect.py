@@ -47,7 +47,7 @@ def elect(role: str, seats: int, reason: str, options: Options) -> int:
             has_won = decision.outcome.verdict is Verdict.WON
             text = f"{session.node} {'holds' if has_won else 'already holds'} {name} (term {tenure.term})"
             if has_won:
-                note = session.names.note_on_case(name, tenure)
+                note = session.note_on_case(name, tenure)
         if session.founded is not None:
             note = f"{founded(session.founded)}. {advice(session.founded)}".strip()
         data = {**holder_and_term(tenure), "candidate": session.node, "seats": None}

@@ -76,7 +76,7 @@ def _check_target(
     session: Session, role: str, to: str, holder: str | None, term: int | None, deadline: Deadline
 ) -> str:
     """Raise BadInput if the transfer would stop a run's work for good. Return a warning if it might."""
-    name = session.names.name_of(role, deadline=deadline)
+    name = session.name_of(role, deadline=deadline)
     tenure = session.tenure_of(name, deadline=deadline)
     nodes = {node.name: node.status for node in session.members()}
     to = known_as(to, list(nodes))

@@ -20,7 +20,7 @@ from polity_cli.client.gate import Caller
 from polity_cli.client.local import known_tenure, stored_name
 from polity_cli.client.seats import Seat, Seating, check_seats, read_seats, seat_name, seat_names
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import queue_of, voting_ledger, waiting_nodes
+from polity_cli.client.waiters import has_voting_ledger, queue_of, waiting_nodes
 from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, PolityError, RoleUnfilled, SerfError, Unfit
@@ -119,7 +119,7 @@ def _with_contact(invocation: Invocation, answer: Answer, *, cached: bool, is_re
                 with connect_to_serf(invocation.settings, invocation.options.timeout) as serf:
                     contact = contacts(serf).get(holder, contact)
             else:
-                contact = contacts(invocation.session.serf).get(holder, contact)
+                contact = invocation.session.contacts().get(holder, contact)
         except SerfError:
             if is_required:
                 raise
@@ -168,9 +168,9 @@ def _waiting(session: Session, role: str, tenure: Tenure, deadline: Deadline) ->
     """
     members = session.last_members
     with suppress(PolityError):  # the holder is known, and that is the answer
-        if not tenure.is_leased and voting_ledger(session, deadline) is None:
+        if not tenure.is_leased and not has_voting_ledger(session, deadline):
             return None
-        if queue := queue_of(session, session.names.name_of(role, deadline=deadline), deadline=deadline):
+        if queue := queue_of(session, session.name_of(role, deadline=deadline), deadline=deadline):
             return waiting_nodes(queue.places, members or session.members())
     return None
 

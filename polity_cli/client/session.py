@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 
-from polity_cli.client import queries
+from polity_cli.client import addresses, queries
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.connections import Connections, Holding
 from polity_cli.client.operations import run_operation
@@ -59,9 +59,9 @@ class Session:
     is no polity, Unfit if this node or the electorate has another problem, and NoQuorum if too few voters
     answer. Without a `deadline`, an operation may take DEFAULT_TIMEOUT_S.
 
-    `ledger` is None if this node has no ledger that this user can write. If this session founded the polity,
-    `founded` is the first record of the electorate. `connections`, `voters`, `records` and `names` are for
-    the modules of this package alone.
+    If this session founded the polity, `founded` is the first record of the electorate. `connections`,
+    `serf`, `voters`, `records`, `names` and `ledger` are for the modules of this package alone. `ledger` is
+    None if this node has no ledger that this user can write.
     """
 
     def __init__(
@@ -77,7 +77,6 @@ class Session:
         self.voters = voters
         self.records = ElectorateRecords(voters, ledger, holding.electorate if holding else None)
         self.names = RoleNames(voters, self.records, ledger, self.node)
-        self.run_files = RunFiles(connections.agent)
         self._network = connections.network
         self._network.serial_entries = voters.rollbacks.serial_entries
         if os.path.exists(counts := self.file_of("counts")):
@@ -126,6 +125,14 @@ class Session:
         names = "|".join(re.escape(name) for name in sorted(nodes))
         members = self.serf.members_filtered(name=f"({names})") if names else ()
         return {member.name: member.status for member in members}
+
+    def contacts(self) -> dict[str, addresses.Contact]:
+        """The address and the tags of each node that Serf knows."""
+        return addresses.contacts(self.serf)
+
+    def lender(self) -> RunFiles:
+        """Opens the files of runs by this node's agent, for a user who cannot write the state directory."""
+        return RunFiles(self.connections.agent)
 
     def file_of(self, kind: str) -> str:
         """The path of one of this node's files in the state directory."""
@@ -305,6 +312,14 @@ class Session:
     def name_of(self, role: str, *, holder: str | None = None, deadline: Deadline) -> str:
         """See `RoleNames.name_of`."""
         return self.names.name_of(role, holder=holder, deadline=deadline)
+
+    def meant_instead(self, role: str, outcome: Outcome, deadline: Deadline) -> str | None:
+        """See `RoleNames.meant_instead`."""
+        return self.names.meant_instead(role, outcome, deadline)
+
+    def note_on_case(self, role: str, won: Tenure) -> str:
+        """See `RoleNames.note_on_case`."""
+        return self.names.note_on_case(role, won)
 
     def who_is_meant(
         self, role: str, *, deadline: Deadline | None = None, retry: bool = False

@@ -1,10 +1,11 @@
 """Finds out who stands by for a role. One voter's answer is enough, because the queue is only a hint."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 
 from polity_cli.client.session import Session
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.places import Place, RoleQueue
+from polity_cli.consensus.places import Place, RoleQueue, key_of
+from polity_cli.consensus.tenure import Tenure
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
 from polity_cli.voter.ledger import Ledger
@@ -16,7 +17,7 @@ def queue_of(session: Session, role: str, *, deadline: Deadline) -> RoleQueue | 
     If this node's ledger cannot tell, its voter is asked, or else all voters. Returns None if none of them
     answers; voters of earlier versions never do. Raises SerfError, LedgerError.
     """
-    if ledger := voting_ledger(session, deadline):
+    if ledger := _voting_ledger(session, deadline):
         return ledger.queue(role)
     electorate = session.electorate(deadline=deadline)
     sends = 2 if session.has_own_voter(deadline) else 1  # the second one goes to all voters
@@ -28,13 +29,53 @@ def queue_of(session: Session, role: str, *, deadline: Deadline) -> RoleQueue | 
     return None
 
 
+def queue_on(session: Session, role: str, node: str, deadline: Deadline) -> RoleQueue | None:
+    """Return the queue as the voter on `node` knows it. Voters of earlier versions do not answer."""
+    electorate = session.electorate(deadline=deadline)
+    if all(voter.node != node for voter in electorate.voters):
+        return None
+    session.voters.start()
+    query = m.AskQueue(session.voters.rng.id(), electorate.polity, role)
+    for sender, reply in session.voters.answers(query, deadline, lambda asks: asks >= 1):
+        if sender == node and isinstance(reply, m.Queue):
+            return reply.queue
+    return None
+
+
+def waiting_by_role(
+    session: Session, tenures: Mapping[str, Tenure], deadline: Deadline
+) -> dict[str, list[str]]:
+    """Return the nodes that stand by for each role, as far as that is known.
+
+    Without a ledger each role costs a query, so the voters are asked only about the roles that runs hold.
+    """
+    members = session.last_members
+    if ledger := _voting_ledger(session, deadline):
+        places = ledger.waiters()
+        return {
+            role: waiting_nodes(places[key], members) if (key := key_of(role)) in places else []
+            for role in tenures
+        }
+    waiting = {}
+    for role in (role for role, tenure in tenures.items() if tenure.is_leased):
+        queue = queue_of(session, role, deadline=deadline)
+        if queue is None:
+            break
+        waiting[role] = waiting_nodes(queue.places, members)
+    return waiting
+
+
 def has_local_queues(session: Session, deadline: Deadline) -> bool:
     """Whether `queue_of` needs no other node."""
-    return voting_ledger(session, deadline) is not None or session.has_own_voter(deadline)
+    return has_voting_ledger(session, deadline) or session.has_own_voter(deadline)
 
 
-def voting_ledger(session: Session, deadline: Deadline) -> Ledger | None:
-    """This node's ledger, if this user can read it and its voter receives the messages about roles."""
+def has_voting_ledger(session: Session, deadline: Deadline) -> bool:
+    """Whether this user can read this node's ledger, and its voter receives the messages about roles."""
+    return _voting_ledger(session, deadline) is not None
+
+
+def _voting_ledger(session: Session, deadline: Deadline) -> Ledger | None:
     ledger = session.ledger
     if ledger is None or session.electorate(deadline=deadline).node_of(ledger.me().voter) != session.node:
         return None

@@ -6,10 +6,9 @@ A check is skipped if it needs something that an earlier check found missing.
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 
-from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.client import Client
 from polity_cli.client.connect import connect_to_serf
-from polity_cli.client.local import find_agent, known_roles, node_name, tenure_in
+from polity_cli.client.local import known_roles, node_name, tenure_in
 from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings, namespace_words
 from polity_cli.config.voter_tag import tag_obstacle
 from polity_cli.doctor.address import check_address, configured_address, join_command, running_address
@@ -32,7 +31,6 @@ from polity_cli.doctor.tables import check_roles, check_tables, check_voters_tab
 from polity_cli.errors import BadConfiguration, BadInput, LedgerError, SerfError, SerfUnreachable
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import read_serf_config
-from polity_cli.transport.direct import connect
 from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
 from polity_cli.voter.identity import Identity
 
@@ -113,25 +111,15 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
     yield from check_direct(settings, serf, node)
     yield check_voters_table(settings.reconcile)
     yield from check_tables(settings, node, serf.stats().get("event_handlers", {}))
-    ledger = own_ledger(settings, node)
-    try:
-        serials = None
-        if ledger is not None:
-            with suppress(LedgerError):
-                serials = ledger.known_serials()
-        agent = find_agent(serf, settings.state_dir, settings.namespace, node)
-        with closing(connect(serf, settings.namespace, agent)) as network:
-            voters = Broadcaster(network, remembered=serials)
-            findings = list(check_electorate(voters, node, votes, other_voters(settings, node)))
-        yield from findings
-        if ledger is not None:
-            with suppress(LedgerError):
-                ledger.remember(voters.rollbacks.new_serials())
-                used = [role for role in known_roles(ledger) if not tenure_in(ledger, role).is_unused]
-                yield from check_roles(settings, used)
-    finally:
-        if ledger is not None:
-            ledger.close()
+    with Client(settings, serf=serf, uses_ledger=False) as client:  # the ledger may be damaged
+        client.read_disk(node)
+        with client.session() as session:
+            findings = list(check_electorate(session, votes, other_voters(settings, node)))
+    yield from findings
+    if ledger := own_ledger(settings, node):
+        with closing(ledger), suppress(LedgerError):
+            used = [role for role in known_roles(ledger) if not tenure_in(ledger, role).is_unused]
+            yield from check_roles(settings, used)
     has_quorum = any(finding.check == "quorum" and finding.level != FAIL for finding in findings)
     with (
         suppress(LedgerError),

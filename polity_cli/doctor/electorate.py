@@ -2,10 +2,11 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from polity_cli.client import queries
-from polity_cli.client.broadcast import Broadcaster, two_polities
+from polity_cli.client.broadcast import two_polities
+from polity_cli.client.electorate import ask_for_electorate, roll_call
 from polity_cli.client.queries import NOBODY_ANSWERED
 from polity_cli.client.records import JOIN_HINT
+from polity_cli.client.session import Session
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY, Page
 from polity_cli.consensus.shell import shell_word
@@ -18,23 +19,23 @@ from polity_cli.system.clock import Deadline
 Present = dict[str, Page]
 
 _TIMEOUT_S = 5
+"""Enough for busy hooks, and a person waits this long if no voter answers."""
 _JOIN = (
     "`serf join ADDRESS` with the address of another node. If it fails, Serf's keys differ, or port 7946, "
     "TCP and UDP, is closed. `retry_join` in Serf's configuration joins after each start"
 )
 
 
-def check_electorate(
-    voters: Broadcaster, node: str, votes: bool, others: Mapping[str, bytes]
-) -> Iterator[Finding]:
-    """Findings about the electorate, and about the place of `node` in it if that node `votes`.
+def check_electorate(session: Session, votes: bool, others: Mapping[str, bytes]) -> Iterator[Finding]:
+    """Findings about the electorate, and about the place of this node in it if that node `votes`.
 
     `others` maps node names to voter ids, for the ledgers in the state directory that belong to other nodes.
     """
+    node = session.node
     try:
-        electorate = queries.learn_electorate(voters, deadline=Deadline(_TIMEOUT_S))
+        electorate = ask_for_electorate(session, Deadline(_TIMEOUT_S))
     except PolityError as error:
-        alive = [m.name for m in voters.network.members() if m.votes and m.status == "alive"]
+        alive = [m.name for m in session.members() if m.votes and m.status == "alive"]
         advice = error.hint
         if alive and str(error) == NOBODY_ANSWERED:
             advice = (
@@ -43,7 +44,7 @@ def check_electorate(
             )
         yield Finding("electorate", FAIL, str(error), advice)
         return
-    members = voters.network.members()
+    members = session.members()
     status = {member.name: member.status for member in members}
     is_alone = not any(name != node and word == "alive" for name, word in status.items())
     if electorate is None:
@@ -58,9 +59,9 @@ def check_electorate(
         text = f"electorate {electorate.epoch} is changing: decisions need a quorum of the old and new voters"
         yield Finding("electorate", WARN, text, "`polity voters sync` on any node completes the change")
     tagged = {m.name for m in members if m.votes and m.status == "alive"}
-    present = queries.roll_call(voters, deadline=Deadline(_TIMEOUT_S), enough=tagged.issubset)
+    present = roll_call(session, Deadline(_TIMEOUT_S))
     has_quorum = _spare(electorate, present) >= 0
-    rolled_back = voters.rollbacks.found
+    rolled_back = session.rolled_back
     yield _check_quorum(electorate, present, status)
     forgotten = sorted({e.node for e in electorate.voters} - status.keys() - present.keys())
     if is_alone and len(electorate.voters) > 1:

@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
+from polity_cli.client import own_voter
 from polity_cli.client.explain import gone_word, recall_words
-from polity_cli.client.local import known_roles
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.doctor.finding import WARN, Finding
@@ -13,6 +13,7 @@ from polity_cli.status.idle import LEASE_OVER, IdleRoles
 from polity_cli.system.clock import Deadline
 
 _TIMEOUT_S = 10.0
+"""Slow hooks need 6 s to list a hundred roles."""
 
 
 def check_holders(session: Session, *, has_quorum: bool) -> Iterator[Finding]:
@@ -20,8 +21,7 @@ def check_holders(session: Session, *, has_quorum: bool) -> Iterator[Finding]:
     tenures: Mapping[str, Tenure] = {}
     idle: Mapping[str, str] = {}
     with suppress(NoQuorum, Unfit):  # other checks report these errors
-        if session.ledger is not None:
-            tenures = {role: session.ledger.register(role).confirmed for role in known_roles(session.ledger)}
+        tenures = {role: own_voter.confirmed(session, role) for role in own_voter.tenures(session)}
         if has_quorum:
             session.keep_to_own_polity()
             if not tenures:

@@ -13,13 +13,12 @@ with a clock that runs on while the machine is suspended, so that earlier observ
 from collections.abc import Iterator
 from contextlib import closing, suppress
 
+from polity_cli.client import own_voter
 from polity_cli.client.client import Client
 from polity_cli.client.explain import error_of
-from polity_cli.client.local import stored_name
 from polity_cli.client.session import Session
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.config.fitness import FitnessCheck
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
@@ -31,7 +30,6 @@ from polity_cli.failover.schedule import DEFAULT_INTERVAL_S, QuerySchedule
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
-from polity_cli.wire import electorate_codec
 
 _POLL_S = 0.25
 """Adds little to the seconds that Serf needs to declare a node failed."""
@@ -175,8 +173,8 @@ class FailoverManager:
     def _newest(self, session: Session, role: str) -> tuple[Tenure, object] | None:
         """Return the newest known tenure of a role, and its register in the ledger; None if not known."""
         known, register = [], None
-        if session.ledger is not None:
-            me, register = session.ledger.view(stored_name(session.ledger, role))
+        if view := own_voter.view(session, own_voter.name_of(session, role)):
+            me, register = view
             if me.polity != self._polity:
                 # Terms of different polities are not comparable.
                 self._polity = me.polity
@@ -208,7 +206,7 @@ class FailoverManager:
     def _read_members(self, session: Session) -> frozenset[str]:
         """Return the nodes that Serf shows alive. If they include no quorum, take-overs are held back."""
         alive = frozenset(node.name for node in session.members() if node.status == "alive")
-        electorate = _own_electorate(session)
+        electorate = own_voter.electorate(session)
         if electorate is not None:
             voters = {e.voter for e in electorate.voters if e.node in alive}
             if not electorate.is_quorum(voters):
@@ -332,16 +330,7 @@ class FailoverManager:
 
 def _previous_holder(session: Session, role: str, tenure: Tenure) -> str | None:
     """Return who held a role that is vacant now, if this node's own ledger has recorded it."""
-    if session.ledger is None or not tenure.is_vacant:
+    if not tenure.is_vacant:
         return None
-    name = stored_name(session.ledger, role)
-    history = session.ledger.history(name, tenure.term, _HISTORY_LIMIT)
+    history = own_voter.history(session, own_voter.name_of(session, role), _HISTORY_LIMIT, tenure.term)
     return next((entry.holder for entry in history if entry.claim == tenure.claim_before), None)
-
-
-def _own_electorate(session: Session) -> Electorate | None:
-    """Return the electorate from this node's own ledger."""
-    if session.ledger is None:
-        return None
-    data = session.ledger.record(session.ledger.me().digest)
-    return electorate_codec.decode_record(data) if data else None

@@ -81,7 +81,7 @@ def _ledger_problem(path: str, node: str) -> str:
         if ledger is None:
             return f"the ledger {path} is missing"
         with closing(ledger):
-            ledger.remember({})  # writes nothing, but fails if another process has locked the ledger
+            ledger.check_writable()
         _check_disk_space(f"{path}.health")
     except LedgerError as error:
         return str(error)

@@ -11,8 +11,8 @@ import os
 from time import gmtime, strftime
 from typing import NamedTuple
 
-from polity_cli.client import queries
-from polity_cli.client.local import known_roles, tenure_in
+from polity_cli.client import own_voter
+from polity_cli.client.electorate import roll_call
 from polity_cli.client.session import Session
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.tenure import Tenure
@@ -21,8 +21,10 @@ from polity_cli.membership.rescue import reports_on
 from polity_cli.system import files
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.backup import replace_voter
+from polity_cli.voter.ledger import Ledger
 
 _ROLL_CALL_S = 3.0
+"""Enough for hooks to answer, and leaves most of the time for the roles."""
 
 
 class RoleState(NamedTuple):
@@ -58,18 +60,17 @@ def take_inventory(session: Session, *, deadline: Deadline) -> Inventory | None:
 
     The tenures come from a quorum if the polity still has one, and otherwise from this node's ledger.
     """
-    if session.ledger is None:
+    me = own_voter.identity(session)
+    if me is None:
         raise Unfit(
             f"{session.node} has no ledger that this user can write",
             hint="run this as the user of the voter, with the same --state-dir (POLITY_STATE_DIR), and with "
             "room on the disk",
         )
-    me = session.ledger.me()
     if me.polity == NO_POLITY:
         return None
-    session.voters.ignores_other_polities = True
-    tagged = {node.name for node in session.members() if node.votes and node.status == "alive"}
-    pages = queries.roll_call(session.voters, deadline=deadline.within(_ROLL_CALL_S), enough=tagged.issubset)
+    session.keep_to_own_polity()
+    pages = roll_call(session, deadline.within(_ROLL_CALL_S))
     same = tuple(sorted(name for name, page in pages.items() if page.polity == me.polity))
     others = tuple(sorted(n for n, page in pages.items() if page.polity not in (me.polity, NO_POLITY)))
     electorate = session.electorate(deadline=deadline)
@@ -78,17 +79,16 @@ def take_inventory(session: Session, *, deadline: Deadline) -> Inventory | None:
     return Inventory(me.polity, me.epoch, _roles(session, deadline, ask=has_quorum), same, others)
 
 
-def leave(session: Session, inventory: Inventory) -> Kept:
+def leave(ledger: Ledger, node: str, inventory: Inventory) -> Kept:
     """Write the list of roles, set the ledger aside, and start a new one. Raises Unfit and LedgerError."""
-    assert session.ledger is not None
-    path = session.ledger.path
+    path = ledger.path
     if reports_on(path, inventory.polity):
         raise Unfit(
-            f"{session.node} was rescued into this polity, so this is the polity to keep",
+            f"{node} was rescued into this polity, so this is the polity to keep",
             hint="dissolve the other polity, on its nodes; see docs/electorate.md. To dissolve this one "
             "nevertheless, first move the record of the rescue away",
         )
-    leased_s = session.ledger.leased_s()
+    leased_s = ledger.leased_s()
     if leased_s:
         raise Unfit(
             f"a command of `polity run` may still be running on some node, for {leased_s} s at most",
@@ -98,8 +98,8 @@ def leave(session: Session, inventory: Inventory) -> Kept:
     base = f"{path}.dissolved-{strftime('%Y-%m-%dT%H-%M-%SZ', gmtime())}"
     kept = Kept(base, f"{base}.roles.json")
     report = {
-        "node": session.node,
-        "voter": session.ledger.me().voter.hex(),
+        "node": node,
+        "voter": ledger.me().voter.hex(),
         "polity": inventory.polity.hex(),
         "epoch": inventory.epoch,
         "roles": rows(inventory),
@@ -111,7 +111,7 @@ def leave(session: Session, inventory: Inventory) -> Kept:
             f"cannot write the list of roles: {error}", hint="nothing was changed; free some space"
         ) from error
     try:
-        replace_voter(session.ledger, kept.ledger, polity=inventory.polity)
+        replace_voter(ledger, kept.ledger, polity=inventory.polity)
     except LedgerError:
         os.unlink(kept.roles)
         raise
@@ -128,10 +128,8 @@ def rows(inventory: Inventory) -> list[dict[str, object]]:
 
 def _roles(session: Session, deadline: Deadline, *, ask: bool) -> tuple[RoleState, ...]:
     """All roles that ever had a holder, from this node's ledger and, with `ask`, from a quorum."""
-    ledger = session.ledger
-    assert ledger is not None
-    cached = [RoleState(role, tenure_in(ledger, role), "ledger") for role in known_roles(ledger)]
-    found = {state.role: state for state in cached if state.tenure.term}
+    cached = own_voter.tenures(session)
+    found = {role: RoleState(role, tenure, "ledger") for role, tenure in cached.items() if tenure.term}
     try:
         for role in session.roles(deadline=deadline) if ask else ():
             tenure = session.tenure_of(role, deadline=deadline)

@@ -2,24 +2,22 @@
 
 from collections.abc import Iterable, Mapping
 
-from polity_cli.client.broadcast import Broadcaster
+from polity_cli.client.founding import found_with, known_record, record_of_others
 from polity_cli.client.records import JOIN_HINT
 from polity_cli.client.session import Session
 from polity_cli.config.settings import namespace_words
-from polity_cli.consensus import bootstrap
 from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.quorum import QuorumRule, SimpleMajority
 from polity_cli.errors import (
     BadInput,
     FoundingRefused,
-    NoQuorum,
     OutcomeUnknown,
     PolityError,
 )
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
-from polity_cli.wire import codec, electorate_codec
+from polity_cli.wire import electorate_codec
 
 _MIN_VOTERS = 3
 
@@ -38,7 +36,7 @@ def found(
     applies. Raises FoundingRefused, which names the nodes that do not answer or are in the way, and
     OutcomeUnknown if the polity may be founded later.
     """
-    known = session.records.stored()
+    known = known_record(session)
     if known is not None:
         return known, False
     members = session.members()
@@ -65,22 +63,13 @@ def found(
             f"{len(candidates)} nodes have the voters' tag, {electorate_codec.MAX_VOTERS} can vote",
             hint="remove the tag from some nodes; they can still hold roles",
         )
-    voters = session.voters
-    outcome = run_founding(
-        voters, [node.name for node in candidates], voters.rng.id(), rule, deadline=deadline
-    )
+    outcome = found_with(session, [node.name for node in candidates], rule, deadline=deadline)
     if outcome.verdict is BootstrapVerdict.FOUNDED:
         assert outcome.record is not None
-        session.records.current = session.founded = outcome.record
         return outcome.record, True
     if outcome.verdict is not BootstrapVerdict.ALREADY:
         raise error_of_founding(outcome, {node.name: node.status for node in candidates}, session.namespace)
-    known = session.records.find(deadline)
-    if known is None:
-        raise NoQuorum(
-            "a voter of a founded polity answered, but its record could not be fetched", hint="try again"
-        )
-    return known, False
+    return record_of_others(session, deadline), False
 
 
 def found_if_planned(session: Session, *, deadline: Deadline) -> Electorate | None:
@@ -108,30 +97,6 @@ def expected_voters(members: Iterable[Node]) -> int:
 def rule_for(voters: int) -> QuorumRule:
     """Return the default rule, with a minimum that a bare majority of `voters` can meet."""
     return SimpleMajority._replace(min_votes=min(SimpleMajority.min_votes, voters // 2 + 1))
-
-
-def run_founding(
-    voters: Broadcaster, nodes: Iterable[str], polity: bytes, rule: QuorumRule, *, deadline: Deadline
-) -> BootstrapOutcome:
-    """Found a polity whose voters live on `nodes`. Raises BadInput if the rule is unsafe for them."""
-    voters.start()
-    first = bootstrap.start(nodes, polity, rule, now_s=voters.clock(), rng=voters.rng)
-    try:
-        outcome = voters.drive(
-            bootstrap,
-            first,
-            deadline,
-            polity=polity,
-            adjust=lambda state: state._replace(pace=voters.pace()),
-            advice="run `polity found` again",
-        ).outcome
-    except codec.Garbled as error:
-        raise FoundingRefused(
-            f"the record of an earlier founding cannot be read: {error}",
-            hint="polity may be older on this node than on the node that started that founding",
-        ) from error
-    assert outcome is not None
-    return outcome
 
 
 def error_of_founding(outcome: BootstrapOutcome, status: Mapping[str, str], namespace: str) -> PolityError:

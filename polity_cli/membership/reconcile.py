@@ -25,6 +25,9 @@ from contextlib import suppress
 from time import time
 from typing import NamedTuple
 
+from polity_cli.client import own_voter
+from polity_cli.client.departures import has_left
+from polity_cli.client.electorate import reread_electorate
 from polity_cli.client.session import Session
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import ReconcileSettings
@@ -32,7 +35,6 @@ from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.enrolment import MOST_VOTERS, can_spare_any
 from polity_cli.errors import BadInput
 from polity_cli.membership import voters
-from polity_cli.membership.departures import has_left
 from polity_cli.membership.voters import VoterList
 from polity_cli.system import files, locks
 from polity_cli.system.clock import Deadline
@@ -132,11 +134,11 @@ def _wait_for_turn(
     session: Session, electorate: Electorate, gone: frozenset[str], wait: Callable[[float], bool]
 ) -> VoterList | None:
     """Give nodes with an earlier turn time to make the change. Returns None if no change is left to make."""
-    voter = b"" if session.ledger is None else session.ledger.me().voter
+    voter = me.voter if (me := own_voter.identity(session)) else b""
     while is_due(electorate, session.members(), session.node, voter, gone):
         if wait(_TURN_S * _turn(electorate, session) + _CHANGE_S * electorate.is_joint):
             break
-        newest = session.records.reread(session.electorate())  # another node may have changed it
+        newest = reread_electorate(session)  # another node may have changed it
         if newest.epoch == electorate.epoch:
             found = voters.voter_list(session, deadline=Deadline(_TIMEOUT_S))
             newest = found.electorate
@@ -197,13 +199,13 @@ def reconcile_until_settled(
 
     def awaits_leaver() -> bool:
         """Whether a voter has left, may still come back, and is removed if it does not."""
-        electorate = session.records.reread(session.electorate())
+        electorate = reread_electorate(session)
         now_s = time()
         absences = _record_absences(session, {e.node for e in electorate.voters}, state_dir, now_s)
         return can_spare_any(electorate.goal, absences.may_return(limits, now_s))
 
     def own_polity() -> bytes:
-        return b"" if session.ledger is None else session.ledger.me().polity
+        return me.polity if (me := own_voter.identity(session)) else b""
 
     lock = take_charge(session, state_dir) if limits.tend_every_s else None
     if lock is None:

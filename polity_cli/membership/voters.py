@@ -8,19 +8,18 @@ same time. A change under way is completed first, and the wish is then applied t
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
-from polity_cli.client import queries
-from polity_cli.client.broadcast import two_polities
+from polity_cli.client.electorate import newest_electorate, rolled_back_voters
+from polity_cli.client.reconfigure import reconfigure
 from polity_cli.client.session import Session
 from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
 from polity_cli.consensus.enrolment import Wish, wish_of
-from polity_cli.consensus.messages import NO_POLITY, Page
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
 from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput, Unfit
-from polity_cli.membership.change import blocked, change_electorate, change_in_doubt, error_of_change
+from polity_cli.membership.change import blocked, change_in_doubt, error_of_change
 from polity_cli.system.clock import Deadline
 
 
@@ -94,8 +93,8 @@ def voter_list(session: Session, *, deadline: Deadline, awaited: Collection[str]
 
     Waits longer for the answers of the nodes `awaited`.
     """
-    electorate, pages = _newest(session, deadline, awaited)
-    set_back = session.voters.rollbacks.found
+    electorate, pages = newest_electorate(session, deadline, awaited)
+    set_back = rolled_back_voters(session)
     status = {node.name: node.status for node in session.members()}
     old, new = electorate.current, electorate.goal
     voters = [
@@ -234,10 +233,7 @@ def carry_out(
                     found = _await_voters(session, [e.node for e in target.voters], deadline)
                     continue
                 raise (change_in_doubt() if in_doubt else blocked(planned.answer_after, target.n, target.q))
-        outcome = change_electorate(
-            session.voters, electorate, target, node=session.node, deadline=deadline, retry=retry
-        )
-        session.records.adopt(outcome.electorate)
+        outcome = reconfigure(session, electorate, target, deadline=deadline, retry=retry)
         carried = outcome.carried or carried
         # Once the next epoch has a record, no proposal of this epoch can take effect.
         in_doubt = outcome.may_take_effect or (in_doubt and outcome.electorate.epoch == electorate.epoch)
@@ -258,34 +254,6 @@ def _await_voters(session: Session, nodes: Collection[str], deadline: Deadline) 
         again = voter_list(session, deadline=deadline, awaited=nodes)
         found = max(again, found, key=lambda each: each.spare)  # the deadline may have cut the last one short
     return found
-
-
-def _newest(
-    session: Session, deadline: Deadline, awaited: Collection[str]
-) -> tuple[Electorate, dict[str, Page]]:
-    """The newest record that any answering voter has, and the answers of the voters."""
-    electorate = session.electorate(deadline=deadline)
-    members = session.members()
-    alive = {node.name for node in members if node.status == "alive"}
-    expected = {e.node for e in electorate.voters if e.node in alive}
-    expected |= {node.name for node in members if node.votes and node.name in alive}
-    pages = queries.roll_call(
-        session.voters,
-        deadline=deadline,
-        enough=expected.issubset,
-        awaited=alive & {known_as(node, alive) for node in awaited},
-    )
-    mine = (NO_POLITY, electorate.polity)
-    if any(page.polity not in mine for page in pages.values()):
-        raise two_polities(electorate.polity, {node: page.polity for node, page in pages.items()})
-    session.records.adopt(electorate)
-    ahead = max(pages.values(), key=lambda page: page.epoch, default=None)
-    if ahead is not None and ahead.epoch > electorate.epoch:
-        record = queries.learn_record(session.voters, ahead.digest, deadline=deadline)
-        if record is not None and record.epoch > electorate.epoch and record.polity == electorate.polity:
-            session.records.adopt(record)
-            electorate = record
-    return electorate, pages
 
 
 def rule_with(roll: Roll, percent: float | None, min_votes: int | None) -> QuorumRule:

@@ -275,7 +275,7 @@ class Run:
         while True:
             with no_fork():
                 self.lock = lock = lock_run(
-                    settings.state_dir, *place, agent=address, is_block=is_block, lender=session.run_files
+                    settings.state_dir, *place, agent=address, is_block=is_block, lender=session.lender()
                 )
             if lock is not None:
                 break
@@ -305,14 +305,14 @@ class Run:
         self._earlier_until_s, self.given_back = 0.0, False
         # Write after setting `held`: if the disk is full, `execute` then gives the role back.
         lock.write(self.job.role, tenure.term)
-        if note := session.names.note_on_case(self.job.role, tenure):
+        if note := session.note_on_case(self.job.role, tenure):
             logger.warning("%s", note)
         self._waiter.leave_queue(session)
         return self.held
 
     def _resolve_name(self, session: Session, holder: str | None = None) -> str:
         """Continue with the name under which the voters know the role, and return that name."""
-        role = session.names.name_of(self.job.role, holder=holder, deadline=Deadline(DEFAULT_TIMEOUT_S))
+        role = session.name_of(self.job.role, holder=holder, deadline=Deadline(DEFAULT_TIMEOUT_S))
         self.job = self.job._replace(role=role)
         return role
 

@@ -11,8 +11,7 @@ from time import sleep
 
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import queue_of
-from polity_cli.consensus import messages as m
+from polity_cli.client.waiters import queue_of, queue_on
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.places import RoleQueue
 from polity_cli.consensus.tenure import LEASED, Tenure
@@ -42,7 +41,7 @@ def standby_on(session: Session, role: str, tenure: Tenure, node: str, deadline:
                 break
             sleep(min(_POLL_S, arrival.left_s()))
         # Other voters may have missed the place, for example while they restarted.
-        queue = _queue_on(session, role, node, _soon(deadline))
+        queue = queue_on(session, role, node, _soon(deadline))
         if queue is None:
             return WaiterPresence.UNKNOWN
         if _has_place(queue, node):
@@ -69,19 +68,6 @@ def _waits_for_a_seat(session: Session, name: str, node: str, deadline: Deadline
 
 def _has_place(queue: RoleQueue, node: str) -> bool:
     return any(place.node == node for place in queue.places)
-
-
-def _queue_on(session: Session, role: str, node: str, deadline: Deadline) -> RoleQueue | None:
-    """Return the queue as the voter on `node` knows it. Voters of earlier versions do not answer."""
-    electorate = session.electorate(deadline=deadline)
-    if all(voter.node != node for voter in electorate.voters):
-        return None
-    session.voters.start()
-    query = m.AskQueue(session.voters.rng.id(), electorate.polity, role)
-    for sender, reply in session.voters.answers(query, deadline, lambda asks: asks >= 1):
-        if sender == node and isinstance(reply, m.Queue):
-            return reply.queue
-    return None
 
 
 def _may_have_earlier_run(log: Sequence[HistoryEntry], node: str) -> bool:

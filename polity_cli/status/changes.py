@@ -13,9 +13,10 @@ from itertools import islice
 from time import time
 from typing import NamedTuple
 
+from polity_cli.client import own_voter
 from polity_cli.client.session import Session
 from polity_cli.consensus.history import HistoryEntry, merged
-from polity_cli.consensus.tenure import MAX_TERM, Tenure
+from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.run.slots.runs import Fate, SlotRun, judged_by_lease, read_log, slot_runs
 from polity_cli.run.slots.slot_user import split_note
@@ -183,11 +184,9 @@ class RecentChanges:
 
 def _own_log(session: Session, role: str, tenure: Tenure) -> list[HistoryEntry]:
     """Return the log of a role from this node's ledger, back to the latest slots if the role has any."""
-    if session.ledger is None:
-        return []
-    rows = session.ledger.history(role, MAX_TERM, _ROWS)
+    rows = own_voter.history(session, role, _ROWS)
     if tenure.slot and len(rows) == _ROWS and sum(bool(row.slot) for row in rows) < SLOTS_OF_ROLE:
-        rows = session.ledger.history(role, MAX_TERM, _ALL_ROWS)
+        rows = own_voter.history(session, role, _ALL_ROWS)
     return merged([rows], tenure)
 
 

@@ -10,10 +10,11 @@ from itertools import zip_longest
 from time import sleep, time
 from typing import NamedTuple
 
+from polity_cli.client import own_voter
 from polity_cli.client.session import TENURES, Session
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.history import HistoryEntry, entry_of, merged
-from polity_cli.consensus.tenure import LEASED, MAX_TERM, Tenure
+from polity_cli.consensus.tenure import LEASED, Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.run.handover import wait_for_runs
 from polity_cli.run.takeover import lease_is_over
@@ -85,8 +86,8 @@ class IdleRoles:
                     self._idle[role, tenure] = why
 
     def _why_idle(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> str | None:
-        own = None if session.ledger is None else session.ledger.lease(role)
-        if own and own.term == tenure.term and own.left_s:
+        own = own_voter.running_lease(session, role)
+        if own and own.term == tenure.term:
             return None
         if not tenure.is_of_a_run and not self._origin(session, role, tenure, deadline).is_from_run:
             return None
@@ -106,8 +107,7 @@ class IdleRoles:
 
     def _origin(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> _Origin:
         if (role, tenure) not in self._origins:
-            rows = [] if session.ledger is None else session.ledger.history(role, MAX_TERM, TENURES)
-            log = merged([rows], tenure)
+            log = merged([own_voter.history(session, role, TENURES)], tenure)
             if not log or log[0].term != tenure.term or _leads_to_run(log) is None:
                 log = session.tenures(role, current=tenure, deadline=deadline)
             # New voters have no log of the tenures that were decided before they were enrolled.

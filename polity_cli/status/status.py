@@ -9,13 +9,12 @@ from collections.abc import Mapping
 from time import monotonic, thread_time, time
 from typing import NamedTuple
 
+from polity_cli.client import own_voter
 from polity_cli.client.client import Client
 from polity_cli.client.explain import recall_words
-from polity_cli.client.local import known_roles, tenure_in
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import queue_of, voting_ledger, waiting_nodes
+from polity_cli.client.waiters import waiting_by_role
 from polity_cli.config.settings import Settings
-from polity_cli.consensus.places import key_of
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, TwoPolities
 from polity_cli.membership.advice import summary
@@ -122,9 +121,8 @@ class Status:
         try:
             tenures = session.holders(deadline=Deadline(long_timeout_s if has_quorum else _ROLES_S))
         except NoQuorum:
-            if self._confirmed_at is None and session.ledger is not None:
-                ledger = session.ledger
-                self._update_roles(session, {role: tenure_in(ledger, role) for role in known_roles(ledger)})
+            if self._confirmed_at is None:
+                self._update_roles(session, own_voter.tenures(session))
             raise
         self._confirmed_at = int(time())
         self._update_roles(session, tenures)
@@ -144,7 +142,7 @@ class Status:
         idle: Mapping[str, str] = {}
         waiting: Mapping[str, list[str]] = {}
         if self._confirmed_at is not None:
-            waiting = _waiting(session, tenures)
+            waiting = waiting_by_role(session, tenures, Deadline(_QUEUES_S))
             idle = self._idle.find(session, tenures, _ONCE_IDLE_S if self._is_once else _IDLE_S)
         self._roles = []
         for role, tenure in tenures.items():
@@ -164,24 +162,3 @@ class Status:
                     "recall": recall_words(role, tenure) if is_stuck else None,
                 }
             )
-
-
-def _waiting(session: Session, tenures: Mapping[str, Tenure]) -> dict[str, list[str]]:
-    """Return the nodes that stand by for each role, as far as that is known.
-
-    Without a ledger each role costs a query, so the voters are asked only about the roles that runs hold.
-    """
-    deadline, members = Deadline(_QUEUES_S), session.last_members
-    if ledger := voting_ledger(session, deadline):
-        places = ledger.waiters()
-        return {
-            role: waiting_nodes(places[key], members) if (key := key_of(role)) in places else []
-            for role in tenures
-        }
-    waiting = {}
-    for role in (role for role, tenure in tenures.items() if tenure.is_leased):
-        queue = queue_of(session, role, deadline=deadline)
-        if queue is None:
-            break
-        waiting[role] = waiting_nodes(queue.places, members)
-    return waiting

@@ -3,7 +3,7 @@
 The hook updates the record for each member event, and so does each check of the electorate. Serf itself
 forgets absent nodes after a day and when it restarts, which may be before the next check. A node whose Serf
 agent was down does not know which nodes came back meanwhile, so only the records of a quorum count
-(`membership/departures.py`).
+(`client/departures.py`).
 """
 
 import os

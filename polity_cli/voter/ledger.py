@@ -229,6 +229,10 @@ class Ledger:
         with self._db.transaction():
             self._db.execute_many(_SAVE_SERIAL, [(*source, serial) for source, serial in seen.items()])
 
+    def check_writable(self) -> None:
+        """Write nothing, but raise LedgerError if the ledger is read-only or locked."""
+        self.remember({})
+
     def last_end(self, role: str) -> int:
         """Return the latest term in which a run of the role has ended on this node, or 0."""
         rows = self._db.execute("SELECT term FROM ended WHERE role = ?", (role,), (int,))

@@ -12,11 +12,11 @@ import threading
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
-from functools import cache, partial
+from functools import cache
 from time import monotonic
 from typing import NamedTuple, Protocol
 
-from polity_cli.client.addresses import Contact, contacts
+from polity_cli.client.addresses import Contact
 from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.consensus.history import HistoryEntry
@@ -249,7 +249,7 @@ def ask_quorum(
 
 
 def _read_roles(session: Session, roles: frozenset[str] | None, last_term: LastTerm) -> Iterator[Reading]:
-    known_contacts = cache(partial(contacts, session.serf))  # most polls find no change, and need none
+    known_contacts = cache(session.contacts)  # most polls find no change, and need none
     electorate = session.electorate(deadline=Deadline(_LIST_TIMEOUT_S))
     polity = electorate.polity.hex()
     tenures = session.holders(roles, deadline=Deadline(_LIST_TIMEOUT_S))

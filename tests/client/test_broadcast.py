@@ -10,6 +10,7 @@ import pytest
 
 from polity_cli.client import broadcast, queries
 from polity_cli.client.broadcast import Broadcaster, Replied, Sent, SystemRandomness, Waiting, two_polities
+from polity_cli.client.founding import run_founding
 from polity_cli.client.operations import run_operation
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import MAX_TIME_ROUND
@@ -18,7 +19,6 @@ from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.rollback import ROLLED_BACK, RollbackDetector
 from polity_cli.errors import BadInput, NoQuorum, OutcomeUnknown, SerfUnreachable, TwoPolities
-from polity_cli.membership.founding import run_founding
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import Received

@@ -8,7 +8,6 @@ from polity_cli.consensus.electorate import Enrolled, first_record
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.doctor.electorate import check_electorate
 from polity_cli.doctor.finding import FAIL, WARN
-from tests.simulator.cluster import Cluster, founded
 from tests.simulator.electorates import voter_id
 from tests.simulator.memory_ledger import MemoryLedger
 
@@ -16,11 +15,11 @@ from tests.simulator.memory_ledger import MemoryLedger
 def findings(cluster, node, others=None, forgotten=()):
     """The findings on a node, by check. Its Serf has forgotten some nodes."""
     cluster.status |= dict.fromkeys(forgotten)
-    return {found.check: found for found in check_electorate(cluster.broadcaster(), node, True, others or {})}
+    return {found.check: found for found in check_electorate(cluster.session(node), True, others or {})}
 
 
-def test_a_node_that_sees_nobody_is_told_to_join_and_not_to_remove_the_others():
-    cluster, _ = founded(3)
+def test_a_node_that_sees_nobody_is_told_to_join_and_not_to_remove_the_others(simulated):
+    cluster = simulated(3)
     cluster.kill("n2", "n3")
     found = findings(cluster, "n1", forgotten=("n2", "n3"))
     assert found["alone"].level == FAIL
@@ -28,15 +27,15 @@ def test_a_node_that_sees_nobody_is_told_to_join_and_not_to_remove_the_others():
     assert "forgotten voters" not in found
 
 
-def test_a_new_disk_on_a_node_that_sees_nobody_is_no_reason_to_found_again():
-    cluster, _ = founded(3, 4)
+def test_a_new_disk_on_a_node_that_sees_nobody_is_no_reason_to_found_again(simulated):
+    cluster = simulated(3, 4)
     cluster.kill("n1", "n2", "n3")
     found = findings(cluster, "n4", forgotten=("n1", "n2", "n3"))
     assert "must join that first" in found["electorate"].advice
 
 
-def test_a_voter_that_serf_has_forgotten_is_named():
-    cluster, _ = founded(4)
+def test_a_voter_that_serf_has_forgotten_is_named(simulated):
+    cluster = simulated(4)
     cluster.kill("n4")
     found = findings(cluster, "n1", forgotten=("n4",))
     assert found["forgotten voters"].level == WARN
@@ -44,39 +43,39 @@ def test_a_voter_that_serf_has_forgotten_is_named():
     assert "silent: n4 (unknown to Serf)" in found["quorum"].text
 
 
-def test_a_single_voter_is_told_to_run_more():
-    cluster = Cluster(("n1",))
+def test_a_single_voter_is_told_to_run_more(simulated):
+    cluster = simulated(0, 1)
     cluster.enter(first_record(b"polity-1", [Enrolled(voter_id(1), "n1")], QuorumPercentage(0.5, 1)), "n1")
     assert findings(cluster, "n1")["quorum"].advice == "run 3 voters or more"
 
 
 @pytest.mark.parametrize(("dead", "can_replace"), [(("n5",), True), (("n3", "n4", "n5"), False)])
-def test_a_renamed_node_may_take_the_place_of_its_old_name_if_there_is_a_quorum(dead, can_replace):
-    cluster, _ = founded(5, 6)
+def test_a_renamed_node_may_take_the_place_of_its_old_name_if_there_is_a_quorum(simulated, dead, can_replace):
+    cluster = simulated(5, 6)
     cluster.kill(*dead)
     advice = findings(cluster, "n6", {"n5": voter_id(5)})["enrolment"].advice
     assert "name it so again" in advice
     assert ("polity voters replace n5 n6" in advice) == can_replace
 
 
-def test_a_renamed_node_that_was_enrolled_already_is_told_to_remove_its_old_name():
-    cluster, _ = founded(4)
+def test_a_renamed_node_that_was_enrolled_already_is_told_to_remove_its_old_name(simulated):
+    cluster = simulated(4)
     cluster.kill("n3")
     found = findings(cluster, "n4", {"n3": voter_id(3), "n2": voter_id(2)})
     assert found["former name"].advice == "if it is, `polity voters remove n3`"
 
 
 @pytest.mark.parametrize("status", ["left", "failed"])
-def test_a_voter_that_has_left_is_named_even_if_more_may_fail(status):
-    cluster, _ = founded(5)
+def test_a_voter_that_has_left_is_named_even_if_more_may_fail(simulated, status):
+    cluster = simulated(5)
     cluster.kill("n5")
     cluster.status["n5"] = status
     advised = [found.text for found in findings(cluster, "n1").values() if "voters sync" in found.advice]
     assert advised == (["n5: left Serf, but still enrolled"] if status == "left" else [])
 
 
-def test_other_nodes_report_that_a_voter_has_another_disk():
-    cluster, _ = founded(5)
+def test_other_nodes_report_that_a_voter_has_another_disk(simulated):
+    cluster = simulated(5)
     cluster.add("n5", MemoryLedger(voter_id(6)))
     found = findings(cluster, "n1")["new ledgers"]
     assert (found.level, found.text[:3]) == (WARN, "n5:")
@@ -84,8 +83,8 @@ def test_other_nodes_report_that_a_voter_has_another_disk():
     assert "new ledgers" not in findings(cluster, "n5"), "the check of its enrolment reports it"
 
 
-def test_voters_that_are_alive_but_silent_are_not_called_missing():
-    cluster, _ = founded(3)
+def test_voters_that_are_alive_but_silent_are_not_called_missing(simulated):
+    cluster = simulated(3)
     cluster.kill("n1", "n2", "n3")
     cluster.status |= {"n1": "alive", "n2": "alive", "n3": "failed"}
     found = findings(cluster, "n1")["electorate"]

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
@@ -25,12 +23,11 @@ def test_a_node_leaves_only_when_all_leases_are_over(tmp_path: Path, monkeypatch
     with ledger.transaction(ELECTORATE) as turn:
         turn.enter(VoterIdentity(turn.me.voter, POLITY, 1, b""))
     ledger.give_lease(Renew(b"", POLITY, 1, "job", "n2", 1, 41))
-    session: Any = SimpleNamespace(node=NODE, ledger=ledger)
     inventory = Inventory(POLITY, 1, (), (NODE,), ())
     with pytest.raises(Unfit, match="may still be running on some node, for 41 s at most"):
-        leave(session, inventory)
+        leave(ledger, NODE, inventory)
     assert (ledger.me().polity, len(list(tmp_path.glob("*dissolved*")))) == (POLITY, 0), "nothing was done"
     uptime_s += 41.0
-    assert Path(leave(session, inventory).ledger).exists()
+    assert Path(leave(ledger, NODE, inventory).ledger).exists()
     assert ledger.me().polity != POLITY
     ledger.close()

@@ -10,12 +10,12 @@ from enum import Enum
 from time import time
 from typing import NamedTuple
 
+from polity_cli.client import own_voter
 from polity_cli.client.explain import shell_word, slot_taken
-from polity_cli.client.local import known_history
 from polity_cli.client.role_names import answered
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import voting_ledger
-from polity_cli.consensus.history import HistoryEntry
+from polity_cli.client.waiters import has_voting_ledger
+from polity_cli.consensus.history import HistoryEntry, merged
 from polity_cli.consensus.slot import NO_SLOT, is_after, order_of
 from polity_cli.consensus.tenure import MAX_TERM, Tenure
 from polity_cli.errors import NoQuorum, NotFounded, SerfError, SlotTaken
@@ -156,7 +156,7 @@ def judged_by_lease(
     """These runs, with the command of the `current` tenure cut off if its lease is over. Raises NoQuorum."""
     if not runs or runs[0].fate is not Fate.RUNNING or runs[0].term != current.term:
         return list(runs)
-    if session.ledger is not None and session.ledger.lease(role).left_s:
+    if own_voter.running_lease(session, role):
         return list(runs)  # this spares the other voters a query for each healthy command
     leases = session.leases(role, deadline=deadline)
     # A run records its lease before it uses its slot. But a change of the electorate drops the leases' names.
@@ -227,9 +227,9 @@ def known_as_done(session: Session, job: Job) -> SlotTaken | None:
     Every later tenure keeps the slot of a chosen vacancy, so no quorum is needed. A tenure with a holder may
     still free its slot.
     """
-    if not job.slot or session.ledger is None:
+    if not job.slot:
         return None
-    vacancy = session.ledger.register(job.role).confirmed
+    vacancy = own_voter.confirmed(session, job.role)
     if not vacancy.is_vacant or vacancy.slot != job.slot:
         return None
     runs = _known_runs(session, job, vacancy)
@@ -262,8 +262,8 @@ def not_run(session: Session, job: Job, current: Tenure | None = None) -> SlotTa
 def _known_runs(session: Session, job: Job, current: Tenure) -> list[SlotRun]:
     """The run of the job's slot, if this node's ledger knows all about it up to the `current` tenure."""
     with suppress(NoQuorum, NotFounded):
-        if (ledger := voting_ledger(session, Deadline(QUERY_TIMEOUT_S))) is not None:
-            log = known_history(ledger, job.role, limit=2)
+        if has_voting_ledger(session, Deadline(QUERY_TIMEOUT_S)):
+            log = merged([own_voter.history(session, job.role, -1)])[:2]
             if log and log[0].term == current.term and current.slot == job.slot:
                 fate = Fate.ENDED if current.is_vacant else Fate.RUNNING
                 return [

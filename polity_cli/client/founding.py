@@ -1,0 +1,68 @@
+"""Runs a founding to its outcome. `membership/founding.py` chooses the voters and explains a failure.
+
+A process of an earlier version may import this file after an upgrade, and pass its own kind of session.
+"""
+
+from collections.abc import Iterable
+
+from polity_cli.client.broadcast import Broadcaster
+from polity_cli.client.session import Session
+from polity_cli.consensus import bootstrap
+from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.quorum import QuorumRule
+from polity_cli.errors import (
+    FoundingRefused,
+    NoQuorum,
+)
+from polity_cli.system.clock import Deadline
+from polity_cli.wire import codec
+
+
+def known_record(session: Session) -> Electorate | None:
+    """Return the record of the electorate without asking other nodes; None if this node knows none."""
+    return session.records.stored()
+
+
+def found_with(
+    session: Session, nodes: Iterable[str], rule: QuorumRule, *, deadline: Deadline
+) -> BootstrapOutcome:
+    """Like `run_founding`, and the session continues in the new polity."""
+    outcome = run_founding(session.voters, nodes, session.voters.rng.id(), rule, deadline=deadline)
+    if outcome.verdict is BootstrapVerdict.FOUNDED:
+        session.records.current = session.founded = outcome.record
+    return outcome
+
+
+def record_of_others(session: Session, deadline: Deadline) -> Electorate:
+    """Return the record of the polity that a founding has met. Raises NoQuorum."""
+    record = session.records.find(deadline)
+    if record is None:
+        raise NoQuorum(
+            "a voter of a founded polity answered, but its record could not be fetched", hint="try again"
+        )
+    return record
+
+
+def run_founding(
+    voters: Broadcaster, nodes: Iterable[str], polity: bytes, rule: QuorumRule, *, deadline: Deadline
+) -> BootstrapOutcome:
+    """Found a polity whose voters live on `nodes`. Raises BadInput if the rule is unsafe for them."""
+    voters.start()
+    first = bootstrap.start(nodes, polity, rule, now_s=voters.clock(), rng=voters.rng)
+    try:
+        outcome = voters.drive(
+            bootstrap,
+            first,
+            deadline,
+            polity=polity,
+            adjust=lambda state: state._replace(pace=voters.pace()),
+            advice="run `polity found` again",
+        ).outcome
+    except codec.Garbled as error:
+        raise FoundingRefused(
+            f"the record of an earlier founding cannot be read: {error}",
+            hint="polity may be older on this node than on the node that started that founding",
+        ) from error
+    assert outcome is not None
+    return outcome

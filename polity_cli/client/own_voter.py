@@ -1,0 +1,52 @@
+"""What this node's voter knows, which may be out of date. These questions ask no other node.
+
+Without a ledger that this user can write, the voter knows nothing. Every function may raise LedgerError.
+"""
+
+from polity_cli.client.local import entered_record, known_roles, stored_name, tenure_in
+from polity_cli.client.session import Session
+from polity_cli.consensus.acceptor import VoterIdentity
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.history import HistoryEntry
+from polity_cli.consensus.messages import Leased, Register
+from polity_cli.consensus.tenure import MAX_TERM, VACANT, Tenure
+
+
+def identity(session: Session) -> VoterIdentity | None:
+    return session.ledger.me() if session.ledger else None
+
+
+def electorate(session: Session) -> Electorate | None:
+    return entered_record(session.ledger) if session.ledger else None
+
+
+def name_of(session: Session, role: str) -> str:
+    """Return the voter's spelling of a role's name, which the questions below need."""
+    return stored_name(session.ledger, role) if session.ledger else role
+
+
+def view(session: Session, name: str) -> tuple[VoterIdentity, Register] | None:
+    """Return the voter's identity and its register of a role, as of one instant."""
+    return session.ledger.view(name) if session.ledger else None
+
+
+def confirmed(session: Session, name: str) -> Tenure:
+    """Return the latest tenure that the voter knows to be chosen."""
+    return session.ledger.register(name).confirmed if session.ledger else VACANT
+
+
+def tenures(session: Session) -> dict[str, Tenure]:
+    """Return the latest tenure of every role."""
+    ledger = session.ledger
+    return {name: tenure_in(ledger, name) for name in known_roles(ledger)} if ledger else {}
+
+
+def history(session: Session, name: str, limit: int, before: int = MAX_TERM) -> list[HistoryEntry]:
+    """See `Ledger.history`."""
+    return session.ledger.history(name, before, limit) if session.ledger else []
+
+
+def running_lease(session: Session, name: str) -> Leased | None:
+    """Return the latest lease of a role, unless it is over."""
+    lease = session.ledger.lease(name) if session.ledger else None
+    return lease if lease and lease.left_s else None

@@ -1,0 +1,73 @@
+"""Runs one change of the electorate to its outcome."""
+
+from polity_cli.client.broadcast import Broadcaster, warning
+from polity_cli.client.session import Session
+from polity_cli.consensus import reconfiguration
+from polity_cli.consensus.electorate import Electorate, Roll
+from polity_cli.consensus.reconfiguration_state import (
+    Reconfiguration,
+    ReconfigurationOutcome,
+    ReconfigurationVerdict,
+)
+from polity_cli.system.clock import Deadline
+from polity_cli.wire import electorate_codec
+
+
+def reconfigure(
+    session: Session, electorate: Electorate, target: Roll | None, *, deadline: Deadline, retry: bool
+) -> ReconfigurationOutcome:
+    """Like `change_electorate`, and the session continues with the newest record."""
+    outcome = change_electorate(
+        session.voters, electorate, target, node=session.node, deadline=deadline, retry=retry
+    )
+    session.records.adopt(outcome.electorate)
+    return outcome
+
+
+def change_electorate(
+    voters: Broadcaster,
+    electorate: Electorate,
+    target: Roll | None,
+    *,
+    node: str,
+    deadline: Deadline,
+    retry: bool = False,
+) -> ReconfigurationOutcome:
+    """Change the electorate to the voters and the rule of `target`, or finish the change under way."""
+    voters.start()
+    first = reconfiguration.start(
+        electorate,
+        target,
+        node=node,
+        alive=voters.alive(electorate.voters),
+        now_s=voters.clock(),
+        rng=voters.rng,
+        codec=electorate_codec,
+        retry=retry,
+        message_bytes=voters.network.message_bytes,
+    )
+
+    def adjust(change: Reconfiguration) -> Reconfiguration:
+        change = change._replace(pace=voters.pace())
+        # A size of 0 must stay: it means that some voters do not support messages about several roles.
+        return change._replace(message_bytes=voters.network.message_bytes) if change.message_bytes else change
+
+    outcome = voters.drive(
+        reconfiguration,
+        first,
+        deadline,
+        polity=electorate.polity,
+        adjust=adjust,
+        advice="see `polity voters`",
+    ).outcome
+    assert outcome is not None
+    voters.electorate = outcome.electorate
+    voters.check_polities(electorate.polity, _changed_anyway(outcome))
+    return outcome
+
+
+def _changed_anyway(outcome: ReconfigurationOutcome) -> str:
+    """Describe the outcome of the change, for the start of the hint of TwoPolities."""
+    if outcome.verdict is ReconfigurationVerdict.CHANGED:
+        return f"changed nevertheless in the polity that was asked: electorate {outcome.electorate.epoch}; "
+    return warning(outcome.may_take_effect)
