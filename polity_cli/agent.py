@@ -24,6 +24,7 @@ from functools import partial
 from polity_cli.client.client import Client
 from polity_cli.client.connect import check_reload, connect_to_serf
 from polity_cli.client.local import enrolled_nodes, node_name
+from polity_cli.client.session import DEFAULT_TIMEOUT_S
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
@@ -67,10 +68,11 @@ lock after each system call. Python's default of 5 ms is as long as a whole elec
 _EXCHANGE_BUSY_TIMEOUT_S = 1.0
 """The exchange waits this long at most for a locked ledger, because it answers no reads meanwhile."""
 _JOIN_TIMEOUT_S = 1.0
+"""A thread ends within milliseconds of the stop, unless it is in a call to a Serf agent that hangs."""
 _SIGNAL_DELAY_S = 0.01
 """Enough for the thread that handles signals to take one that has just arrived."""
 _ORPHAN_DELAY_S = 15.0
-_FOUNDING_S = 15.0
+"""Long enough for a supervisor to restart a killed run, which then gives its role back itself."""
 _MEMBER_EVENTS = ("member-join", "member-update", "member-failed", "member-leave")
 
 
@@ -317,7 +319,7 @@ class Agent:
                             wait=self._stopping.wait,
                         )
                     except NotFounded:
-                        if electorate := found_if_planned(session, deadline=Deadline(_FOUNDING_S)):
+                        if electorate := found_if_planned(session, deadline=Deadline(DEFAULT_TIMEOUT_S)):
                             logger.info("founded the polity with %d voters", len(electorate.voters))
                 failures = 0
             except PolityError as error:

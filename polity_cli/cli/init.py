@@ -14,7 +14,7 @@ from polity_cli.errors import BadInput, FoundingRefused
 from polity_cli.setup.admission import current_keys
 from polity_cli.setup.files import plan_changes
 from polity_cli.setup.keys import new_key, read_keys
-from polity_cli.setup.machine import Machine
+from polity_cli.setup.machine import LocalMachine
 from polity_cli.setup.node import NodeSetup, decide_node
 from polity_cli.transport.serf_queries import expect_tag
 
@@ -64,7 +64,7 @@ def init(expect: int | None, key_file: str | None, options: SetupOptions) -> int
         return invocation.report(answer if options.dry_run else _with_invitation(answer, machine, node, keys))
 
 
-def _keys(machine: Machine, given: list[str], *, may_create: bool) -> list[str]:
+def _keys(machine: LocalMachine, given: list[str], *, may_create: bool) -> list[str]:
     """A node keeps its keys: with others it would lose its cluster."""
     current = current_keys(machine)
     if given and (current or machine.peers) and set(current).isdisjoint(given):
@@ -75,11 +75,11 @@ def _keys(machine: Machine, given: list[str], *, may_create: bool) -> list[str]:
     return current or given or ([new_key()] if may_create else [])
 
 
-def _has_plan(machine: Machine) -> bool:
+def _has_plan(machine: LocalMachine) -> bool:
     return any(expect_tag(machine.settings.namespace) in peer.tags for peer in machine.peers)
 
 
-def _check_sole_voter(machine: Machine, node: NodeSetup, *, is_first_run: bool) -> None:
+def _check_sole_voter(machine: LocalMachine, node: NodeSetup, *, is_first_run: bool) -> None:
     """A node that is cut off and has lost its ledger must not found a second polity.
 
     Serf forgets nodes that have failed, so after the first run nothing shows that the node was always alone.
@@ -94,7 +94,7 @@ def _check_sole_voter(machine: Machine, node: NodeSetup, *, is_first_run: bool) 
         )
 
 
-def _with_invitation(answer: Answer, machine: Machine, node: NodeSetup, keys: list[str]) -> Answer:
+def _with_invitation(answer: Answer, machine: LocalMachine, node: NodeSetup, keys: list[str]) -> Answer:
     command = f"polity join {node.address.short}"
     if not keys:
         text = f"On each other node run `{command} --no-key`. {_NO_KEY}"

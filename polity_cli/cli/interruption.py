@@ -11,9 +11,8 @@ from collections.abc import Callable
 from polity_cli.system.signals import STOP_SIGNALS
 from polity_cli.system.stop import Stop
 
-# How long an interrupted operation may take to finish. Operations check for signals about five times a
-# second, so they exceed this only if the Serf agent hangs.
 _GRACE_S = 2.0
+"""An interrupted operation ends within 0.2 s, unless it is in a call to a Serf agent that hangs."""
 
 
 class Interrupted(BaseException):

@@ -21,7 +21,7 @@ from polity_cli.cli import terminal
 from polity_cli.cli.answer import Answer, failure, report
 from polity_cli.cli.interruption import Interrupted, Interruption
 from polity_cli.cli.options import Options
-from polity_cli.cli.progress import Progress
+from polity_cli.cli.progress import ProgressLine
 from polity_cli.client.client import Client
 from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.gate import Caller, admitted
@@ -46,7 +46,7 @@ class Invocation:
         self.options = options
         self.interruption = Interruption()
         self.restart_clock()
-        self._progress = Progress(verbose=options.verbose, started=self._started)
+        self._progress = ProgressLine(verbose=options.verbose, started=self._started)
         self._resources = ExitStack()
         self._client: Client | None = None
         self._session: Session | None = None

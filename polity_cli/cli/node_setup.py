@@ -19,7 +19,7 @@ from polity_cli.membership.fault_tolerance import advice
 from polity_cli.setup import clone, services
 from polity_cli.setup.addresses import Address
 from polity_cli.setup.files import Changes
-from polity_cli.setup.machine import Machine, Paths, inspect_machine
+from polity_cli.setup.machine import LocalMachine, Paths, inspect_machine
 from polity_cli.setup.node import NodeSetup, Request
 from polity_cli.setup.readiness import Readiness, Standing
 from polity_cli.setup.scout import serf_program
@@ -66,7 +66,7 @@ def with_setup_options(function: Function) -> Callable[..., Any]:
     return add_options(wrapped, *_OPTIONS)
 
 
-def this_machine() -> Machine:
+def this_machine() -> LocalMachine:
     """Raises Unfit unless this user can set the machine up."""
     if os.geteuid() != 0:
         raise Unfit(
@@ -78,7 +78,7 @@ def this_machine() -> Machine:
 
 
 def set_up(
-    machine: Machine,
+    machine: LocalMachine,
     node: NodeSetup,
     changes: Changes,
     options: SetupOptions,
@@ -172,7 +172,7 @@ def _ports(node: NodeSetup, changes: Changes) -> str:
     return text
 
 
-def _advice(machine: Machine, node: NodeSetup, standing: Standing) -> Iterator[str]:
+def _advice(machine: LocalMachine, node: NodeSetup, standing: Standing) -> Iterator[str]:
     if (electorate := standing.electorate) is None:
         return
     is_enrolled = any(voter.node == node.name for voter in electorate.voters)

@@ -24,7 +24,7 @@ _AWAITED = {
 _YIELDING = ("yield", "waiting for another founder")
 
 
-class Progress:
+class ProgressLine:
     """Shows the progress of a session, which calls this object with each event.
 
     Once the session is open, set `members` to a function that returns Serf's members.

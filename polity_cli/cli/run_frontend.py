@@ -8,7 +8,7 @@ from time import monotonic
 
 from polity_cli.cli import terminal
 from polity_cli.cli.interruption import Interrupted, Interruption
-from polity_cli.cli.progress import Progress
+from polity_cli.cli.progress import ProgressLine
 from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.errors import PolityError
@@ -26,7 +26,7 @@ class TerminalFrontend(Frontend):
         self.interruption = Interruption(signal.SIGUSR1, signal.SIGUSR2)
         super().__init__(self.interruption)
         self._rolled_back: set[str] = set()
-        self._progress = Progress(verbose=verbose, started=monotonic())
+        self._progress = ProgressLine(verbose=verbose, started=monotonic())
         # cron mails every line of output, so a run for a slot is quiet unless stderr is a terminal.
         self._is_quiet = bool(job.slot) and not verbose and not os.isatty(2)
 

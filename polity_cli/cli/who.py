@@ -29,7 +29,9 @@ from polity_cli.transport.port import Node
 from polity_cli.voter.ledger import Ledger
 
 _MIN_QUEUE_S = 0.05
+"""A quorum of agents answers in a millisecond, which is too short a limit on a busy machine."""
 _MAX_QUEUE_S = 1.0
+"""Voters of earlier versions never name the queue, and the holder is known already."""
 _UNKNOWN = {**holder_and_term(None), "source": "quorum", "slot": None, "holder_status": None, "waiting": None}
 
 

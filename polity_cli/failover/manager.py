@@ -25,7 +25,7 @@ from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, SerfError
 from polity_cli.failover import policy as rules
-from polity_cli.failover.policy import Action, Observation, RoleView, State
+from polity_cli.failover.policy import Action, HolderState, Observation, RoleView
 from polity_cli.failover.schedule import DEFAULT_INTERVAL_S, QuerySchedule
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger, occurrence
@@ -143,7 +143,7 @@ class FailoverManager:
 
     def _due_actions(self, session: Session, now_s: float) -> dict[str, tuple[Action, float]]:
         """Return what to do about each role, and when; roles that need nothing are left out."""
-        views = {role: view for role, view in self._views.items() if view.state is not State.HELD}
+        views = {role: view for role, view in self._views.items() if view.state is not HolderState.HELD}
         if views and now_s >= self._members_read_s + _MEMBERS_POLL_S:
             self._alive, self._members_read_s = self._read_members(session), now_s
         due = {}
@@ -188,7 +188,7 @@ class FailoverManager:
         return (max(known, key=lambda tenure: tenure.term), register) if known else None
 
     def _log_change(self, role: str, before: RoleView | None, view: RoleView, status: str | None) -> None:
-        absent = (State.GONE, State.UNLISTED)
+        absent = (HolderState.GONE, HolderState.UNLISTED)
         was_absent = before is not None and before.state in absent and before.tenure == view.tenure
         policy = self._policies[role]
         holder = f"{view.tenure.holder} holds it (term {view.tenure.term})"
@@ -200,7 +200,7 @@ class FailoverManager:
                 status or "not listed",
                 policy.takeover_delay,
             )
-        elif was_absent and view.state is State.HELD and policy.recall:
+        elif was_absent and view.state is HolderState.HELD and policy.recall:
             logger.info("%s: %s and is back; nothing is done", role, holder)
 
     def _read_members(self, session: Session) -> frozenset[str]:

@@ -26,7 +26,9 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.system.clock import backoff_s
 
 VACANCY_DELAY_S = 2.0
+"""Lets an operator's script elect another node after it has recalled a role."""
 UNLISTED_DELAY_S = 10.0
+"""A Serf agent that has just started may not have heard of the holder's node yet."""
 SETTLE_S = 5.0
 """An agent that has just joined the cluster may show nodes as failed that it has not heard from yet."""
 ATTEMPT_S = 3.0
@@ -37,13 +39,15 @@ MAX_BLIND_S = 4.5
 """After a longer gap, the holder's node may have been back in between. In a shorter gap it cannot have come
 back and failed again, because Serf needs five seconds to call a node failed."""
 _STEP_S = 0.25
+"""One poll of the manager, so that a candidate can see the attempt of the candidate before it."""
 _FIRST_STEPS = 3
 """How many steps the second candidate waits. By then it has seen the first candidate's attempt, although
 nodes notice a failure up to half a second apart."""
 _LONGEST_BACKOFF_S = 30.0
+"""Spares voters that are overloaded, and still takes a role over soon after they recover."""
 
 
-class State(Enum):
+class HolderState(Enum):
     HELD = "held"
     GONE = "the holder's node failed or left"
     UNLISTED = "Serf does not list the holder's node"
@@ -77,7 +81,7 @@ class RoleView(NamedTuple):
     """
 
     tenure: Tenure
-    state: State
+    state: HolderState
     since_s: float
     observed_s: float
     register: object = None
@@ -96,9 +100,9 @@ def update(before: RoleView | None, seen: Observation, node: str, now_s: float) 
         attempt_s = before.attempt_s if seen.register == before.register else now_s
     if before is None or not _continues(before, seen.tenure, state, now_s):
         previous_holder = seen.previous_holder if before is None else before.tenure.holder
-        was_held_here = state is State.VACANT and previous_holder == node
+        was_held_here = state is HolderState.VACANT and previous_holder == node
         return RoleView(seen.tenure, state, now_s, now_s, seen.register, attempt_s, was_held_here)
-    is_blind = state is not State.VACANT and now_s - before.observed_s > MAX_BLIND_S
+    is_blind = state is not HolderState.VACANT and now_s - before.observed_s > MAX_BLIND_S
     since_s = now_s if is_blind else before.since_s
     return before._replace(
         state=state, since_s=since_s, observed_s=now_s, register=seen.register, attempt_s=attempt_s
@@ -113,9 +117,9 @@ def next_action(
     `quorum_since_s` is the time since which this node has continuously seen a quorum of the voters alive.
     """
     match view.state:
-        case State.HELD:
+        case HolderState.HELD:
             return None
-        case State.VACANT:
+        case HolderState.VACANT:
             if not policy.candidate:
                 return None
             action = Action.ELECT
@@ -126,7 +130,7 @@ def next_action(
                 return None
             action = Action.REPLACE
             delay_s = policy.takeover_delay
-            if view.state is State.UNLISTED:
+            if view.state is HolderState.UNLISTED:
                 delay_s = max(delay_s, UNLISTED_DELAY_S)
             due_s = max(view.since_s + delay_s, quorum_since_s + SETTLE_S)
     return action, max(stagger_s + max(due_s, view.attempt_s + ATTEMPT_S), view.retry_s)
@@ -160,17 +164,17 @@ def _steps(place: int) -> float:
     return _FIRST_STEPS + 2 * (math.log2(place) - 1) if place > 1 else 0.0
 
 
-def _state(seen: Observation) -> State:
+def _state(seen: Observation) -> HolderState:
     if seen.tenure.is_vacant:
-        return State.VACANT
+        return HolderState.VACANT
     if seen.status is None:
-        return State.UNLISTED
-    return State.GONE if seen.status in ("failed", "left") else State.HELD
+        return HolderState.UNLISTED
+    return HolderState.GONE if seen.status in ("failed", "left") else HolderState.HELD
 
 
-def _continues(before: RoleView, tenure: Tenure, state: State, now_s: float) -> bool:
+def _continues(before: RoleView, tenure: Tenure, state: HolderState, now_s: float) -> bool:
     """Return whether the role is still in the same tenure and state, so that its timer goes on."""
     if before.tenure != tenure or now_s - before.observed_s > MAX_GAP_S:
         return False
-    absent = (State.GONE, State.UNLISTED)
+    absent = (HolderState.GONE, HolderState.UNLISTED)
     return state is before.state or (state in absent and before.state in absent)

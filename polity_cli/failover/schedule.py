@@ -11,11 +11,17 @@ from collections.abc import Collection
 from polity_cli.system.clock import backoff_s
 
 DEFAULT_INTERVAL_S = 20.0
+"""A missed announcement is rare, and only delays a take-over."""
 _PER_ROLE_S = 2.0
+"""However many roles a node has, it asks about one role in this time on average."""
 _PER_NODE_S = 4.0
+"""However many nodes there are, the voters get one query for each role in this time on average."""
 _FIRST_S = 1.5
+"""Hooks have usually answered the other nodes' queries about the same event by then."""
 _FIRST_PER_NODE_S = 0.3
+"""One event starts a process on every node, and their queries must not reach the hooks at once."""
 _RETRY_S = 2.0
+"""As long as the manager waits for an answer, so a retry at most doubles the load."""
 _MAX_TRIES = 2
 _HOOK_FACTOR = 10
 """Without agents the voters are hooks, and each query starts a process on every node."""

@@ -15,6 +15,7 @@ from typing import NamedTuple
 from polity_cli.consensus.tenure import Tenure
 
 VALID_S = 2.0
+"""Longer than a slow read. A new holder waits for a little more than this, so it must stay short."""
 WAIT_S = 2.5
 """At least VALID_S times the ratio of the fastest clock to the slowest, 1.1 / 0.9."""
 REFRESH_S = 0.75

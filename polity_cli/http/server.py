@@ -43,6 +43,7 @@ _RESERVED_DESCRIPTORS = 64
 """What the agent needs for itself. Clients get a quarter of the other descriptors."""
 _BACKLOG = 1024
 _WORK_S = 0.002
+"""Short against the time of a vote, and long enough that the server seldom has to sleep."""
 _MAX_CPU_SHARE = 1 / 3
 """After each _WORK_S of processor time the server sleeps if it has used more than this share of a core. The
 voter runs in the same interpreter."""

@@ -43,12 +43,14 @@ from polity_cli.transport.port import Node
 from polity_cli.voter.departures import Departures
 
 _TIMEOUT_S = 120.0
-# One node at a time changes the electorate: a node waits this long for each node with an earlier turn.
+"""Nobody waits for a reconciliation, and hooks carry many roles over slowly."""
 _TURN_S = 3.0
+"""A node waits this long for each node with an earlier turn, so that it sees that node's change begin."""
 _MOST_TURNS = 10
 _CHANGE_S = 15.0
 """How long another node has to complete a change that it has started."""
 _LOCK_TIMEOUT_S = 0.1
+"""A hook takes the lock for a moment, to see whether it is free."""
 _UNWATCHED_S = 300.0
 """After this long without a check, grace periods restart: the cluster may be starting node by node."""
 

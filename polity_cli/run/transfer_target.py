@@ -21,7 +21,9 @@ from polity_cli.system.clock import Deadline
 _ARRIVAL_S = 3.0
 """How long a run that was started just before the transfer may take to enter the queue."""
 _POLL_S = 0.25
+"""Each poll may be a query to all voters."""
 _ANSWER_S = 2.0
+"""Enough for a hook. Voters of earlier versions never answer, and the transfer waits meanwhile."""
 
 
 class WaiterPresence(Enum):

@@ -8,7 +8,7 @@ from polity_cli.serf.types import Member
 from polity_cli.setup import scout
 from polity_cli.setup.addresses import Address
 from polity_cli.setup.keys import configured_keys, stored_keys
-from polity_cli.setup.machine import Machine
+from polity_cli.setup.machine import LocalMachine
 from polity_cli.setup.node import NodeSetup
 from polity_cli.system.interfaces import is_local
 from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
@@ -21,7 +21,7 @@ class Admission(NamedTuple):
     members: Sequence[Member]
 
 
-def current_keys(machine: Machine) -> list[str]:
+def current_keys(machine: LocalMachine) -> list[str]:
     """Return the keys that this node has, also from a set-up that was interrupted."""
     return configured_keys(machine.config) or (
         [] if machine.is_foreign else stored_keys(machine.paths.keyring)
@@ -29,7 +29,11 @@ def current_keys(machine: Machine) -> list[str]:
 
 
 def admit(
-    machine: Machine, node: NodeSetup, seed: Address, given: list[str] | None, ask: Callable[[], list[str]]
+    machine: LocalMachine,
+    node: NodeSetup,
+    seed: Address,
+    given: list[str] | None,
+    ask: Callable[[], list[str]],
 ) -> Admission:
     """Find the key for the cluster at `seed`: the `given` keys, else this node's keys, else those of `ask`.
 
@@ -54,7 +58,11 @@ def admit(
 
 
 def _try_keys(
-    machine: Machine, seed: Address, keys: list[str], given: list[str] | None, ask: Callable[[], list[str]]
+    machine: LocalMachine,
+    seed: Address,
+    keys: list[str],
+    given: list[str] | None,
+    ask: Callable[[], list[str]],
 ) -> Admission:
     def attempt(tried: list[str]) -> Admission:
         return Admission(tried, scout.members_at(seed, next(iter(tried), "")))
@@ -75,7 +83,7 @@ def _try_keys(
     return attempt(ask() if given is None else given)
 
 
-def _check_name(machine: Machine, node: NodeSetup, members: Sequence[Member]) -> None:
+def _check_name(machine: LocalMachine, node: NodeSetup, members: Sequence[Member]) -> None:
     for member in members:
         is_this_node = (member.addr, member.port) == node.address or is_local(member.addr)
         if member.name == node.name and member.status == "alive" and not is_this_node:
@@ -91,7 +99,7 @@ def name_taken(node: NodeSetup, host: str) -> BadInput:
     )
 
 
-def _check_polity(machine: Machine, node: NodeSetup, seed: Address, admission: Admission) -> None:
+def _check_polity(machine: LocalMachine, node: NodeSetup, seed: Address, admission: Admission) -> None:
     namespace = machine.settings.namespace
     everybody = [*admission.members, *([machine.serf.me] if machine.serf else [])]
     if not any(m.tags.get(namespace) == VOTER_TAG or expect_tag(namespace) in m.tags for m in everybody):

@@ -11,12 +11,12 @@ from polity_cli.config.paths import escaped
 from polity_cli.doctor.address import configured_address
 from polity_cli.doctor.identity import has_lost_address, identity_of, suspicion
 from polity_cli.errors import BadInput, Unfit
-from polity_cli.setup.machine import Machine, Original
+from polity_cli.setup.machine import LocalMachine, Original
 from polity_cli.system.files import make_private_folder
 from polity_cli.voter import identity
 
 
-def check_identity(machine: Machine, name: str | None) -> None:
+def check_identity(machine: LocalMachine, name: str | None) -> None:
     """Raise Unfit if the machine may be a copy, unless the operator vouches for it by the node's `name`."""
     if machine.original is not None or name == identity_of(machine.settings, machine.config).node:
         return
@@ -24,7 +24,7 @@ def check_identity(machine: Machine, name: str | None) -> None:
         raise error
 
 
-def as_new_node(machine: Machine, name: str | None, *, is_asked: bool) -> Machine:
+def as_new_node(machine: LocalMachine, name: str | None, *, is_asked: bool) -> LocalMachine:
     """Return the machine without what it has from its original, if it is to become a new node.
 
     A suspected copy needs only another `name` for that. The original stays as it is, even if it `is_asked`.
@@ -74,7 +74,7 @@ def as_new_node(machine: Machine, name: str | None, *, is_asked: bool) -> Machin
     )
 
 
-def inherited_files(machine: Machine) -> list[str]:
+def inherited_files(machine: LocalMachine) -> list[str]:
     """Return the files that a new node must not take over from its original.
 
     The record of the original's machine stays, so that a copy is still noticed after an interruption.
@@ -89,7 +89,7 @@ def inherited_files(machine: Machine) -> list[str]:
     return paths + list(filter(os.path.exists, map(machine.config.text, ("snapshot_path", "tags_file"))))
 
 
-def move_inherited_files(machine: Machine, original: Original) -> str:
+def move_inherited_files(machine: LocalMachine, original: Original) -> str:
     """Move them to a new folder, with a copy of the node's settings, and return the folder. Raises Unfit."""
     state_dir = machine.settings.state_dir
     try:

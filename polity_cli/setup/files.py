@@ -19,7 +19,7 @@ from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
 from polity_cli.setup.addresses import Address
 from polity_cli.setup.admission import current_keys
 from polity_cli.setup.keys import configured_keys, stored_keys
-from polity_cli.setup.machine import Machine
+from polity_cli.setup.machine import LocalMachine
 from polity_cli.setup.node import NodeSetup
 from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
 from polity_cli.voter.serf_handlers import event_handlers, is_hook_handler, member_handler
@@ -54,7 +54,7 @@ class Changes(NamedTuple):
 
 
 def plan_changes(
-    machine: Machine, node: NodeSetup, keys: list[str], *, expect: int = 0, seeds: Sequence[str] = ()
+    machine: LocalMachine, node: NodeSetup, keys: list[str], *, expect: int = 0, seeds: Sequence[str] = ()
 ) -> Changes:
     """`expect` is the number of voters for the founding; 0 keeps it. Raises BadInput and BadConfiguration."""
     settings, config = machine.settings, machine.config
@@ -94,7 +94,7 @@ def is_public(path: str) -> bool:
     return os.path.exists(path) and bool(os.stat(path).st_mode & stat.S_IRWXO)
 
 
-def _tags(machine: Machine, node: NodeSetup, expect: int, *, is_other_cluster: bool) -> dict[str, str]:
+def _tags(machine: LocalMachine, node: NodeSetup, expect: int, *, is_other_cluster: bool) -> dict[str, str]:
     config, namespace = machine.config, machine.settings.namespace
     current = config.tags()
     # After a mistaken `polity init`, the node's expectation does not apply to the cluster that it joins.
@@ -123,7 +123,7 @@ def _set_tag(file: dict[str, Any], name: str, tags: dict[str, str]) -> None:
 
 
 def _node_settings(
-    machine: Machine, node: NodeSetup, keys: list[str], seeds: Sequence[str]
+    machine: LocalMachine, node: NodeSetup, keys: list[str], seeds: Sequence[str]
 ) -> dict[str, Any]:
     config, settings = machine.config, machine.settings
     new = dict(config.sources.get(machine.node_file, {}))
@@ -147,7 +147,7 @@ def _node_settings(
     return new
 
 
-def _voter_settings(machine: Machine, node: NodeSetup, settings: Settings) -> dict[str, Any]:
+def _voter_settings(machine: LocalMachine, node: NodeSetup, settings: Settings) -> dict[str, Any]:
     new = dict(machine.config.sources.get(machine.voter_file, {}))
     handlers = [h for h in new.pop("event_handlers", []) if not is_hook_handler(h, settings.namespace)]
     elsewhere = machine.config.without(machine.voter_file).entries("event_handlers")
@@ -159,7 +159,7 @@ def _voter_settings(machine: Machine, node: NodeSetup, settings: Settings) -> di
     return new | ({"event_handlers": handlers} if handlers else {})
 
 
-def _polity_files(machine: Machine, node: NodeSetup, settings: Settings) -> Iterator[NewFile]:
+def _polity_files(machine: LocalMachine, node: NodeSetup, settings: Settings) -> Iterator[NewFile]:
     old = ""
     with suppress(FileNotFoundError):
         old = read_text(machine.paths.config)
@@ -176,7 +176,7 @@ def _polity_files(machine: Machine, node: NodeSetup, settings: Settings) -> Iter
         yield NewFile(machine.paths.config, before + old + after)
 
 
-def _is_stale(machine: Machine, node: NodeSetup, keys: list[str]) -> bool:
+def _is_stale(machine: LocalMachine, node: NodeSetup, keys: list[str]) -> bool:
     """Whether Serf runs with older files, as when the operator must restart it by hand."""
     serf = machine.serf
     return serf is not None and (

@@ -48,7 +48,7 @@ class Original(NamedTuple):
     address: tuple[str, int] | None
 
 
-class Machine(NamedTuple):
+class LocalMachine(NamedTuple):
     """`settings` are those of polity's units, completed by the RPC address and token in Serf's files.
 
     `toml_keys` are the top-level keys that polity's configuration file has. A machine with an `original`
@@ -97,7 +97,7 @@ class Machine(NamedTuple):
         return has_joined or any(map(self.config.without(self.node_file).source_of, _IDENTITY))
 
 
-def inspect_machine(paths: Paths) -> Machine:
+def inspect_machine(paths: Paths) -> LocalMachine:
     """Read the files and ask the running Serf. Raises BadConfiguration and SerfError."""
     # The units see neither this shell's environment nor this user's configuration.
     path = paths.config if os.path.exists(paths.config) else os.devnull
@@ -121,7 +121,7 @@ def inspect_machine(paths: Paths) -> Machine:
     serf = _running_serf(settings)
     if serf is None and unit is not None and not unit.pid and not unit.is_masked:
         _check_stopped_unit(unit, config.directory)
-    return Machine(paths, settings, toml_keys, config, serf, unit, systemd.find_unit(AGENT_UNIT))
+    return LocalMachine(paths, settings, toml_keys, config, serf, unit, systemd.find_unit(AGENT_UNIT))
 
 
 def _check_stopped_unit(unit: systemd.Unit, directory: str) -> None:

@@ -11,7 +11,7 @@ from polity_cli.serf.process import ALL_ADDRESSES
 from polity_cli.setup import addresses, own_address
 from polity_cli.setup.addresses import Address
 from polity_cli.setup.clone import check_identity
-from polity_cli.setup.machine import Machine
+from polity_cli.setup.machine import LocalMachine
 from polity_cli.system.interfaces import is_local, own_addresses
 from polity_cli.transport.serf_queries import VOTER_TAG
 from polity_cli.voter.serf_handlers import is_hook_handler
@@ -38,7 +38,7 @@ class NodeSetup(NamedTuple):
     remarks: tuple[str, ...] = ()
 
 
-def decide_node(machine: Machine, request: Request, seed: Address | None) -> NodeSetup:
+def decide_node(machine: LocalMachine, request: Request, seed: Address | None) -> NodeSetup:
     """`seed` is the IP address of the node to join. Raises BadInput and Unfit."""
     check_identity(machine, request.name)
     config, namespace = machine.config, machine.settings.namespace
@@ -61,7 +61,7 @@ def decide_node(machine: Machine, request: Request, seed: Address | None) -> Nod
     return NodeSetup(name, address, has_agent, votes, request.has_http, remarks)
 
 
-def _stale_listeners(machine: Machine, address: Address) -> Iterator[str]:
+def _stale_listeners(machine: LocalMachine, address: Address) -> Iterator[str]:
     """polity leaves the operator's settings alone, even those that still have the node's former address."""
     former = machine.original.address if machine.original else configured_address(machine.config)
     if former and former[0] != address.host:
@@ -73,7 +73,7 @@ def _stale_listeners(machine: Machine, address: Address) -> Iterator[str]:
                 )
 
 
-def _name(machine: Machine, given: str | None) -> str:
+def _name(machine: LocalMachine, given: str | None) -> str:
     configured = machine.config.text("node_name")
     if machine.is_foreign:
         name = configured or (machine.serf.me.name if machine.serf else socket.gethostname())
@@ -85,7 +85,9 @@ def _name(machine: Machine, given: str | None) -> str:
     return (configured or socket.gethostname()) if given is None else given
 
 
-def _address(machine: Machine, given: str | None, current: Address | None, seed: Address | None) -> Address:
+def _address(
+    machine: LocalMachine, given: str | None, current: Address | None, seed: Address | None
+) -> Address:
     wanted = None if given is None else own_address.by_option(given, current, seed)
     if machine.is_foreign and current is not None:
         if wanted not in (None, current):
@@ -102,7 +104,7 @@ def _address(machine: Machine, given: str | None, current: Address | None, seed:
     return address
 
 
-def _current_address(machine: Machine) -> Address | None:
+def _current_address(machine: LocalMachine) -> Address | None:
     if machine.is_foreign and machine.serf:
         return Address(machine.serf.me.addr, machine.serf.me.port)
     text = machine.config.text("advertise") if machine.is_foreign else ""

@@ -37,9 +37,13 @@ from polity_cli.system.clock import Deadline
 T = TypeVar("T")
 
 _RETRY_S = 0.2
+"""One gossip tick, before which little can have changed."""
 _ATTEMPT_S = 10.0
+"""Enough for a founding by hooks. The next attempt reads Serf's members again."""
 _PING_S = 1.0
+"""Five gossip ticks, in which some other node gets the ping."""
 _GOSSIP_S = 8.0
+"""Enough for several pings. If none passes, a firewall is in the way, and waiting does not help."""
 _JOURNAL_S = 0.5
 """The time for Serf's last words to reach the journal."""
 

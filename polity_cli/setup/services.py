@@ -11,7 +11,7 @@ from polity_cli.client.connect import is_agent_up
 from polity_cli.doctor.serf_unit import SERF_UNIT
 from polity_cli.errors import Unfit
 from polity_cli.setup.files import Changes, NewFile, is_public
-from polity_cli.setup.machine import AGENT_UNIT, Machine
+from polity_cli.setup.machine import AGENT_UNIT, LocalMachine
 from polity_cli.setup.node import NodeSetup
 from polity_cli.system import files, systemd
 from polity_cli.voter.identity import Identity
@@ -35,7 +35,7 @@ class Steps(NamedTuple):
     by_hand: list[str]
 
 
-def plan_steps(machine: Machine, node: NodeSetup, changes: Changes) -> Steps:
+def plan_steps(machine: LocalMachine, node: NodeSetup, changes: Changes) -> Steps:
     """Raises Unfit if a unit is masked."""
     steps = Steps([], [], [], [])
     serf, agent = machine.serf_unit, machine.agent_unit
@@ -66,7 +66,7 @@ def plan_steps(machine: Machine, node: NodeSetup, changes: Changes) -> Steps:
     return steps
 
 
-def _silencing(machine: Machine) -> Iterator[Command]:
+def _silencing(machine: LocalMachine) -> Iterator[Command]:
     """Stop a copy's services, even those that wait for their next start.
 
     A Serf that stops in order would tell the cluster that the original has left.
@@ -87,7 +87,7 @@ def _preparation(name: str, unit: systemd.Unit, *, stops: bool) -> Iterator[Comm
         yield ("stop", name)
 
 
-def claim_machine(machine: Machine, node: NodeSetup) -> None:
+def claim_machine(machine: LocalMachine, node: NodeSetup) -> None:
     """Record that this machine is the node's. Raises Unfit."""
     identity = Identity(machine.settings.state_dir, machine.settings.namespace, node.name)
     try:
@@ -98,7 +98,7 @@ def claim_machine(machine: Machine, node: NodeSetup) -> None:
         ) from None
 
 
-def write_files(machine: Machine, changes: Changes) -> None:
+def write_files(machine: LocalMachine, changes: Changes) -> None:
     """Raises Unfit."""
     serf_uid = _serf_uid(machine)
     folder = os.path.dirname(machine.paths.keyring)  # also for the snapshot
@@ -137,7 +137,7 @@ def _write(file: NewFile, reader: int) -> None:
         os.chown(path, reader, _SAME_ID)
 
 
-def _serf_uid(machine: Machine) -> int:
+def _serf_uid(machine: LocalMachine) -> int:
     """Return Serf's user: by its unit, else by its process, else by the owner of its keyring."""
     if user := machine.serf_unit and machine.serf_unit.user:
         with suppress(KeyError):  # a dynamic user exists only while the unit runs

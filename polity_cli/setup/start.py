@@ -8,7 +8,7 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.setup.addresses import Address
 from polity_cli.setup.admission import name_taken
 from polity_cli.setup.files import Changes
-from polity_cli.setup.machine import Machine
+from polity_cli.setup.machine import LocalMachine
 from polity_cli.setup.node import NodeSetup
 from polity_cli.setup.readiness import Readiness, Standing
 from polity_cli.setup.scout import scout_name
@@ -17,10 +17,16 @@ from polity_cli.system.systemd import systemctl
 from polity_cli.transport.endpoint import tag_name
 
 _LOG_S = 0.5
+"""Serf sends its recent log at once, so a pause of this length is the end of it."""
 
 
 def start_node(
-    machine: Machine, node: NodeSetup, changes: Changes, steps: Steps, seed: Address | None, ready: Readiness
+    machine: LocalMachine,
+    node: NodeSetup,
+    changes: Changes,
+    steps: Steps,
+    seed: Address | None,
+    ready: Readiness,
 ) -> tuple[Standing, list[str]]:
     """Return the node's standing in the polity, and warnings. Raises PolityError."""
     for words in steps.serf:
@@ -41,7 +47,7 @@ def start_node(
 
 def _meet_others(
     serf: SerfClient,
-    machine: Machine,
+    machine: LocalMachine,
     node: NodeSetup,
     seed: Address | None,
     ready: Readiness,
@@ -66,7 +72,7 @@ def _check_no_twin(serf: SerfClient, node: NodeSetup) -> None:
             raise name_taken(node, found[1])
 
 
-def _set_tags(serf: SerfClient, machine: Machine, node: NodeSetup, changes: Changes) -> None:
+def _set_tags(serf: SerfClient, machine: LocalMachine, node: NodeSetup, changes: Changes) -> None:
     """Set polity's tags, and restore the tags that a restart has dropped."""
     former = dict(machine.serf.me.tags) if machine.serf else {}
     former.pop(tag_name(changes.settings.namespace), None)  # the agent publishes its own

@@ -34,9 +34,13 @@ _ROWS = 2 * _TENURES
 _ALL_ROWS = 2_000
 """More than a ledger keeps of a role."""
 _ASK_FOR_S = 0.02
+"""A refresh starts no further query after this time, because a page or a scrape is waiting."""
 _ASK_ONCE_FOR_S = 10.0
+"""`polity status` has no later refresh that could fill the gaps."""
 _ANSWER_S = 2.0
+"""Enough for an answer by hooks."""
 _RECENT_S = 86_400
+"""People seldom ask why a role moved more than a day ago, so that is worth no query."""
 _BRIEF_S = 60
 """A shorter vacancy counts as part of the next change: a node took the role over from a dead holder."""
 

@@ -20,6 +20,7 @@ from polity_cli.watch.outbox import Outbox, RoleChange
 from polity_cli.watch.sinks import DeliveryFailed, DeliveryStopped, Sink, SinkClosed
 
 FIRST_RETRY_S = 1.0
+"""A receiver that only restarts is often back by then."""
 LONGEST_RETRY_S = 300.0
 """A receiver that restarts gets its changes at once, and one that is down for days a call in 5 minutes."""
 LONGEST_PAUSE_S = 86_400.0

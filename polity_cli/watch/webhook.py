@@ -30,6 +30,7 @@ from polity_cli.watch.outbox import RoleChange
 from polity_cli.watch.sinks import DeliveryFailed, DeliveryStopped
 
 CONNECT_TIMEOUT_S = 5.0
+"""Enough for TCP to send a lost SYN again twice."""
 MIN_SECRET_BYTES = 16
 _TEMPORARY_REFUSALS = (408, 425, 429)
 _BAD_SIGNATURE = (400, 401, 403)

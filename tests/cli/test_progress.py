@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from polity_cli.cli.progress import Progress
+from polity_cli.cli.progress import ProgressLine
 from polity_cli.client.broadcast import Replied, Sent, Waiting
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
@@ -28,8 +28,8 @@ def voted(attempt: bytes) -> m.State:
 
 
 @pytest.fixture
-def progress() -> Progress:
-    shown = Progress(verbose=True, started=0.0)
+def progress() -> ProgressLine:
+    shown = ProgressLine(verbose=True, started=0.0)
     shown.members = lambda: (Node("n2", "alive", True), Node("n4", "failed", True))
     shown(Sent(stand(EARLIER), False))
     shown(Sent(stand(NOW), False))
@@ -47,7 +47,7 @@ def progress() -> Progress:
     ],
 )
 def test_an_answer_is_shown_with_its_vote_and_why_it_does_not_count(
-    progress: Progress, capsys: pytest.CaptureFixture[str], event: Replied, expected: str
+    progress: ProgressLine, capsys: pytest.CaptureFixture[str], event: Replied, expected: str
 ) -> None:
     capsys.readouterr()
     progress(event)
@@ -57,7 +57,7 @@ def test_an_answer_is_shown_with_its_vote_and_why_it_does_not_count(
 
 
 def test_a_wait_names_the_missing_nodes_with_their_status_in_serf(
-    progress: Progress, capsys: pytest.CaptureFixture[str]
+    progress: ProgressLine, capsys: pytest.CaptureFixture[str]
 ) -> None:
     capsys.readouterr()
     progress(Waiting("stand", 1, 3, ("n2", "n4", "n5")))
@@ -67,14 +67,14 @@ def test_a_wait_names_the_missing_nodes_with_their_status_in_serf(
 
 @pytest.mark.parametrize(("count", "expected"), [(1, "1 answer could"), (2, "2 answers could")])
 def test_unreadable_answers_are_counted(
-    progress: Progress, capsys: pytest.CaptureFixture[str], count: int, expected: str
+    progress: ProgressLine, capsys: pytest.CaptureFixture[str], count: int, expected: str
 ) -> None:
     progress.end(count)
     assert expected in capsys.readouterr().err
 
 
 def test_rolled_back_voters_are_named_with_the_remedy(
-    progress: Progress, capsys: pytest.CaptureFixture[str]
+    progress: ProgressLine, capsys: pytest.CaptureFixture[str]
 ) -> None:
     progress.end(0, ("n2", "n3"))
     printed = capsys.readouterr().err
@@ -85,7 +85,7 @@ def test_rolled_back_voters_are_named_with_the_remedy(
 def test_without_verbose_and_a_terminal_only_problems_are_shown(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    progress = Progress(verbose=False, started=0.0)
+    progress = ProgressLine(verbose=False, started=0.0)
     progress(Sent(stand(NOW), False))
     progress(Waiting("stand", 1, 3, ("n2",)))
     progress.note("nothing new")

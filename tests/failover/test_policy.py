@@ -14,9 +14,9 @@ from polity_cli.failover.policy import (
     UNLISTED_DELAY_S,
     VACANCY_DELAY_S,
     Action,
+    HolderState,
     Observation,
     RoleView,
-    State,
     back_off,
     next_action,
     stagger_s,
@@ -51,7 +51,7 @@ def every_second(status: str, start_s: int, end_s: int) -> list[tuple[float, str
 @pytest.mark.parametrize("status", ["alive", "leaving"])
 def test_a_holder_whose_node_is_alive_keeps_the_role(status: str) -> None:
     view = view_after((0.0, status))
-    assert (view.state, action(view)) == (State.HELD, None)
+    assert (view.state, action(view)) == (HolderState.HELD, None)
 
 
 @pytest.mark.parametrize("status", ["failed", "left"])
@@ -64,7 +64,7 @@ def test_a_holder_that_is_gone_is_replaced_after_the_delay_and_the_turn(status: 
 
 def test_failed_then_left_then_unlisted_is_one_absence() -> None:
     view = view_after((100.0, "failed"), (101.0, "left"), (102.0, None))
-    assert view.state is State.UNLISTED
+    assert view.state is HolderState.UNLISTED
     assert action(view, POLICY._replace(takeover_delay=30.0)) == (Action.REPLACE, 130.0)
 
 
