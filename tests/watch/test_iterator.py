@@ -56,9 +56,9 @@ def cycle(polity, role, times=1):
 @pytest.mark.parametrize("missing", ["agent", "ledger"])
 def test_the_agent_or_the_ledger_wakes_a_watch(polity, monkeypatch, missing):
     if missing == "agent":
-        monkeypatch.setattr("polity_cli.watch.hints._MAX_SUBSCRIPTIONS", 0)
+        monkeypatch.setattr("polity_cli.transport.news.News.subscribe", lambda *_: None)
     else:
-        monkeypatch.setattr("polity_cli.watch.hints.ledger_path", lambda *_: "/nonexistent")
+        monkeypatch.setattr("polity_cli.client.connect.OwnLedger.current", lambda _: None)
     monkeypatch.setattr("polity_cli.SerfClient.stream", None)
     first, second = f"a {missing}", f"b {missing}"
     polity.run_election(first).result()
