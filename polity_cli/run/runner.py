@@ -112,6 +112,7 @@ class Runner:
                 os.set_blocking(fd, False)
             _pass_signals_to(self._waker)
             self._watchdog.prepare(self._held.job, self._held.node, self._held.lock)
+            self._orphans = Orphans(self._watchdog.pid)
         except OSError as error:  # too little memory, or too many processes or open files
             self._ended = self._unstarted(error.errno or 0)
             return
@@ -128,12 +129,11 @@ class Runner:
     def wait(self) -> Ended:
         """Wait until the command has ended, and stop it if the role is lost."""
         if self._ended is None:
-            orphans = Orphans(self._watchdog.pid)
             ready = select.poll()
             ready.register(self._watchdog.events, select.POLLIN)
             ready.register(self._wake, select.POLLIN)
             while self._ended is None:
-                self._wait_for_events(ready, orphans)
+                self._wait_for_events(ready, self._orphans)
         self._confirmer.stop()
         signal.set_wakeup_fd(-1)
         assert self._ended is not None
