@@ -388,6 +388,8 @@ class Polity:
 
     @contextmanager
     def _session(self, stop: Stop | None = None) -> Iterator[Session]:
+        if self._closed.is_set() and self.serf.closed:  # the client would connect again, for its holders
+            raise SerfUnreachable("this Polity is closed", hint="make a new one with Polity.connect")
         with self._client.session(stop) as session:
             try:
                 yield session

@@ -308,13 +308,14 @@ def test_a_new_polity_object_votes_in_place_of_a_closed_one(
         assert voters[0].run_election("reopened").result(TIMEOUT_S).holder == "n1"
 
 
-def test_a_program_may_assign_a_new_connection_after_it_has_lost_serf(cluster):
-    (node,) = cluster(1, voters="agent").nodes
+@serf
+def test_a_program_may_assign_a_new_connection_after_it_has_lost_serf(cluster, voters):
+    node = cluster["n1"]
     with node.serf() as lost, Polity(lost, state_dir=str(node.state_dir)) as polity, node.serf() as new:
-        polity.run_election("kept").result(TIMEOUT_S)
+        polity.run_election("assigned").result(TIMEOUT_S)
         lost.close()
         polity.serf = new
         assert polity.serf is new
-        assert polity.run_recall_election("kept").result(TIMEOUT_S).is_vacant
+        assert polity.run_recall_election("assigned").result(TIMEOUT_S).is_vacant
         polity.close()
         assert not new.closed

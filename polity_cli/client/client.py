@@ -34,6 +34,8 @@ _SAVE_TIMEOUT_S = 0.5
 """A command should not wait long for a locked ledger after it has printed its answer."""
 _ELECTORATE_KEPT_S = 60.0
 """Without a ledger, nothing else shows that the polity was dissolved and another one founded."""
+_SPELLINGS_KEPT_S = 10.0
+"""Finding the voters' spelling of a name beyond ASCII takes several queries, and it seldom changes."""
 _KEPT_WHEN_IDLE = _KEPT_PER_SESSION = 4
 """So busy threads share a set of connections, and the set shrinks again when their work ends."""
 
@@ -62,7 +64,8 @@ class Client:
         self._uses_ledger = uses_ledger
         self._is_closed = False
         self._electorate: Electorate | None = None
-        self._learned_s = self._saved_s = -inf
+        self._learned_s = self._saved_s = self._spelt_s = -inf
+        self._spellings: dict[str, str] = {}
         self._serials: dict[Source, int] = {}
         self._unsaved_on = ""
         """The node whose ledger lacks some of the serial numbers."""
@@ -243,6 +246,10 @@ class Client:
         session = Session(connections, voters, ledger, holding)
         if holding is None and ledger is None and self.dialer.clock() < self._learned_s + _ELECTORATE_KEPT_S:
             session.records.current = learned
+        if self.dialer.clock() >= self._spelt_s + _SPELLINGS_KEPT_S:
+            self._spellings, self._spelt_s = {}, self.dialer.clock()
+        if holding is None or not holding.role:  # a holder keeps the spelling under which it has won
+            session.names.spellings = self._spellings
         return session
 
     def _learn_from(self, session: Session, known: Electorate | None, *, may_save: bool) -> None:

@@ -38,8 +38,8 @@ class RoleNames:
         self._records = records
         self._ledger = ledger
         self._node = node
-        self._names: dict[str, str] = {}
-        """Names as they were typed, and as the voters know them."""
+        self.spellings: dict[str, str] = {}
+        """Names as they were typed, and as the voters know them. Sessions may share this dictionary."""
         self._elected: dict[str, str] = {}
         """For a name that nodes have held in two forms: the form that is held, and the form for elections."""
 
@@ -67,8 +67,8 @@ class RoleNames:
         For `holder` and `forgets` see `current_form`. Raises BadInput for a name with an invisible character,
         unless a node has held a role of that name.
         """
-        if role in self._names:
-            return self._names[role]
+        if role in self.spellings:
+            return self.spellings[role]
         resolver = Resolver(
             lambda: self._listed(role, deadline), lambda form: self._tenure_of(form, deadline)
         )
@@ -84,7 +84,7 @@ class RoleNames:
 
     def remember_name(self, role: str, name: str) -> None:
         """Record the name under which the voters know a role, which saves asking them."""
-        self._names |= {role: name, name: name}
+        self.spellings |= {role: name, name: name}
 
     def _listed(self, role: str, deadline: Deadline) -> Iterator[str]:
         """Yield the voters' names that start like a form of `role`."""

@@ -70,7 +70,8 @@ class Quorum:
 
     def __init__(self, client: Client, view: LedgerView, stop: Stop) -> None:
         self.problem = ""
-        self.failed_s = self._viewed_s = self._no_list_until_s = -inf
+        self.failed_s = self._viewed_s = -inf
+        self._no_list: Deadline | None = None
         self._client = client
         self._view = view
         self._stop = stop
@@ -109,7 +110,7 @@ class Quorum:
 
     def is_listing_quicker(self, count: int) -> bool:
         """Whether a list of all roles probably takes less time than queries about `count` of them."""
-        if count < 2 or boottime_s() < self._no_list_until_s:
+        if count < 2 or (self._no_list and self._no_list.left_s()):
             return False
         with self._session() as session:
             roles = self._view.role_count
@@ -126,7 +127,7 @@ class Quorum:
                     self._failed_lists = 0
                     return ListedTenures(*listed)
         self._failed_lists += 1
-        self._no_list_until_s = boottime_s() + backoff_s(self._failed_lists, *_NO_LIST_S)
+        self._no_list = Deadline(backoff_s(self._failed_lists, *_NO_LIST_S))
         return None
 
     def date(self, name: str, tenure: Tenure, deadline: Deadline) -> str | None:

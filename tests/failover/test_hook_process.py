@@ -34,7 +34,7 @@ def test_serf_s_member_list_is_trusted_at_once_if_the_event_is_a_lost_node(
     runs = list[bool]()
 
     class FailoverService:
-        def __init__(self, settings: Settings, *, is_settled: bool, **_: Any) -> None:
+        def __init__(self, settings: Settings, _stop: Any, *, is_settled: bool) -> None:
             assert settings == load(state_dir=str(config.parent), namespace="lab")
             self._is_settled = is_settled
 

@@ -87,6 +87,17 @@ def test_the_view_saves_roles_and_the_loop_does_not_wait_for_that(tmp_path):
     asyncio.run(main())
 
 
+def test_the_spelling_of_a_name_is_not_asked_for_with_each_read(n1):
+    n1.cluster.session("n1").elect("clé")
+    took_s = []
+    for pause_s in (1, 1, 11):
+        n1.cluster.sleep(pause_s)
+        started_s = n1.cluster.now_s
+        assert n1.reader.voters.quorum.role("clé")[1].holder == "n1"
+        took_s.append(n1.cluster.now_s - started_s)
+    assert took_s[1] < min(took_s[0], took_s[2]) / 2
+
+
 def test_one_list_refreshes_all_readings(n1):
     read(n1.reader, "a")
     before = n1.reader.readings["a"]
