@@ -32,10 +32,8 @@ _SAVE_EVERY_S = 10.0
 """Saving serial numbers takes the voter's write lock and a sync, and newer numbers add little."""
 _SAVE_TIMEOUT_S = 0.5
 """A command should not wait long for a locked ledger after it has printed its answer."""
-_ELECTORATE_KEPT_S = 60.0
-"""Without a ledger, nothing else shows that the polity was dissolved and another one founded."""
-_SPELLINGS_KEPT_S = 10.0
-"""Finding the voters' spelling of a name beyond ASCII takes several queries, and it seldom changes."""
+_KEPT_S = 10.0
+"""For what takes queries and seldom changes: a name's spelling, and without a ledger the polity."""
 _KEPT_WHEN_IDLE = _KEPT_PER_SESSION = 4
 """So busy threads share a set of connections, and the set shrinks again when their work ends."""
 
@@ -151,11 +149,10 @@ class Client:
         connections, is_sound = self._borrow(limit_s, holding), False
         try:
             session = self._make_session(connections, stop or Stop(), watch, holding)
-            known = session.records.current
             try:
                 yield session
             finally:
-                self._learn_from(session, known, may_save=holding is None or not self._uses_ledger)
+                self._learn_from(session, may_save=holding is None or not self._uses_ledger)
             is_sound = True
         except PolityError as error:
             is_sound = not isinstance(error, SerfError | LedgerError)
@@ -244,18 +241,18 @@ class Client:
         if holding and learned and learned.polity == holding.electorate.polity:
             holding = holding._replace(electorate=max(holding.electorate, learned, key=lambda it: it.epoch))
         session = Session(connections, voters, ledger, holding)
-        if holding is None and ledger is None and self.dialer.clock() < self._learned_s + _ELECTORATE_KEPT_S:
+        if holding is None and ledger is None and self.dialer.clock() < self._learned_s + _KEPT_S:
             session.records.current = learned
-        if self.dialer.clock() >= self._spelt_s + _SPELLINGS_KEPT_S:
+        if self.dialer.clock() >= self._spelt_s + _KEPT_S:
             self._spellings, self._spelt_s = {}, self.dialer.clock()
         if holding is None or not holding.role:  # a holder keeps the spelling under which it has won
             session.names.spellings = self._spellings
         return session
 
-    def _learn_from(self, session: Session, known: Electorate | None, *, may_save: bool) -> None:
+    def _learn_from(self, session: Session, *, may_save: bool) -> None:
         """A holder saves nothing meanwhile, because an idle service should not write for that."""
         now_s = self.dialer.clock()
-        if session.records.current not in (None, known):
+        if session.records.current is not None and session.voters.polities:
             self._electorate, self._learned_s = session.records.current, now_s
         if new := session.voters.rollbacks.new_serials():
             self._add_serials(new)

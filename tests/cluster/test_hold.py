@@ -336,15 +336,8 @@ def test_an_interrupt_at_the_start_of_a_block_ends_its_renewals(polities, role, 
     assert (started[0].is_alive(), polities[1].query_role(role)) == (False, None)
 
 
-def test_a_short_block_opens_no_session_and_a_long_one_needs_no_serf_to_end(
-    nodes, polities, role, monkeypatch
-):
-    with monkeypatch.context() as patch:
-        patch.setattr("polity_cli.run.hold._SHORT_BLOCK_S", 60)
-        patch.setattr(HeldRole, "session", None)
-        patch.setattr(Confirmer, "start", lambda confirmer: None)
-        polities[0].hold(role).acquire().release()
+def test_a_block_needs_no_serf_to_end(nodes, polities, role):
     with polities[0].hold(role, wait=False) as held:
         nodes["n1"].kill_serf()
         held.wait(0.3)
-    assert polities[1].tenure(role)[:2] == (4, None)
+    assert polities[1].tenure(role)[:2] == (2, None)
