@@ -1,4 +1,4 @@
-"""Finds out who stands by for a role. One voter's answer is enough, because the queue is only a hint."""
+"""Finds out who stands by for a role. One voter's answer is mostly enough: the queue is only a hint."""
 
 from collections.abc import Collection, Iterable, Mapping
 
@@ -29,16 +29,26 @@ def queue_of(session: Session, role: str, *, deadline: Deadline) -> RoleQueue | 
     return None
 
 
-def queue_on(session: Session, role: str, node: str, deadline: Deadline) -> RoleQueue | None:
-    """Return the queue as the voter on `node` knows it. Voters of earlier versions do not answer."""
+def is_queued(session: Session, role: str, node: str, deadline: Deadline) -> bool | None:
+    """Whether a voter knows a place of `node`.
+
+    Returns None in place of False unless a quorum and that node's voter answer. Voters of earlier versions
+    never do.
+    """
     electorate = session.electorate(deadline=deadline)
-    if all(voter.node != node for voter in electorate.voters):
+    own = next((entry.voter for entry in electorate.voters if entry.node == node), None)
+    if own is None:
         return None
     session.voters.start()
     query = m.AskQueue(session.voters.rng.id(), electorate.polity, role)
+    answered = set()
     for sender, reply in session.voters.answers(query, deadline, lambda asks: asks >= 1):
-        if sender == node and isinstance(reply, m.Queue):
-            return reply.queue
+        if isinstance(reply, m.Queue) and electorate.node_of(reply.voter) == sender:
+            if any(place.node == node for place in reply.queue.places):
+                return True
+            answered.add(reply.voter)
+            if own in answered and electorate.is_quorum(answered):
+                return False
     return None
 
 

@@ -11,9 +11,8 @@ from time import sleep
 
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import queue_of, queue_on
+from polity_cli.client.waiters import is_queued, queue_of
 from polity_cli.consensus.history import HistoryEntry
-from polity_cli.consensus.places import RoleQueue
 from polity_cli.consensus.tenure import LEASED, Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.system.clock import Deadline
@@ -35,19 +34,19 @@ class WaiterPresence(Enum):
 def standby_on(session: Session, role: str, tenure: Tenure, node: str, deadline: Deadline) -> WaiterPresence:
     """Return whether a run on `node` waits for the role, which a run holds in `tenure`. Raises SerfError."""
     arrival = Deadline(min(_ARRIVAL_S, deadline.left_s() / 2))
+    base, number = split_seat(role)
+    names = (role, base) if number > 1 else (role,)  # a run that waits for any seat is in the role's queue
     try:
-        while queue := queue_of(session, role, deadline=_soon(deadline)):
-            if _has_place(queue, node) or _waits_for_a_seat(session, role, node, deadline):
+        while queues := [it for name in names if (it := queue_of(session, name, deadline=_soon(deadline)))]:
+            if any(place.node == node for queue in queues for place in queue.places):
                 return WaiterPresence.PRESENT
             if not arrival.left_s():
                 break
             sleep(min(_POLL_S, arrival.left_s()))
-        # Other voters may have missed the place, for example while they restarted.
-        queue = queue_on(session, role, node, _soon(deadline))
-        if queue is None:
-            return WaiterPresence.UNKNOWN
-        if _has_place(queue, node):
-            return WaiterPresence.PRESENT
+        # One voter may have missed the place: it has restarted, or is new and the change had no room for it.
+        for name in names:
+            if (found := is_queued(session, name, node, _soon(deadline))) is not False:
+                return WaiterPresence.PRESENT if found else WaiterPresence.UNKNOWN
         # A change of the electorate that could not name all leases has dropped the places too.
         if any(lease.older_s for lease in session.leases(role, deadline=deadline)):
             return WaiterPresence.UNKNOWN
@@ -59,17 +58,6 @@ def standby_on(session: Session, role: str, tenure: Tenure, node: str, deadline:
 
 def _soon(deadline: Deadline) -> Deadline:
     return Deadline(min(_ANSWER_S, deadline.left_s()))
-
-
-def _waits_for_a_seat(session: Session, name: str, node: str, deadline: Deadline) -> bool:
-    """Whether `name` is a seat of a role, and a run on `node` is in that role's queue."""
-    role, number = split_seat(name)
-    queue = queue_of(session, role, deadline=_soon(deadline)) if number > 1 else None
-    return queue is not None and _has_place(queue, node)
-
-
-def _has_place(queue: RoleQueue, node: str) -> bool:
-    return any(place.node == node for place in queue.places)
 
 
 def _may_have_earlier_run(log: Sequence[HistoryEntry], node: str) -> bool:

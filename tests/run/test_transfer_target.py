@@ -8,6 +8,8 @@ from polity_cli.consensus.places import Place
 from polity_cli.run import transfer_target
 from polity_cli.run.transfer_target import WaiterPresence, standby_on
 from polity_cli.system.clock import Deadline
+from tests.simulator.calls import alter
+from tests.simulator.cluster import roll
 
 
 @pytest.fixture
@@ -62,6 +64,21 @@ def test_a_node_whose_voter_does_not_tell_may_have_an_earlier_version(cluster):
 def test_places_may_be_missing_just_after_a_change_of_the_electorate(cluster, monkeypatch):
     monkeypatch.setattr(Session, "leases", lambda *_, **__: [Lease(b"", b"", b"", 3, None, 0, 0, older_s=9)])
     assert standby(cluster, "n2") is WaiterPresence.UNKNOWN
+
+
+@pytest.mark.parametrize("seat", ["web", "web#2"])
+def test_a_place_counts_although_a_change_had_no_room_for_it(simulated, seat):
+    cluster = simulated(3, 4)
+    cluster.keep_time_of(transfer_target)
+    n1 = cluster.session("n1")
+    tenure = n1.elect(seat, leased=True).tenure
+    n1.renew(seat, tenure.term, 10, deadline=Deadline(5))
+    for number in range(20):
+        n1.renew_place("other", Place("n1", 0, 2, number), 60, deadline=Deadline(5))
+    enter(cluster, "n4")
+    alter(cluster, n1.electorate(), roll(1, 2, 3, 4))
+    assert not cluster.ledger("n4").queue("web").places
+    assert standby_on(cluster.session("n4"), seat, tenure, "n4", Deadline(7)) is WaiterPresence.PRESENT
 
 
 def test_after_a_run_of_an_earlier_version_only_a_node_with_a_newer_run_is_known(cluster):
