@@ -11,8 +11,9 @@ By the leases that a quorum knows, the first line that fits applies:
     the holder has no lease yet                     UNKNOWN for `first_lease_s`, then LAPSED for a run
 
 A single answer never shows that a holder lives, because a voter resumes its leases after a reboot. A reboot
-between two answers even looks like a renewal, and so can a change of the electorate, which hands the lease
-on. So a holder that Serf does not show alive must renew twice.
+between two answers even looks like a renewal. So a holder that Serf does not show alive must renew twice.
+A change of the electorate restarts the lease with each copy of its `RenewMany`, which voters accept only in
+the joint epoch. So only two answers of the same stable epoch can show a renewal.
 
 A run without `--keep` starts its claim with four fixed bytes. This *mark* says that the tenure is of no use
 without its lease.
@@ -27,7 +28,7 @@ from enum import Enum
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.messages import Lease
-from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.tenure import Tenure, is_joint_epoch
 from polity_cli.run.job import CLOCKS_DIFFER, Bounds
 from polity_cli.system.clock import Deadline, boottime_s
 
@@ -71,8 +72,8 @@ class HolderWatch:
     def __init__(self, term: int, bounds: Bounds) -> None:
         self.term = term
         self._first_lease_s = first_lease_s(bounds)
-        self._first: dict[bytes, tuple[int, float]] = {}
-        """For each voter: the seconds that it first showed of the latest renewal, and when that arrived."""
+        self._first: dict[tuple[bytes, int], tuple[int, float]] = {}
+        """By voter and epoch: the seconds first shown of the latest renewal, and when that answer arrived."""
         self._renewals: Counter[bytes] = Counter()
         self._idle_since_s: float | None = None
 
@@ -97,9 +98,12 @@ class HolderWatch:
         return Holder.LAPSED if tenure.is_leased else Holder.STAYS
 
     def _is_renewed(self, lease: Lease, asked_s: float) -> bool:
-        first_s, at_s = self._first.setdefault(lease.voter, (lease.left_s, boottime_s()))
+        if is_joint_epoch(lease.epoch):
+            return False
+        key = lease.voter, lease.epoch
+        first_s, at_s = self._first.setdefault(key, (lease.left_s, boottime_s()))
         passed_s = int(max(0.0, asked_s - at_s) / CLOCKS_DIFFER)  # by the voter's clock, at least
         if lease.left_s <= max(0, first_s - passed_s):
             return False
-        self._first[lease.voter] = lease.left_s, boottime_s()
+        self._first[key] = lease.left_s, boottime_s()
         return True

@@ -18,6 +18,8 @@ from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.system.clock import Deadline
+from tests.simulator.calls import Died, alter
+from tests.simulator.cluster import roll
 
 SERVICE = Job("job", ("true",), Bounds.of_lease(2), wait=True, wait_for_s=100, takes_over=True)
 NIGHTLY = Job("job", ("true",), slot="8", takes_over=True)
@@ -124,6 +126,34 @@ def test_a_run_for_a_slot_gives_up_once_it_sees_a_renewal(cluster):
     with pytest.raises(LostElection):
         acquire(cluster, NIGHTLY)
     assert cluster.now_s < 6.5
+
+
+@pytest.mark.parametrize("looks_while_joint", [True, False])
+def test_a_lease_that_a_change_hands_on_late_is_no_renewal(cluster, looks_while_joint):
+    def die_at_the_leases(message):
+        if isinstance(message, m.RenewMany):
+            handed_on.append(message)
+            raise Died
+
+    def look():
+        return watch.judge(n1, "job", tenure, Deadline(5))
+
+    n2_holds(cluster, slot="7", lease_s=51)
+    n1, watch, handed_on = cluster.session("n1"), takeover.HolderWatch(1, NIGHTLY.bounds), []
+    tenure = n1.who("job").tenure
+    seen = {look()}
+    cluster.on_ask = die_at_the_leases
+    with pytest.raises(Died):
+        alter(cluster, n1.electorate(), roll(1, 2, 3, 4))
+    cluster.on_ask = lambda _: None
+    for _ in range(3):
+        cluster.sleep(3.0)
+        for node in ("n1", "n2", "n3"):
+            cluster.ledger(node).give_lease(handed_on[0])
+        if looks_while_joint:
+            seen.add(look())
+    alter(cluster, n1.electorate(), roll(1, 2, 3, 4))
+    assert {*seen, look()} == {takeover.Holder.UNKNOWN}
 
 
 @pytest.mark.parametrize(("lease_s", "patience_s"), [(2, 1.2), (10, 6.0), (51, 15.0)])
