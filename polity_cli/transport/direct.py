@@ -21,10 +21,12 @@ from polity_cli.consensus.messages import (
     AskEnd,
     AskQueue,
     ListBallots,
+    ListLeases,
     ListRegisters,
     PrepareMany,
     Query,
     Renew,
+    RenewMany,
 )
 from polity_cli.serf.client import SerfClient
 from polity_cli.transport.access import AgentAddress, Handshake
@@ -44,7 +46,7 @@ _SHORT_LEASE_S, _SHORT_LEASE_QUERY_AFTER_S = 4, 0.12
 _MANY_QUERY_AFTER_S = 2.0
 """The delay for messages about many roles, which take longer to answer. An answer by Serf has room for only a
 few roles, so one Serf query would lead to hundreds more."""
-_MANY = (ListBallots, ListRegisters, PrepareMany, AcceptMany)
+_MANY = (ListBallots, ListRegisters, ListLeases, PrepareMany, AcceptMany, RenewMany)
 _BACKOFF_S = 0.2
 """A query for which the node has no budget left is tried again after up to this time."""
 _SEND_TIMEOUT_S = 1.0

@@ -249,7 +249,7 @@ _KINDS = {shape: kind for kind, (shape, _) in _SHAPES.items()}
 _FIRST_REPLY = 33
 # Version and kind, as the second and third byte of an encoded message.
 _LONG_LIST_KINDS = (bytes([VERSION, 41]), bytes([VERSION, 42]))
-_MANY_ROLE_KINDS = tuple(bytes([VERSION, kind]) for kind in (14, 15, 16, 17))
+_MANY_ROLE_KINDS = tuple(bytes([VERSION, kind]) for kind in (14, 15, 16, 17, 19, 20))
 _ANNOUNCEMENT_KIND = bytes([VERSION, _KINDS[m.Announce]])
 _READ_KINDS = tuple(bytes([VERSION, _KINDS[kind]]) for kind in (m.Read, m.AskLease, m.AskQueue, m.AskEnd))
 _LIST_AT = 2 + len(_REPLY_HEAD)

@@ -18,8 +18,6 @@ from tests.simulation.random_schedule import FAULTS_WITH_CHANGES_S, MemoryLedger
 from tests.simulator.electorates import node_count, voter_id
 from tests.simulator.memory_ledger import MemoryLedger, MemoryTransaction
 
-_LEASE_LISTS = (m.ListLeases, m.RenewMany)
-
 
 class EarlierLedger(MemoryLedger):
     is_upgraded = False
@@ -53,8 +51,9 @@ def answer(ledger, data, *reply_bytes):
     """`handler.answer`, as the version of this ledger's voter has it."""
     if getattr(ledger, "is_upgraded", True):
         return handler.answer(ledger, data, *reply_bytes)
-    if codec.is_about_many(data) or isinstance(message := codec.decode_message(data), _LEASE_LISTS):
+    if codec.is_about_many(data):
         raise codec.Garbled("a message of a kind unknown here")
+    message = codec.decode_message(data)
     reply = handler.handle(ledger, message)
     if isinstance(reply, m.State) and message.role == ELECTORATE:
         reply = m.State(*reply[:4], *ledger.register(ELECTORATE), reply.serial)

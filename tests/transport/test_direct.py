@@ -255,6 +255,16 @@ def test_a_message_that_is_too_long_for_serf_goes_only_directly(network, link, s
     assert serf.asked == [(READ, False)]
 
 
+@pytest.mark.parametrize(
+    "message", [m.ListLeases(b"attempt1", b"polity-1", 2), m.RenewMany(b"attempt1", b"polity-1", 2, ())]
+)
+def test_lists_of_leases_count_as_messages_about_many_roles(network, serf, message):
+    network.ask(message, again=False)
+    network.listen(2 * QUERY_AFTER_S)
+    assert serf.asked == []
+    assert codec.is_about_many(codec.encode(message))
+
+
 def test_without_a_socket_there_are_only_queries(tmp_path):
     serf = Agent("n1")
     connect(serf, "polity", AgentAddress(str(tmp_path / "none"))).ask(READ, again=False)
