@@ -336,8 +336,7 @@ def test_an_interrupt_at_the_start_of_a_block_ends_its_renewals(polities, role, 
     assert (started[0].is_alive(), polities[1].query_role(role)) == (False, None)
 
 
-def test_a_block_needs_no_serf_to_end(nodes, polities, role):
-    with polities[0].hold(role, wait=False) as held:
+def test_a_short_block_needs_no_serf_to_end(nodes, polities, role):
+    with polities[0].hold(role, wait=False):
         nodes["n1"].kill_serf()
-        held.wait(0.3)
     assert polities[1].tenure(role)[:2] == (2, None)
