@@ -13,6 +13,7 @@ from polity_cli.errors import SerfError
 from polity_cli.transport.port import Node
 
 _SHOWN_AFTER_S = 1.0
+"""Most commands end sooner, and a line that only flickers helps nobody."""
 
 # What an operation waits for in each phase. The phases of a founding are shown under their own names.
 _AWAITED = {

@@ -23,7 +23,7 @@ TESTS = {
         "setup/test_files.py::test_a_file_that_receives_a_secret_is_closed_to_others",
         "transport/test_access.py::test_a_wrong_proof_gets_no_byte",
         "transport/test_access.py::test_an_impostor_learns_nothing_and_locks_nobody_out",
-        "transport/test_listener.py::test_only_its_own_user_reaches_the_agent",
+        "transport/exchange/test_listener.py::test_only_its_own_user_reaches_the_agent",
         "voter/test_permissions.py::test_a_new_ledger_is_private_from_the_start",
     ],
     "a group that may write the ledger": [
@@ -45,8 +45,8 @@ TESTS = {
         "http/test_hosts.py::test_checks_and_prometheus_may_use_any_name",
     ],
     "a host that reaches the direct port": [
-        "transport/test_exchange.py::test_an_unauthenticated_peer_gets_no_data",
-        "transport/test_limits.py::test_silent_peers_neither_keep_an_agent_out_nor_displace_it",
+        "transport/exchange/test_server.py::test_an_unauthenticated_peer_gets_no_data",
+        "transport/exchange/test_limits.py::test_silent_peers_neither_keep_an_agent_out_nor_displace_it",
     ],
     "a node that [a new key]": [
         "transport/test_tokens.py::test_an_old_token_loses_its_connection_and_a_healthy_peer_keeps_its_own",
