@@ -24,8 +24,8 @@ from functools import partial
 from polity_cli.client.client import Client
 from polity_cli.client.connect import check_reload, connect_to_serf
 from polity_cli.client.local import enrolled_nodes, node_name
-from polity_cli.client.session import DEFAULT_TIMEOUT_S
 from polity_cli.config.direct import DirectSettings
+from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.errors import LedgerError, NotFounded, PolityError, SerfUnreachable

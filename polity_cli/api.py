@@ -21,8 +21,9 @@ from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.explain import error_of
 from polity_cli.client.local import node_name
 from polity_cli.client.seats import check_seats
-from polity_cli.client.session import DEFAULT_TIMEOUT_S, TENURES, Session
+from polity_cli.client.session import TENURES, Session
 from polity_cli.config import environment, settings
+from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.operation import Outcome, Purpose
 from polity_cli.consensus.rollback import rollback_advice
@@ -53,12 +54,10 @@ from polity_cli.system.threads import complete, start_thread
 from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S, subscribe
 from polity_cli.voter.events import Voter
 from polity_cli.voter.ledger import Ledger, ledger_path
-from polity_cli.watch.iterator import Feed, Watch
+from polity_cli.watch.iterator import CLOSE_TIMEOUT_S, Feed, Watch
 
 _TICK_S = 0.25
 """How soon the voter notices `close` while the caller's stream is silent, which only the caller may end."""
-_ABORT_S = 2.0
-"""An aborted operation ends within 0.2 s, unless it is in a call to a Serf agent that hangs."""
 
 
 class Election(Future[Tenure]):
@@ -196,7 +195,7 @@ class Polity:
             feed.stop()
         # Elections need the client to find out their outcome.
         running: list[Future[Any]] = [*aborted, *(feed.ended for feed in feeds)]
-        wait_for_futures(running, timeout=_ABORT_S)
+        wait_for_futures(running, timeout=CLOSE_TIMEOUT_S)
         self._client.close()
         if self._voter is not None:
             self._voter.join(timeout=DISCONNECT_TIMEOUT_S + 2.0)

@@ -29,13 +29,11 @@ from polity_cli.client.local import node_name, open_ledger
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.errors import FoundingRefused, NoQuorum, OutcomeUnknown, PolityError
+from polity_cli.membership.first_election import RETRY_S
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import Ledger
 
 T = TypeVar("T")
-
-_RETRY_S = 0.4
-"""Two gossip ticks, in which a voter that has just started becomes known."""
 
 
 class Invocation:
@@ -130,10 +128,10 @@ class Invocation:
             try:
                 return operation()
             except (NoQuorum, FoundingRefused) as error:
-                if not self.options.wait or self.deadline.left_s() <= _RETRY_S or self.interruption.signal:
+                if not self.options.wait or self.deadline.left_s() <= RETRY_S or self.interruption.signal:
                     raise
                 self._progress.note(str(error))
-                self.interruption.wait(_RETRY_S)
+                self.interruption.wait(RETRY_S)
 
     def report(self, answer: Answer) -> int:
         """End the session, print the answer with the key `command` added, and return the exit code."""

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 import click
 
 from polity_cli.cli.terminal import say
-from polity_cli.config.duration import seconds
+from polity_cli.config.duration import DEFAULT_TIMEOUT_S, seconds
 from polity_cli.config.paths import expanded
 from polity_cli.config.settings import Settings, load
 from polity_cli.consensus.tenure import MAX_SEATS, usable_reason
@@ -15,7 +15,6 @@ from polity_cli.consensus.tenure import MAX_SEATS, usable_reason
 Function = Callable[..., Any]
 """The callback of a command, which returns the exit code."""
 
-DEFAULT_TIMEOUT_S = 15.0
 
 EXIT_CODES = {
     0: "yes: done, held, answered",

@@ -43,7 +43,7 @@ class TerminalFrontend(Frontend):
                 try:
                     yield session
                 finally:
-                    # A waiter comes here again and again.
+                    # A waiter borrows many sessions, and names each rolled-back voter once.
                     progress.end(
                         session.undecodable_answers, sorted({*session.rolled_back} - self._rolled_back)
                     )

@@ -16,7 +16,7 @@ from weakref import WeakSet
 
 from polity_cli.client.broadcast import Broadcaster, Watch
 from polity_cli.client.connect import SERF_LIMIT_S, Dialer, destination
-from polity_cli.client.connections import Connections, Holding
+from polity_cli.client.connections import Connections, HolderTerms
 from polity_cli.client.follow import Follower, Sources
 from polity_cli.client.session import Session, save_end
 from polity_cli.config.settings import Settings
@@ -33,7 +33,7 @@ _SAVE_EVERY_S = 10.0
 _SAVE_TIMEOUT_S = 0.5
 """A command should not wait long for a locked ledger after it has printed its answer."""
 _KEPT_S = 10.0
-"""For what takes queries and seldom changes: a name's spelling, and without a ledger the polity."""
+"""For what seldom changes: spellings, the serial numbers of other processes, a polity without a ledger."""
 _KEPT_WHEN_IDLE = _KEPT_PER_SESSION = 4
 """So busy threads share a set of connections, and the set shrinks again when their work ends."""
 
@@ -62,7 +62,7 @@ class Client:
         self._uses_ledger = uses_ledger
         self._is_closed = False
         self._electorate: Electorate | None = None
-        self._learned_s = self._saved_s = self._spelt_s = -inf
+        self._learned_s = self._saved_s = self._refreshed_s = -inf
         self._spellings: dict[str, str] = {}
         self._serials: dict[Source, int] = {}
         self._unsaved_on = ""
@@ -139,7 +139,7 @@ class Client:
         limit_s: float = SERF_LIMIT_S,
         *,
         watch: Watch = lambda event: None,
-        holding: Holding | None = None,
+        holding: HolderTerms | None = None,
     ) -> Iterator[Session]:
         """Lend a session to this thread. Do not sleep for long in the block. Raises PolityError.
 
@@ -187,7 +187,7 @@ class Client:
         """Give a client that does not use the ledger its first serial numbers. This waits for the disk."""
         self._sync_serials(node)
 
-    def _borrow(self, limit_s: float, holding: Holding | None) -> Connections:
+    def _borrow(self, limit_s: float, holding: HolderTerms | None) -> Connections:
         settings = self.settings
         with self._lock:
             self._sessions += 1
@@ -204,7 +204,7 @@ class Client:
             raise
         return connections
 
-    def _pop(self, holding: Holding | None) -> Connections | None:
+    def _pop(self, holding: HolderTerms | None) -> Connections | None:
         with self._lock:
             found = next((it for it in reversed(self._idle) if it.suits(holding)), None)
             if found is not None:
@@ -224,11 +224,13 @@ class Client:
             connections.close()
 
     def _make_session(
-        self, connections: Connections, stop: Stop, watch: Watch, holding: Holding | None
+        self, connections: Connections, stop: Stop, watch: Watch, holding: HolderTerms | None
     ) -> Session:
         ledger = connections.ledger.current() if self._uses_ledger else None
-        if ledger is not None:
-            self._add_serials(ledger.known_serials())  # other processes may have found a rollback
+        if self.dialer.clock() >= self._refreshed_s + _KEPT_S:
+            if ledger is not None:
+                self._add_serials(ledger.known_serials())  # other processes may have found a rollback
+            self._spellings, self._refreshed_s = {}, self.dialer.clock()
         voters = Broadcaster(
             connections.network,
             watch=watch,
@@ -243,8 +245,6 @@ class Client:
         session = Session(connections, voters, ledger, holding)
         if holding is None and ledger is None and self.dialer.clock() < self._learned_s + _KEPT_S:
             session.records.current = learned
-        if self.dialer.clock() >= self._spelt_s + _KEPT_S:
-            self._spellings, self._spelt_s = {}, self.dialer.clock()
         if holding is None or not holding.role:  # a holder keeps the spelling under which it has won
             session.names.spellings = self._spellings
         return session

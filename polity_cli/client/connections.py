@@ -21,7 +21,7 @@ _WITHOUT_SERF_S = 4.0
 """How long a holder does without a Serf agent that has failed. If Serf hangs, each try delays a renewal."""
 
 
-class Holding(NamedTuple):
+class HolderTerms(NamedTuple):
     """The terms of a session on which a role depends. Nothing but the voters of `electorate` may fail it.
 
     The session needs only one of the two agents on `node`, polity's or Serf's. Beside polity's agent, each
@@ -44,7 +44,7 @@ class Connections:
         dialer: Dialer,
         settings: Settings,
         limit_s: float,
-        holding: Holding | None,
+        holding: HolderTerms | None,
         serf: SerfClient | None = None,
     ) -> None:
         self.settings = settings
@@ -67,11 +67,11 @@ class Connections:
             self.close = opened.pop_all().close
         self._opened_s = self._clock()
 
-    def suits(self, holding: Holding | None) -> bool:
+    def suits(self, holding: HolderTerms | None) -> bool:
         """A holder sets the time limit of its Serf connection, and other sessions go by Serf's node name."""
         return self._has_serfs_name if holding is None else self._owns_serf and self.node == holding.node
 
-    def prepare(self, settings: Settings, limit_s: float, holding: Holding | None) -> bool:
+    def prepare(self, settings: Settings, limit_s: float, holding: HolderTerms | None) -> bool:
         """Get ready for a session. Returns False if new connections would serve it better."""
         self._limit_serf(min(limit_s, SERF_LIMIT_S))
         self.network.start_session([voter.node for voter in holding.electorate.voters] if holding else ())
@@ -88,7 +88,7 @@ class Connections:
             self.serf.set_timeout(limit_s)
 
 
-def _connect(dialer: Dialer, settings: Settings, limit_s: float, holding: Holding | None) -> SerfClient:
+def _connect(dialer: Dialer, settings: Settings, limit_s: float, holding: HolderTerms | None) -> SerfClient:
     if holding is None or not is_served(dialer.agent(settings, holding.node)):
         return dialer.serf(settings, limit_s)
     try:

@@ -41,7 +41,7 @@ class Follower:
     """Follows the terms of `roles`, spelt as the voters know them, or of all roles. Belongs to one thread.
 
     `with_queue`, changes of the queues count too. Of the followers with a `place` in a queue, the agent wakes
-    only the first on its node.
+    only the first two on its node.
     """
 
     def __init__(
@@ -68,6 +68,11 @@ class Follower:
     def is_served(self) -> bool:
         """Whether the agent reports all changes. Agents of earlier versions do not."""
         return not self._follows_all and self._subscription.served >= self._roles
+
+    @property
+    def is_blind(self) -> bool:
+        """Whether the last wait had neither the agent nor a ledger."""
+        return not (self.is_served or self._has_ledger)
 
     def add(self, role: str) -> None:
         """Follow one more role. A long list is read from the ledger, to leave room for other followers."""

@@ -25,10 +25,12 @@ from time import monotonic, sleep
 from typing import NamedTuple
 
 from polity_cli.client.backlog import Backlog
-from polity_cli.client.session import DEFAULT_TIMEOUT_S, Session
+from polity_cli.client.session import Session
+from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.system.byte_locks import lock_byte, locked_byte, unlock_all
 
 _RANKS_PER_S = 1_000_000
+"""A rank is a time in microseconds, so two commands seldom want the same byte."""
 _POLL_FIRST_S, _POLL_S = 0.02, 0.1
 """A wait for a lock can have no time limit. The next command polls often, and a hundred others rarely."""
 _STALLED_S = 5.0

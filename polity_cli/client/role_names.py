@@ -22,10 +22,8 @@ from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure, check_visible
 from polity_cli.errors import BadInput, LedgerError, NoQuorum
 from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import ANSWER_S
 from polity_cli.voter.ledger import Ledger
-
-_LIST_S = 2.0
-"""How long a user without the ledger waits for the list of roles: a mistyped name must fail soon."""
 
 
 class RoleNames:
@@ -97,7 +95,7 @@ class RoleNames:
         if self._ledger is not None:
             return self._ledger.roles_beyond_ascii()
         with suppress(NoQuorum):  # with hooks alone, a long list takes many seconds
-            return self.all(deadline.within(_LIST_S))
+            return self.all(deadline.within(ANSWER_S))
         return ()
 
     def _tenure_of(self, name: str, deadline: Deadline) -> Tenure:

@@ -12,10 +12,11 @@ from functools import partial
 
 from polity_cli.client import addresses, queries
 from polity_cli.client.broadcast import Broadcaster
-from polity_cli.client.connections import Connections, Holding
+from polity_cli.client.connections import Connections, HolderTerms
 from polity_cli.client.operations import run_operation
 from polity_cli.client.records import ElectorateRecords
 from polity_cli.client.role_names import RoleNames, answered
+from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.paths import file_of
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry
@@ -43,8 +44,6 @@ from polity_cli.transport.lending import RunFiles, report_end
 from polity_cli.transport.port import Node
 from polity_cli.voter.ledger import Ledger
 
-DEFAULT_TIMEOUT_S = 15.0
-"""Enough for several rounds of an election by hooks on a busy cluster."""
 TENURES = 20
 """The default length of a role's log."""
 _FEW_NAMES = 10
@@ -65,7 +64,11 @@ class Session:
     """
 
     def __init__(
-        self, connections: Connections, voters: Broadcaster, ledger: Ledger | None, holding: Holding | None
+        self,
+        connections: Connections,
+        voters: Broadcaster,
+        ledger: Ledger | None,
+        holding: HolderTerms | None,
     ) -> None:
         self.connections = connections
         self.serf = connections.serf

@@ -16,6 +16,9 @@ _SECONDS_IN = {
 _UNITS = {unit: seconds for seconds, units in _SECONDS_IN.items() for unit in units.split()}
 _PART = r"(\d+(?:\.\d+)?) *([a-z]+) *"
 
+DEFAULT_TIMEOUT_S = 15.0
+"""The time limit of an operation: enough for several rounds of an election by hooks on a busy cluster."""
+
 
 def seconds(value: object) -> float:
     """Return a duration in seconds. Raises ValueError."""

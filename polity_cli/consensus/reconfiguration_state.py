@@ -15,6 +15,7 @@ from polity_cli.consensus.tenure import Tenure
 Registers = dict[str, m.Register]
 
 _ASK_AGAIN_S = 0.5
+"""More than a round trip by Serf, with a gossip tick in each direction."""
 _MANY = 50
 """With this many voters, requests are resent half as often, because one node has to process all replies."""
 _MANY_ROLES_BYTES = 10_000

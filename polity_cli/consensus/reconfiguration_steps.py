@@ -9,6 +9,7 @@ from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
 
 _YIELD_S = (0.5, 2.0)
+"""From one to four resends: enough for a rival to finish its step."""
 _LONGEST_YIELD = 4
 """Repeated back-offs grow up to this multiple of the first back-off."""
 

@@ -18,12 +18,13 @@ from polity_cli.devcluster.node import DevNode, PortTaken
 from polity_cli.devcluster.settings import Settings, Voters
 from polity_cli.devcluster.wait import wait_for
 from polity_cli.errors import BadInput, SerfError
+from polity_cli.transport.port import GOSSIP_TICK_S
 
 T = TypeVar("T")
 
 _ATTEMPTS = 3
-_GOSSIP_TICK_S = 0.2
 _JOIN_AGAIN_S = 5.0
+"""Gossip that was missed would otherwise wait for Serf's full exchange, every 30 s."""
 # How many nodes a new node joins. One seed is enough, unless that seed dies at the same moment.
 _SEEDS = 3
 
@@ -200,7 +201,7 @@ class DevCluster:
             self._add(self.settings)
         # An agent gossips at fixed intervals from its start, so agents should not start at the same time.
         started = time.monotonic()
-        phases = sorted(random.uniform(0, _GOSSIP_TICK_S) for _ in self.nodes)
+        phases = sorted(random.uniform(0, GOSSIP_TICK_S) for _ in self.nodes)
         for node, phase_s in zip(random.sample(self.nodes, len(self.nodes)), phases, strict=True):
             time.sleep(max(0.0, started + phase_s - time.monotonic()))
             node.spawn_serf()

@@ -21,11 +21,10 @@ from polity_cli.transport.endpoint import Endpoint, tag_name
 from polity_cli.transport.exchange.connection import PEER_ERRORS, connect_to_peer
 from polity_cli.transport.exchange.directory import ASK_STATUS
 from polity_cli.transport.exchange.tls import client_context
+from polity_cli.transport.port import ANSWER_S, GOSSIP_TICK_S
 from polity_cli.transport.serf_queries import VOTER_TAG
 from polity_cli.wire import codec
 
-_TIMEOUT_S = 2.0
-_RETRY_S = 0.2
 _AGENT_LOG = "its log (journalctl -u polity)"
 
 
@@ -45,11 +44,11 @@ def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Fi
     listening = {name for name, endpoint in endpoints.items() if endpoint}
     question = codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0))
     with closing(link):
-        deadline = Deadline(_TIMEOUT_S)
+        deadline = Deadline(ANSWER_S)
         answered = _answers(link, question, endpoints.keys())
         # A restarted agent has a new token. The first query makes this node's agent reread it, so retry.
         while (silent := listening - answered.keys()) and deadline.left_s():
-            sleep(_RETRY_S)
+            sleep(GOSSIP_TICK_S)
             answered |= _answers(link, question, silent)
         seen = _answers(link, ASK_STATUS + node.encode(), answered.keys() - {node})
     yield from _check_status(node, seen)
@@ -106,7 +105,7 @@ def _member(serf: SerfClient, node: str) -> Member | None:
 
 def _own_port_problem(serf: SerfClient, rpc_addr: str, node: str, tag: str) -> str:
     """Why other agents cannot connect to this node's agent; empty if they can, as far as this node sees."""
-    deadline = Deadline(_TIMEOUT_S)  # an agent that has just started has yet to set its tag
+    deadline = Deadline(ANSWER_S)  # an agent that has just started has yet to set its tag
     while True:
         me = _member(serf, node)
         endpoint = Endpoint.of(me.tags.get(tag, "")) if me else None
@@ -118,7 +117,7 @@ def _own_port_problem(serf: SerfClient, rpc_addr: str, node: str, tag: str) -> s
             problem = f"its agent does not listen at {endpoint.host or me.addr}, TCP port {endpoint.port}"
         if not deadline.left_s():
             return problem
-        sleep(_RETRY_S)
+        sleep(GOSSIP_TICK_S)
 
 
 def _own_hosts(rpc_addr: str, me: Member, endpoint: Endpoint) -> list[str]:
@@ -133,7 +132,7 @@ def _accepts(host: str, endpoint: Endpoint) -> bool:
     """Whether the agent that has published `endpoint` completes a handshake at `host`."""
 
     async def connect() -> None:
-        async with asyncio.timeout(_TIMEOUT_S):
+        async with asyncio.timeout(ANSWER_S):
             (await connect_to_peer(host, endpoint, client_context())).close()
 
     with suppress(*PEER_ERRORS):
@@ -165,7 +164,7 @@ def _answers(link: AgentLink, message: bytes, voters: Collection[str]) -> dict[s
     if not voters:
         return answers  # without names, the agent would ask all voters
     number = link.ask(message, sorted(voters))
-    deadline = Deadline(_TIMEOUT_S)
+    deadline = Deadline(ANSWER_S)
     while not answers.keys() | given_up >= set(voters) and deadline.left_s():
         answer = link.next()
         if answer is None:

@@ -19,11 +19,11 @@ from polity_cli.membership.rescue import reports_on
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Done, Response
 from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.port import ANSWER_S
 from polity_cli.transport.serf_queries import RELAY_FACTOR
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import codec
 
-_VOTER_TIMEOUT_S = 2.0
 _BUSY_TIMEOUT_S = 8.0
 """The time limit if a voter should answer. It may be slow: Serf runs its event handlers one by one."""
 _SLOW_MS = 500
@@ -125,7 +125,7 @@ def check_voter(settings: Settings, serf: SerfClient, node: str, *, has_ledger: 
     `has_ledger` says whether the node has a usable ledger, without which the voter cannot answer.
     """
     program = _voting_program(settings, serf, node)
-    timeout_s = _BUSY_TIMEOUT_S if program and has_ledger else _VOTER_TIMEOUT_S
+    timeout_s = _BUSY_TIMEOUT_S if program and has_ledger else ANSWER_S
     answers: list[bytes] = []
     if program == "polity agent":
         # Serf logs an error if a client disconnects before its query times out. So try a short query first.

@@ -26,25 +26,21 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, SerfError
 from polity_cli.failover import policy as rules
 from polity_cli.failover.policy import Action, HolderState, Observation, RoleView
-from polity_cli.failover.schedule import DEFAULT_INTERVAL_S, QuerySchedule
+from polity_cli.failover.schedule import DEFAULT_INTERVAL_S, RETRY_S, QuerySchedule
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
+from polity_cli.transport.direct import MEMBERS_CACHE_S
+from polity_cli.transport.port import ANSWER_S
 
 _POLL_S = 0.25
 """Adds little to the seconds that Serf needs to declare a node failed."""
 _CHECK_POLL_S = 0.05
 """While `only_if` runs, a take-over waits for it."""
-_MEMBERS_POLL_S = 1.0
-"""The list of all nodes is read less often than the status of the holders alone."""
 _OPERATION_S = 4.0
 """Shorter than `MAX_BLIND_S`, so that an operation does not restart the timers of other roles."""
-_RETRY_S = 2.0
-"""The pause after a failed `only_if`, and after an error of the Serf agent."""
-_QUERY_S = 2.0
-"""Enough for an answer by hooks, and short because no role is observed meanwhile."""
 _SOON_S = 3.0
-"""Longer than `_QUERY_S`, so that a query never delays an action."""
+"""Longer than `ANSWER_S`, so that a query never delays an action."""
 _HISTORY_LIMIT = 10
 """A voter may have recorded several tenures for one term, of which one was chosen."""
 _SYNC_S = 30.0
@@ -80,7 +76,7 @@ class FailoverManager:
 
     def serf_failed(self) -> None:
         """Note that the Serf agent was unreachable. When it is back, its member list may be incomplete."""
-        self._distrust_members(_RETRY_S)
+        self._distrust_members(RETRY_S)
         self._observed_s = boottime_s()
 
     def _distrust_members(self, seconds: float) -> None:
@@ -109,7 +105,7 @@ class FailoverManager:
                 except NotFounded:
                     if self.schedule.is_once:
                         raise
-                    pause_s = _RETRY_S
+                    pause_s = RETRY_S
                 yield
                 # An operation returns no pause, because the roles have to be observed again after it.
                 if pause_s > 0.0:
@@ -144,7 +140,7 @@ class FailoverManager:
     def _due_actions(self, session: Session, now_s: float) -> dict[str, tuple[Action, float]]:
         """Return what to do about each role, and when; roles that need nothing are left out."""
         views = {role: view for role, view in self._views.items() if view.state is not HolderState.HELD}
-        if views and now_s >= self._members_read_s + _MEMBERS_POLL_S:
+        if views and now_s >= self._members_read_s + MEMBERS_CACHE_S:
             self._alive, self._members_read_s = self._read_members(session), now_s
         due = {}
         for role, view in views.items():
@@ -210,7 +206,7 @@ class FailoverManager:
         if electorate is not None:
             voters = {e.voter for e in electorate.voters if e.node in alive}
             if not electorate.is_quorum(voters):
-                self._distrust_members(_MEMBERS_POLL_S)  # until the next time the list is read
+                self._distrust_members(MEMBERS_CACHE_S)  # until the next time the list is read
         return alive
 
     def _is_fit(self, role: str, node: str) -> bool:
@@ -232,7 +228,7 @@ class FailoverManager:
         if self._unfit.get(role) != problem:
             logger.warning("%s: this node is not fit to take it: %s", role, problem)
         self._unfit[role] = problem
-        self._views[role] = self._views[role]._replace(retry_s=boottime_s() + _RETRY_S)
+        self._views[role] = self._views[role]._replace(retry_s=boottime_s() + RETRY_S)
         return False
 
     def _forget_check(self, role: str) -> None:
@@ -301,7 +297,7 @@ class FailoverManager:
         tenure = None
         try:
             with suppress(NoQuorum, SerfError):
-                tenure = session.who(role, deadline=Deadline(_QUERY_S)).tenure
+                tenure = session.who(role, deadline=Deadline(ANSWER_S)).tenure
         except NotFounded:
             self.schedule.postpone(role, boottime_s())
             raise

@@ -9,6 +9,7 @@ import random
 from collections.abc import Collection
 
 from polity_cli.system.clock import backoff_s
+from polity_cli.transport.port import ANSWER_S
 
 DEFAULT_INTERVAL_S = 20.0
 """A missed announcement is rare, and only delays a take-over."""
@@ -20,8 +21,8 @@ _FIRST_S = 1.5
 """Hooks have usually answered the other nodes' queries about the same event by then."""
 _FIRST_PER_NODE_S = 0.3
 """One event starts a process on every node, and their queries must not reach the hooks at once."""
-_RETRY_S = 2.0
-"""As long as the manager waits for an answer, so a retry at most doubles the load."""
+RETRY_S = ANSWER_S
+"""The pause after any failure of failover. An earlier query may be answered until then."""
 _MAX_TRIES = 2
 _HOOK_FACTOR = 10
 """Without agents the voters are hooks, and each query starts a process on every node."""
@@ -53,7 +54,7 @@ class QuerySchedule:
     def query_sent(self, role: str, now_s: float) -> None:
         """Schedule a retry with exponential backoff, because silent voters may be overloaded."""
         tries = self._unanswered[role] = self._unanswered.get(role, 0) + 1
-        self._next_s[role] = now_s + backoff_s(tries, _RETRY_S, self._pause_s()) * _jitter()
+        self._next_s[role] = now_s + backoff_s(tries, RETRY_S, self._pause_s()) * _jitter()
 
     def query_answered(self, role: str, now_s: float) -> None:
         """Note that a quorum has answered."""

@@ -9,12 +9,10 @@ from polity_cli.client.client import Client
 from polity_cli.config.settings import Settings
 from polity_cli.errors import NotFounded, PolityError, SerfAuthError, SerfTimeout, SerfUnreachable
 from polity_cli.failover.manager import FailoverManager
+from polity_cli.failover.schedule import RETRY_S
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
 from polity_cli.voter.run_locks import RunLock, lock_failover
-
-_RETRY_S = 2.0
-"""The pause after an error, or when another process has the lock."""
 
 
 class FailoverService:
@@ -39,7 +37,7 @@ class FailoverService:
                     self._manage()
                 except (PolityError, OSError) as error:
                     self._log_failure(error)
-                self._stop.wait(_RETRY_S)
+                self._stop.wait(RETRY_S)
 
     def run_once(self) -> bool:
         """Manage the roles until they are settled; False if another process manages them.
@@ -72,7 +70,7 @@ class FailoverService:
                         return
                     if self._lock is None and not isinstance(error, SerfTimeout):
                         return  # without the lock, each event would add another process that retries
-                self._stop.wait(_RETRY_S)
+                self._stop.wait(RETRY_S)
 
     def close(self) -> None:
         """Release the lock, so that another process can manage the roles."""

@@ -41,7 +41,9 @@ _LOCK_TIMEOUT_S = 10.0
 _LOCK_MODE = 0o660
 """Only the owner and the group may open the lock files, because opening is enough to lock them."""
 _ANNOUNCE_WAIT_S = 0.5
+"""A person does not notice a shorter wait, so it needs no message."""
 _POLL_CHILD_S = 0.5
+"""Only a lost SIGCHLD makes the guard wait this long."""
 
 _FORWARDED = (
     signal.SIGHUP,

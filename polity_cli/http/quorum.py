@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from math import inf
 
 from polity_cli.client.client import Client
-from polity_cli.client.connections import Holding
+from polity_cli.client.connections import HolderTerms
 from polity_cli.client.resolver import Resolver
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import VACANT, Tenure
@@ -141,5 +141,5 @@ class Quorum:
             wait([self._view.reload()], _RELOAD_S)
             self._viewed_s = boottime_s()
         electorate = self._view.electorate
-        holding = electorate and Holding(self._view.node, electorate, _SERF_FALLBACK_S)
+        holding = electorate and HolderTerms(self._view.node, electorate, _SERF_FALLBACK_S)
         return self._client.session(self._stop, TIMEOUT_S, holding=holding)

@@ -8,6 +8,10 @@ from polity_cli.consensus.operation import Outcome
 from polity_cli.consensus.slot import NO_SLOT
 from polity_cli.errors import NotFounded
 from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import GOSSIP_TICK_S
+
+RETRY_S = 2 * GOSSIP_TICK_S
+"""The pause after too few voters have answered, in which one that has just started becomes known."""
 
 
 def elect_or_found(

@@ -8,7 +8,7 @@ from polity_cli.errors import Busy, FoundingRefused, LostElection, NoQuorum, Slo
 
 # `elect_or_found` imports this late, and by then an upgrade may have replaced the files of a waiting run.
 from polity_cli.membership import founding  # noqa: F401
-from polity_cli.membership.first_election import elect_or_found
+from polity_cli.membership.first_election import RETRY_S, elect_or_found
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import is_run_here
 from polity_cli.run.job import Job
@@ -18,8 +18,6 @@ from polity_cli.run.takeover import Holder, HolderWatch
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.run_locks import RunLock
 
-_FOUNDING_RETRY_S = 0.4
-"""Two gossip ticks, in which a voter that has just started becomes known."""
 _NEW_TERM = "polity run begins a term of its own"
 """The reason in the role's log when a node transfers the role to itself, unless the user gives a reason."""
 
@@ -85,10 +83,10 @@ class Candidacy:
                 # The stand-by retries too, and does not keep the other commands of this node waiting.
                 if session.is_crowded:
                     raise
-                if not job.wait or deadline.left_s() <= _FOUNDING_RETRY_S or self._frontend.stop.is_set():
+                if not job.wait or deadline.left_s() <= RETRY_S or self._frontend.stop.is_set():
                     raise
                 self._frontend.show_progress(str(error))
-                self._frontend.stop.wait(_FOUNDING_RETRY_S)
+                self._frontend.stop.wait(RETRY_S)
 
     def _start_term(
         self, session: Session, job: Job, lock: RunLock, held: Tenure, deadline: Deadline

@@ -44,8 +44,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.messages import Lease
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.system.clock import Deadline, boottime_s
-
-_ASK_VOTER_S = 2.0
+from polity_cli.transport.port import ANSWER_S
 
 
 class Wait(NamedTuple):
@@ -76,7 +75,7 @@ def wait_for_runs(
         return Wait(older_s)
     has_ended = latest.node == session.node and latest.term <= ended_up_to
     # A dead node must not delay the first lease beyond the wait, or other runs take the role over.
-    if not has_ended and not _has_ended(session, role, latest, min(left_s, _ASK_VOTER_S)):
+    if not has_ended and not _has_ended(session, role, latest, min(left_s, ANSWER_S)):
         return Wait(max(0, left_s - int(boottime_s() - answered_s)), latest.node, latest.term)
     return Wait(older_s if latest.term < tenure.term - 2 else 0)
 
@@ -88,7 +87,7 @@ def is_run_here(session: Session, role: str, tenure: Tenure, deadline: Deadline)
     """
     latest = _latest(session.leases(role, deadline=deadline))
     is_its_lease = (latest.node, latest.term) == (session.node, tenure.term)
-    return is_its_lease and latest.left_s > 0 and not _has_ended(session, role, latest, _ASK_VOTER_S)
+    return is_its_lease and latest.left_s > 0 and not _has_ended(session, role, latest, ANSWER_S)
 
 
 def _latest(leases: list[Lease]) -> Lease:

@@ -4,7 +4,7 @@ from contextlib import AbstractContextManager, suppress
 from typing import NamedTuple
 
 from polity_cli.client.client import Client
-from polity_cli.client.connections import Holding
+from polity_cli.client.connections import HolderTerms
 from polity_cli.client.explain import error_of
 from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.session import Session
@@ -35,7 +35,9 @@ class HeldRole(NamedTuple):
         """Borrow a session in which neither a Serf that hangs nor a lost message costs much of the grace."""
         grace_s = self.job.bounds.grace_s
         pace = Pace(ask_again_s=min(Pace().ask_again_s, grace_s / 5))
-        holding = Holding(self.node, self.electorate, min(limit_s, grace_s / 4), self.job.role, pace)
+        holding = HolderTerms(
+            self.node, self.electorate, serf_limit_s=min(limit_s, grace_s / 4), role=self.job.role, pace=pace
+        )
         return self.client.session(stop, limit_s, holding=holding)
 
     def admitted(self, session: Session, limit_s: float, wait_s: float) -> AbstractContextManager[None]:

@@ -4,13 +4,13 @@ import signal
 from math import ceil, inf
 from typing import NamedTuple
 
-from polity_cli.client.session import DEFAULT_TIMEOUT_S
+from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus.slot import NO_SLOT
 from polity_cli.errors import BadInput
+from polity_cli.system.clock import DAY_S
 
 QUERY_TIMEOUT_S = 5.0
 """The usual time limit of a query that a run sends to the voters."""
-_DAY_S = 86_400
 CLOCKS_DIFFER = 1.1 / 0.9
 """Linux lets a clock run up to a tenth too fast or too slow while it is corrected (adjtimex(2))."""
 
@@ -37,16 +37,16 @@ class Bounds(NamedTuple):
         values = zip(Bounds._fields, (check_s, grace_s, kill_grace_s), strict=False)
         given = {name: value for name, value in values if value is not None}
         for name, value in given.items():
-            if not 0 < value <= _DAY_S:
-                raise BadInput(f"{name} must be above 0 and at most {_DAY_S} seconds, not {value!r}")
+            if not 0 < value <= DAY_S:
+                raise BadInput(f"{name} must be above 0 and at most {DAY_S} seconds, not {value!r}")
         if lease_s is None:
             bounds = Bounds()._replace(**given)  # type: ignore[arg-type]
             bounds.check()
             return bounds
         if given:
             raise BadInput(f"lease_s and {next(iter(given))} exclude each other", hint="give lease_s alone")
-        if not 1 <= lease_s <= _DAY_S or lease_s % 1:
-            raise BadInput(f"lease_s must be a whole number of seconds from 1 to {_DAY_S}, not {lease_s!r}")
+        if not 1 <= lease_s <= DAY_S or lease_s % 1:
+            raise BadInput(f"lease_s must be a whole number of seconds from 1 to {DAY_S}, not {lease_s!r}")
         return Bounds.of_lease(int(lease_s))
 
     @property

@@ -28,7 +28,8 @@ from polity_cli.client.client import Client
 from polity_cli.client.explain import shell_word
 from polity_cli.client.gate import Caller
 from polity_cli.client.seats import seat_name
-from polity_cli.client.session import DEFAULT_TIMEOUT_S, Session
+from polity_cli.client.session import Session
+from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.settings import Settings
 from polity_cli.errors import BadInput, FoundingRefused, NotFit, PolityError, SlotTaken, Unfit
 from polity_cli.run import left_over
@@ -236,7 +237,9 @@ class Run:
             raise
         if seat:
             self.job = self.job._replace(role=seat_name(self._role, seat), seat=seat)
-            self._resolve_name(session)
+            if self._resolve_name(session) != self._role and seat == 1:
+                self._role = self.job.role
+                self._waiter.leave_queue(session)  # the queue belongs to the other spelling
         return bool(seat)
 
     def _stand_back(self, error: PolityError) -> None:
@@ -328,7 +331,7 @@ class Run:
     def _wait_for_earlier_commands(self, session: Session, held: HeldRole) -> bool:
         """Returns False if there was nothing to wait for."""
         first_s = _POLL_S if session.has_agent else _LONGEST_POLL_S
-        polls = int(self._earlier_until_s > 0)
+        polls = 1 if self._earlier_until_s else 0  # the winner may have asked once already
         while not self._stop.is_set():
             if polls:
                 pause_s = backoff_s(polls, first_s, _LONGEST_POLL_S)

@@ -3,14 +3,13 @@
 import signal
 from contextlib import ExitStack
 from threading import current_thread, main_thread
+from time import sleep
 
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.config.fitness import FitnessCheck
 from polity_cli.errors import NotFit
+from polity_cli.system.processes import EXIT_POLL_S
 from polity_cli.system.stop import Stop
-
-_POLL_S = 0.005
-"""Most checks end within milliseconds, and a hand-over waits for them."""
 
 
 def check_fit(policy: FailoverPolicy | None, node: str, stop: Stop) -> None:
@@ -23,8 +22,8 @@ def check_fit(policy: FailoverPolicy | None, node: str, stop: Stop) -> None:
             undo.callback(signal.signal, signal.SIGCHLD, signal.signal(signal.SIGCHLD, signal.SIG_DFL))
         check = FitnessCheck(policy, node)
         undo.callback(check.kill)
-        while (why := check.poll()) is None and not stop.wait(_POLL_S):
-            pass
+        while (why := check.poll()) is None and not stop.is_set():
+            sleep(EXIT_POLL_S)
     if why != "":
         raise NotFit(
             f"{node} is not fit for {policy.role}: {why or 'interrupted'}",

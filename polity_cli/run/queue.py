@@ -8,13 +8,12 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.errors import PolityError
 from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import ANSWER_S
 from polity_cli.voter.run_locks import lock_number
 
 _PLACE_S = 30
 """How long a place lasts without a renewal. In a longer queue it lasts a second for each waiter, which limits
 the voters to three renewals a second."""
-_LEAVE_TIMEOUT_S = 2.0
-"""Enough for one answer by hooks. A winner must not wait longer, since its place lapses anyway."""
 
 
 class OwnPlace:
@@ -40,7 +39,7 @@ class OwnPlace:
     def leave(self, session: Session) -> None:
         """Tell the voters. If that fails, the place lapses."""
         with suppress(PolityError):
-            session.renew_place(self._role, self.place, 0, deadline=Deadline(_LEAVE_TIMEOUT_S))
+            session.renew_place(self._role, self.place, 0, deadline=Deadline(ANSWER_S))
 
     def close(self) -> None:
         """Free the place's number for the next waiter on this node."""

@@ -16,7 +16,7 @@ import os
 import select
 import signal
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
@@ -26,12 +26,13 @@ from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Ended, Work
 from polity_cli.run.process.command import KILL_TAKES_S
 from polity_cli.run.process.orphans import Orphans
-from polity_cli.run.process.watchdog import cannot_end
+from polity_cli.run.process.watchdog import POLL_S, cannot_end
 from polity_cli.run.process.watchdog_link import WatchdogLink
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.signals import STOP_SIGNALS
+from polity_cli.system.timers import Alarm
 from polity_cli.voter.run_locks import RunLock
 
 ROLE_LOST = 122
@@ -39,8 +40,6 @@ ROLE_LOST = 122
 _START_FAILURES = {errno.ENOENT: 127, errno.EAGAIN: 125, errno.ENOMEM: 125}
 _INSPECT_EVERY_S = 0.5
 """How often the runner reaps unrelated orphans, if it may adopt any, or retries to start the confirmer."""
-_POLL_S = 0.05
-"""How often the runner kills what is left of a command whose watchdog is late."""
 _ANSWERED = b"\0"
 """Signal numbers arrive through the same pipe, and no signal has the number 0."""
 _WATCHDOG_LATE_S = 0.25
@@ -112,7 +111,7 @@ class Runner:
                 os.set_blocking(fd, False)
             _pass_signals_to(self._waker)
             self._watchdog.prepare(self._held.job, self._held.node, self._held.lock)
-            self._orphans = Orphans(self._watchdog.pid)
+            self._orphans, self._alarm = Orphans(self._watchdog.pid), Alarm()
         except OSError as error:  # too little memory, or too many processes or open files
             self._ended = self._unstarted(error.errno or 0)
             return
@@ -132,18 +131,24 @@ class Runner:
             ready = select.poll()
             ready.register(self._watchdog.events, select.POLLIN)
             ready.register(self._wake, select.POLLIN)
-            while self._ended is None:
-                self._wait_for_events(ready, self._orphans)
+            ready.register(self._alarm, select.POLLIN)
+            with closing(self._alarm):
+                while self._ended is None:
+                    self._wait_for_events(ready, self._orphans)
         self._confirmer.stop()
         signal.set_wakeup_fd(-1)
         assert self._ended is not None
         return self._ended
 
     def _wait_for_events(self, ready: select.poll, orphans: Orphans) -> None:
+        has_confirmer = self._start_confirmer()
         left_s = self._latest_end_s() - boottime_s()
-        if not self._start_confirmer() or orphans.may_be_unrelated:
+        if not has_confirmer or orphans.may_be_unrelated:
             left_s = min(left_s, _INSPECT_EVERY_S)
-        for fd, _ in ready.poll(1000 * (left_s if left_s > 0 else _POLL_S)):
+        self._alarm.set(boottime_s() + (left_s if left_s > 0 else POLL_S))
+        for fd, _ in ready.poll():
+            if fd == self._alarm.fileno():
+                continue
             if fd == self._wake:
                 self._forward_signals()
             elif events := os.read(fd, 4096):

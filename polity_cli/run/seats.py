@@ -21,14 +21,13 @@ from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.queue import own_address
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline
+from polity_cli.transport.news import WOKEN_WAITERS
 from polity_cli.voter.run_locks import has_runner
 
 LOOK_S = 0.5
 """How often a run looks at what nothing announces, while that matters: a lock, a renewal, Serf's members."""
 DOUBT_S = 1.0
 """Voters show leases in whole seconds, so an earlier question would learn nothing new."""
-_HOOKS_ELECTION_S = 5.0
-"""Ample for an election by hooks, which a run assumes until it has timed an answer."""
 _ANSWERS_PER_ELECTION, _ANSWERS_PER_START = 25, 5
 _SILENT_VOTERS_S = 60.0
 """Voters of earlier versions do not know the question about a queue, and log each one."""
@@ -88,7 +87,7 @@ class Seats:
         if job.seats > 1:
             self.names += seat_names(session, job.role, job.seats, Deadline(job.query_timeout_s))[1:]
         self.all = [SeatState(number, name) for number, name in enumerate(self.names, 1)]
-        self.election_s = _HOOKS_ELECTION_S
+        self.election_s = QUERY_TIMEOUT_S  # as with hooks, until an answer is timed
         self.is_local = False
         """Whether this node's own voter gives the hints, which costs the cluster nothing."""
         self.is_outdated = True
@@ -146,6 +145,8 @@ class Seats:
             # A holder on this node may die, a holder in doubt may renew, and a waiter ahead may fail in Serf.
             if (is_first_here and seat.is_held_by(self._node)) or seat.is_in_doubt or seat.open_since_s < inf:
                 times_s.append(now_s + LOOK_S)
+            if is_first_here and seat.is_held_by(self._node) and not seat.last_held.is_leased:
+                times_s.append(now_s + LOOK_S / 2)  # a run with --keep ends without any news
             if seat.open_since_s == inf and not seat.is_held_by(self._node):
                 times_s.append(self._opens_at_s(seat))
         return min(times_s)
@@ -188,8 +189,8 @@ class Seats:
         return seat.changed_s + (job.bounds.lease_s if hint.lease_ms else self.election_s)
 
     def _read_at_s(self, ahead: Sequence[Place]) -> float:
-        if self.is_local and all(place.node != self._node for place in ahead):
-            every_s = inf  # news reach the first waiter on this node, and the others look in case it hangs
+        if self.is_local and sum(place.node == self._node for place in ahead) < WOKEN_WAITERS:
+            every_s = inf  # news reach this run
         elif self.is_local or self.queue is not None:
             every_s = min(self.election_s * max(0.5, len(ahead)), 2 * QUERY_TIMEOUT_S)
         else:
@@ -204,7 +205,9 @@ class Seats:
         first.note_hint(queue_of(session, first.role, deadline=deadline))
         if first.hint is None or self.is_local:
             for seat in others:
-                seat.note_hint(first.hint and queue_of(session, seat.role, deadline=deadline))
+                seat.note_hint(
+                    None if first.hint is None else queue_of(session, seat.role, deadline=deadline)
+                )
         elif others:
             listed = read_seats(session, first.role, self.names, deadline).seats
             for seat, (_, _, tenure) in zip(others, listed[1:], strict=True):

@@ -170,7 +170,7 @@ class _Deadlines:
 
     def _run(self, alarm: Alarm) -> None:
         while True:
-            alarm.wait()
+            alarm.wait()  # it rings until it is set again, which each path below does
             with self._lock:
                 watched, self._ring_at_s = list(self._watched), inf
                 if not watched:

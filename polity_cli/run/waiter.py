@@ -145,7 +145,9 @@ class Waiter:
             self._failures, self._asked_s = 0, now_s if job.wait else -inf
             if tenure is not None:
                 seat.note(tenure)
-            if job.wait:  # the pause doubles while the seat seems open
+            if job.wait and self._seats.queue is None and job.seats == 1:  # no hint will say when to stand
+                seat.not_before_s = now_s + self._jitter * max(job.bounds.check_s, DOUBT_S)
+            elif job.wait:  # the pause doubles while the seat seems open
                 most_s = min(max(DOUBT_S, job.bounds.check_s), _ASK_QUORUM_S)
                 seat.not_before_s = now_s + min(max(_FIRST_RETRY_S, now_s - seat.open_since_s), most_s)
             seat.doubted_s = now_s if isinstance(why, HolderInDoubt) and not job.wait else -inf
@@ -154,26 +156,22 @@ class Waiter:
     def sleep(self, *, has_role: bool = False) -> None:
         """Sleep until there is a reason to look again. Raises SlotTaken if another run waits in its place."""
         look_at_s, self._look_at_s = min(self._look_at_s, self._limit_s), -inf
-        if not has_role and max(look_at_s, self._pause_until_s) > monotonic():
-            self._exit_if_superseded()
-        self._frontend.stop.wait(self._pause_until_s - monotonic())
-        if (seats := self._seats) is None or look_at_s <= monotonic():
+        if max(look_at_s, self._pause_until_s) <= monotonic():
             return
-        if self._follower is None:
-            place = None if self._place is None else self._place.place
-            self._follower = self._client.follow(
-                self._node, seats.names, self._frontend.stop, with_queue=True, place=place
-            )
-        if self._follower.wait(look_at_s - monotonic(), is_urgent=seats.is_local and not self._ahead):
-            # News from a hook reach all waiters of a node, and too many would ask the voters.
-            seats.is_outdated = seats.is_outdated or (self._follower.is_served and seats.queue is not None)
-        self._exit_if_superseded()
+        self._exit_if_superseded(has_role)
+        self._frontend.stop.wait(self._pause_until_s - monotonic())
+        if self._seats is not None and look_at_s > monotonic():
+            self._await_news(self._seats, look_at_s - monotonic())
+        self._exit_if_superseded(has_role)
 
     def leave_queue(self, session: Session) -> None:
         """Give up this run's place, because the run has won the role or may not take it."""
         if self._place is not None:
             self._place.leave(session)
+        seats = self._seats
         self._stop_following()
+        if not self._job.wait:
+            self._seats = seats  # refused seats stay so, if the run loses its seat before the start
 
     def give_up(self) -> None:
         """Give up this run's place at the end of the run, so that the next waiter loses no time."""
@@ -192,6 +190,18 @@ class Waiter:
         if topic != self._last_topic:
             self._frontend.report(text, hint=hint, is_urgent=bool(hint))
         self._last_topic = topic
+
+    def _await_news(self, seats: Seats, timeout_s: float) -> None:
+        if self._follower is None:
+            place = None if self._place is None else self._place.place
+            self._follower = self._client.follow(
+                self._node, seats.names, self._frontend.stop, with_queue=True, place=place
+            )
+        if seats.is_local and self._follower.is_blind:  # the agent has only just started
+            timeout_s = min(timeout_s, LOOK_S)
+        if self._follower.wait(timeout_s, is_urgent=seats.is_local and not self._ahead):
+            # News from a hook reach all waiters of a node, and too many would ask the voters.
+            seats.is_outdated |= self._follower.is_served and seats.queue is not None
 
     def _stop_following(self) -> None:
         for part in (self._place, self._follower):
@@ -339,10 +349,10 @@ class Waiter:
             f"standing by for {self._job.role}: {why}", topic=str(why), hint=why.hint if is_gone else ""
         )
 
-    def _exit_if_superseded(self) -> None:
+    def _exit_if_superseded(self, has_role: bool) -> None:
         """Raise SlotTaken if another run waits for the cron line in place of this run."""
         role, slot = self._job.role, self._job.slot
-        if not self._job.is_cron_slot or not self._job.wait:
+        if has_role or not self._job.is_cron_slot or not self._job.wait:
             return
         try:
             if self._slot_lock is None:

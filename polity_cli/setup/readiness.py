@@ -33,11 +33,10 @@ from polity_cli.setup.addresses import parse
 from polity_cli.setup.node import NodeSetup
 from polity_cli.setup.scout import join_error
 from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import GOSSIP_TICK_S
 
 T = TypeVar("T")
 
-_RETRY_S = 0.2
-"""One gossip tick, before which little can have changed."""
 _ATTEMPT_S = 10.0
 """Enough for a founding by hooks. The next attempt reads Serf's members again."""
 _PING_S = 1.0
@@ -84,7 +83,7 @@ class Readiness:
                 if serf_failure() is not None or not self._deadline.left_s():
                     time.sleep(_JOURNAL_S)
                     raise serf_failure() or error from None
-                time.sleep(_RETRY_S)
+                time.sleep(GOSSIP_TICK_S)
 
     def join(self, serf: SerfClient, seeds: Sequence[str]) -> None:
         """Join the cluster by TCP, and wait until gossip passes by UDP."""
@@ -172,7 +171,7 @@ class Readiness:
             try:
                 return step()
             except errors as error:
-                if deadline.left_s() <= _RETRY_S:
+                if deadline.left_s() <= GOSSIP_TICK_S:
                     raise
                 self._on_wait(f"{what}: {error}")
-                time.sleep(_RETRY_S)
+                time.sleep(GOSSIP_TICK_S)

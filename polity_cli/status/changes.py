@@ -20,7 +20,8 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.run.slots.runs import Fate, SlotRun, judged_by_lease, read_log, slot_runs
 from polity_cli.run.slots.slot_user import split_note
-from polity_cli.system.clock import Deadline, utc
+from polity_cli.system.clock import DAY_S, Deadline, utc
+from polity_cli.transport.port import ANSWER_S
 
 MAX_CHANGES = 20
 CHANGES_OF_ROLE = 5
@@ -37,10 +38,6 @@ _ASK_FOR_S = 0.02
 """A refresh starts no further query after this time, because a page or a scrape is waiting."""
 _ASK_ONCE_FOR_S = 10.0
 """`polity status` has no later refresh that could fill the gaps."""
-_ANSWER_S = 2.0
-"""Enough for an answer by hooks."""
-_RECENT_S = 86_400
-"""People seldom ask why a role moved more than a day ago, so that is worth no query."""
 _BRIEF_S = 60
 """A shorter vacancy counts as part of the next change: a node took the role over from a dead holder."""
 
@@ -137,7 +134,7 @@ class RecentChanges:
         while self._to_ask and deadline.left_s():
             role, tenure = next(iter(self._to_ask.items()))
             try:
-                log = session.tenures(role, current=tenure, limit=_TENURES, deadline=Deadline(_ANSWER_S))
+                log = session.tenures(role, current=tenure, limit=_TENURES, deadline=Deadline(ANSWER_S))
             except NoQuorum:
                 return  # the next update asks again
             del self._to_ask[role]
@@ -157,7 +154,7 @@ class RecentChanges:
                 )
 
     def _answer_by(self) -> Deadline:
-        return Deadline(_ASK_ONCE_FOR_S if self._is_once else _ANSWER_S)
+        return Deadline(_ASK_ONCE_FOR_S if self._is_once else ANSWER_S)
 
     def _store(self, role: str, tenure: Tenure, log: Sequence[HistoryEntry]) -> bool:
         """Store the changes and slots of a log, newest first. Return False if the log lacks `tenure`."""
@@ -205,7 +202,7 @@ def _start_time(role_and_run: tuple[str, SlotRun]) -> int:
 
 def _lacks_reason(entry: HistoryEntry) -> bool:
     """Return whether a recent tenure has no reason here, perhaps because this voter only saw it announced."""
-    return not entry.reason and entry.at > time() - _RECENT_S
+    return not entry.reason and entry.at > time() - DAY_S
 
 
 def _changes(role: str, log: Sequence[HistoryEntry]) -> Iterator[HolderChange]:

@@ -6,6 +6,8 @@ from time import monotonic
 
 from polity_cli.errors import BadInput
 
+DAY_S = 86_400
+
 
 def boottime_s() -> float:
     """Return the seconds since the machine booted, including those in which it was suspended."""

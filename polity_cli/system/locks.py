@@ -16,6 +16,7 @@ from polity_cli.system.clock import backoff_s
 # The delay between attempts doubles from the first value up to the second.
 _FIRST_DELAY_S = 0.001
 _MAX_DELAY_S = 0.05
+"""flock(2) has no time limit. Most locks are held for an instant, and a long wait should cost little."""
 
 
 def acquire(

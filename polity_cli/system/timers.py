@@ -52,6 +52,9 @@ class Alarm:
         """Ring at this time, by `boottime_s`, instead of at any earlier setting."""
         _check(_library().timerfd_settime(self._fd, _TIMER_ABSTIME, _once_at(at_s), None))
 
+    def fileno(self) -> int:
+        return self._fd
+
     def wait(self) -> None:
         ringing = select.poll()
         ringing.register(self._fd, select.POLLIN)

@@ -30,7 +30,7 @@ from polity_cli.consensus.messages import (
 )
 from polity_cli.serf.client import SerfClient
 from polity_cli.transport.access import AgentAddress, Handshake
-from polity_cli.transport.port import Node, Received
+from polity_cli.transport.port import GOSSIP_TICK_S, Node, Received
 from polity_cli.transport.query_budget import take_query
 from polity_cli.transport.serf_fallback import SerfFallback
 from polity_cli.wire import codec
@@ -47,13 +47,11 @@ _MANY_QUERY_AFTER_S = 2.0
 """The delay for messages about many roles, which take longer to answer. An answer by Serf has room for only a
 few roles, so one Serf query would lead to hundreds more."""
 _MANY = (ListBallots, ListRegisters, ListLeases, PrepareMany, AcceptMany, RenewMany)
-_BACKOFF_S = 0.2
-"""A query for which the node has no budget left is tried again after up to this time."""
 _SEND_TIMEOUT_S = 1.0
 """An agent that leaves a full socket unread for this long hangs."""
 _PROOF_TIMEOUT_S = 2.0
 """An agent proves itself within milliseconds, even on a busy machine within this time."""
-_MEMBERS_CACHE_S = 1.0
+MEMBERS_CACHE_S = 1.0
 """Serf itself needs several seconds to notice a failed node."""
 
 
@@ -387,8 +385,8 @@ class DirectNetwork:
             if self._by_serf.is_for_holder or self._may_query():
                 request.is_queried = True
                 self._ask_by_serf(request.message, request.again)
-            else:
-                request.query_at_s = now_s + random.uniform(_BACKOFF_S / 2, _BACKOFF_S)
+            else:  # the node has no budget left
+                request.query_at_s = now_s + random.uniform(GOSSIP_TICK_S / 2, GOSSIP_TICK_S)
 
     def _wait(self, until_s: float) -> None:
         """Wait until the agent or Serf has an answer, but no longer than `until_s`."""
@@ -463,5 +461,5 @@ class DirectNetwork:
         """Return Serf's members. With an agent they are cached, because every election asks for them."""
         if self._clock() >= self._members_until_s or not self._link.is_open:
             self._by_serf.members()
-            self._members_until_s = self._clock() + _MEMBERS_CACHE_S
+            self._members_until_s = self._clock() + MEMBERS_CACHE_S
         return self.last_members

@@ -2,9 +2,10 @@
 
 A process subscribes on the agent's socket. The agent replies at once, and again after each change. A reply
 carries no data, so the process then reads the role itself. Of the waiters for a role the agent wakes only the
-first, because the others could not get the role anyway.
+first, and the second in case the first one hangs. The others could not get the role anyway.
 """
 
+import heapq
 import os
 import select
 import threading
@@ -18,11 +19,12 @@ from queue import Empty, SimpleQueue
 from time import monotonic
 
 from polity_cli.consensus.places import KEY_LENGTH, Place, key_of
-from polity_cli.system.clock import backoff_s
+from polity_cli.system.clock import DAY_S, backoff_s
 from polity_cli.system.stop import Stop
 from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.direct import AgentLink
 
+WOKEN_WAITERS = 2
 SUBSCRIBE = b"news of "
 _CANCEL = SUBSCRIBE + b"no more "
 """An agent of an earlier version takes this for a subscription, and so gives itself away by a reply."""
@@ -31,8 +33,6 @@ _MOST_SUBSCRIPTIONS = 4096
 """For each connection."""
 _RETRY_S = 1.0, 10.0
 """An agent restarts within a second. But nodes with hooks never have one, and each look costs Serf a call."""
-_LONGEST_SLEEP_S = 86_400.0
-"""poll(2) takes no more than 24 days."""
 
 Reply = Callable[[bytes], object]
 
@@ -87,9 +87,9 @@ class Subscribers:
 
     def notify(self, key: bytes) -> None:
         ranks = self._ranks.get(key, {})
-        first = min(filter(None, ranks.values()), default=b"")
+        woken = b"", *heapq.nsmallest(WOKEN_WAITERS, filter(None, ranks.values()))
         for reply, rank in list(ranks.items()):
-            if rank in (b"", first):
+            if rank in woken:
                 reply(_NEWS)
 
 
@@ -159,7 +159,9 @@ class News:
                 with self._lock:
                     self._reader = self._reader or subscription
                 is_over = subscription.changed or stop.is_set() or self._link is not link
-                left_s = 0.0 if is_over else max(0.0, min(until_s - monotonic(), _LONGEST_SLEEP_S))
+                left_s = (
+                    0.0 if is_over else max(0.0, min(until_s - monotonic(), DAY_S))
+                )  # poll(2) has a limit
                 if self._reader is subscription and link is not None:
                     self._read(link, left_s)
                 else:

@@ -9,6 +9,11 @@ from typing import NamedTuple, Protocol
 
 from polity_cli.consensus.messages import Announce, Query, Reply
 
+GOSSIP_TICK_S = 0.2
+"""Serf sends its messages this often, so each round trip by Serf takes up to this long."""
+ANSWER_S = 2.0
+"""Enough for one answer of a hook, with a lost query. For questions that must not hold their caller up."""
+
 
 class Received(NamedTuple):
     """An answer, and the node from which the transport received it."""

@@ -16,7 +16,7 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.serf.streams import Stream
 from polity_cli.serf.types import Done, QueryRecord, Response, StreamClosed, StreamOverflow
 from polity_cli.system import locks
-from polity_cli.transport.port import Node, Received
+from polity_cli.transport.port import GOSSIP_TICK_S, Node, Received
 from polity_cli.wire import codec
 
 VOTER_TAG = "voter"
@@ -33,8 +33,8 @@ RELAY_FACTOR = 2
 _MAX_OTHERS = 8
 
 _LOCK_TIMEOUT_S = 0.05
+"""Serf accepts a query within milliseconds, so a process that keeps the lock longer hangs."""
 
-_GOSSIP_TICK_S = 0.2
 
 # An operation listens several times a second. After a longer pause the arrival time of answers is unknown.
 _PAUSE_S = 1.0
@@ -170,7 +170,7 @@ class SerfNetwork:
         A query that was sent just before a tick is answered sooner, but the next query may not be so lucky.
         """
         latencies_s = sorted(self._latency_s.values())
-        return max(_GOSSIP_TICK_S, latencies_s[len(latencies_s) // 2]) if latencies_s else 0.0
+        return max(GOSSIP_TICK_S, latencies_s[len(latencies_s) // 2]) if latencies_s else 0.0
 
     @property
     def message_bytes(self) -> int:

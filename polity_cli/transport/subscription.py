@@ -39,8 +39,11 @@ from polity_cli.system.stop import Stop
 from polity_cli.wire import codec
 
 DISCONNECT_TIMEOUT_S = 10.0
+"""Enough for several probes behind busy hooks, and far less than systemd waits for a stop."""
 _HANGS_AFTER_S = 1.0
+"""A working Serf agent sends its statistics within milliseconds."""
 _PROBE_EVERY_S = 1.0
+"""Each probe starts a hook, which may take most of a second."""
 _EMPTY_STREAMS = 5
 # This event is never sent. Otherwise closing an empty stream would be as risky as closing a real stream.
 _NO_EVENT = "user:polity-parting-blank"

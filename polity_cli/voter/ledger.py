@@ -53,6 +53,7 @@ from polity_cli.wire import electorate_codec
 __all__ = ["BUSY_TIMEOUT_S", "SCHEMA_VERSION", "Ledger", "Transaction", "ledger_path"]
 
 BUSY_TIMEOUT_S = 5.0
+"""Long enough for another process's commit on a slow disk."""
 
 _KEPT_SERIALS = 4096
 """At least this many of the latest serials are kept, and not many more."""

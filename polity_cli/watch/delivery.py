@@ -13,7 +13,7 @@ from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.errors import PolityError
-from polity_cli.system.clock import backoff_s
+from polity_cli.system.clock import DAY_S, backoff_s
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
 from polity_cli.watch.outbox import Outbox, RoleChange
@@ -23,8 +23,6 @@ FIRST_RETRY_S = 1.0
 """A receiver that only restarts is often back by then."""
 LONGEST_RETRY_S = 300.0
 """A receiver that restarts gets its changes at once, and one that is down for days a call in 5 minutes."""
-LONGEST_PAUSE_S = 86_400.0
-"""The longest pause that a receiver can ask for."""
 
 
 class _Retry(NamedTuple):
@@ -123,7 +121,7 @@ class DeliveryWorker(threading.Thread):
         # The jitter keeps many watchers from calling a recovered receiver at the same moment.
         pause_s *= random.uniform(0.75, 1.0)
         if error.pause_s:
-            pause_s = max(pause_s, min(error.pause_s, LONGEST_PAUSE_S))
+            pause_s = max(pause_s, min(error.pause_s, DAY_S))
             self._paused_until_s = self._now_s() + pause_s
         self._retries[change.role] = _Retry(failures, self._now_s() + pause_s)
         logger.warning(

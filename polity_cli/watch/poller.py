@@ -19,6 +19,7 @@ from typing import NamedTuple, Protocol
 from polity_cli.client.addresses import Contact
 from polity_cli.client.client import Client
 from polity_cli.client.session import Session
+from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import Announce
 from polity_cli.consensus.names import as_seen, composed
@@ -27,19 +28,16 @@ from polity_cli.serf.types import Event, UserEvent
 from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
+from polity_cli.transport.port import GOSSIP_TICK_S
 from polity_cli.watch.outbox import Outbox
 from polity_cli.wire import codec
 
 LastTerm = Callable[[str, str], int | None]
 Ask = Callable[[frozenset[str] | None, LastTerm], Iterable["Reading"]]
 
-_MIN_PAUSE_S = 0.2
-"""One gossip tick: a flood of events must not cause a flood of queries."""
 _MAX_NAMES = 1000
 _FIRST_RETRY_S = 1.0
 """A Serf agent or a voter that restarts is back by then."""
-_LIST_TIMEOUT_S = 15.0
-"""The same timeout as for `polity roles`: slow hooks need 6 s to list a hundred roles."""
 _HISTORY_TIMEOUT_S = 60.0
 """The history comes in pages of a dozen tenures, and each page takes a round of gossip."""
 
@@ -163,7 +161,8 @@ class Poller:
             left_s = due_s - monotonic()
             if not succeeded:
                 left_s = backoff_s(self._failures, _FIRST_RETRY_S, self._every_s)
-            pause_s = min(_MIN_PAUSE_S, max(0.0, left_s))
+            # A flood of events must not cause a flood of queries.
+            pause_s = min(GOSSIP_TICK_S, max(0.0, left_s))
             if self._stop_requested.wait(pause_s):
                 return
             roles = self._wake_up.wait(max(0.0, left_s - pause_s), self._is_new)
@@ -250,9 +249,9 @@ def ask_quorum(
 
 def _read_roles(session: Session, roles: frozenset[str] | None, last_term: LastTerm) -> Iterator[Reading]:
     known_contacts = cache(session.contacts)  # most polls find no change, and need none
-    electorate = session.electorate(deadline=Deadline(_LIST_TIMEOUT_S))
+    electorate = session.electorate(deadline=Deadline(DEFAULT_TIMEOUT_S))
     polity = electorate.polity.hex()
-    tenures = session.holders(roles, deadline=Deadline(_LIST_TIMEOUT_S))
+    tenures = session.holders(roles, deadline=Deadline(DEFAULT_TIMEOUT_S))
     if not tenures:
         yield Reading(polity, "", 0, None)
     for role, tenure in tenures.items():

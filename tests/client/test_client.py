@@ -9,7 +9,7 @@ import pytest
 
 from polity_cli.client.client import Client
 from polity_cli.client.connect import Dialer, connect_to_serf
-from polity_cli.client.connections import Holding
+from polity_cli.client.connections import HolderTerms
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.rollback import ROLLED_BACK
@@ -98,7 +98,7 @@ def client(node):
 
 @pytest.fixture(scope="module")
 def holding():
-    return Holding("n1", founded(3)[1], serf_limit_s=0.3)
+    return HolderTerms("n1", founded(3)[1], serf_limit_s=0.3)
 
 
 def use(client, **options):

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from polity_cli.client.client import Client
-from polity_cli.client.connections import Holding
+from polity_cli.client.connections import HolderTerms
 from polity_cli.config.settings import Settings
 from polity_cli.errors import FoundingRefused, LedgerError, NoQuorum, NotFounded, TwoPolities
 from polity_cli.membership.founding import found
@@ -40,7 +40,7 @@ def test_a_session_that_is_bound_to_a_polity_leaves_the_own_voter_alone(simulate
     """The node may have left that polity on purpose."""
     cluster = simulated(3, 4)
     newer = cluster.enter(cluster.record._replace(epoch=3), "n1", "n2", "n3")
-    session = cluster.session("n4", holding=Holding("n4", cluster.record, serf_limit_s=1))
+    session = cluster.session("n4", holding=HolderTerms("n4", cluster.record, serf_limit_s=1))
     session.who("job")
     assert (session.electorate(), cluster.ledger("n4").me().epoch) == (newer, 0)
 

@@ -224,7 +224,7 @@ def test_a_cancelled_await_aborts_the_election(nodes, polity, awaitable):
 
 @pytest.mark.slow
 def test_a_watch_survives_a_restart_of_serf_and_a_lost_quorum(nodes, polity, caplog, monkeypatch):
-    monkeypatch.setattr("polity_cli.watch.poller._LIST_TIMEOUT_S", 2.0)
+    monkeypatch.setattr("polity_cli.watch.poller.DEFAULT_TIMEOUT_S", 2.0)
     polity.run_election("lasting").result()
     with polity.watch("lasting", every_s=0.5) as watch, connect(nodes["n2"]) as other:
         assert take(watch) == [("lasting", 1, "n1")]

@@ -7,9 +7,7 @@ from time import sleep
 from polity_cli.run.process.command import KILL_TAKES_S, reap
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
-
-_POLL_S = 0.005
-"""A killed process is gone within milliseconds, and its children may still work meanwhile."""
+from polity_cli.system.processes import EXIT_POLL_S
 
 
 class Orphans:
@@ -46,5 +44,5 @@ class Orphans:
             for child in orphans:
                 processes.signal_all(processes.family(child), signal.SIGKILL)
                 reap(child)
-            sleep(_POLL_S)  # next, this process adopts the children of the killed processes
+            sleep(EXIT_POLL_S)  # next, this process adopts the children of the killed processes
         return [pid for child in orphans for pid in processes.family(child) if processes.is_running(pid)]

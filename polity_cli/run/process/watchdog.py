@@ -40,11 +40,13 @@ from polity_cli.run.process.launch import launch, restore_signals
 from polity_cli.run.process.terminal import continue_if_stopped, hand_terminal
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
+from polity_cli.system.processes import EXIT_POLL_S
 from polity_cli.system.signals import STOP_SIGNALS
 
-_POLL_S = 0.05
+POLL_S = 0.05
+"""How often to look at processes whose end nothing announces: a twentieth of the shortest lease."""
 _CHECK_STOPPED_S = 0.5
-_SHORTEST_POLL_S = 0.005
+"""Neither a stopped command nor the end of a suspend wakes the watchdog."""
 _MOST_NAMED = 5
 """How many processes a message names at most."""
 _LINGER_S = 0.3
@@ -171,7 +173,7 @@ class _Watchdog:
                 return
             command.reap_orphans()
             continue_if_stopped(command.pid, self._runner_group)
-            pause_s = _POLL_S if command.end_fd is None else _CHECK_STOPPED_S
+            pause_s = POLL_S if command.end_fd is None else _CHECK_STOPPED_S
             self._follow_orders(command, min(left_s, pause_s), command.end_fd)
 
     def _end(self, command: RunningCommand) -> None:
@@ -191,7 +193,7 @@ class _Watchdog:
             if not running:
                 break
             # Most processes end at once, and the next holder is waiting, so the first pauses are short.
-            pause_s = min(_POLL_S, max(_SHORTEST_POLL_S, now_s - started_s))
+            pause_s = min(POLL_S, max(EXIT_POLL_S, now_s - started_s))
             # If the command has thousands of processes, the search for them is slow, so search less often.
             pause_s = min(max(pause_s, 10 * (now_s - search_started_s)), kill_at_s - now_s)
             if now_s >= kill_at_s:
@@ -201,7 +203,7 @@ class _Watchdog:
                     break
                 command.kill(running)
                 killed_at_s = killed_at_s or now_s
-                pause_s = max(_SHORTEST_POLL_S, now_s - search_started_s)
+                pause_s = max(EXIT_POLL_S, now_s - search_started_s)
             elif now_s < linger_until_s:
                 pause_s = min(pause_s, linger_until_s - now_s)
             elif not is_signalled:

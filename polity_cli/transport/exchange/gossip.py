@@ -16,6 +16,7 @@ _BURST = 10
 _CLUSTER_INTERVAL_S = 0.1
 """Every node forwards every event, so all agents together keep to this interval."""
 _LONGEST_INTERVAL_S = 0.5
+"""However large the cluster is, a node's announcements should follow each other within a second."""
 _MAX_ROLES = 1000
 
 

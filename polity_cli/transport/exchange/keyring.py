@@ -18,6 +18,7 @@ from polity_cli.system.stop import Stop
 _REMOVAL = "serf: Received remove-key query"
 _NO_ENCRYPTION = frozenset({""})
 _TICK_S = 1.0
+"""How soon the thread notices a stop, or that Serf is back."""
 _LIST_TIMEOUT_S = 60.0
 """Longer than Serf waits for a silent node."""
 _LIST_WITHIN_S = 30.0

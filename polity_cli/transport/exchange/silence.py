@@ -18,8 +18,11 @@ _MARGIN_S = 0.1
 _LONGEST_PAUSE_S = 0.5
 """A longer pause was an outage, and says nothing about the next answer."""
 _HALF_LIFE_S = 2.0
+"""One slow answer should not hide a dead voter for more than a few seconds."""
 _CHECK_EVERY_S = 0.02
+"""A fifth of the margin, so a silent voter is reported little later than it is overdue."""
 _HEARTBEAT_S = 0.06
+"""Half of the shortest time after which a process takes its agent for hanging."""
 
 
 class Silence:
