@@ -33,7 +33,7 @@ _SAVE_EVERY_S = 10.0
 _SAVE_TIMEOUT_S = 0.5
 """A command should not wait long for a locked ledger after it has printed its answer."""
 _KEPT_S = 10.0
-"""For what seldom changes: spellings, the serial numbers of other processes, a polity without a ledger."""
+"""For what seldom changes: the electorate, spellings, and the serial numbers that other processes save."""
 _KEPT_WHEN_IDLE = _KEPT_PER_SESSION = 4
 """So busy threads share a set of connections, and the set shrinks again when their work ends."""
 
@@ -152,7 +152,7 @@ class Client:
             try:
                 yield session
             finally:
-                self._learn_from(session, may_save=holding is None or not self._uses_ledger)
+                self._learn_from(session, is_holder=holding is not None)
             is_sound = True
         except PolityError as error:
             is_sound = not isinstance(error, SerfError | LedgerError)
@@ -230,6 +230,7 @@ class Client:
         if self.dialer.clock() >= self._refreshed_s + _KEPT_S:
             if ledger is not None:
                 self._add_serials(ledger.known_serials())  # other processes may have found a rollback
+                self._learned_s = -inf
             self._spellings, self._refreshed_s = {}, self.dialer.clock()
         voters = Broadcaster(
             connections.network,
@@ -243,20 +244,26 @@ class Client:
         if holding and learned and learned.polity == holding.electorate.polity:
             holding = holding._replace(electorate=max(holding.electorate, learned, key=lambda it: it.epoch))
         session = Session(connections, voters, ledger, holding)
-        if holding is None and ledger is None and self.dialer.clock() < self._learned_s + _KEPT_S:
+        if holding is None and self.dialer.clock() < self._learned_s + _KEPT_S:
             session.records.current = learned
         if holding is None or not holding.role:  # a holder keeps the spelling under which it has won
             session.names.spellings = self._spellings
         return session
 
-    def _learn_from(self, session: Session, *, may_save: bool) -> None:
+    def _learn_from(self, session: Session, *, is_holder: bool) -> None:
         """A holder saves nothing meanwhile, because an idle service should not write for that."""
         now_s = self.dialer.clock()
-        if session.records.current is not None and session.voters.polities:
-            self._electorate, self._learned_s = session.records.current, now_s
+        # A later session must fetch the record again if this node's voter has yet to be offered it.
+        is_reusable = session.ledger is None or not session.records.is_fetched
+        if (record := session.records.current) is not None and session.voters.polities and is_reusable:
+            if not is_holder:
+                self._electorate, self._learned_s = record, now_s
+            elif record != self._electorate:  # a holder stays in its polity, which this node may have left
+                self._electorate, self._learned_s = record, -inf
         if new := session.voters.rollbacks.new_serials():
             self._add_serials(new)
             self._unsaved_on = session.node
+        may_save = not (is_holder and self._uses_ledger)
         is_due = may_save and self._unsaved_on and now_s >= self._saved_s + _SAVE_EVERY_S
         if self._is_service and (is_due or ROLLED_BACK in new.values()):
             self._saved_s = now_s

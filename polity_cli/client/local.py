@@ -5,7 +5,7 @@ Commands with `--cached` need no session, only this module.
 
 import os
 from contextlib import closing, suppress
-from functools import lru_cache, partial
+from functools import partial
 
 from polity_cli.client.resolver import Resolver
 from polity_cli.config.paths import file_of
@@ -18,9 +18,6 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.transport.access import AgentAddress, token_of
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import electorate_codec
-
-_decode_record = lru_cache(maxsize=1)(electorate_codec.decode_record)
-"""Each session reads the record, which seldom changes."""
 
 
 def node_name(serf: SerfClient) -> str:
@@ -57,7 +54,7 @@ def entered_record(ledger: Ledger) -> Electorate | None:
     """The record of the electorate that this node's voter has entered; None if it belongs to no polity."""
     me = ledger.me()
     data = ledger.record(me.digest) if me.polity != NO_POLITY else None
-    return _decode_record(data) if data else None
+    return electorate_codec.decode_record(data) if data else None
 
 
 def stored_electorate(path: str, node: str) -> Electorate | None:

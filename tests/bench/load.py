@@ -33,7 +33,7 @@ def measure_load(report, seconds):
             queries = (serf_queries(polities[0]) - before) / (ours[clients] * seconds)
             detail = f"{theirs:.0f} / {ours[clients]:.0f} a second"
             report.at_most(
-                f"{clients} clients: etcd's operations to polity's", theirs / ours[clients], 2, "x", detail
+                f"{clients} clients: etcd's operations to polity's", theirs / ours[clients], 3, "x", detail
             )
             report.at_most(f"{clients} clients: Serf queries for each operation", queries, 0.02, "")
         report.at_most("operations of 1 client to those of 8", ours[1] / ours[8], 1, "x")

@@ -25,7 +25,7 @@ _ELECTION = "--> stand("
 def measure_queue(report, rounds):
     with etcd_servers() as etcd, DevCluster(3, voters="agent") as cluster:
         ours, theirs = hand_overs_s(rounds, run_on(cluster), _lock_on(etcd))
-    report.ratio("agents: hand-over, to etcdctl lock", ours, theirs, 5)
+    report.ratio("agents: hand-over, to etcdctl lock", ours, theirs, 3)
     with DevCluster(3, voters="hook") as cluster:
         (ours,) = hand_overs_s(rounds, run_on(cluster))
     detail = f"{median(ours):.2f} s, longest {max(ours):.2f} s"
