@@ -27,13 +27,14 @@ from polity_cli.errors import LedgerError, NoQuorum, PolityError, SerfError, Two
 from polity_cli.serf.client import SerfClient
 from polity_cli.system.stop import Stop
 from polity_cli.transport.serf_fallback import is_lost
+from polity_cli.voter.ledger import Ledger
 
 _SAVE_EVERY_S = 10.0
 """Saving serial numbers takes the voter's write lock and a sync, and newer numbers add little."""
 _SAVE_TIMEOUT_S = 0.5
 """A command should not wait long for a locked ledger after it has printed its answer."""
 _KEPT_S = 10.0
-"""For what seldom changes: the electorate, spellings, and the serial numbers that other processes save."""
+"""For what seldom changes: spellings, the serial numbers of other processes, a polity without a ledger."""
 _KEPT_WHEN_IDLE = _KEPT_PER_SESSION = 4
 """So busy threads share a set of connections, and the set shrinks again when their work ends."""
 
@@ -230,7 +231,6 @@ class Client:
         if self.dialer.clock() >= self._refreshed_s + _KEPT_S:
             if ledger is not None:
                 self._add_serials(ledger.known_serials())  # other processes may have found a rollback
-                self._learned_s = -inf
             self._spellings, self._refreshed_s = {}, self.dialer.clock()
         voters = Broadcaster(
             connections.network,
@@ -244,22 +244,23 @@ class Client:
         if holding and learned and learned.polity == holding.electorate.polity:
             holding = holding._replace(electorate=max(holding.electorate, learned, key=lambda it: it.epoch))
         session = Session(connections, voters, ledger, holding)
-        if holding is None and self.dialer.clock() < self._learned_s + _KEPT_S:
+        if holding is None and learned is not None and self._is_current(learned, ledger):
             session.records.current = learned
         if holding is None or not holding.role:  # a holder keeps the spelling under which it has won
             session.names.spellings = self._spellings
         return session
 
+    def _is_current(self, learned: Electorate, ledger: Ledger | None) -> bool:
+        if ledger is None:
+            return self.dialer.clock() < self._learned_s + _KEPT_S
+        me = ledger.me()  # much quicker than reading the record
+        return (me.polity, me.epoch) == (learned.polity, learned.epoch)
+
     def _learn_from(self, session: Session, *, is_holder: bool) -> None:
         """A holder saves nothing meanwhile, because an idle service should not write for that."""
         now_s = self.dialer.clock()
-        # A later session must fetch the record again if this node's voter has yet to be offered it.
-        is_reusable = session.ledger is None or not session.records.is_fetched
-        if (record := session.records.current) is not None and session.voters.polities and is_reusable:
-            if not is_holder:
-                self._electorate, self._learned_s = record, now_s
-            elif record != self._electorate:  # a holder stays in its polity, which this node may have left
-                self._electorate, self._learned_s = record, -inf
+        if session.records.current is not None and session.voters.polities:
+            self._electorate, self._learned_s = session.records.current, now_s
         if new := session.voters.rollbacks.new_serials():
             self._add_serials(new)
             self._unsaved_on = session.node

@@ -41,7 +41,7 @@ class Follower:
     """Follows the terms of `roles`, spelt as the voters know them, or of all roles. Belongs to one thread.
 
     `with_queue`, changes of the queues count too. Of the followers with a `place` in a queue, the agent wakes
-    only the first two on its node.
+    only the first on its node.
     """
 
     def __init__(

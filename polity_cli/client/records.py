@@ -36,7 +36,7 @@ class ElectorateRecords:
         self._voters = voters
         self._ledger = ledger
         self._is_pinned = pinned is not None
-        self.is_fetched = False
+        self._is_fetched = False
         """The record came from other voters, and this node's voter has not been offered it yet."""
         self._unfounded: set[str] = set()
         """The nodes that have answered the latest `find` without a record."""
@@ -57,7 +57,7 @@ class ElectorateRecords:
             fetched = queries.learn_electorate(self._voters, deadline=deadline, unfounded=self._unfounded)
             if fetched is not None:
                 self._check_for_other_polities(fetched)
-                self.current, self.is_fetched = fetched, True
+                self.current, self._is_fetched = fetched, True
         return self.current
 
     def require(self, deadline: Deadline) -> Electorate:
@@ -124,8 +124,8 @@ class ElectorateRecords:
         Call this only if no other polity has answered the operation.
         """
         newest = self._voters.electorate or asked
-        if newest != asked or self.is_fetched:
-            self.is_fetched = False
+        if newest != asked or self._is_fetched:
+            self._is_fetched = False
             self.adopt(newest)
 
     def _check_for_other_polities(self, fetched: Electorate) -> None:

@@ -2,6 +2,7 @@
 
 import os
 from contextlib import suppress
+from functools import partial
 from time import monotonic, time
 
 from polity_cli.client.session import Session
@@ -9,7 +10,7 @@ from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.errors import PolityError
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
-from polity_cli.voter.run_locks import lock_number
+from polity_cli.voter.run_locks import has_waiter, lock_number
 
 _PLACE_S = 30
 """How long a place lasts without a renewal. In a longer queue it lasts a second for each waiter, which limits
@@ -20,7 +21,9 @@ class OwnPlace:
     """A place behind all waiters in `queue`. The voters learn of it at the first `renew`."""
 
     def __init__(self, session: Session, role: str, priority: int, queue: RoleQueue) -> None:
-        number, self._socket = lock_number(session.namespace, session.node, role, agent=own_address(session))
+        address = own_address(session)
+        number, self._socket = lock_number(session.namespace, session.node, role, agent=address)
+        self._has_waiter = partial(has_waiter, session.namespace, session.node, role, agent=address)
         self.place = Place(session.node, priority, queue.next_ticket(time()), number)
         self._role = role
         self.renew_at_s = 0.0
@@ -35,6 +38,11 @@ class OwnPlace:
         """The places before this one, except a place that an earlier waiter has left under the same name."""
         own = self.place
         return [it for it in queue.places if it.rank < own.rank and it._replace(ticket=own.ticket) != own]
+
+    def has_lapsed_neighbour(self, queue: RoleQueue) -> bool:
+        """Whether a waiter on this node has lost its place. If it is stopped, the agent wakes it in vain."""
+        placed = {self.place.number, *(it.number for it in queue.places if it.node == self.place.node)}
+        return any(self._has_waiter(number) for number in range(len(placed) + 2) if number not in placed)
 
     def leave(self, session: Session) -> None:
         """Tell the voters. If that fails, the place lapses."""

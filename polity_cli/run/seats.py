@@ -21,7 +21,6 @@ from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.queue import own_address
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline
-from polity_cli.transport.news import WOKEN_WAITERS
 from polity_cli.voter.run_locks import has_runner
 
 LOOK_S = 0.5
@@ -189,8 +188,8 @@ class Seats:
         return seat.changed_s + (job.bounds.lease_s if hint.lease_ms else self.election_s)
 
     def _read_at_s(self, ahead: Sequence[Place]) -> float:
-        if self.is_local and sum(place.node == self._node for place in ahead) < WOKEN_WAITERS:
-            every_s = inf  # news reach this run
+        if self.is_local and all(place.node != self._node for place in ahead):
+            every_s = inf  # news reach the first waiter on this node, and the others look in case it hangs
         elif self.is_local or self.queue is not None:
             every_s = min(self.election_s * max(0.5, len(ahead)), 2 * QUERY_TIMEOUT_S)
         else:

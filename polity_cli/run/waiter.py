@@ -197,7 +197,8 @@ class Waiter:
             self._follower = self._client.follow(
                 self._node, seats.names, self._frontend.stop, with_queue=True, place=place
             )
-        if seats.is_local and self._follower.is_blind:  # the agent has only just started
+        is_shadowed = self._place and seats.queue and self._place.has_lapsed_neighbour(seats.queue)
+        if seats.is_local and (is_shadowed or self._follower.is_blind):  # news may not reach this run
             timeout_s = min(timeout_s, LOOK_S)
         if self._follower.wait(timeout_s, is_urgent=seats.is_local and not self._ahead):
             # News from a hook reach all waiters of a node, and too many would ask the voters.

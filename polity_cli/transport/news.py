@@ -2,10 +2,9 @@
 
 A process subscribes on the agent's socket. The agent replies at once, and again after each change. A reply
 carries no data, so the process then reads the role itself. Of the waiters for a role the agent wakes only the
-first, and the second in case the first one hangs. The others could not get the role anyway.
+first, because the others could not get the role anyway.
 """
 
-import heapq
 import os
 import select
 import threading
@@ -24,7 +23,6 @@ from polity_cli.system.stop import Stop
 from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.direct import AgentLink
 
-WOKEN_WAITERS = 2
 SUBSCRIBE = b"news of "
 _CANCEL = SUBSCRIBE + b"no more "
 """An agent of an earlier version takes this for a subscription, and so gives itself away by a reply."""
@@ -87,9 +85,9 @@ class Subscribers:
 
     def notify(self, key: bytes) -> None:
         ranks = self._ranks.get(key, {})
-        woken = b"", *heapq.nsmallest(WOKEN_WAITERS, filter(None, ranks.values()))
+        first = min(filter(None, ranks.values()), default=b"")
         for reply, rank in list(ranks.items()):
-            if rank in woken:
+            if rank in (b"", first):
                 reply(_NEWS)
 
 

@@ -194,7 +194,7 @@ def lock_number(namespace: str, node: str, role: str, *, agent: str) -> tuple[in
     """
     for number in count():
         with suppress(BlockingIOError):
-            fd = _bind(f"{_node_socket(namespace, node, role, agent)} waiter {number}")
+            fd = _bind(_waiter_socket(namespace, node, role, agent, number))
             break
     return (os.getpid() if fd is None else number), fd
 
@@ -209,10 +209,23 @@ def has_runner(namespace: str, node: str, role: str, *, agent: str) -> bool:
 
     Returns False if that cannot be determined.
     """
+    return _is_bound(_runner_socket(namespace, node, role, agent))
+
+
+def has_waiter(namespace: str, node: str, role: str, number: int, *, agent: str) -> bool:
+    """Return whether a process has this `lock_number`."""
+    return _is_bound(_waiter_socket(namespace, node, role, agent, number))
+
+
+def _is_bound(name: str) -> bool:
     with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as probe:
-        probe.connect(_runner_socket(namespace, node, role, agent))
+        probe.connect(name)
         return True
     return False
+
+
+def _waiter_socket(namespace: str, node: str, role: str, agent: str, number: int) -> str:
+    return f"{_node_socket(namespace, node, role, agent)} waiter {number}"
 
 
 def _node_socket(namespace: str, node: str, role: str, agent: str) -> str:

@@ -1,5 +1,6 @@
 """When a run on n1 takes its role from n2, and how it waits in the queue."""
 
+import os
 from contextlib import closing
 from random import Random
 from unittest.mock import Mock
@@ -7,6 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from polity_cli.client.client import Client
+from polity_cli.client.follow import Follower
 from polity_cli.client.session import Session
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.consensus import messages as m
@@ -18,6 +20,7 @@ from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.system.clock import Deadline
+from polity_cli.voter.run_locks import lock_number
 from tests.simulator.calls import Died, alter
 from tests.simulator.cluster import roll
 
@@ -349,3 +352,14 @@ def test_a_waiter_without_a_ledger_backs_off_too(cluster):
     with pytest.raises(NoQuorum):
         acquire(cluster, WAITER._replace(wait_for_s=600), "n4")
     assert len([at_s for at_s in attempts.values() if 200 < at_s < 500]) <= 10
+
+
+def test_a_waiter_looks_by_itself_while_a_stopped_waiter_on_its_node_would_get_the_news(cluster, monkeypatch):
+    _, stopped = lock_number("polity", "n1", "job", agent=cluster.folder)
+    monkeypatch.setattr(Follower, "is_served", True)
+    cluster.at(22.0, n2_holds(cluster, leased=False).recall, "job", released=True)
+    job = WAITER._replace(bounds=Bounds(check_s=60.0, grace_s=122.0))
+    try:
+        assert acquire(cluster, job).confirmed_s < 22.6
+    finally:
+        os.close(stopped)

@@ -90,13 +90,12 @@ def waiting(news, subscription, stop=None):
     return future
 
 
-def test_the_first_two_waiters_and_all_observers_are_woken(news, agent):
-    third = served(news, "job", SECOND._replace(ticket=SECOND.ticket + 2))
+def test_the_first_waiter_and_all_observers_are_woken(news, agent):
     second, first = (served(news, "job", place) for place in (SECOND, FIRST))
     observer, other = served(news, "job"), served(news, "other")
     agent.notify(key_of("job"))
-    assert heard(news, first) == heard(news, second) == heard(news, observer) == {"job"}
-    assert heard(news, third, 0.05) == heard(news, other, 0.05) == set()
+    assert heard(news, first) == heard(news, observer) == {"job"}
+    assert heard(news, second, 0.05) == heard(news, other, 0.05) == set()
 
 
 def test_the_next_waiter_is_woken_when_the_first_cancels_and_the_connection_stays(news, address, agent):
