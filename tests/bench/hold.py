@@ -10,10 +10,12 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from itertools import pairwise
+from pathlib import Path
 from statistics import mean, median
+from tempfile import TemporaryDirectory
 
 from polity_cli import Polity, RoleLost
-from polity_cli.devcluster import DevCluster
+from polity_cli.devcluster import DevCluster, wait_for
 from tests.bench.etcd import as_base64, etcd_servers
 from tests.bench.queue import hand_overs_s, run_on
 
@@ -25,14 +27,15 @@ _FORK = multiprocessing.get_context("fork")
 def measure_holds(report, rounds, seconds):
     with etcd_servers() as etcd, DevCluster(3, voters="agent") as cluster:
         (runs,) = hand_overs_s(rounds, run_on(cluster))
-        ends, kills, recalls = (
+        ends, kills, recalls, signals = (
             [measure(cluster, f"{measure.__name__}-{number}") for number in range(rounds)]
-            for measure in (_after_end_s, _after_kill_s, _after_recall_s)
+            for measure in (_after_end_s, _after_kill_s, _after_recall_s, _until_signal_s)
         )
         report.ratio("hand-over after a normal end, to polity run", ends, runs, 1)
         for what, times, aim_s in (
             ("kill -9, until another process works", kills, 2),
             ("recall, until the block knows", recalls, 0.1),
+            ("recall, until a command has its signal", signals, 0.1),
         ):
             report.at_most(f"{what}, longest", max(times), aim_s, "s", f"median {median(times):.3f} s")
         for clients in (8, 64):
@@ -104,6 +107,21 @@ def _after_recall_s(cluster, role):
         asked_s = time.monotonic()
         polity.run_recall_election(role).result()
         return to_holder.recv() - asked_s
+
+
+def _until_signal_s(cluster, role):
+    script = """trap 'echo $EPOCHREALTIME >"$0"; exit' TERM; : >"$0"; sleep 60 & wait"""
+    with TemporaryDirectory() as folder, _connect(cluster["n3"]) as polity:
+        mark = Path(folder, "mark")
+        with cluster["n1"].popen(
+            "run", role, "--", "env", "LC_ALL=C", "bash", "-c", script, str(mark)
+        ) as run:
+            wait_for(mark.exists, 30, "the command to start")
+            time.sleep(random.uniform(0.0, 1.0))
+            asked_s = time.time()
+            polity.run_recall_election(role).result()
+            run.communicate(timeout=30)
+        return float(mark.read_text()) - asked_s
 
 
 def _holds(cluster, role, number):
