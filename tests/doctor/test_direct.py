@@ -20,7 +20,7 @@ FOREIGN = "192.0.2.1"  # reserved for documentation, so never of this machine
 @pytest.fixture
 def check(tmp_path, monkeypatch):
     monkeypatch.setattr("polity_cli.transport.exchange.server._POLL_EVERY_S", 0.05)
-    monkeypatch.setattr(direct, "_TIMEOUT_S", 0.5)
+    monkeypatch.setattr(direct, "ANSWER_S", 0.5)
     monkeypatch.setattr(direct, "find_agent", lambda *_: str(tmp_path / "n1" / "socket"))
 
     def check(serf, handlers=(), table=None):
