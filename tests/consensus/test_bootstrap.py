@@ -9,6 +9,7 @@ from math import inf
 import pytest
 
 from polity_cli.client.broadcast import Sent, Waiting
+from polity_cli.client.founding import run_founding
 from polity_cli.consensus import bootstrap
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
@@ -21,7 +22,6 @@ from polity_cli.consensus.operation import Pace
 from polity_cli.consensus.quorum import QuorumPercentage, SimpleMajority
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
 from polity_cli.errors import BadInput, FoundingRefused
-from polity_cli.membership.founding import run_founding
 from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
 from polity_cli.wire import codec, electorate_codec

@@ -282,20 +282,7 @@ _breaks(
     under_a_bound(Incident(15.0, "n4", Kind.RESTART), Incident(16.0, "n3", Kind.REPLACE, ("n4",)), *RECALLED),
 )(changes.the_bound_of_an_earlier_change_is_dropped)
 
-_breaks(
-    Bug.CHANGE_ASKS_ONE,
-    "R2",
-    plan_of(
-        # The voter on n1 misses the lease, and is the first to list its leases.
-        Incident(0.5, "n0", Kind.UNLINK, ("n1", "n3", "n4")),
-        Incident(1.0, "n1", Kind.REPLACE, ("n0", "n1", "n2")),
-        RunPlan(4.5, "n0", 60.0, 60.0, bounds=Bounds()),
-        Incident(8.0, "n0", Kind.PART, ("n0",)),
-        Incident(8.5, "n1", Kind.REPLACE, ("n3",)),
-        *RECALLED,
-        shape="5",
-    )._replace(has_direct_way=True),
-)(changes.one_voter_lists_the_leases)
+_breaks(Bug.CHANGE_ASKS_ONE, "R2", changes.under_a_command(11))(changes.one_voter_lists_the_leases)
 
 
 @_breaks(Bug.HANDOVER_IGNORES_OLDER, "R2", under_a_bound(*RECALLED))
