@@ -123,7 +123,7 @@ class Client:
         return self._serf
 
     def replace_serf(self, serf: SerfClient) -> None:
-        """Go on with this connection and its agent. Whoever had to close the old one closes this one."""
+        """Use this connection to Serf from now on. The owner of the old connection closes the new one."""
         self.settings = self.settings._replace(
             rpc_addr=serf.addr, rpc_auth=serf.auth_key, rpc_user=serf.serf_user
         )

@@ -34,7 +34,7 @@ _TICK_S = 0.5
 _FAILURE_CHECK_S = 1.0
 """How soon a watcher without changes notices that the reader of its stdout is gone."""
 _RESTART_S = 10.0
-"""A person has to mend most causes, so an earlier restart would only fill the log."""
+"""An operator has to fix most causes, so an earlier restart would only fill the log."""
 _CLOSE_TIMEOUT_S = 8.0
 """Longer than the five seconds between TERM and KILL that a running command gets to exit."""
 
