@@ -33,6 +33,7 @@ from polity_cli.failover.service import FailoverService
 from polity_cli.http.service import HttpService
 from polity_cli.membership.founding import found_if_planned
 from polity_cli.membership.reconcile import reconcile, take_charge
+from polity_cli.membership.record_follower import RecordFollower
 from polity_cli.membership.rejoin import RETRY_S, Rejoiner
 from polity_cli.run.left_over import AbandonedRoles, give_back
 from polity_cli.serf.client import SerfClient
@@ -49,6 +50,7 @@ from polity_cli.system.threads import start_thread
 from polity_cli.transport.endpoint import withdraw
 from polity_cli.transport.exchange.keyring import KeyWatch
 from polity_cli.transport.exchange.server import Exchange
+from polity_cli.transport.own_tag import OwnTag
 from polity_cli.transport.serf_queries import leave_no_lock_file
 from polity_cli.transport.subscription import subscribe
 from polity_cli.voter.departures import Departures, query_name
@@ -93,6 +95,8 @@ class Agent:
         self._stopping = Stop()
         self._client = Client(settings, is_service=True)
         self._members_changed = threading.Event()
+        self._record_follower = RecordFollower(self._client, self._stopping, self._note_new_members)
+        self._tag: OwnTag | None = None
         self._watcher = None if settings.watch is None else AgentWatcher(settings, self._stopping)
         self._http = None if settings.http is None else HttpService(settings)
         self._ledger: Ledger | None = None
@@ -177,8 +181,8 @@ class Agent:
             self._start_voting(client)
         if self._is_renamed:
             return
-        if event is not None and self._voter is not None:
-            self._voter.take(event, client.respond)
+        if event is not None and self._voter is not None and self._tag is not None:
+            self._voter.take(event, client.respond, partial(self._tag.is_set, client))
             self._wake_readers(event)
         if self._voter is not None:
             self._voter.age_leases()
@@ -209,13 +213,23 @@ class Agent:
             Identity(self._settings.state_dir, self._settings.namespace, node).follow()
             departures = Departures(self._settings.state_dir, self._settings.namespace, node)
             self._voter = Voter(
-                self._ledger, self._settings.namespace, departures, on_change=self._wake_waiters
+                self._ledger,
+                self._settings.namespace,
+                departures,
+                on_change=self._wake_waiters,
+                on_behind=self._record_follower.fetch_soon,
             )
             self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
             start_thread("orphans", self._give_back_orphans, node)
             start_thread("rejoin", self._call_absent_voters)
-        logger.info("voting as %s with %s", node, self._ledger.path)
-        _notify_systemd(f"READY=1\nSTATUS=voting as {node}")
+            start_thread("record", self._record_follower.run)
+        self._tag = OwnTag(self._settings.namespace, node)
+        status = f"voting as {node}"
+        if self._voter is not None and not self._voter.votes(partial(self._tag.is_set, client)):
+            status = f"serving as the non-voter {node}"
+            self._record_follower.fetch_soon()
+        logger.info("%s with %s", status, self._ledger.path)
+        _notify_systemd(f"READY=1\nSTATUS={status}")
         self._voters_serf = client
         self._note_new_members()  # a Serf agent that has restarted may be alone, and lacks the tag
         if self._watcher is not None:

@@ -51,6 +51,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import complete, start_thread
+from polity_cli.transport.own_tag import OwnTag
 from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S, subscribe
 from polity_cli.voter.events import Voter
 from polity_cli.voter.ledger import Ledger, ledger_path
@@ -438,10 +439,11 @@ class Polity:
     def _vote(self, path: str, node: str, events: Iterable[Event] | None) -> None:
         ledger = Ledger.open(path, node)
         voter_for = cache(partial(Voter, ledger, self._namespace))  # a program may replace `log` at any time
+        tag = OwnTag(self._namespace, node)
 
         def answer(client: SerfClient, event: Event | None) -> None:
             if event is not None:
-                voter_for(logger=self.log).take(event, client.respond)
+                voter_for(logger=self.log).take(event, client.respond, partial(tag.is_set, client))
 
         with closing(ledger):
             try:

@@ -65,7 +65,7 @@ def test_an_agent_started_before_serf_waits_for_it(cluster: ClusterFactory) -> N
         assert agent.stderr is not None
         assert "trying again in" in agent.stderr.readline()
         node.start()
-        wait_for(lambda: "voting as n1" in agent.stderr.readline(), 20, "the agent to vote")
+        wait_for(lambda: "non-voter n1" in agent.stderr.readline(), 20, "the agent to serve")
         assert end(agent)[0] == 0
 
 
@@ -78,7 +78,7 @@ def test_the_agent_notifies_systemd(cluster: ClusterFactory, tmp_path: Path, kin
         nodes = cluster(1, voters="none", env={"NOTIFY_SOCKET": name})
         node = nodes["n1"]
         with node.popen("agent") as agent:
-            assert systemd.recv(1000) == b"READY=1\nSTATUS=voting as n1"
+            assert systemd.recv(1000) == b"READY=1\nSTATUS=serving as the non-voter n1"
             node.kill_serf()
             assert systemd.recv(1000).startswith(b"STATUS=serf is away: ")
             node.start()

@@ -135,6 +135,13 @@ def test_with_a_damaged_ledger_the_hook_does_not_vote(founded: HookNode) -> None
     assert founded.ledger_file.read_bytes() == b"no ledger at all" * 1000
 
 
+def test_without_the_tag_a_hook_that_is_not_enrolled_answers_no_roll_call(node: HookNode) -> None:
+    roll_call = codec.encode(m.Fetch(b"attempt1", b"", 0))
+    assert node.run(roll_call, SERF_TAG_POLITY=None) == Result(0, b"", b"")
+    names = {"POLITY_NAMESPACE": "my-db", "SERF_QUERY_NAME": "my-db"}
+    assert node.run(roll_call, SERF_TAG_POLITY=None, SERF_TAG_MY_DB="voter", **names) != Result(0, b"", b"")
+
+
 def test_with_the_ledger_of_another_node_the_hook_does_not_vote(founded: HookNode) -> None:
     copy = ledger_path(str(founded.state_dir), "polity", "n2")
     with closing(founded.ledger()) as ledger:

@@ -31,7 +31,7 @@ from polity_cli.membership.voters import VoterList, VoterStatus, voter_list
 def voters(context: click.Context, watch: bool, options: Options) -> int:
     """Show the voters, which of them answer, the quorum, and how many voters may still fail.
 
-    Each line shows a node, its status in Serf, and whether its voter answers. Nodes that answer as voters but
+    Each line shows a node, its status in Serf, and whether its voter answers. Nodes with the voters' tag that
     are not enrolled are listed too; their votes do not count. While the electorate changes, the table shows
     which voters join and leave, and each decision needs a quorum of the old and of the new voters.
 

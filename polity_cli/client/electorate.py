@@ -1,14 +1,20 @@
 """Asks who the voters are, and which of them answer."""
 
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 
 from polity_cli.client import queries
 from polity_cli.client.broadcast import two_polities
 from polity_cli.client.session import Session
+from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.messages import NO_POLITY, Page
+from polity_cli.consensus.messages import NO_POLITY, AskEnd, Page, Read, RunEnd
 from polity_cli.consensus.names import known_as
+from polity_cli.consensus.survey import QUICK_ASKS
+from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.errors import SerfError
 from polity_cli.system.clock import Deadline
+from polity_cli.wire import codec
 
 
 def roll_call(
@@ -21,7 +27,22 @@ def roll_call(
     alive = {node.name: node.votes for node in session.members() if node.status == "alive"}
     expected = {name for name, votes in alive.items() if votes or name in enrolled}
     awaited = alive.keys() & {known_as(node, alive.keys()) for node in awaited}
-    return queries.roll_call(session.voters, deadline=deadline, enough=expected.issubset, awaited=awaited)
+    non_voters = {
+        node: page for node in sorted(awaited - expected) if (page := _identify(session, node, deadline))
+    }
+    return non_voters | queries.roll_call(
+        session.voters, deadline=deadline, enough=expected.issubset, awaited=awaited & expected
+    )
+
+
+def _identify(session: Session, node: str, deadline: Deadline) -> Page | None:
+    """Return a page without a record. A non-voter answers no roll call, but only a message that names it."""
+    session.voters.start()
+    query = AskEnd(session.voters.rng.id(), node, session.namespace)
+    for sender, reply in session.voters.answers(query, deadline, lambda asks: asks >= QUICK_ASKS):
+        if sender == node and isinstance(reply, RunEnd):
+            return Page(reply.attempt, reply.voter, reply.polity, reply.epoch, b"", 0, 0, b"", reply.serial)
+    return None
 
 
 def newest_electorate(
@@ -33,13 +54,20 @@ def newest_electorate(
     if any(page.polity not in (NO_POLITY, electorate.polity) for page in pages.values()):
         raise two_polities(electorate.polity, {node: page.polity for node, page in pages.items()})
     session.records.adopt(electorate)
-    ahead = max(pages.values(), key=lambda page: page.epoch, default=None)
+    ahead = max((page for page in pages.values() if page.digest), key=lambda page: page.epoch, default=None)
     if ahead is not None and ahead.epoch > electorate.epoch:
         record = queries.learn_record(session.voters, ahead.digest, deadline=deadline)
         if record is not None and record.epoch > electorate.epoch and record.polity == electorate.polity:
             session.records.adopt(record)
             electorate = record
     return electorate, pages
+
+
+def gossip_epoch(session: Session, electorate: Electorate) -> None:
+    """Tell the non-voters that there is a new record, by a message that changes nothing in any version."""
+    read = Read(bytes(ID_BYTES), electorate.polity, electorate.epoch, ELECTORATE)
+    with suppress(SerfError):  # the next announcement tells them too
+        session.serf.event(session.namespace, codec.encode(read))
 
 
 def reread_electorate(session: Session) -> Electorate:

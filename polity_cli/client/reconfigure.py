@@ -1,6 +1,7 @@
 """Runs one change of the electorate to its outcome."""
 
 from polity_cli.client.broadcast import Broadcaster, warning
+from polity_cli.client.electorate import gossip_epoch
 from polity_cli.client.session import Session
 from polity_cli.consensus import reconfiguration
 from polity_cli.consensus.electorate import Electorate, Roll
@@ -21,6 +22,8 @@ def reconfigure(
         session.voters, electorate, target, node=session.node, deadline=deadline, retry=retry
     )
     session.records.adopt(outcome.electorate)
+    if outcome.verdict is ReconfigurationVerdict.CHANGED:
+        gossip_epoch(session, outcome.electorate)
     return outcome
 
 

@@ -149,8 +149,8 @@ class DevNode:
         )
 
     def start_voter(self) -> None:
-        """Start `polity agent`, if it is this node's voter and is not running."""
-        if self.settings.voters == "agent" and self.voter_pid is None:
+        """Start `polity agent`, if this node has one and it is not running."""
+        if self.settings.voters in ("agent", "non-voter") and self.voter_pid is None:
             if self._voter is not None:
                 self._kill(self._voter)
             self._voter = self._spawn(self.settings.agent_command, self.voter_log)

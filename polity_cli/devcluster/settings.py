@@ -11,12 +11,13 @@ from typing import Any, Literal
 from polity_cli.config.serf_handler import hook_path
 from polity_cli.errors import Unfit
 
-Voters = Literal["hook", "agent", "none"]
+Voters = Literal["hook", "agent", "none", "non-voter"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
     """`voters` selects the program that votes: "hook", "agent", or "none" for nodes without the voters' tag.
+    A "non-voter" lacks the tag too, and runs `polity agent`.
 
     `handler` is the shell command of Serf's event handler, by default polity-hook. `agent_command` is an
     argument list. `env` and `serf_config` override the environment of each process and the configuration of
@@ -46,7 +47,7 @@ class Settings:
         }
         if self.rpc_auth is not None:
             config["rpc_auth"] = self.rpc_auth
-        if self.voters != "none":
+        if self.voters in ("hook", "agent"):
             config["tags"] = {self.namespace: "voter"}
         if self.voters == "hook":
             handler = self.handler if self.handler is not None else _installed_hook()

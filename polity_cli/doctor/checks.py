@@ -3,14 +3,15 @@
 A check is skipped if it needs something that an earlier check found missing.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 
 from polity_cli.client.client import Client
 from polity_cli.client.connect import connect_to_serf
-from polity_cli.client.local import known_roles, node_name, tenure_in
+from polity_cli.client.local import enrolled_nodes, known_roles, node_name, tenure_in
 from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings, namespace_words
 from polity_cli.config.voter_tag import tag_obstacle
+from polity_cli.consensus.shell import shell_word
 from polity_cli.doctor.address import check_address, configured_address, join_command, running_address
 from polity_cli.doctor.direct import check_direct
 from polity_cli.doctor.electorate import check_electorate
@@ -31,8 +32,10 @@ from polity_cli.doctor.tables import check_roles, check_tables, check_voters_tab
 from polity_cli.errors import BadConfiguration, BadInput, LedgerError, SerfError, SerfUnreachable
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import read_serf_config
+from polity_cli.serf.types import Member
 from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
 from polity_cli.voter.identity import Identity
+from polity_cli.voter.ledger import ledger_path
 
 
 def run_checks(load: Callable[[], Settings]) -> list[Finding]:
@@ -91,18 +94,7 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
         if any(finding.level == FAIL for finding in findings):
             return  # no answer reaches this node, so each further check would blame something else
     votes = tags.get(settings.namespace) == VOTER_TAG
-    if votes:
-        yield Finding("tag", OK, f"{node} has the tag {settings.namespace}={VOTER_TAG}")
-    else:
-        yield Finding(
-            "tag",
-            WARN,
-            f"{node} does not have the tag {settings.namespace}={VOTER_TAG}: it can hold roles but not vote",
-            tag_obstacle(settings)
-            or "to make it a voter, run `polity join ADDRESS --vote`, or give serf the output of "
-            f"`polity serf-config{namespace_words(settings.namespace)}` as a -config-file and restart serf. "
-            "If serf has a tags_file, add --no-tag and set the tag with `serf tags -set`",
-        )
+    yield _check_tag(settings, node, members)
     ledger_findings = list(check_ledger(settings, node, votes))
     yield from ledger_findings
     if votes:
@@ -127,3 +119,22 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
         client.session() as session,
     ):
         yield from check_holders(session, has_quorum=has_quorum)
+
+
+def _check_tag(settings: Settings, node: str, members: Sequence[Member]) -> Finding:
+    """A missing tag is a choice, unless the node is enrolled or no node has the tag."""
+    tag = f"the tag {settings.namespace}={VOTER_TAG}"
+    tagged = {member.name for member in members if member.tags.get(settings.namespace) == VOTER_TAG}
+    if node in tagged:
+        return Finding("tag", OK, f"{node} has {tag}")
+    advice = tag_obstacle(settings) or (
+        "to make it a voter, run `polity join ADDRESS --vote`, or give serf the output of "
+        f"`polity serf-config{namespace_words(settings.namespace)}` as a -config-file and restart serf. "
+        "If serf has a tags_file, add --no-tag and set the tag with `serf tags -set`"
+    )
+    if node in (enrolled_nodes(ledger_path(settings.state_dir, settings.namespace, node), node) or ()):
+        advice += f". If it shall vote no more, run `polity voters remove {shell_word(node)}`"
+        return Finding("tag", WARN, f"{node} is enrolled, but does not have {tag}", advice)
+    if not tagged:
+        return Finding("tag", WARN, f"{node} does not have {tag}, and Serf shows no node that has", advice)
+    return Finding("tag", OK, f"{node} can hold roles, and does not vote: it does not have {tag}")

@@ -79,7 +79,7 @@ def check_electorate(session: Session, votes: bool, others: Mapping[str, bytes])
     if set(polities.values()) - {NO_POLITY, electorate.polity}:
         conflict = two_polities(electorate.polity, polities)
         yield Finding("polities", FAIL, str(conflict), conflict.hint)
-    elif node in present:
+    elif node in present and (votes or any(e.node == node for e in electorate.voters)):
         yield _check_record(electorate, node, present)
     former = [name for name, voter in others.items() if electorate.node_of(voter) == name]
     former = sorted(name for name in former if name not in present and status.get(name) != "alive")

@@ -24,7 +24,7 @@ from polity_cli.system.clock import Deadline
 
 
 class VoterStatus(NamedTuple):
-    """A node that is enrolled, or that answers as a voter without being enrolled. The voter's id is in hex.
+    """A node that is enrolled, or that has the voters' tag and answers. The voter's id is in hex.
 
     `status` is the node's status in Serf, or "unknown". `answers` is true if its voter answered just now.
     While the electorate changes, `joins` and `leaves` mark the voters that are added and removed. `set_back`
@@ -95,7 +95,9 @@ def voter_list(session: Session, *, deadline: Deadline, awaited: Collection[str]
     """
     electorate, pages = newest_electorate(session, deadline, awaited)
     set_back = rolled_back_voters(session)
-    status = {node.name: node.status for node in session.members()}
+    members = session.members()
+    status = {node.name: node.status for node in members}
+    non_voters = {node.name for node in members if not node.votes} - {e.node for e in electorate.voters}
     old, new = electorate.current, electorate.goal
     voters = [
         VoterStatus(
@@ -113,12 +115,12 @@ def voter_list(session: Session, *, deadline: Deadline, awaited: Collection[str]
     voters += [
         VoterStatus(node, page.voter.hex(), status.get(node, "unknown"), False, True)
         for node, page in sorted(pages.items())
-        if electorate.node_of(page.voter) != node
+        if electorate.node_of(page.voter) != node and node not in non_voters
     ]
     voters += [
         VoterStatus(node, voter.hex(), status.get(node, "unknown"), False, False, set_back=True)
         for node, voter in sorted(set_back.items())
-        if electorate.node_of(voter) != node
+        if electorate.node_of(voter) != node and node not in non_voters
     ]
     present = tuple(sorted((node, page.voter) for node, page in pages.items()))
     may_fail = min(roll.may_fail for roll in electorate.rolls)

@@ -10,8 +10,8 @@ from polity_cli.consensus import places
 from polity_cli.errors import LedgerError, SerfRequestError, SerfTimeout
 from polity_cli.serf.types import Event, QueryEvent, UserEvent
 from polity_cli.system import log
-from polity_cli.voter import handler
-from polity_cli.voter.departures import Departures, query_name
+from polity_cli.voter import handler, non_voter
+from polity_cli.voter.departures import NO, YES, Departures, query_name
 from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import codec
 
@@ -25,7 +25,7 @@ class Voter:
     """Answers events from one ledger, and counts them in `answered`, `garbled` and `failed`.
 
     `on_change` is called with `places.key_of` a role, after a message that may have changed the role or its
-    queue.
+    queue. `on_behind` is called if a message shows a non-voter that it lacks a record of the electorate.
     """
 
     def __init__(
@@ -36,8 +36,10 @@ class Voter:
         *,
         logger: logging.Logger = log.logger,
         on_change: Callable[[str], None] = lambda key: None,
+        on_behind: Callable[[], None] = lambda: None,
     ) -> None:
         self._on_change = on_change
+        self._on_behind = on_behind
         self._ledger = ledger
         self._namespace = namespace
         self._departures = departures
@@ -47,8 +49,12 @@ class Voter:
         self.failed = 0
         self._age_leases_at_s = 0.0
 
-    def take(self, event: Event, respond: Callable[[int, bytes], None]) -> None:
+    def take(
+        self, event: Event, respond: Callable[[int, bytes], None], has_tag: Callable[[], bool] = lambda: True
+    ) -> None:
         """Handle one event. Events of other programs and malformed messages get no answer.
+
+        `has_tag` tells whether this node has the voters' tag; see `non_voter.py`.
 
         Raises SerfUnreachable if the connection is lost, so that the caller can reconnect.
         """
@@ -56,9 +62,11 @@ class Voter:
             return
         reply = None
         if event.name == self._namespace:
-            reply = self.answer(event.payload)
+            reply = self.answer(event.payload, votes=self.votes(has_tag))
         elif self._departures is not None and event.name == query_name(self._namespace):
             reply = self._departures.answer(event.payload)
+            if reply in (YES, NO) and not self.votes(has_tag):
+                return
         if reply is None or not isinstance(event, QueryEvent):
             return
         try:
@@ -70,17 +78,30 @@ class Voter:
             if not any(text in str(error) for text in _LATE_REPLY_ERRORS):
                 self._logger.warning("serf refused an answer: %s", error)
 
+    def votes(self, has_tag: Callable[[], bool]) -> bool:
+        """Whether this node is enrolled or has the voters' tag."""
+        with suppress(LedgerError, codec.Garbled):  # `answer` reports the error
+            return non_voter.is_enrolled(self._ledger) or has_tag()
+        return True
+
     def age_leases(self) -> None:
         """Call `Ledger.age_leases` if that is due. Call this after each event, and while none arrives."""
         if monotonic() >= self._age_leases_at_s:
             self._age_leases_at_s = monotonic() + _AGE_LEASES_S
             self._ledger.age_leases()
 
-    def answer(self, message: bytes, reply_bytes: int = codec.RESPONSE_BYTES) -> bytes | None:
+    def answer(
+        self, message: bytes, reply_bytes: int = codec.RESPONSE_BYTES, *, votes: bool = True
+    ) -> bytes | None:
         """Return the answer to a message; None if it needs no answer, is malformed, or the ledger fails."""
         try:
             query, serial_entries = codec.decode_with_serials(message, 2 * reply_bytes)
-            reply = handler.respond(self._ledger, query, serial_entries, reply_bytes)
+            if votes:
+                reply = handler.respond(self._ledger, query, serial_entries, reply_bytes)
+            else:
+                reply = non_voter.respond(self._ledger, query, serial_entries)
+                if non_voter.shows_newer_record(self._ledger, query):
+                    self._on_behind()
             self._report_change(query)
             return reply
         except codec.Garbled as error:

@@ -23,9 +23,9 @@ from polity_cli.consensus.rollback import NO_CHECK
 from polity_cli.errors import LedgerError
 from polity_cli.system.files import make_private_folder
 from polity_cli.system.locks import is_locked
+from polity_cli.voter import handler, non_voter
 from polity_cli.voter.address_book import AddressBook
 from polity_cli.voter.departures import ASKS_ADDRESS, Departures, query_name
-from polity_cli.voter.handler import respond
 from polity_cli.voter.identity import Identity
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import codec
@@ -75,6 +75,8 @@ def _handle_event(state_dir: str, namespace: str, node: str) -> bytes | None:
     message, serial_entries = codec.decode_with_serials(_read_stdin(2 * codec.QUERY_BYTES))
     ledger = Ledger.open(ledger_path(state_dir, namespace, node), node)
     Identity(state_dir, namespace, node).follow()
+    votes = os.environ.get(_tag_variable(namespace)) == "voter" or non_voter.is_enrolled(ledger)
+    respond = handler.respond if votes else non_voter.respond
     reply = respond(ledger, message, serial_entries)
     ledger.age_leases()
     if kind == "user" and _announces_vacancy(message, ledger):
@@ -82,6 +84,11 @@ def _handle_event(state_dir: str, namespace: str, node: str) -> bytes | None:
     if kind == "query" and _triggers_reconciling(message, serial_entries):
         _reconcile_if_due(state_dir, namespace, node)
     return reply
+
+
+def _tag_variable(name: str) -> str:
+    """Return the environment variable in which Serf passes the value of this node's tag."""
+    return "SERF_TAG_" + "".join(c if c.isascii() and c.isalnum() else "_" for c in name.upper())
 
 
 def _age_leases(state_dir: str, namespace: str, node: str) -> None:

@@ -25,6 +25,7 @@ def measure_start(report, rounds, node):
             "SERF_EVENT": "query",
             "SERF_QUERY_NAME": "polity",
             "SERF_SELF_NAME": "n1",
+            "SERF_TAG_POLITY": "voter",
         }
         cases = (
             ("polity-hook", ("polity_cli.hook", "polity_cli.voter.hook"), (), {**os.environ, **query}, 2.0),

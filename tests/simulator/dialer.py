@@ -37,6 +37,9 @@ class SimSerf:
     def close(self):
         pass
 
+    def event(self, name, payload):
+        pass
+
     def set_timeout(self, timeout_s):
         pass
 

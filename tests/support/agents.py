@@ -16,7 +16,7 @@ def polity_agent(node: DevNode, *args: str) -> Iterator[subprocess.Popen[str]]:
     with node.popen("agent", *args) as agent:
         assert agent.stderr is not None
         line = agent.stderr.readline()
-        assert "voting as" in line, line
+        assert "voting as" in line or "serving as" in line, line
         yield agent
 
 

@@ -49,6 +49,7 @@ class HookNode:
             "SERF_QUERY_NAME": "polity",
             "SERF_QUERY_LTIME": "7",
             "SERF_SELF_NAME": NODE,
+            "SERF_TAG_POLITY": "voter",
             "POLITY_STATE_DIR": str(self.state_dir),
             "POLITY_NAMESPACE": "polity",
             "POLITY_CONFIG": os.devnull,

@@ -21,8 +21,6 @@ ASK_STATUS = b"status of "
 
 No message to a voter starts with the prefix. Agents of earlier versions do not answer the request.
 """
-_MAX_LINKED_NON_VOTERS = 16
-"""Up to this many non-voters are linked like voters. A TLS connection takes 300 KB in asyncio."""
 
 
 class ClusterView(NamedTuple):
@@ -35,10 +33,7 @@ class ClusterView(NamedTuple):
     unlinked: frozenset[str]
     """The voters that run no agent, or an agent without direct connections."""
     non_voters: frozenset[str]
-    """The agents that are neither tagged as voters nor enrolled, this agent included; empty if there are few.
-
-    They get only messages that are addressed to them, and their connections are closed soon after use.
-    """
+    """The agents that are neither tagged as voters nor enrolled, this agent included."""
     bound: str = ""
     """The address that this node's Serf binds; empty if unknown."""
 
@@ -103,12 +98,8 @@ class Directory:
         return ClusterView(me.addr, peers, frozenset(unlinked), non_voters, self._bound)
 
     def _non_voters(self, untagged: set[str]) -> frozenset[str]:
-        if len(untagged) <= _MAX_LINKED_NON_VOTERS:
-            return frozenset()
-        enrolled = (
-            self._enrolled()
-        )  # a node still votes after its tag is removed, until the electorate changes
-        return frozenset() if enrolled is None else frozenset(untagged.difference(enrolled))
+        """A node still votes after its tag is removed, until the electorate changes."""
+        return frozenset(untagged and untagged.difference(self._enrolled() or ()))
 
     def status_of(self, node: bytes) -> bytes:
         """Return the status and address that Serf shows for a node."""

@@ -60,8 +60,12 @@ _OLD_TOKEN_S = 5.0
 """How long a replaced token stays valid, so that gossip can bring the new token to the other agents."""
 _SHUT_OUT_FAILS_S = 120.0
 """A node that Serf shows alive this long after a change of the key has the new key."""
-_NON_VOTER_IDLE_S = 2.0
-"""A link is closed after this time without use if either end of a link is in `ClusterView.non_voters`."""
+_TO_NON_VOTER_IDLE_S = 2.0
+"""A link to a non-voter is closed soon after its use, because a TLS connection takes 300 KB in asyncio."""
+_FROM_NON_VOTER_IDLE_S = 70.0
+"""A non-voter keeps its links to the voters this long, so that a job of each minute needs no handshake."""
+_FEW_NON_VOTERS = 16
+"""Up to this many non-voters get announcements directly, and so a gossip tick sooner."""
 _UNLISTED_KEPT_S = 300.0
 """How long a link is kept after Serf has stopped listing its agent. Serf may need a minute to rejoin."""
 _MAX_QUEUED = 100
@@ -234,8 +238,10 @@ class Exchange:
         self._unlisted_s = {node: self._unlisted_s.get(node, monotonic()) for node in unlisted}
         for node, link in list(self._links.items()):
             if self._keeps_unlisted(node) if node in unlisted else link.follow(view.peers[node]):
-                if node in view.non_voters or self._node in view.non_voters:
-                    link.close_if_idle(_NON_VOTER_IDLE_S)
+                if node in view.non_voters:
+                    link.close_if_idle(_TO_NON_VOTER_IDLE_S)
+                elif self._node in view.non_voters:
+                    link.close_if_idle(_FROM_NON_VOTER_IDLE_S)
             else:
                 link.close()
                 del self._links[node]
@@ -305,10 +311,11 @@ class Exchange:
         return None
 
     def _announce(self, message: bytes) -> None:
-        """Send an announcement to all linked voters, and have it gossiped to the other nodes."""
+        """Send an announcement to the voters' agents, and have it gossiped to the other nodes."""
         news = decode_message(message)
         if isinstance(news, Announce):
-            for link in self._voter_links().values():
+            links = self._links if len(self._non_voters) <= _FEW_NON_VOTERS else self._voter_links()
+            for link in links.values():
                 link.ask(message, lambda answer: None, is_timed=False)
             self._answer(message, lambda answer: None)
             self._gossip.add(news, message)

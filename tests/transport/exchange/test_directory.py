@@ -5,7 +5,7 @@ import pytest
 from polity_cli.errors import SerfRequestError, SerfUnreachable
 from polity_cli.serf.types import Member
 from polity_cli.transport.endpoint import Endpoint, tag_name
-from polity_cli.transport.exchange.directory import _MAX_LINKED_NON_VOTERS, ClusterView, Directory
+from polity_cli.transport.exchange.directory import ClusterView, Directory
 
 TAG = tag_name("polity")
 OWN, OTHER = Endpoint(7374, "token", "print"), Endpoint(7400, "token2", "print2")
@@ -99,16 +99,11 @@ def test_a_tag_that_does_not_fit_never_reaches_serf(caplog):
     assert "shorten the others by 19 bytes" in caplog.text
 
 
-def test_many_agents_without_the_tag_are_non_voters_unless_they_may_be_enrolled():
-    untagged = [member(f"n{i}", endpoint=OTHER, votes=False) for i in range(2, 3 + _MAX_LINKED_NON_VOTERS)]
-    serf = Serf(member("n1", endpoint=OWN), *untagged[1:])
-    enrolled = {"n1", "n2"}
-    directory = Directory(serf.connect, "polity", "n1", lambda: enrolled)
-    assert directory.poll(OWN).non_voters == set()
-    serf.members_now = (member("n1", endpoint=OWN), *untagged)
-    assert directory.poll(OWN).non_voters == {node.name for node in untagged[1:]}
-    enrolled = None
-    assert directory.poll(OWN).non_voters == set()
+@pytest.mark.parametrize(("enrolled", "non_voters"), [({"n1", "n2"}, {"n3"}), (None, {"n2", "n3"})])
+def test_an_agent_without_the_tag_is_a_non_voter_unless_it_is_enrolled(enrolled, non_voters):
+    untagged = [member(name, endpoint=OTHER, votes=False) for name in ("n2", "n3")]
+    serf = Serf(member("n1", endpoint=OWN), *untagged)
+    assert Directory(serf.connect, "polity", "n1", lambda: enrolled).poll(OWN).non_voters == non_voters
 
 
 def test_the_directory_reconnects_after_an_error():

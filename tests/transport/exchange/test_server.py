@@ -110,9 +110,9 @@ def test_an_agent_listens_again_on_the_same_port_when_its_address_changes(fast, 
         assert Endpoint.of(serf.tags_of["n1"][TAG]).port == port
 
 
-def test_among_many_non_voters_only_voters_stay_connected(fast, tmp_path, monkeypatch):
-    monkeypatch.setattr("polity_cli.transport.exchange.directory._MAX_LINKED_NON_VOTERS", 0)
-    monkeypatch.setattr("polity_cli.transport.exchange.server._NON_VOTER_IDLE_S", 0.5)
+def test_only_voters_stay_connected(fast, tmp_path, monkeypatch):
+    for direction in ("TO", "FROM"):
+        monkeypatch.setattr(f"polity_cli.transport.exchange.server._{direction}_NON_VOTER_IDLE_S", 0.5)
     serf = FakeSerf("n1", "n2")
     serf.tags_of["n3"] = {}
     with agents(serf, tmp_path, "n1", "n2", "n3") as (voter, _, non_voter):
@@ -126,6 +126,23 @@ def test_among_many_non_voters_only_voters_stay_connected(fast, tmp_path, monkey
             temporary = [voter._links["n3"], *non_voter._links.values()]
             wait_for(lambda links=temporary: not any(link._task for link in links), 20, "the links to close")
         assert voter._links["n2"].is_responsive
+
+
+@pytest.mark.parametrize(("count", "is_direct"), [(1, True), (17, False)])
+def test_only_a_few_non_voters_get_announcements_directly(fast, tmp_path, monkeypatch, count, is_direct):
+    heard = []
+    monkeypatch.setattr(
+        Voter, "answer", lambda voter, message, _: heard.append((voter.node, message)) or b"!"
+    )
+    serf = FakeSerf("n1")
+    serf.tags_of |= {"n2": {}} | {f"m{i}": {TAG: "1:token:print"} for i in range(1, count)}
+    with agents(serf, tmp_path, "n1", "n2"):
+        link = AgentLink(str(tmp_path / "n1" / "socket"))
+        wait_for(lambda: answers(link, 1, link.ask(b"first", ["n2"]))["n2"], 20, "the link to n2")
+        link.ask(NEWS, None)
+        wait_for(lambda: serf.events, 20, "the gossip")
+        answers(link, 1, link.ask(b"last", ["n2"]))
+    assert (("n2", NEWS) in heard) == is_direct
 
 
 def test_a_process_asks_all_voters_through_its_agent(fast, tmp_path):

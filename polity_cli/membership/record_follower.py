@@ -1,0 +1,62 @@
+"""Keeps the record of the electorate up to date on a node that does not vote.
+
+Voters get each record from the node that changes the electorate. A non-voter fetches the record when its
+agent starts, and when Serf brings it a message of a later epoch. Each change ends with such a message
+(`client/electorate.py`), and so does each announcement. In between, a non-voter sends nothing.
+"""
+
+import random
+import threading
+from collections.abc import Callable
+
+from polity_cli.client.client import Client
+from polity_cli.client.electorate import newest_electorate
+from polity_cli.config.duration import DEFAULT_TIMEOUT_S
+from polity_cli.errors import PolityError, TwoPolities
+from polity_cli.system.clock import Deadline, backoff_s
+from polity_cli.system.log import logger, occurrence
+from polity_cli.system.stop import Stop
+
+_SPREAD_PER_NODE_S = 0.1
+"""All non-voters hear of a change at once. Together they keep to this interval, which hooks can serve."""
+_LINKS_S = 1.0
+"""An agent that has just started needs this long to find the voters' agents."""
+_RETRY_S = 2.0, 300.0
+"""At a boot the voters follow within seconds. Later on, their first announcement ends the pause."""
+
+
+class RecordFollower:
+    """`on_learned` is called after each fetch."""
+
+    def __init__(self, client: Client, stop: Stop, on_learned: Callable[[], None]) -> None:
+        self._client = client
+        self._stop = stop
+        self._on_learned = on_learned
+        self._is_due = threading.Event()
+
+    def fetch_soon(self) -> None:
+        """May be called from any thread."""
+        self._is_due.set()
+
+    def run(self) -> None:
+        failures = 0
+        while not self._stop.is_set():
+            self._is_due.wait(backoff_s(failures, *_RETRY_S) if failures else None)
+            try:
+                self._fetch()
+                failures = 0
+            except PolityError as error:  # missing voters are reported where they matter: by operations
+                failures += 1
+                self._is_due.clear()
+                if isinstance(error, TwoPolities):
+                    logger.warning("cannot learn who votes: %s", error, extra=occurrence(failures))
+
+    def _fetch(self) -> None:
+        with self._client.session(self._stop) as session:
+            nodes = len(session.members())
+        if self._stop.wait(_LINKS_S + random.uniform(0, nodes * _SPREAD_PER_NODE_S)):
+            return
+        self._is_due.clear()
+        with self._client.session(self._stop) as session:
+            newest_electorate(session, Deadline(DEFAULT_TIMEOUT_S), ())
+        self._on_learned()

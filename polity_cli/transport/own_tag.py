@@ -1,0 +1,27 @@
+"""Tells a long-running process whether its node has the voters' tag."""
+
+import re
+from math import inf
+from time import monotonic
+
+from polity_cli.serf.client import SerfClient
+from polity_cli.transport.port import GOSSIP_TICK_S
+from polity_cli.transport.serf_queries import VOTER_TAG
+
+
+class OwnTag:
+    """Asks Serf, because its event about a new tag comes seconds after the first query for the new voter."""
+
+    def __init__(self, namespace: str, node: str) -> None:
+        self._namespace = namespace
+        self._node = node
+        self._is_set = False
+        self._asked_s = -inf
+
+    def is_set(self, serf: SerfClient) -> bool:
+        """The answer is at most a gossip tick old. Raises SerfError."""
+        if monotonic() >= self._asked_s + GOSSIP_TICK_S:
+            own = serf.members_filtered(name=re.escape(self._node))
+            self._is_set = any(member.tags.get(self._namespace) == VOTER_TAG for member in own)
+            self._asked_s = monotonic()
+        return self._is_set

@@ -1,0 +1,49 @@
+"""What a node does with Serf's queries while it neither has the voters' tag nor is enrolled.
+
+A query reaches every node, but only the answers of voters count. So a non-voter neither saves nor answers a
+message, unless the message may be for it. To the sender that is a lost message, which is always safe.
+"""
+
+from functools import lru_cache
+
+from polity_cli.consensus import messages as m
+from polity_cli.voter import handler
+from polity_cli.voter.ledger import Ledger
+from polity_cli.wire import electorate_codec
+
+
+def is_enrolled(ledger: Ledger) -> bool:
+    """Whether the record that the ledger has entered lists the ledger's voter."""
+    me = ledger.me()
+    data = ledger.record(me.digest) if me.polity != m.NO_POLITY else None
+    return data is not None and me.voter in _voters_of(data)
+
+
+@lru_cache(maxsize=1)
+def _voters_of(record: bytes) -> frozenset[bytes]:
+    return frozenset(e.voter for e in electorate_codec.decode_record(record).voters)
+
+
+def respond(ledger: Ledger, message: m.Message, serial_entries: bytes) -> bytes | None:
+    """Like `handler.respond`, for a non-voter."""
+    match message:
+        case m.Offer(chosen=True) | m.Delta(chosen=True):
+            reply = handler.respond(ledger, message, serial_entries)
+            return reply if is_enrolled(ledger) else None
+        case m.Offer() | m.Delta() | m.Fetch() | m.AskQueue():
+            return None
+        case m.Announce() | m.AskEnd():  # Serf delivers an `AskEnd` only to the node that it names
+            is_for_me = True
+        case _:
+            # The refusal of a founding prevents a second polity. A newer record may list this node, and the
+            # refusal makes the sender offer that record.
+            is_for_me = message.polity == m.NO_POLITY or shows_newer_record(ledger, message)
+    return handler.respond(ledger, message, serial_entries) if is_for_me else None
+
+
+def shows_newer_record(ledger: Ledger, message: m.Message) -> bool:
+    """Whether the sender of the message has a record that the ledger could enter."""
+    if isinstance(message, m.Offer | m.Delta | m.Fetch | m.AskQueue | m.AskEnd):
+        return False
+    me = ledger.me()
+    return me.polity in (m.NO_POLITY, message.polity) and message.epoch > me.epoch
