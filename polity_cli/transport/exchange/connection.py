@@ -13,8 +13,9 @@ import asyncio
 import hmac
 import socket
 import ssl
+import struct
 from collections.abc import Collection
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from hashlib import sha256
 
 from polity_cli.transport.endpoint import Endpoint
@@ -36,6 +37,12 @@ _WRITE_BYTES = 64 << 10
 """asyncio's TLS passes a whole write on to a buffer that `get_write_buffer_size` does not count."""
 _UNACKNOWLEDGED_MS = 5000
 """By default TCP takes a quarter of an hour to notice that the other machine is gone."""
+_TCP_THIN_LINEAR_TIMEOUTS, _TCP_RTO_MIN_US = 16, 45
+"""Options of <linux/tcp.h> that Python does not name. The second exists since Linux 6.15."""
+_RESEND_AFTER_US = 50_000
+"""TCP's default is 200 ms. Less would resend packets whose acknowledgement a peer merely delays, by 40 ms."""
+_TOTAL_RETRANS = struct.Struct("100xI")
+"""The start of `struct tcp_info`, up to the number of packets that were resent."""
 
 
 class _Reader(asyncio.StreamReader):
@@ -80,6 +87,14 @@ class MessageStream:
         if self._writer.is_closing():
             return 0
         return len(self._unsent) + self._writer.transport.get_write_buffer_size()
+
+    def count_resent(self) -> int:
+        """Return how many packets TCP has sent again, or 0 if it does not tell."""
+        with suppress(OSError, struct.error):
+            if (sock := self._writer.get_extra_info("socket")) is not None:
+                info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TOTAL_RETRANS.size)
+                return int(_TOTAL_RETRANS.unpack(info)[0])
+        return 0
 
     def close(self) -> None:
         """Close at once. An orderly shutdown would wait for a peer that may hang."""
@@ -147,6 +162,7 @@ async def connect_to_peer(host: str, endpoint: Endpoint, context: ssl.SSLContext
         with ExitStack() as on_error:
             sock = on_error.enter_context(socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET))
             _configure(sock)
+            resend_soon(sock)
             await loop.sock_connect(sock, (host, endpoint.port))
             await loop.sock_sendall(sock, preamble(endpoint.token))
             on_error.pop_all()  # from here on asyncio closes the socket
@@ -213,3 +229,18 @@ def _configure(sock: socket.socket) -> None:
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _UNACKNOWLEDGED_MS)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, IDLE_S)
+
+
+def resend_soon(sock: socket.socket) -> None:
+    """Make TCP resend lost packets soon, on a socket that is yet to connect, or on all that it accepts.
+
+    By default TCP doubles its wait after each loss, so three losses in a row outlast a short lease. Linear
+    time-outs apply only after the first slow start, which BBR never ends on a quiet connection.
+    """
+    for option, value in (
+        (socket.TCP_CONGESTION, b"reno"),
+        (_TCP_THIN_LINEAR_TIMEOUTS, struct.pack("i", 1)),
+        (_TCP_RTO_MIN_US, struct.pack("i", _RESEND_AFTER_US)),
+    ):
+        with suppress(OSError):  # an older kernel, or a sandbox
+            sock.setsockopt(socket.IPPROTO_TCP, option, value)

@@ -119,7 +119,8 @@ class Link:
         with contain_errors(*PEER_ERRORS):
             started_s = monotonic()
             self._connection = await connect_to_peer(*self.peer, self._context)
-            self._silence.connected((monotonic() - started_s) / 2)  # TCP and TLS take a round trip each
+            round_trip_s = (monotonic() - started_s) / 2  # TCP and TLS take a round trip each
+            self._silence.connected(round_trip_s, self._connection.count_resent)
             self.has_failed = False
             with closing(self._connection):
                 await self._converse(self._connection)

@@ -7,7 +7,7 @@ agent therefore sends it notices: a heartbeat, and the name of each voter whose 
 import asyncio
 from collections import Counter
 from collections.abc import Callable
-from math import inf
+from math import exp2, inf
 from time import monotonic
 from typing import TypeVar
 
@@ -29,6 +29,9 @@ class Silence:
     """Measures how long a voter is silent while it owes answers.
 
     Each answer ends the silence, so a voter that works through a long queue is never overdue.
+
+    Lost packets cause pauses too, but those are no reason for patience: Serf is then the quicker way. So a
+    silence in which TCP has resent a packet gets only the margin, and is not measured (Karn's algorithm).
     """
 
     def __init__(self) -> None:
@@ -38,15 +41,23 @@ class Silence:
         self._pause_s = 0.0
         """The longest of the recent pauses before an answer."""
         self._measured_at_s = 0.0
+        self._count_resent: Callable[[], int] = lambda: 0
+        self._resent = 0
+        """How many packets TCP had resent before this silence."""
 
     @property
     def is_overdue(self) -> bool:
-        return monotonic() - self._since_s > _MARGIN_S + 2 * max(self._round_trip_s, self._pause_s)
+        late_s = monotonic() - self._since_s - _MARGIN_S
+        return late_s > 0 and (
+            late_s > 2 * max(self._round_trip_s, self._faded_pause_s(self._since_s))
+            or self._count_resent() > self._resent
+        )
 
-    def connected(self, round_trip_s: float) -> None:
+    def connected(self, round_trip_s: float, count_resent: Callable[[], int] = lambda: 0) -> None:
         """Count the silence from now on. A handshake that took long may just have lost packets."""
         self._round_trip_s = min(round_trip_s, _LONGEST_PAUSE_S / 2)
         self._since_s = monotonic() if self._owed else inf
+        self._count_resent, self._resent = count_resent, count_resent()
 
     def timed(self, on_answer: Callable[[T], object]) -> Callable[[T], None]:
         """Start to wait for an answer. Call the result once: with the answer, or with None if it is lost."""
@@ -64,10 +75,15 @@ class Silence:
         return finish
 
     def _measure_pause(self) -> None:
-        now_s = monotonic()
-        faded_s = self._pause_s * 0.5 ** ((now_s - self._measured_at_s) / _HALF_LIFE_S)
-        self._pause_s = max(faded_s, min(now_s - self._since_s, _LONGEST_PAUSE_S))
+        now_s, resent = monotonic(), self._count_resent()
+        pause_s = max(self._faded_pause_s(now_s), min(now_s - self._since_s, _LONGEST_PAUSE_S))
+        # Earlier pauses go too: they may be due to packets that the voter has resent, which do not show here.
+        self._pause_s = 0.0 if resent > self._resent else pause_s
         self._measured_at_s = self._since_s = now_s
+        self._resent = resent
+
+    def _faded_pause_s(self, at_s: float) -> float:
+        return self._pause_s * exp2((self._measured_at_s - at_s) / _HALF_LIFE_S)
 
 
 class WaitingProcess:

@@ -49,6 +49,35 @@ def test_the_wait_follows_the_round_trip_and_forgets_an_outage(clock):
         finish(b"answer")
 
 
+def test_a_slow_answer_long_ago_does_not_hide_a_dead_voter(clock):
+    voter = Silence()
+    finish = voter.timed(bool)
+    clock.now_s += 0.5
+    finish(b"answer")
+    clock.now_s += 60
+    voter.timed(bool)
+    clock.now_s += 0.15
+    assert voter.is_overdue
+
+
+def test_lost_packets_do_not_prolong_the_wait(clock):
+    voter, resent = Silence(), [3]
+    voter.connected(0.001, lambda: sum(resent))
+    for pause_s, packets, is_overdue in (
+        (0.4, 0, True),
+        (0.4, 0, False),  # the voter is slow
+        (0.25, 1, True),
+        (0.15, 0, True),
+        (0.15, 0, False),
+        (0.06, 1, False),
+    ):
+        finish = voter.timed(bool)
+        clock.now_s += pause_s
+        resent.append(packets)
+        assert voter.is_overdue == is_overdue
+        finish(b"answer")
+
+
 @contextmanager
 def held_up_voters(tmp_path, monkeypatch):
     """A network whose voters answer only after the block, and its Serf."""
