@@ -11,6 +11,7 @@ from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.stop import Stop
+from polity_cli.transport.port import GOSSIP_TICK_S
 
 _NEWS_AFTER_S = 0.02
 """News within this time of a query waits, so short work needs no subscription, and a busy role little."""
@@ -45,7 +46,7 @@ class Confirmer(threading.Thread):
                 self._asked_s = boottime_s()
                 answer: Tenure | PolityError
                 try:
-                    answer, pause_s = self._ask(), bounds.check_s
+                    answer, pause_s = self._ask(), self._pause_s()
                 except PolityError as error:
                     answer, pause_s = error, min(bounds.check_s, bounds.grace_s / 6)
                 self._on_answer(self._asked_s, answer)
@@ -62,6 +63,11 @@ class Confirmer(threading.Thread):
             tenure = held.confirm(session, Deadline(limit_s))
         self._confirmed_s, self._took_s = self._asked_s, boottime_s() - self._asked_s
         return tenure
+
+    def _pause_s(self) -> float:
+        """The time until the next confirmation: longer after a slow one, because Serf carries few queries."""
+        bounds = self._held.job.bounds
+        return max(bounds.check_s, bounds.given_lease_s / 4 if self._took_s >= GOSSIP_TICK_S else 0)
 
     def _wait_until(self, next_s: float, follower: Follower) -> bool:
         """Sleep until the next query is due. Returns True if `stop` was called."""

@@ -45,6 +45,12 @@ def test_a_holder_asks_at_each_check_and_no_more(confirm):
     assert {answer.holder for _, answer in answers} == {"n1"}
 
 
+@pytest.mark.parametrize(("delay_s", "expected"), [(0, [0.4, 0.8, 1.2]), (0.11, [0.4, 1.4, 2.4])])
+def test_confirmations_that_are_as_slow_as_serf_come_less_often(cluster, confirm, delay_s, expected):
+    cluster.faults = [Slow(node, delay_s) for node in cluster.voters()]
+    assert times(confirm(Bounds.of_lease(4), 3))[:3] == expected
+
+
 def test_an_answer_has_the_time_of_its_question(cluster, confirm):
     cluster.faults = [Slow(node, 0.1) for node in cluster.voters()]
     sent_s = []
