@@ -42,7 +42,7 @@ from tests.bench.load import measure_load
 from tests.bench.queue import measure_queue
 from tests.bench.recipes import measure_recipes
 from tests.bench.soak import measure_long_life
-from tests.bench.takeover import measure_busy_machine, measure_take_overs
+from tests.bench.takeover import measure_busy_machine, measure_packet_loss, measure_take_overs
 from tests.bench.ticks import moments, wait_for_moment
 from tests.support.sessions import session_on
 
@@ -64,6 +64,7 @@ def main() -> None:
             "http",
             "takeover",
             "busy",
+            "loss",
             "queue",
             "hold",
             "load",
@@ -75,7 +76,8 @@ def main() -> None:
         help="elections; how long a role has no living holder (needs root); many roles and voters; "
         "elections beside etcd; under faults (needs root); what checks by HTTP cost an agent; "
         "how soon a service is back, beside keepalived (needs root); whether a busy machine ends a healthy "
-        "service (needs root); how soon and in which order waiters are served, beside etcd; "
+        "service (needs root); whether lost packets do (needs root); "
+        "how soon and in which order waiters are served, beside etcd; "
         "the same for blocks of Python; "
         "operations a second with 1 to 64 clients, beside etcd; "
         "slow links, busy agents and cuts (needs root); "
@@ -101,6 +103,8 @@ def main() -> None:
         measure_recipes(report, 2 if options.quick else 10)
     elif options.what == "busy":
         measure_busy_machine(report, 30 if options.quick else 600)
+    elif options.what == "loss":
+        measure_packet_loss(report, 60 if options.quick else 600)
     elif options.what == "queue":
         measure_queue(report, 6 if options.quick else 30)
     elif options.what == "hold":

@@ -1,7 +1,7 @@
-"""`scripts/bench takeover` and `busy`: a service with `--lease 2` on three hosts in namespaces. Needs root.
+"""`scripts/bench takeover`, `busy` and `loss`: a service with `--lease 2` on three hosts in namespaces.
 
-An outage lasts from the fault until the first instruction of the next command, or until another keepalived
-has the address. The two take turns.
+They need root. An outage lasts from the fault until the first instruction of the next command, or until
+another keepalived has the address. The two take turns.
 """
 
 import os
@@ -9,7 +9,7 @@ import shutil
 import subprocess
 import sys
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
@@ -65,10 +65,37 @@ def measure_busy_machine(report, seconds):
                 runs.restart()
                 time.sleep(1)
             average = os.getloadavg()[0]
-        wait_until_steady(runs)
-        runs.judge(instant_s=0)
-        restarts = sum(e.kind == "start" and e.role == ROLE and e.at > began_s for e in runs.events())
-        if restarts:
-            print(runs.evidence(), file=sys.stderr)
+        restarts = _restarts(runs, began_s)
     detail = f"{spinners} busy loops and a writer that syncs; load {average:.1f}"
     report.at_most(f"--lease {LEASE_S}: healthy service ended in {seconds} s", restarts, 0, "", detail)
+
+
+def measure_packet_loss(report, seconds):
+    """Counts how often a healthy service is ended while a fifth of all packets is lost."""
+    if reason := obstacle():
+        sys.exit(f"not here: {reason}")
+    with ExitStack() as stack:
+        folders = [Path(stack.enter_context(TemporaryDirectory())) for _ in range(2)]
+        new, old = [stack.enter_context(service(folder)) for folder in folders]
+        old.cluster.resend_as_old_kernels()
+        kernels = {f"Linux {os.uname().release}": new, "TCP resends after 200 ms, as before Linux 6.15": old}
+        for runs in kernels.values():
+            wait_until_steady(runs)
+            runs.cluster.loss(20)
+        began_s = boottime_s()
+        while boottime_s() < began_s + seconds:
+            for runs in kernels.values():
+                runs.restart()
+            time.sleep(1)
+        what = f"--lease {LEASE_S}, a fifth of the packets lost: ended in {seconds} s"
+        for kernel, runs in kernels.items():
+            report.at_most(what, _restarts(runs, began_s), 0, "", kernel)
+
+
+def _restarts(runs, since_s):
+    wait_until_steady(runs)
+    runs.judge(instant_s=0)
+    restarts = sum(e.kind == "start" and e.role == ROLE and e.at > since_s for e in runs.events())
+    if restarts:
+        print(runs.evidence(), file=sys.stderr)
+    return restarts

@@ -154,6 +154,11 @@ class NetCluster:
         """Drops this percentage of the packets from the first group to the second."""
         self._add(one_way(sources, targets, percent))
 
+    def resend_as_old_kernels(self) -> None:
+        """Makes TCP wait 200 ms before it resends a packet. A route's value overrides that of a socket."""
+        for space in self.spaces.values():
+            space.ip("route replace 10.77.0.0/24 dev eth0 rto_min 200ms")
+
     def block_port(self, port: int, sources: Collection[str], targets: Collection[str]) -> None:
         """Drops all packets from the first group to this TCP port of the second, as a firewall does."""
         self._add(one_way(sources, targets)._replace(match=f"tcp dport {port}"))
