@@ -53,6 +53,7 @@ from polity_cli.transport.exchange.server import Exchange
 from polity_cli.transport.own_tag import OwnTag
 from polity_cli.transport.serf_queries import leave_no_lock_file
 from polity_cli.transport.subscription import subscribe
+from polity_cli.voter.beats import BeatVoter
 from polity_cli.voter.departures import Departures, query_name
 from polity_cli.voter.events import Voter
 from polity_cli.voter.identity import Identity
@@ -101,6 +102,8 @@ class Agent:
         self._http = None if settings.http is None else HttpService(settings)
         self._ledger: Ledger | None = None
         self._voter: Voter | None = None
+        self._beats = BeatVoter(self._wake_waiters)
+        self._beats_thread: threading.Thread | None = None
         self._voters_serf: SerfClient | None = None
         self._exchange: Exchange | None = None
         self._exchange_thread: threading.Thread | None = None
@@ -173,6 +176,8 @@ class Agent:
             if self._exchange is not None and self._exchange_thread is not None:
                 self._exchange.stop()
                 self._exchange_thread.join(_JOIN_TIMEOUT_S)
+            if self._beats_thread is not None and self._stopping.is_set():
+                self._beats_thread.join(_JOIN_TIMEOUT_S)
             if self._ledger is not None:
                 self._ledger.close()
 
@@ -209,6 +214,7 @@ class Agent:
             self._node = node
             path = ledger_path(self._settings.state_dir, self._settings.namespace, node)
             self._ledger = Ledger.open(path, node)
+            self._ledger.memory = self._beats.memory
             _check(self._ledger)
             Identity(self._settings.state_dir, self._settings.namespace, node).follow()
             departures = Departures(self._settings.state_dir, self._settings.namespace, node)
@@ -219,6 +225,7 @@ class Agent:
                 on_change=self._wake_waiters,
                 on_behind=self._record_follower.fetch_soon,
             )
+            self._beats_thread = start_thread("beats", self._beats.run, path, node, self._stopping)
             self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
             start_thread("orphans", self._give_back_orphans, node)
             start_thread("rejoin", self._call_absent_voters)
@@ -249,6 +256,7 @@ class Agent:
         def open_voter() -> Voter:
             path = ledger_path(state_dir, namespace, node)
             ledger = Ledger.open(path, node, busy_timeout_s=_EXCHANGE_BUSY_TIMEOUT_S)
+            ledger.memory = self._beats.memory
             ledger.let_log_grow()  # the main thread's voter truncates the log
             return Voter(ledger, namespace, on_change=self._wake_waiters)
 
@@ -272,6 +280,7 @@ class Agent:
             find_bound=partial(bound_host, self._settings.rpc_addr),
             on_announcement=lambda message: self._wake_readers(UserEvent(namespace, 0, message, False)),
             lender=Lender(state_dir, namespace, node),
+            answer_beat=self._beats.answer,
         )
         start_thread("keys", KeyWatch(self._connect, self._exchange.replace_token).run, self._stopping)
         self._exchange.run()

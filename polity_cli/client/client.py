@@ -14,6 +14,7 @@ from math import inf
 from typing import Self
 from weakref import WeakSet
 
+from polity_cli.client.beats import BeatSender
 from polity_cli.client.broadcast import Broadcaster, Watch
 from polity_cli.client.connect import SERF_LIMIT_S, Dialer, destination
 from polity_cli.client.connections import Connections, HolderTerms
@@ -179,6 +180,25 @@ class Client:
                 self._sources[key] = Sources(self.dialer, settings, node)
             return Follower(self._sources[key], roles, stop, with_queue=with_queue, place=place)
 
+    def beat_sender(self, node: str) -> BeatSender:
+        """For a thread that confirms the roles of `node`, which is this node."""
+
+        def serials(new: Mapping[Source, int]) -> Mapping[Source, int]:
+            self._learn_serials(new, node, is_holder=True)
+            return self._serials
+
+        dialer = self.dialer
+        return BeatSender(
+            lambda: dialer.link(dialer.agent(self.settings, node), node), dialer.randomness(), serials
+        )
+
+    def newest(self, known: Electorate) -> Electorate:
+        """This record, or a newer record of its polity that a session has learned."""
+        learned = self._electorate
+        return (
+            learned if learned and learned.polity == known.polity and learned.epoch > known.epoch else known
+        )
+
     def note_end(self, node: str, role: str, term: int, polity: bytes) -> None:
         """Like `Session.note_end`, but this needs no Serf agent."""
         with suppress(LedgerError), closing(self.dialer.ledger(self.settings, node)) as ledger:
@@ -241,8 +261,8 @@ class Client:
             remembered=self._serials,
         )
         learned = self._electorate
-        if holding and learned and learned.polity == holding.electorate.polity:
-            holding = holding._replace(electorate=max(holding.electorate, learned, key=lambda it: it.epoch))
+        if holding:
+            holding = holding._replace(electorate=self.newest(holding.electorate))
         session = Session(connections, voters, ledger, holding)
         if holding is None and learned is not None and self._is_current(learned, ledger):
             session.records.current = learned
@@ -257,18 +277,21 @@ class Client:
         return (me.polity, me.epoch) == (learned.polity, learned.epoch)
 
     def _learn_from(self, session: Session, *, is_holder: bool) -> None:
+        if session.records.current is not None and session.voters.polities:
+            self._electorate, self._learned_s = session.records.current, self.dialer.clock()
+        self._learn_serials(session.voters.rollbacks.new_serials(), session.node, is_holder=is_holder)
+
+    def _learn_serials(self, new: Mapping[Source, int], node: str, *, is_holder: bool) -> None:
         """A holder saves nothing meanwhile, because an idle service should not write for that."""
         now_s = self.dialer.clock()
-        if session.records.current is not None and session.voters.polities:
-            self._electorate, self._learned_s = session.records.current, now_s
-        if new := session.voters.rollbacks.new_serials():
+        if new:
             self._add_serials(new)
-            self._unsaved_on = session.node
+            self._unsaved_on = node
         may_save = not (is_holder and self._uses_ledger)
         is_due = may_save and self._unsaved_on and now_s >= self._saved_s + _SAVE_EVERY_S
         if self._is_service and (is_due or ROLLED_BACK in new.values()):
             self._saved_s = now_s
-            self.dialer.in_background("polity serials", partial(self._sync_serials, session.node))
+            self.dialer.in_background("polity serials", partial(self._sync_serials, node))
 
     def _add_serials(self, seen: Mapping[Source, int]) -> None:
         with self._lock:  # sessions keep the old dictionary

@@ -104,6 +104,10 @@ class Dialer:
     def randomness(self) -> Randomness:
         return SystemRandomness()
 
+    def start_thread(self, name: str, work: Callable[[], object]) -> None:
+        """Raises RuntimeError if no thread can be started."""
+        start_thread(name, work)
+
     def in_background(self, name: str, work: Callable[[], object]) -> None:
         """Do work that may also stay undone, as it does if no thread can be started."""
         with suppress(RuntimeError):
@@ -126,6 +130,10 @@ class Dialer:
 
     def network(self, settings: Settings, serf: SerfClient, agent: AgentAddress) -> direct.DirectNetwork:
         return direct.connect(serf, settings.namespace, agent)
+
+    def link(self, agent: AgentAddress, node: str) -> direct.AgentLink:
+        """A connection to the agent, which is closed if there is no agent."""
+        return direct.AgentLink(agent, is_optional=True)
 
     def news(self, agent: AgentAddress, node: str) -> News:
         return News(agent, node)

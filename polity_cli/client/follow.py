@@ -12,7 +12,7 @@ from math import inf
 from polity_cli.client.connect import Dialer
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.places import Place
-from polity_cli.consensus.tenure import MAX_SEATS, MAX_TERM
+from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.errors import LedgerError
 from polity_cli.system.stop import Stop
 from polity_cli.transport.news import Subscription
@@ -20,6 +20,8 @@ from polity_cli.voter.ledger import Ledger
 
 _READ_OFTEN_S, _READ_RARELY_S = 0.05, 0.5
 """Hooks wake nobody, so the ledger is read: within a gossip tick for a hand-over, and else at little cost."""
+_MOST_SUBSCRIBED = 1024
+"""A quarter of what the agent allows a process."""
 
 
 class Sources:
@@ -70,30 +72,41 @@ class Follower:
         return not self._follows_all and self._subscription.served >= self._roles
 
     @property
+    def has_agent(self) -> bool:
+        """Whether the agent reports the changes of any role."""
+        return bool(self._subscription.served)
+
+    @property
     def is_blind(self) -> bool:
         """Whether the last wait had neither the agent nor a ledger."""
         return not (self.is_served or self._has_ledger)
 
     def add(self, role: str) -> None:
         """Follow one more role. A long list is read from the ledger, to leave room for other followers."""
-        if role not in self._roles and len(self._roles) < MAX_SEATS:
+        if role not in self._roles and len(self._roles) < _MOST_SUBSCRIBED:
             self._sources.news.subscribe(self._subscription, role)
         self._roles.add(role)
 
-    def wait(self, timeout_s: float, *, is_urgent: bool = False) -> dict[str, int]:
+    def discard(self, role: str) -> None:
+        self._sources.news.unsubscribe(self._subscription, role)
+        self._roles.discard(role)
+        self._seen.pop(role, None)
+
+    def wait(self, timeout_s: float, *, is_urgent: bool = False, stop: Stop | None = None) -> dict[str, int]:
         """Sleep until roles have changed, the stop is set, or the time is over. Returns the changed roles.
 
         Each role has its newest term, decided or only proposed, or MAX_TERM if the follower does not know it.
         The first call reports all roles, because they may have changed since the caller has read them.
+        `stop` replaces the follower's own for this call.
         """
-        clock = self._sources.clock
+        clock, stop = self._sources.clock, stop or self._stop
         until_s = clock() + timeout_s
         while True:
             often = is_urgent and self._has_ledger and not self._follows_all
             pause_s = inf if self.is_served else _READ_OFTEN_S if often else _READ_RARELY_S
-            news = self._sources.news.wait(self._subscription, min(pause_s, until_s - clock()), self._stop)
+            news = self._sources.news.wait(self._subscription, min(pause_s, until_s - clock()), stop)
             changed = self._changes(news) if news or not self.is_served else {}
-            if changed or self._stop.is_set() or clock() >= until_s:
+            if changed or stop.is_set() or clock() >= until_s:
                 return changed
 
     def close(self) -> None:
@@ -106,22 +119,22 @@ class Follower:
         with self._sources.reading, suppress(LedgerError):  # the caller's next query finds the change
             self._has_ledger = (ledger := self._sources.ledger.current()) is not None
             if ledger is not None:
-                return self._read(ledger)
+                return self._read(ledger, self._roles.intersection(news) if self.is_served else self._roles)
         return unchecked
 
-    def _read(self, ledger: Ledger) -> dict[str, int]:
+    def _read(self, ledger: Ledger, roles: Collection[str]) -> dict[str, int]:
         """A vote counts when it is cast and when it is confirmed, so a vote that fails counts only once."""
         if self._with_queue:
-            queues = ((role, ledger.queue(role)) for role in self._roles)
+            queues = ((role, ledger.queue(role)) for role in roles)
             found = {role: (it.tenure.term, (it.tenure, it.places)) for role, it in queues}
             return self._new_in(found)
         if self._follows_all:
             registers = ledger.registers(limit=-1)
         else:
-            registers = [(role, ledger.register(role)) for role in self._roles]
+            registers = [(role, ledger.register(role)) for role in roles]
         terms = {role: (it.tenure.term, it.confirmed.term) for role, it in registers}
         return self._new_in({role: (max(both), both) for role, both in terms.items()})
 
     def _new_in(self, found: Mapping[str, tuple[int, object]]) -> dict[str, int]:
-        before, self._seen = self._seen, {role: state for role, (_, state) in found.items()}
+        before, self._seen = self._seen, self._seen | {role: state for role, (_, state) in found.items()}
         return {role: term for role, (term, state) in found.items() if state != before.get(role)}

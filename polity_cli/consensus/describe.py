@@ -70,6 +70,10 @@ def describe(message: m.Message | m.Reply) -> str:
             return f"renew({role}, {node} in term {term}, for {lasts_s} s)"
         case m.RenewMany(leases=leases):
             return f"renew({_listed([f'{_name(it.role)!r} for {it.left_ms} ms' for it in leases])})"
+        case m.Beat(leases=leases):
+            return f"beat({_listed([f'{it.role} in term {it.term}' for it in leases])})"
+        case m.Beaten(kept=kept):
+            return f"keeps {sum(kept)} of {len(kept)} leases"
         case m.ListLeases():
             return "list-leases"
         case m.LeaseList(leases=leases):

@@ -224,6 +224,21 @@ class RenewMany(NamedTuple):
     leases: tuple[RunningLease, ...]
 
 
+class Beat(NamedTuple):
+    """Asks an agent to restart leases in its memory (`voter/beats.py`). `left_ms` is their whole length."""
+
+    attempt: bytes
+    polity: bytes
+    epoch: int
+    leases: tuple[RunningLease, ...]
+
+
+MOST_BEATEN = 500
+"""The decoder refuses arrays of more than 512 short entries."""
+LONGEST_BEATEN_S = 60
+"""Longer leases are renewed on disk, because earlier versions take a beaten lease for one of all roles."""
+
+
 class AskQueue(NamedTuple):
     """Asks who stands by for the role. Voters of earlier versions do not answer."""
 
@@ -435,6 +450,17 @@ class LeaseList(NamedTuple):
     serial: int = 0
 
 
+class Beaten(NamedTuple):
+    """The reply to `Beat`. `kept` has a byte for each lease, which is 1 if the voter has kept it."""
+
+    attempt: bytes
+    voter: bytes
+    polity: bytes
+    epoch: int
+    kept: bytes
+    serial: int = 0
+
+
 class Queue(NamedTuple):
     """The reply to `AskQueue`. If not all places fit, it has the first ones."""
 
@@ -451,7 +477,7 @@ ManyQuery = PrepareMany | AcceptMany
 ListQuery = ListRoles | ListRegisters | ListBallots | ListTenures | ListLeases
 LeaseQuery = Renew | RenewMany | AskLease
 Query = RoleQuery | ManyQuery | Offer | Delta | Fetch | ListQuery | AskEnd | LeaseQuery | AskQueue
-Message = Query | Announce
+Message = Query | Announce | Beat
 Reply = (
     State
     | Refusal
@@ -464,5 +490,6 @@ Reply = (
     | RunEnd
     | Lease
     | LeaseList
+    | Beaten
     | Queue
 )

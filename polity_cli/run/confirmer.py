@@ -1,78 +1,217 @@
-"""Asks a quorum again and again to confirm that this node still holds the role."""
+"""Asks a quorum again and again to confirm the roles that this process holds. One thread does so for all.
 
+A confirmation is the same beat twice (`voter/beats.py`), each kept by a quorum. As in `handover.py`, the
+first records the lease, and the second shows that no later tenure was chosen before. A beat never says that a
+role is lost. So a role gets a `Renewer` too while its beats fail or are late, or a later term was seen.
+"""
+
+import os
 import threading
-from collections.abc import Callable
-from contextlib import closing
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
+from functools import partial
+from math import inf
 
+from polity_cli.client.beats import Beat
+from polity_cli.client.client import Client
 from polity_cli.client.follow import Follower
-from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.messages import LONGEST_BEATEN_S, MOST_BEATEN, RunningLease
+from polity_cli.consensus.tenure import Tenure, is_joint_epoch
 from polity_cli.errors import PolityError
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import QUERY_TIMEOUT_S
-from polity_cli.system.clock import Deadline, boottime_s
+from polity_cli.run.renewer import Renewer
+from polity_cli.system.clock import backoff_s, boottime_s
 from polity_cli.system.stop import Stop
-from polity_cli.transport.port import GOSSIP_TICK_S
 
 _NEWS_AFTER_S = 0.02
 """News within this time of a query waits, so short work needs no subscription, and a busy role little."""
-_SHORTEST_LIMIT_S = 0.8
-"""By Serf, each of a confirmation's two round trips takes a gossip tick, or two if a message is lost."""
+_LONGEST_PAUSE_S = 5.0
+"""Between beats that fail. Agents of earlier versions take each beat for a malformed message."""
+_TICK_S = 0.05
+"""While a beat is unanswered, the thread looks this often for roles that are late, also for new roles."""
+
+_Key = tuple[Client, str, bytes]
 
 
-class Confirmer(threading.Thread):
-    """Asks every `check_s` seconds, and at once if this node's voter has seen a newer term.
+class Confirmer:
+    """Calls `on_answer` in other threads, with the time of each query, and the resulting tenure or error.
 
-    The thread calls `on_answer` with the time of each query, and the resulting tenure or error.
+    Answers may overtake each other.
     """
 
     def __init__(self, held: HeldRole, on_answer: Callable[[float, Tenure | PolityError], None]) -> None:
-        super().__init__(name="confirmer", daemon=True)
-        self._held = held
+        self.held = held
+        self.bounds = held.job.bounds
+        self.lease = RunningLease(held.job.role, held.node, held.tenure.term, 1000 * self.bounds.lease_s)
+        self.is_started = False
+        self.due_s = held.confirmed_s + self.bounds.check_s
+        """The time of the next beat."""
+        self.late_s = self.due_s + self.bounds.patience_s
+        """The time at which the role gets a renewer."""
         self._on_answer = on_answer
-        self._stopped = Stop()
-        self._asked_s = self._confirmed_s = held.confirmed_s
+        self._confirmed_s = held.confirmed_s
         self._took_s = max(0.0, boottime_s() - held.confirmed_s)
-        """How long the last confirmation took."""
+        self._failures = 0
+        self._stopped = Stop()
+        self._renewer: Renewer | None = None
+
+    def start(self) -> None:
+        """Raises RuntimeError if no thread can be started."""
+        with _lock:
+            if (beater := _beaters.get(self._key)) is None:
+                beater = _Beater(self._key)
+                self.held.client.dialer.start_thread("polity confirmer", beater.run)
+                _beaters[self._key] = beater
+            beater.roles = (*beater.roles, self)
+            beater.changed.set()
+        self.is_started = True
 
     def stop(self) -> None:
         self._stopped.set()
+        with _lock:
+            if (beater := _beaters.get(self._key)) is not None and self in beater.roles:
+                beater.roles = tuple(role for role in beater.roles if role is not self)
+                beater.changed.set()
+
+    @property
+    def _key(self) -> _Key:
+        return self.held.client, self.held.node, self.held.electorate.polity
+
+    @property
+    def is_stopped(self) -> bool:
+        return self._stopped.is_set()
+
+    @property
+    def has_renewer(self) -> bool:
+        return self._renewer is not None
+
+    def on_beaten(self, asked_s: float) -> None:
+        if self._renewer is not None:
+            self._renewer.stop()
+        self._renewer, self._failures, self._confirmed_s = None, 0, asked_s
+        # At multiples of the clock, so that all roles of a node share their messages and wake-ups.
+        self.due_s = (asked_s // self.bounds.beat_s + 1) * self.bounds.beat_s
+        self.late_s = self.due_s + self.bounds.patience_s
+        self._on_answer(asked_s, self.held.tenure)
+
+    def on_failure(self) -> None:
+        """The first beat of a lease fails, because it only makes the voters note the lease."""
+        self._failures += 1
+        self.due_s = boottime_s() + backoff_s(self._failures, self.bounds.patience_s / 4, _LONGEST_PAUSE_S)
+
+    def ask_now(self) -> None:
+        """Have a renewer ask a quorum at once."""
+        if self._renewer is not None:
+            self._renewer.hurry()
+            return
+        held = self.held._replace(confirmed_s=self._confirmed_s)
+        renewer = Renewer(held, self._on_answer, self._stopped, took_s=self._took_s)
+        self.late_s = boottime_s() + self.bounds.patience_s
+        with suppress(RuntimeError):  # this user has reached the limit of threads
+            self.held.client.dialer.start_thread("polity renewer", renewer.run)
+            self._renewer, self.late_s = renewer, inf
+
+
+class _Beater:
+    """The thread for the roles of one client, node and polity. It ends with the last role."""
+
+    def __init__(self, key: _Key) -> None:
+        self._key = key
+        self._client, self._node, _ = key
+        self._sender = self._client.beat_sender(self._node)
+        self._followed: set[Confirmer] = set()
+        self._has_seen_agent = False
+        self.roles: tuple[Confirmer, ...] = ()
+        self.changed = Stop()
+        """Set when `roles` changes."""
 
     def run(self) -> None:
-        held, bounds = self._held, self._held.job.bounds
-        pause_s = bounds.check_s
-        with closing(held.client.follow(held.node, [held.job.role], self._stopped)) as follower:
-            # Count from the last query, not from its answer: if that was slow, little of the grace is left.
-            while not self._wait_until(self._asked_s + pause_s, follower):
-                self._asked_s = boottime_s()
-                answer: Tenure | PolityError
-                try:
-                    answer, pause_s = self._ask(), self._pause_s()
-                except PolityError as error:
-                    answer, pause_s = error, min(bounds.check_s, bounds.grace_s / 6)
-                self._on_answer(self._asked_s, answer)
+        try:
+            with closing(self._client.follow(self._node, (), Stop())) as follower, closing(self._sender):
+                while roles := self._take_roles():
+                    self._step(roles, follower)
+        finally:
+            with _lock:
+                if _beaters.get(self._key) is self:  # after a bug; the roles then run out
+                    del _beaters[self._key]
 
-    def _ask(self) -> Tenure:
-        held, bounds = self._held, self._held.job.bounds
-        limit_s = min(QUERY_TIMEOUT_S, max(_SHORTEST_LIMIT_S, bounds.grace_s / 2))
-        wait_until_s = self._confirmed_s + min(bounds.spare_s, bounds.grace_s - 2 * self._took_s)
-        with (
-            held.session(limit_s, self._stopped) as session,
-            held.admitted(session, bounds.grace_s / 3, wait_until_s - boottime_s()),
-        ):
-            self._asked_s = boottime_s()
-            tenure = held.confirm(session, Deadline(limit_s))
-        self._confirmed_s, self._took_s = self._asked_s, boottime_s() - self._asked_s
-        return tenure
+    def _take_roles(self) -> tuple[Confirmer, ...]:
+        with _lock:
+            self.changed = Stop()
+            if not self.roles:
+                del _beaters[self._key]
+            return self.roles
 
-    def _pause_s(self) -> float:
-        """The time until the next confirmation: longer after a slow one, because Serf carries few queries."""
-        bounds = self._held.job.bounds
-        return max(bounds.check_s, bounds.given_lease_s / 4 if self._took_s >= GOSSIP_TICK_S else 0)
+    def _step(self, roles: Sequence[Confirmer], follower: Follower) -> None:
+        now_s = boottime_s()
+        if due := [role for role in roles if role.due_s <= now_s][:MOST_BEATEN]:
+            self._confirm(due, follower)
+        wake_s = min(self._help_late_roles(), self._follow(roles, follower), *(role.due_s for role in roles))
+        terms = follower.wait(wake_s - boottime_s(), stop=self.changed)
+        for role in roles if terms else ():
+            if terms.get(role.lease.role, 0) > role.lease.term:
+                role.ask_now()
 
-    def _wait_until(self, next_s: float, follower: Follower) -> bool:
-        """Sleep until the next query is due. Returns True if `stop` was called."""
-        self._stopped.wait(min(_NEWS_AFTER_S, next_s - boottime_s()))
-        while (left_s := next_s - boottime_s()) > 0 and not self._stopped.is_set():
-            if any(term > self._held.tenure.term for term in follower.wait(left_s).values()):
+    def _follow(self, roles: Sequence[Confirmer], follower: Follower) -> float:
+        """Follow the roles that are old enough. Returns when the next role will be."""
+        from_s = {role: role.held.confirmed_s + _NEWS_AFTER_S for role in roles}
+        now_s = boottime_s()
+        wanted = {role for role in roles if from_s[role] <= now_s}
+        for role in self._followed - wanted:
+            follower.discard(role.lease.role)
+        for role in roles if wanted != self._followed else ():
+            if role in wanted:
+                follower.add(role.lease.role)
+        self._followed = wanted
+        return min((at_s for at_s in from_s.values() if at_s > now_s), default=inf)
+
+    def _help_late_roles(self) -> float:
+        """Give a renewer to each role that is late. Returns when the next role will be."""
+        now_s, roles = boottime_s(), self.roles
+        for role in roles:
+            if role.late_s <= now_s:
+                role.ask_now()
+        return min((role.late_s for role in roles), default=inf)
+
+    def _confirm(self, due: Sequence[Confirmer], follower: Follower) -> None:
+        self._has_seen_agent |= follower.has_agent
+        electorate = self._client.newest(due[0].held.electorate)
+        may_beat = self._has_seen_agent and not is_joint_epoch(electorate.epoch)
+        beaten = [role for role in due if may_beat and role.bounds.lease_s <= LONGEST_BEATEN_S]
+        for role in due:
+            if role not in beaten and not role.has_renewer:
+                role.ask_now()
+        asked_s = boottime_s()
+        send = partial(self._sender.send, electorate)
+        for _ in range(2):
+            if beaten := [role for role in beaten if not role.is_stopped]:
+                kept = set(self._await(send([role.lease for role in beaten]), asked_s))
+                beaten = [role for role in beaten if role.lease in kept]
+        for role in due:
+            if role in beaten:
+                role.on_beaten(asked_s)
+            else:
+                role.on_failure()
+
+    def _await(self, beat: Beat, asked_s: float) -> list[RunningLease]:
+        """Return the leases that a quorum has kept. The role with the shortest grace limits the wait."""
+        while beat.silent and len(kept := beat.kept()) < len(beat.message.leases) and (roles := self.roles):
+            bounds = min((role.bounds for role in roles), key=lambda bounds: bounds.grace_s)
+            # A silent voter could still save some leases, but the kept ones must not wait for it.
+            limit_s = bounds.patience_s / 2 if kept else bounds.grace_s / 2
+            if (left_s := asked_s + limit_s - boottime_s()) <= 0:
                 break
-        return self._stopped.is_set()
+            late_in_s = self._help_late_roles() - boottime_s()
+            self._sender.listen(beat, max(0.0, min(left_s, late_in_s, _TICK_S)))
+        return beat.kept()
+
+
+def _forget_beaters() -> None:
+    global _lock
+    _lock = threading.Lock()  # the old lock's owner may be a thread that the child lacks
+    _beaters.clear()
+
+
+_lock = threading.Lock()
+_beaters: dict[_Key, _Beater] = {}
+os.register_at_fork(after_in_child=_forget_beaters)

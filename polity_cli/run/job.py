@@ -55,6 +55,16 @@ class Bounds(NamedTuple):
         return self.grace_s + self.kill_grace_s
 
     @property
+    def beat_s(self) -> float:
+        """The time between two confirmations by beats. The shortest lease needs more room for a `Renew`."""
+        return self.given_lease_s / (4 if self.given_lease_s > 1 else 8) or self.check_s
+
+    @property
+    def patience_s(self) -> float:
+        """How late beats may be before the holder asks in the way that needs the disks."""
+        return self.grace_s / 12
+
+    @property
     def spare_s(self) -> float:
         """How long after a confirmation the next one can still wait for other holders on the node."""
         return max(0.0, self.grace_s - max(QUERY_TIMEOUT_S, self.grace_s / 3))

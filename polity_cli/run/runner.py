@@ -1,6 +1,6 @@
 """Runs a command for as long as a quorum confirms that this node holds the role.
 
-While the command runs, a thread asks a quorum every `check_s` seconds who holds the role. A positive answer
+While the command runs, the confirmer asks a quorum again and again who holds the role. A positive answer
 confirms the role as of the moment of the query. The command is stopped in two cases:
 
 - at once, if the role is vacant, held by another node, or held in another term;
@@ -164,12 +164,12 @@ class Runner:
     def _start_confirmer(self) -> bool:
         """Returns False if this user has reached the limit of threads."""
         with suppress(RuntimeError):
-            if self._confirmer.ident is None:
+            if not self._confirmer.is_started:
                 self._confirmer.start()
-        return self._confirmer.ident is not None
+        return self._confirmer.is_started
 
     def _pass_answer(self, asked_s: float, answer: Tenure | PolityError) -> None:
-        """Called in the confirmer's thread."""
+        """Called in the confirmer's threads."""
         self._answers.append((asked_s, answer))
         with suppress(OSError):
             os.write(self._waker, _ANSWERED)
@@ -246,7 +246,7 @@ class Runner:
                 )
             self._is_doubtful = True
         elif held.is_held_in(answer):
-            self._deadline_s = asked_s + self._bounds.grace_s
+            self._deadline_s = max(self._deadline_s, asked_s + self._bounds.grace_s)
             self._watchdog.order(f"until {self._deadline_s}")
             if self._is_doubtful:
                 logger.info(

@@ -110,7 +110,7 @@ class Validity:
         return None
 
     def _extend(self, held: HeldRole, asked_s: float) -> None:
-        self._until_s = asked_s + held.job.bounds.grace_s
+        self._until_s = max(self._until_s, asked_s + held.job.bounds.grace_s)
         if self._timer is not None:
             self._timer.set(self._until_s + held.job.bounds.kill_grace_s)
 

@@ -115,9 +115,14 @@ class AgentLink:
 
     def _await_proof(self) -> None:
         if self.is_open and self._handshake is not None and not self._handshake.is_trusted:
+            self.wait(QUERY_AFTER_S)
+
+    def wait(self, timeout_s: float) -> None:
+        """Sleep until bytes arrive, the connection ends, or the time is over. Call `next` first."""
+        if self.is_open:
             readable = select.poll()
             readable.register(self._socket, select.POLLIN)
-            readable.poll(1000 * QUERY_AFTER_S)
+            readable.poll(1000 * timeout_s)
 
     def reconnect(self) -> None:
         """Open a closed connection again, if an agent listens now."""

@@ -10,7 +10,7 @@ import select
 import threading
 import weakref
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from math import inf
@@ -134,18 +134,26 @@ class News:
             subscription.numbers[role] = 0
             self._send(subscription, role)
 
+    def unsubscribe(self, subscription: Subscription, role: str) -> None:
+        with self._lock:
+            subscription.served.discard(role)
+            subscription.changed.discard(role)
+            self._cancel([subscription.numbers.pop(role, 0)])
+
     def cancel(self, subscription: Subscription) -> None:
         with self._lock:
-            if subscription not in self._subscriptions:
-                return
-            self._subscriptions.remove(subscription)
-            if self._link is not None:
-                self._link.notice_hang_up()  # a send that waits under this lock would delay all holders
-            for number in subscription.numbers.values():
-                if self._requests.pop(number, None) and self._link is not None and self._subscriptions:
-                    self._last_cancel = self._link.ask(_CANCEL + b"%d" % number, [self._node])
-            if self._link is not None and not (self._subscriptions and self._link.is_open):
-                self._disconnect()
+            if subscription in self._subscriptions:
+                self._subscriptions.remove(subscription)
+                self._cancel(subscription.numbers.values())
+
+    def _cancel(self, numbers: Iterable[int]) -> None:
+        if self._link is not None:
+            self._link.notice_hang_up()  # a send that waits under this lock would delay all holders
+        for number in numbers:
+            if self._requests.pop(number, None) and self._link is not None and self._subscriptions:
+                self._last_cancel = self._link.ask(_CANCEL + b"%d" % number, [self._node])
+        if self._link is not None and not (self._subscriptions and self._link.is_open):
+            self._disconnect()
 
     def wait(self, subscription: Subscription, timeout_s: float, stop: Stop) -> set[str]:
         """Sleep until the agent has news, and return their roles. The end of the agent is news too."""

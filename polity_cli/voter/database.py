@@ -110,6 +110,15 @@ class LedgerDb:
             raise
 
     @contextmanager
+    def snapshot(self) -> Iterator[int]:
+        """All reads of a `with` block see one state. Yields a number that changes with others' commits."""
+        self.execute("BEGIN")
+        try:
+            yield self.execute("PRAGMA data_version")[0][0]
+        finally:
+            roll_back(self._connection)
+
+    @contextmanager
     def without_waiting(self) -> Iterator[None]:
         """Within a `with` block, a transaction fails at once if another has the write lock."""
         usual_s, self._busy_timeout_s = self._busy_timeout_s, 0.0

@@ -117,7 +117,8 @@ class Voter:
     def answer_all(self, messages: Sequence[bytes], reply_bytes: int) -> list[bytes | None]:
         """Like `answer` for each message, but with one commit for all."""
         # Messages about many roles use caches that need a new serial number after each change.
-        may_group = not any(map(codec.is_about_many, messages))
+        # A list of roles must follow the commit of its epoch, because beats are kept until then.
+        may_group = not any(codec.is_about_many(it) or codec.is_kind(it, m.ListRoles) for it in messages)
         if len(messages) > 1 and may_group and not all(map(codec.is_read, messages)):
             with suppress(
                 codec.Garbled, LedgerError

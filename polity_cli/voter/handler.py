@@ -87,6 +87,8 @@ def handle(ledger: Ledger, message: m.Message) -> m.Reply | None:
             return m.RunEnd(message.attempt, *me[:3], ledger.last_end(message.role), me.serial)
         case m.Renew() | m.RenewMany() | m.AskLease():
             return _lease(ledger, message)
+        case m.Beat():
+            return None  # only the agent's memory keeps beats (`beats.py`)
         case m.AskQueue():
             me, queue = ledger.me(), ledger.queue(message.role)
             queue = queue._replace(places=queue.places[:_PLACES_PER_REPLY])

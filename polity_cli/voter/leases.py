@@ -10,26 +10,32 @@ agent and the hook call `age`. That also ends the lease of a role that was relea
 otherwise delay a take-over from a later holder.
 
 The places of waiting runs (`consensus/places.py`) are leases too. No command depends on a place, so a place
-simply ends with a reboot.
+simply ends with a reboot. `bound.py` has the rows for leases that an agent renews in its memory.
 """
 
 import math
+from collections.abc import Collection
 from contextlib import nullcontext
 from typing import NamedTuple
 
 from polity_cli.consensus import places
 from polity_cli.consensus.messages import Leased, Renew, RenewMany, RunningLease
-from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.consensus.tenure import ELECTORATE, Tenure, is_joint_epoch
 from polity_cli.system.clock import boot_id, boottime_s
+from polity_cli.voter import bound
+from polity_cli.voter.bound import Leases, Memory
 from polity_cli.voter.database import LedgerDb
-
-_Leases = dict[str, tuple[str | None, int, int]]
-"""Node, term and the remaining milliseconds of each lease, by role."""
 
 # A node that released a role has stated that no command runs for it any more.
 _IS_RELEASED = """
 EXISTS (SELECT 1 FROM register WHERE role = lease.role AND confirmed_released AND confirmed_term > lease.term)
 """
+_SELECT_RELEASED = """
+SELECT register.role, confirmed_term FROM lease JOIN register ON register.role = ltrim(lease.role, ?1)
+WHERE confirmed_released AND confirmed_term > lease.term AND
+"""
+"""For rows and for notes alike."""
+_IS_NOTE = "lease.role BETWEEN ?1 AND ?2"
 _SAVE = "INSERT OR REPLACE INTO lease VALUES (?, ?, ?, ?, ?, ?)"
 _DELETE_OLD_PLACES = "DELETE FROM lease WHERE role BETWEEN ?1 AND ?2 AND abs(at_ms - ?3) > 86400000"
 _PLACES = places.PREFIX, places.AFTER_ALL
@@ -69,14 +75,81 @@ def give(db: LedgerDb, query: Renew | RenewMany) -> None:
     """Save each lease of the query, counted from now, if it replaces the stored lease."""
     with db.transaction():
         # The voter may have changed its polity or epoch while we waited for the write lock.
-        if not db.execute("SELECT 1 FROM self WHERE polity = ? AND epoch = ?", (query.polity, query.epoch)):
-            return
-        for lease in asked_by(query):
-            node, term, left_ms = _load(db, "role = ?", lease.role).get(lease.role, (None, 0, 0))
-            if node is None and places.is_place(lease.role):
-                db.execute(_DELETE_OLD_PLACES, (*_PLACES, _now_ms()))
-            if replaces(lease, term, left_ms):
-                db.execute(_SAVE, _Row.of(lease, _now_ms(), boot_id()))
+        if _is_in(db, query.polity, query.epoch):
+            for lease in asked_by(query):
+                _give(db, lease)
+
+
+def _is_in(db: LedgerDb, polity: bytes, epoch: int) -> bool:
+    return bool(db.execute("SELECT 1 FROM self WHERE polity = ? AND epoch = ?", (polity, epoch)))
+
+
+def _give(db: LedgerDb, lease: RunningLease) -> None:
+    node, term, left_ms = _load(db, "role = ?", lease.role).get(lease.role, (None, 0, 0))
+    if node is None and places.is_place(lease.role):
+        db.execute(_DELETE_OLD_PLACES, (*_PLACES, _now_ms()))
+    if replaces(lease, term, left_ms):
+        _save(db, lease)
+
+
+def _save(db: LedgerDb, lease: RunningLease) -> None:
+    db.execute(_SAVE, _Row.of(lease, _now_ms(), boot_id()))
+
+
+class NoteChange(NamedTuple):
+    """What an agent writes for its beats. `ended` has what is left of each lease whose note goes.
+
+    The `wanted` leases are noted only in this polity and epoch. A bound that is shorter than `least_ms` is
+    then raised to `raised_ms`.
+    """
+
+    ended: Collection[RunningLease]
+    wanted: Collection[RunningLease]
+    polity: bytes
+    epoch: int
+    least_ms: int
+    raised_ms: int
+
+
+def noted(db: LedgerDb) -> tuple[list[RunningLease], int]:
+    """Return the noted leases with their whole lengths, and the milliseconds that are left of the bound."""
+    rows = _notes_and_bound(db)
+    return list(bound.notes(rows)), bound.left_ms(rows)
+
+
+def is_noted(db: LedgerDb, role: str) -> bool:
+    return bool(db.execute("SELECT 1 FROM lease WHERE role = ?", (bound.note_name(role),)))
+
+
+def change_notes(db: LedgerDb, change: NoteChange) -> bool:
+    """Returns whether the wanted leases are noted now. The bound goes with the last note."""
+    with db.transaction():
+        rows = _notes_and_bound(db)
+        for lease in change.ended:
+            # Without its note the lease is of a polity that this voter has left, and its term means nothing.
+            if rows.pop(name := bound.note_name(lease.role), None):
+                db.execute("DELETE FROM lease WHERE role = ?", (name,))
+                _give(db, lease)
+        may_note = _is_in(db, change.polity, change.epoch) and not is_joint_epoch(change.epoch)
+        notes = set(bound.notes(rows))
+        if may_note and change.wanted:
+            db.execute_many(
+                _SAVE, [(*bound.note_of(it), 0, 0, "") for it in change.wanted if it not in notes]
+            )
+            if bound.left_ms(rows) < change.least_ms:
+                _save(db, bound.raised(rows, change.raised_ms))
+        elif not notes and (real := bound.lowered(rows)):
+            _save(db, real)
+    return may_note
+
+
+def _notes_and_bound(db: LedgerDb) -> Leases:
+    return _load(db, f"{_IS_NOTE} OR role = ''", *bound.NOTES)
+
+
+def released_notes(db: LedgerDb) -> dict[str, int]:
+    """Return the term of the release for each role that was released after its noted lease."""
+    return dict(db.execute(_SELECT_RELEASED + _IS_NOTE, bound.NOTES, (str, int)))
 
 
 def asked_by(query: Renew | RenewMany) -> tuple[RunningLease, ...]:
@@ -94,57 +167,61 @@ def replaces(lease: RunningLease, term: int, left_ms: int) -> bool:
     return (lease.term, lease.left_ms) >= (term, left_ms)
 
 
-def latest(db: LedgerDb, role: str) -> Leased:
+def latest(db: LedgerDb, memory: Memory, role: str) -> Leased:
     """Return the latest lease of a role, and the time that is left of the lease of ELECTORATE."""
-    leases = _load(db, "role IN (?, ?)", role, ELECTORATE)
+    leases = _real(db, memory, "role IN (?, ?)", role, bound.note_name(role))
     node, term, left_ms = leases.get(role, (None, 0, 0))
     _, _, older_ms = leases.get(ELECTORATE, (None, 0, 0))
     return Leased(node, term, _seconds(left_ms), _seconds(older_ms))
 
 
-def queue(db: LedgerDb, role: str, tenure: Tenure) -> places.RoleQueue:
+def queue(db: LedgerDb, memory: Memory, role: str, tenure: Tenure) -> places.RoleQueue:
     """Return the lease and the waiters of a role, whose newest tenure the caller has read."""
-    key = places.key_of(role)
-    leases = _load(db, "role = ? OR role BETWEEN ? AND ?", role, key, f"{key}~")
+    key, note = places.key_of(role), bound.note_name(role)
+    leases = _real(db, memory, "role IN (?, ?) OR role BETWEEN ? AND ?", role, note, key, f"{key}~")
     _, term, left_ms = leases.pop(role, (None, 0, 0))
+    leases.pop(ELECTORATE, None)
     last_ticket = max((ticket for _, ticket, _ in leases.values()), default=0)
     return places.RoleQueue(tenure, term, left_ms, last_ticket, _places(leases))
 
 
 def waiters(db: LedgerDb) -> dict[str, tuple[places.Place, ...]]:
     """Return the waiters of all roles that have any, by `places.key_of` the role."""
-    by_key: dict[str, _Leases] = {}
+    by_key: dict[str, Leases] = {}
     for name, lease in _load(db, "role BETWEEN ? AND ?", *_PLACES).items():
         by_key.setdefault(name[: places.KEY_LENGTH], {})[name] = lease
     return {key: found for key, leases in by_key.items() if (found := _places(leases))}
 
 
-def _places(leases: _Leases) -> tuple[places.Place, ...]:
+def _places(leases: Leases) -> tuple[places.Place, ...]:
     return places.in_serving_order(
         (name, node, term) for name, (node, term, left_ms) in leases.items() if node and left_ms
     )
 
 
-def running(db: LedgerDb) -> list[RunningLease]:
+def running(db: LedgerDb, memory: Memory) -> list[RunningLease]:
     """Return the leases and places that have not expired, ignoring roles that were released since."""
-    leases = _load(db, "lasts_s > 0")
+    condition = f"(lasts_s > 0 OR {_IS_NOTE})"
+    leases = _real(db, memory, condition, *bound.NOTES)
     # Read the leases first: in the other order, a role could get a new lease after we saw it released.
-    released = _released(db)
+    released = dict(db.execute(_SELECT_RELEASED + condition, bound.NOTES, (str, int)))
     return [
         RunningLease(role, node, term, left_ms)
         for role, (node, term, left_ms) in leases.items()
-        if node and left_ms and role not in released
+        if node and left_ms and term >= released.get(role, 0)
     ]
 
 
-def longest_s(db: LedgerDb) -> int:
+def longest_s(db: LedgerDb, memory: Memory) -> int:
     """Return the seconds until no command may run any more."""
-    return _seconds(max((it.left_ms for it in running(db) if not places.is_place(it.role)), default=0))
+    leases = running(db, memory)
+    return _seconds(max((it.left_ms for it in leases if not places.is_place(it.role)), default=0))
 
 
 def anonymize(db: LedgerDb) -> None:
     """Within a transaction, replace all leases by one that says only how long any command may still run."""
-    left_s = longest_s(db)
+    # Beats are kept until the commit, so only the bound covers them.
+    left_s = max(longest_s(db, Memory()), _seconds(noted(db)[1]))
     db.execute("DELETE FROM lease")
     values = ELECTORATE, left_s, _now_ms(), boot_id()
     db.execute("INSERT INTO lease SELECT ?, node, 0, ?, ?, ? FROM self", values)
@@ -186,11 +263,18 @@ def _last_times(db: LedgerDb, boot: str) -> dict[str, int]:
     return dict(db.execute(sql, (boot,), (str, int)))
 
 
-def _load(db: LedgerDb, condition: str, *values: str) -> _Leases:
-    """Return the leases that meet an SQL condition."""
+def _real(db: LedgerDb, memory: Memory, condition: str, *values: str) -> Leases:
+    """Like `_load`, but with ELECTORATE, and with the leases that the notes and the bound stand for."""
+    kept = memory.kept
+    rows = _load(db, f"{condition} OR role = ''", *values)
+    return bound.seen_through(rows, kept, _now_ms())
+
+
+def _load(db: LedgerDb, condition: str, *values: str) -> Leases:
+    """Return the rows that meet an SQL condition."""
     rows = _rows(db, condition, *values)
     now_ms, boot = _now_ms(), boot_id()
-    leases: _Leases = {}
+    leases: Leases = {}
     for row in rows:
         is_from_earlier_boot = row.is_from_earlier_boot(now_ms, boot)
         if is_from_earlier_boot and not places.is_place(row.role):

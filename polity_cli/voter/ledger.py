@@ -39,6 +39,7 @@ from polity_cli.errors import LedgerError
 from polity_cli.voter import leases
 from polity_cli.voter import pages as page_table
 from polity_cli.voter import registers as register_table
+from polity_cli.voter.bound import Memory
 from polity_cli.voter.database import LedgerDb
 from polity_cli.voter.schema import (
     SCHEMA_VERSION,
@@ -97,6 +98,8 @@ class Ledger:
     def __init__(self, db: LedgerDb) -> None:
         self.path = db.path
         self._db = db
+        self.memory = Memory()
+        """The agent sets the memory of its beats here (`beats.py`)."""
         self._recent = register_table.Snapshot(VoterIdentity(b"", NO_POLITY, 0, b""), ZERO, {})
         """Caches what `change_registers` saved last, as the next message is often about the same roles."""
 
@@ -264,7 +267,7 @@ class Ledger:
 
     def lease(self, role: str) -> Leased:
         """Return the latest known lease of `role`."""
-        return leases.latest(self._db, role)
+        return leases.latest(self._db, self.memory, role)
 
     def queue(self, role: str) -> RoleQueue:
         """Return the newest tenure, the lease and the waiters of `role`, as far as this voter knows them."""
@@ -273,7 +276,7 @@ class Ledger:
         return self._queue(role, tenure)
 
     def _queue(self, role: str, tenure: Tenure) -> RoleQueue:
-        return leases.queue(self._db, role, tenure)
+        return leases.queue(self._db, self.memory, role, tenure)
 
     def waiters(self) -> dict[str, tuple[Place, ...]]:
         """Return the waiters of all roles that have any, in serving order, by `places.key_of` the role."""
@@ -281,11 +284,31 @@ class Ledger:
 
     def running_leases(self) -> list[RunningLease]:
         """Return the leases under which commands may still run, and the places of waiters."""
-        return leases.running(self._db)
+        return leases.running(self._db, self.memory)
 
     def leased_s(self) -> int:
         """Return the seconds until all leases have expired, ignoring roles that were released since."""
-        return leases.longest_s(self._db)
+        return leases.longest_s(self._db, self.memory)
+
+    def snapshot(self) -> AbstractContextManager[int]:
+        """See `LedgerDb.snapshot`."""
+        return self._db.snapshot()
+
+    def noted_leases(self) -> tuple[list[RunningLease], int]:
+        """See `leases.noted`."""
+        return leases.noted(self._db)
+
+    def is_beaten(self, role: str) -> bool:
+        """Return whether an agent keeps the role's lease. That agent has news when the lease ends."""
+        return leases.is_noted(self._db, role)
+
+    def released_notes(self) -> dict[str, int]:
+        """See `leases.released_notes`."""
+        return leases.released_notes(self._db)
+
+    def change_notes(self, change: leases.NoteChange) -> bool:
+        """See `leases.change_notes`. No vote depends on a note, so the serial stays the same."""
+        return leases.change_notes(self._db, change)
 
     def is_rolled_back(self, serial_entries: bytes) -> bool:
         """Return whether the serials of this query or of an earlier query prove a rollback of this ledger."""

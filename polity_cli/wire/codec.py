@@ -196,6 +196,12 @@ def _running_leases(value: object) -> tuple[m.RunningLease, ...]:
     )
 
 
+def _verdicts(value: object) -> bytes:
+    if type(value) is not bytes or len(value) > m.MOST_BEATEN:
+        raise Garbled("a byte for each lease was expected")
+    return value
+
+
 def _place(value: object) -> Place:
     node, priority, ticket, number = array(value, 4)
     return Place(_node(node), _seconds(priority), _term(ticket), _seconds(number))
@@ -232,6 +238,7 @@ _SHAPES: dict[int, tuple[type, tuple[Callable[[object], object], ...]]] = {
     18: (m.AskQueue, (_id, _id_or_none, _role)),
     19: (m.ListLeases, (_id, _id_or_none, _epoch)),
     20: (m.RenewMany, (_id, _id_or_none, _epoch, _running_leases)),
+    21: (m.Beat, (_id, _id_or_none, _epoch, _running_leases)),
     33: (m.State, (*_REPLY_HEAD, _ballot, _ballot, _tenure, _ballot, _tenure, _serial)),
     34: (m.Refusal, (*_REPLY_HEAD, _digest, _small, _serial)),
     35: (m.Page, (*_REPLY_HEAD, _digest, _small, _small, _page, _serial)),
@@ -244,13 +251,13 @@ _SHAPES: dict[int, tuple[type, tuple[Callable[[object], object], ...]]] = {
     42: (m.BallotList, (*_REPLY_HEAD, each(_role_ballots), _flag, _ballot, _seconds, _serial)),
     43: (m.Queue, (*_REPLY_HEAD, _queue, _serial)),
     44: (m.LeaseList, (*_REPLY_HEAD, _running_leases, _serial)),
+    45: (m.Beaten, (*_REPLY_HEAD, _verdicts, _serial)),
 }
 _KINDS = {shape: kind for kind, (shape, _) in _SHAPES.items()}
 _FIRST_REPLY = 33
 # Version and kind, as the second and third byte of an encoded message.
 _LONG_LIST_KINDS = (bytes([VERSION, 41]), bytes([VERSION, 42]))
 _MANY_ROLE_KINDS = tuple(bytes([VERSION, kind]) for kind in (14, 15, 16, 17, 19, 20))
-_ANNOUNCEMENT_KIND = bytes([VERSION, _KINDS[m.Announce]])
 _READ_KINDS = tuple(bytes([VERSION, _KINDS[kind]]) for kind in (m.Read, m.AskLease, m.AskQueue, m.AskEnd))
 _LIST_AT = 2 + len(_REPLY_HEAD)
 """The index of the list among the fields of a long reply."""
@@ -309,7 +316,11 @@ def is_about_many(data: bytes) -> bool:
 
 
 def is_announcement(data: bytes) -> bool:
-    return data[1:3] == _ANNOUNCEMENT_KIND
+    return is_kind(data, m.Announce)
+
+
+def is_kind(data: bytes, shape: type[m.Message]) -> bool:
+    return data[1:3] == bytes([VERSION, _KINDS[shape]])
 
 
 def is_read(data: bytes) -> bool:

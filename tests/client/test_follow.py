@@ -6,7 +6,7 @@ import pytest
 
 from polity_cli.client.client import Client
 from polity_cli.consensus.places import Place
-from polity_cli.consensus.tenure import MAX_SEATS, MAX_TERM
+from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 
@@ -98,11 +98,11 @@ def test_without_a_ledger_all_news_count(cluster, news):
 
 
 def test_roles_beyond_the_subscriptions_are_read_from_the_ledger(cluster, news):
-    roles = [f"job{number}" for number in range(MAX_SEATS + 1)]
+    roles = [f"job{number}" for number in range(1025)]
     follower = follow(cluster, roles)
     follower.wait(1)
     cluster.session("n2").elect(roles[-1])
-    assert (follower.wait(1), len(news.subscribed)) == ({roles[-1]: 1}, MAX_SEATS)
+    assert (follower.wait(1), len(news.subscribed)) == ({roles[-1]: 1}, 1024)
 
 
 def test_a_stop_ends_the_wait(cluster, news):

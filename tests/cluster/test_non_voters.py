@@ -65,7 +65,9 @@ def test_a_non_voter_follows_changes_and_can_become_a_voter(cluster):
 
     with tagged.serf() as serf:
         serf.tags({"polity": "voter"})
-    wait_for(lambda: ask(nodes["n1"], "voters", "sync").data["after"]["population"] == 5, 60, "n5 to be enrolled")
+    wait_for(
+        lambda: ask(nodes["n1"], "voters", "sync").data["after"]["population"] == 5, 60, "n5 to be enrolled"
+    )
     for node in nodes.nodes[:2]:
         node.kill()
     assert ask(nodes["n3"], "elect", "leader", "--timeout", "30").code == 0

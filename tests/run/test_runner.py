@@ -278,8 +278,7 @@ def test_nothing_is_started_after_the_deadline(tmp_path: Path) -> None:
 def test_the_lease_is_not_renewed_once_the_role_is_lost(tmp_path: Path) -> None:
     runner = make_runner(tmp_path, "/bin/true")
     runner._lose("n2 holds it (term 3)")
-    runner._confirmer.run()  # it returns at once
-    assert runner._answers == []
+    assert runner._confirmer.is_stopped
 
 
 def test_a_watchdog_that_reads_no_orders_does_not_block_the_runner(tmp_path: Path) -> None:
@@ -309,11 +308,12 @@ def test_the_command_is_ended_before_the_message(
 def test_the_grace_counts_from_the_question(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The answer may have taken long, and does not confirm the role as of its arrival."""
     orders: list[str] = []
-    runner = make_runner(tmp_path, "/bin/true")
+    runner = make_runner(tmp_path, "/bin/true", ago_s=9.0)
     monkeypatch.setattr(runner._watchdog, "order", orders.append)
     asked_s = boottime_s() - 4.0
     runner._apply(asked_s, runner._held.tenure)
-    assert orders == [f"until {asked_s + Bounds().grace_s}"]
+    runner._apply(asked_s - 1, runner._held.tenure)  # an answer that was overtaken
+    assert orders == [f"until {asked_s + Bounds().grace_s}"] * 2
 
 
 def test_the_first_renewal_of_a_short_lease_comes_in_time(tmp_path: Path, monkeypatch) -> None:

@@ -57,6 +57,9 @@ class NoNews:
     def subscribe(self, subscription, role):
         pass
 
+    def unsubscribe(self, subscription, role):
+        pass
+
     def cancel(self, subscription):
         pass
 

@@ -150,6 +150,7 @@ QUERIES: dict[type, SearchStrategy[m.Query]] = {
     m.AskEnd: builds(m.AskEnd, ids, nodes, roles),
     m.Renew: builds(m.Renew, ids, ids_or_none, epochs, roles, nodes, numbers(MAX_TERM), seconds),
     m.RenewMany: builds(m.RenewMany, ids, ids_or_none, epochs, _few_leases),
+    m.Beat: builds(m.Beat, ids, ids_or_none, epochs, _few_leases),
     m.ListLeases: builds(m.ListLeases, ids, ids_or_none, epochs),
     m.AskLease: builds(m.AskLease, ids, ids_or_none, epochs, roles),
 }
@@ -159,6 +160,7 @@ NEWS: dict[type, SearchStrategy[m.Announce]] = {
 REPLIES: dict[type, SearchStrategy[m.Reply]] = {
     m.State: builds(m.State, ids, ids, ids_or_none, epochs, ballots, ballots, tenures, ballots, tenures),
     m.Refusal: builds(m.Refusal, ids, ids, ids_or_none, epochs, digests_or_none, small),
+    m.Beaten: builds(m.Beaten, ids, ids, ids_or_none, epochs, st.binary(max_size=8)),
     m.Page: builds(m.Page, ids, ids, ids_or_none, epochs, digests_or_none, small, small, page_data),
     m.Holding: builds(m.Holding, ids, ids, ids_or_none, epochs, digests_or_none, st.booleans()),
     m.RoleList: builds(m.RoleList, ids, ids, ids_or_none, epochs, _few_roles, st.booleans(), seconds),

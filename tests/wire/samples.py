@@ -52,6 +52,8 @@ LARGEST: dict[type, m.Message | m.Reply] = {
     m.Renew: m.Renew(ID, ID, EPOCH, ROLE, NODE, MAX_TERM, 2**32 - 1),
     m.ListLeases: m.ListLeases(ID, ID, EPOCH),
     m.RenewMany: m.RenewMany(ID, ID, EPOCH, (LEASE,) * 2),
+    m.Beat: m.Beat(ID, ID, EPOCH, (LEASE,) * 2),
+    m.Beaten: m.Beaten(ID, ID, ID, EPOCH, b"\1" * m.MOST_BEATEN, m.MAX_SERIAL),
     m.LeaseList: m.LeaseList(ID, ID, ID, EPOCH, (LEASE,) * 2, m.MAX_SERIAL),
     m.AskQueue: m.AskQueue(ID, ID, ROLE),
     m.AskLease: m.AskLease(ID, ID, EPOCH, ROLE),

@@ -36,7 +36,7 @@ from tests.wire.samples import (
 
 QUERY_KINDS = get_args(m.Query)
 REPLY_KINDS = get_args(m.Reply)
-ALL_KINDS = (*QUERY_KINDS, m.Announce, *REPLY_KINDS)
+ALL_KINDS = (*QUERY_KINDS, m.Beat, m.Announce, *REPLY_KINDS)
 
 
 # Round trips

@@ -25,7 +25,7 @@ from typing import Any, Protocol, TypeVar
 
 import msgpack
 
-from polity_cli.consensus.messages import Announce
+from polity_cli.consensus.messages import Announce, Beat
 from polity_cli.errors import SerfError, Unfit
 from polity_cli.serf.client import SerfClient
 from polity_cli.system.clock import Deadline
@@ -46,7 +46,7 @@ from polity_cli.transport.exchange.silence import Notices, Silence, WaitingProce
 from polity_cli.transport.exchange.tls import SECRET_BYTES, client_context
 from polity_cli.transport.lending import OPEN_RUN_FILE, SAVE_END
 from polity_cli.transport.news import SUBSCRIBE, Subscribers
-from polity_cli.wire.codec import decode_message, is_about_many, is_announcement
+from polity_cli.wire.codec import decode_message, is_about_many, is_announcement, is_kind
 from polity_cli.wire.fields import pack
 
 T = TypeVar("T")
@@ -68,6 +68,8 @@ _FEW_NON_VOTERS = 16
 """Up to this many non-voters get announcements directly, and so a gossip tick sooner."""
 _UNLISTED_KEPT_S = 300.0
 """How long a link is kept after Serf has stopped listing its agent. Serf may need a minute to rejoin."""
+_BEAT_LINK_IDLE_S = 60.0
+"""Longer than the time between two beats of any lease."""
 _MAX_QUEUED = 100
 """How many messages may wait for a worker. More are dropped."""
 _PER_COMMIT, _MAX_QUEUED_VOTES = 256, 4096
@@ -86,7 +88,7 @@ class Exchange:
     `path` is the unix socket for those processes. `open_voter` is called once by each thread that answers
     messages. `listen_on` is a host and a port; an empty host means this node's address in Serf. For
     `enrolled` and `find_bound` see `Directory`. `on_announcement` gets each announcement that arrives
-    directly, and must not block. `lender` handles the calls of `../lending.py`.
+    directly. Neither it nor `answer_beat` may block. `lender` handles the calls of `../lending.py`.
     """
 
     def __init__(
@@ -102,7 +104,9 @@ class Exchange:
         find_bound: Callable[[int], str] = lambda port: "",
         on_announcement: Callable[[bytes], None] = lambda message: None,
         lender: RunFileLender | None = None,
+        answer_beat: Callable[[bytes], bytes] = lambda message: b"",
     ) -> None:
+        self._answer_beat = answer_beat
         self._lender = lender
         self._files_worker = Worker("exchange-run-files")
         self._ends_worker = Worker("exchange-ends")
@@ -120,6 +124,8 @@ class Exchange:
         self._serf_worker = Worker("exchange-directory")
         self._client_context = client_context()
         self._links: dict[str, Link] = {}
+        self._beat_links: dict[str, Link] = {}
+        """Beats need links of their own: a peer stops reading a link whose votes wait for its disk."""
         self._unlisted_s: dict[str, float] = {}
         """For each link whose agent Serf does not list: when a poll first missed the agent."""
         self._unlinked: frozenset[str] = frozenset()
@@ -250,11 +256,19 @@ class Exchange:
                 del self._outdated[peer.endpoint]
             if node not in self._links:
                 self._links[node] = Link(peer, self._client_context, self._tasks)
+        self._update_beat_links()
         self._unlinked = view.unlinked.difference(self._links)
         self._non_voters = view.non_voters
         if self._node not in view.non_voters:
             for link in self._voter_links().values():
                 link.open()  # so that no message waits for a handshake
+
+    def _update_beat_links(self) -> None:
+        for node, link in list(self._beat_links.items()):
+            if node in self._links and link.follow(self._links[node].peer):
+                link.close_if_idle(_BEAT_LINK_IDLE_S)
+            else:
+                self._beat_links.pop(node).close()
 
     def _voter_links(self) -> dict[str, Link]:
         return {node: link for node, link in self._links.items() if node not in self._non_voters}
@@ -292,6 +306,8 @@ class Exchange:
                     self._announce(message)
                 elif message.startswith(SUBSCRIBE):
                     subscribe(number, message, partial(forward, number, self._node))
+                elif is_kind(message, Beat):
+                    self._beat(nodes, message, partial(forward, number))
                 elif nodes:
                     self._ask_nodes(process, nodes, message, partial(forward, number))
                 else:
@@ -346,6 +362,15 @@ class Exchange:
         if not is_own_deferred:
             self._ask(process, self._node, message, forward)
 
+    def _beat(self, nodes: list[str], message: bytes, forward: _Forward) -> None:
+        for node in nodes:
+            if node != self._node and node in self._links and node not in self._beat_links:
+                self._beat_links[node] = Link(self._links[node].peer, self._client_context, self._tasks)
+            if (link := self._beat_links.get(node)) is not None:
+                link.ask(message, partial(forward, node), is_timed=False)
+            else:
+                forward(node, self._answer_beat(message) if node == self._node else None)
+
     def _ask_nodes(
         self, process: WaitingProcess, nodes: list[str], message: bytes, forward: _Forward
     ) -> None:
@@ -383,6 +408,8 @@ class Exchange:
         """
         if message.startswith(ASK_STATUS):
             self._tasks.create_task(self._answer_status(message.removeprefix(ASK_STATUS), reply))
+        elif is_kind(message, Beat):
+            reply(self._answer_beat(message))
         elif is_about_many(message):
             self._bulk_voter.ask(message, reply)
         else:

@@ -57,7 +57,7 @@ def a_new_holder_does_not_wait(patch: Patch) -> None:
 
 @bug
 def new_voters_do_not_learn_of_leases(patch: Patch) -> None:
-    patch.setattr(leases, "longest_s", lambda _: 0)
+    patch.setattr(leases, "longest_s", lambda *_: 0)
 
 
 @bug

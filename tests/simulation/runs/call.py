@@ -116,8 +116,6 @@ class Call:
     def kill(self) -> None:
         """Kill the runner. Its watchdog ends the command and gives the role back."""
         self.process.kill()
-        if self.runner is not None and self.runner.confirmer is not None:
-            self.runner.confirmer.kill()
         if self.watchdog is not None:
             self.watchdog.obey("orphan")
 

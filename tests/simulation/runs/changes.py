@@ -114,7 +114,7 @@ def leases_that_do_not_fit_are_dropped(patch: Patch) -> None:
 
 def the_bound_of_an_earlier_change_is_dropped(patch: Patch) -> None:
     shipped = leases.running
-    patch.setattr(leases, "running", lambda db: [it for it in shipped(db) if it.role != ELECTORATE])
+    patch.setattr(leases, "running", lambda *of: [it for it in shipped(*of) if it.role != ELECTORATE])
 
 
 def silent_voters_have_no_leases(patch: Patch) -> None:

@@ -143,7 +143,6 @@ class FakeRunner(Runner):
         self._node = node
         self._make_watchdog = make_watchdog
         self.watchdog: FakeWatchdog | None = None
-        self.confirmer: Process | None = None
 
     def start(self, cancelled_by: Callable[[], int]) -> None:
         self.watchdog = self._link.watchdog = self._make_watchdog(self._held)
@@ -154,9 +153,7 @@ class FakeRunner(Runner):
         self._link.order("go")
         self._pid = 1
         self._process = current()
-        self.confirmer = Process(
-            self._environment.net, f"confirmer of {current().name}", self._node, self._confirmer.run
-        )
+        self._confirmer.start()
 
     def wait(self) -> Ended:
         while self._ended is None:

@@ -14,6 +14,7 @@ import time
 from contextlib import AbstractContextManager
 from itertools import product
 from math import inf
+from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
 from polity_cli.cli import terminal
@@ -25,7 +26,7 @@ from polity_cli.config.environment import DEFAULT_NAMESPACE
 from polity_cli.config.settings import Settings
 from polity_cli.errors import SerfUnreachable
 from polity_cli.failover import schedule
-from polity_cli.run import queue, runner, waiter
+from polity_cli.run import confirmer, queue, runner, waiter
 from polity_cli.run.slots import runs as slots
 from polity_cli.system import clock
 from polity_cli.system.log import logger
@@ -116,6 +117,7 @@ class Environment:
             "_node_socket",
             lambda namespace, node, role, agent: place(namespace, node, role, f"{self._place()} {agent}"),
         )
+        patch.setattr(confirmer, "_beaters", {})
         patch.setattr(Client, "dialer", _Dialer(self))
         patch.setattr(Stop, "wait", lambda stop, timeout_s=inf: self._wait(stop, timeout_s))
         patch.setattr(runner, "WatchdogLink", FakeLink)
@@ -207,6 +209,14 @@ class _Dialer(SimDialer):
 
     def network(self, settings, serf, agent):
         return _Port(self._environment, serf.node).reconnecting_network()
+
+    def start_thread(self, name, work):
+        parent = current()
+        name = f"{name} in {parent.name}"
+        parent.threads.append(Process(self._environment.net, name, parent.node, work, home=parent.home))
+
+    def link(self, agent, node):
+        return SimpleNamespace(is_open=False, wait=lambda timeout_s: None, next=lambda: None, close=list)
 
     def news(self, agent, node):
         return SimNews(self._environment, node)

@@ -37,6 +37,8 @@ class Process(threading.Thread):
         self.node = node
         self.home = home or node
         self.is_over = False
+        self.threads: list[Process] = []
+        """The threads that it has started. They are killed with it."""
         self._net = net
         self._work = work
         self._when_over = when_over
@@ -71,6 +73,8 @@ class Process(threading.Thread):
 
     def kill(self) -> None:
         """Kill the process. Only the main thread may call this, while the process sleeps."""
+        for thread in self.threads:
+            thread.kill()
         if self.is_over:
             return
         self._is_killed = True

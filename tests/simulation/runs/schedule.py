@@ -107,7 +107,7 @@ class Simulation:
         shipped = getattr(Session, method)
 
         def stalling(*arguments, **options):
-            call = self._call_of(current().name.removeprefix("confirmer of "))
+            call = self._call_of(current().name.rpartition(" in ")[2])
             if call is None:
                 return shipped(*arguments, **options)
             stall = partial(call.stall, method, options.get("deadline"))

@@ -4,8 +4,9 @@ import pytest
 
 from polity_cli.consensus.messages import Renew
 from polity_cli.errors import NoQuorum
-from polity_cli.run import confirmer
+from polity_cli.run import renewer
 from polity_cli.run.job import Bounds
+from polity_cli.system.stop import Stop
 from tests.run.jobs import held_role
 from tests.simulator.faults import Slow
 
@@ -13,7 +14,7 @@ from tests.simulator.faults import Slow
 @pytest.fixture
 def cluster(simulated):
     made = simulated(3)
-    made.keep_time_of(confirmer)
+    made.keep_time_of(renewer)
     return made
 
 
@@ -21,13 +22,15 @@ def cluster(simulated):
 def confirm(cluster, tmp_path):
     """Holds the role from the time 0 on, and returns the time and the answer of each query."""
 
-    def run(bounds, for_s, *, ago_s=0.0):
+    def run(bounds, for_s, *, hurried_s=()):
         tenure = cluster.session("n1").elect("job").tenure
         held = held_role(tmp_path, bounds=bounds)._replace(
-            client=cluster.client("n1"), electorate=cluster.record, tenure=tenure, confirmed_s=-ago_s
+            client=cluster.client("n1"), electorate=cluster.record, tenure=tenure, confirmed_s=0.0
         )
         answers = []
-        thread = confirmer.Confirmer(held, lambda asked_s, answer: answers.append((asked_s, answer)))
+        thread = renewer.Renewer(held, lambda *answer: answers.append(answer), Stop(), took_s=0.0)
+        for at_s in hurried_s:
+            cluster.at(at_s, thread.hurry)
         cluster.at(for_s, thread.stop)
         thread.run()
         return answers
@@ -41,11 +44,11 @@ def times(answers):
 
 def test_a_holder_asks_at_each_check_and_no_more(confirm):
     answers = confirm(Bounds(), 16)
-    assert times(answers) == [5, 10, 15]
+    assert times(answers) == [0, 5, 10, 15]
     assert {answer.holder for _, answer in answers} == {"n1"}
 
 
-@pytest.mark.parametrize(("delay_s", "expected"), [(0, [0.4, 0.8, 1.2]), (0.11, [0.4, 1.4, 2.4])])
+@pytest.mark.parametrize(("delay_s", "expected"), [(0, [0, 0.4, 0.8]), (0.11, [0.2, 1.2, 2.2])])
 def test_confirmations_that_are_as_slow_as_serf_come_less_often(cluster, confirm, delay_s, expected):
     cluster.faults = [Slow(node, delay_s) for node in cluster.voters()]
     assert times(confirm(Bounds.of_lease(4), 3))[:3] == expected
@@ -55,24 +58,18 @@ def test_an_answer_has_the_time_of_its_question(cluster, confirm):
     cluster.faults = [Slow(node, 0.1) for node in cluster.voters()]
     sent_s = []
     cluster.on_ask = lambda message: isinstance(message, Renew) and sent_s.append(cluster.now_s)
-    ((asked_s, _),) = confirm(Bounds(), 9)
+    ((asked_s, _),) = confirm(Bounds(), 4)
     assert asked_s <= sent_s[0]
 
 
 def test_a_failed_query_leaves_room_for_another_within_the_grace(cluster, confirm):
     cluster.at(0.5, cluster.kill, "n2", "n3")
     answers = confirm(Bounds(check_s=1.0, grace_s=3.0), 3)
-    assert [type(answer) for _, answer in answers[:2]] == [NoQuorum, NoQuorum]
-    assert answers[1][0] <= 2.5
+    assert [type(answer) for _, answer in answers[1:3]] == [NoQuorum, NoQuorum]
+    assert answers[2][0] <= 2.5
 
 
-def test_a_newer_term_in_the_ledger_causes_one_question(cluster, confirm):
-    cluster.at(1.2, cluster.session("n2").recall, "job")
-    ((asked_s, answer),) = confirm(Bounds(), 4.9)
-    assert (1.2 <= asked_s < 1.8, answer.is_vacant) == (True, True)
-
-
-@pytest.mark.parametrize(("ago_s", "first_s"), [(2.0, 3.0), (9.0, 0.0)])
-def test_the_next_question_counts_from_the_last(confirm, ago_s, first_s):
-    """After a slow first answer, it comes at once: little of the grace is left."""
-    assert times(confirm(Bounds(), 4, ago_s=ago_s)) == [first_s]
+def test_a_hurried_renewer_asks_once_more(cluster, confirm):
+    cluster.at(1.0, cluster.session("n2").recall, "job")
+    _, (asked_s, answer) = confirm(Bounds(), 4.9, hurried_s=[2.0])
+    assert (round(asked_s, 1), answer.is_vacant) == (2.0, True)

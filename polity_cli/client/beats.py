@@ -1,0 +1,97 @@
+"""Sends beats through this node's agent, and counts the agents that keep them (`voter/beats.py`).
+
+Beats need no session: they never travel by Serf, and wait for no disk.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+
+from polity_cli.consensus import messages as m
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.machine import Randomness
+from polity_cli.consensus.messages import RunningLease
+from polity_cli.consensus.rollback import RollbackDetector, Source
+from polity_cli.transport.direct import AgentLink
+from polity_cli.wire import codec
+from polity_cli.wire.frames import REPLY_BYTES
+
+
+class Beat:
+    """One beat, and the answers to it so far."""
+
+    def __init__(self, message: m.Beat, electorate: Electorate) -> None:
+        self.message = message
+        self.silent = {voter.node for voter in electorate.voters}
+        """The nodes from which an answer may still come."""
+        self._electorate = electorate
+        self._verdicts: dict[bytes, bytes] = {}
+
+    def count(self, node: str, reply: m.Reply) -> None:
+        if (
+            isinstance(reply, m.Beaten)
+            and (reply.attempt, reply.polity, reply.epoch) == self.message[:3]
+            and self._electorate.node_of(reply.voter) == node
+            and len(reply.kept) == len(self.message.leases)
+        ):
+            self._verdicts[reply.voter] = reply.kept
+
+    @property
+    def has_quorum(self) -> bool:
+        """Whether a quorum has answered, whatever it has kept."""
+        return self._electorate.is_quorum(self._verdicts)
+
+    def kept(self) -> list[RunningLease]:
+        """The leases that a quorum has kept."""
+        return [
+            lease
+            for at, lease in enumerate(self.message.leases if self.has_quorum else ())
+            if self._electorate.is_quorum([voter for voter, kept in self._verdicts.items() if kept[at]])
+        ]
+
+
+class BeatSender:
+    """Belongs to one thread. `serials` gives the client the new serial numbers, and returns all it knows."""
+
+    def __init__(
+        self,
+        connect: Callable[[], AgentLink],
+        rng: Randomness,
+        serials: Callable[[Mapping[Source, int]], Mapping[Source, int]],
+    ) -> None:
+        self._connect = connect
+        self._rng = rng
+        self._serials = serials
+        self._link: AgentLink | None = None
+        self._number = 0
+        self._rollbacks = RollbackDetector({})
+
+    def send(self, electorate: Electorate, leases: Sequence[RunningLease]) -> Beat:
+        """Send a beat to all voters. Answers to earlier beats no longer count."""
+        beat = Beat(m.Beat(self._rng.id(), electorate.polity, electorate.epoch, tuple(leases)), electorate)
+        if self._link is None or not self._link.is_open:
+            self._link = self._connect()
+        self._rollbacks = RollbackDetector(self._serials(self._rollbacks.new_serials()))
+        self._rollbacks.asked(beat.message.attempt)
+        if self._link.is_open:
+            data = codec.encode(beat.message, self._rollbacks.serial_entries(), most=REPLY_BYTES)
+            self._number = self._link.ask(data, sorted(beat.silent))
+        return beat
+
+    def listen(self, beat: Beat, timeout_s: float) -> None:
+        """Wait until answers arrive or the time is over, and count those for the latest beat."""
+        assert self._link is not None
+        self._link.wait(timeout_s)
+        while (answer := self._link.next()) is not None:
+            number, node, data = answer
+            if number == self._number:
+                beat.silent.discard(node)
+                with suppress(codec.Garbled):
+                    reply = codec.decode_reply(data or b"", REPLY_BYTES)
+                    if self._rollbacks.check(node, reply):
+                        beat.count(node, reply)
+        if not self._link.is_open:
+            beat.silent.clear()
+
+    def close(self) -> None:
+        if self._link is not None:
+            self._link.close()

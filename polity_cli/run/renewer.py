@@ -1,0 +1,80 @@
+"""Confirms one role by `Renew` and `who`, which all voters answer, by any way, but only after a commit."""
+
+from collections.abc import Callable
+
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.errors import PolityError
+from polity_cli.run.held_role import HeldRole
+from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.system.clock import Deadline, boottime_s
+from polity_cli.system.stop import Stop
+from polity_cli.transport.port import GOSSIP_TICK_S
+
+_SHORTEST_PAUSE_S = 0.02
+"""Even if it is hurried, so that a role that many candidates want causes few queries."""
+_SHORTEST_LIMIT_S = 0.8
+"""By Serf, each of a confirmation's two round trips takes a gossip tick, or two if a message is lost."""
+
+
+class Renewer:
+    """`run` asks at once, and then every `check_s` seconds, until it is stopped or `stop` is set.
+
+    It calls `on_answer` with the time of each query, and the resulting tenure or error.
+    """
+
+    def __init__(
+        self,
+        held: HeldRole,
+        on_answer: Callable[[float, Tenure | PolityError], None],
+        stop: Stop,
+        *,
+        took_s: float,
+    ) -> None:
+        self._held = held
+        self._on_answer = on_answer
+        self._stopped = Stop(stop)
+        self._hurried = Stop(self._stopped)
+        self._asked_s = self._confirmed_s = held.confirmed_s
+        self._took_s = took_s
+        """How long the last confirmation took."""
+
+    def stop(self) -> None:
+        self._stopped.set()
+
+    def hurry(self) -> None:
+        """Ask again without waiting for the next check."""
+        self._hurried.set()
+
+    def run(self) -> None:
+        bounds = self._held.job.bounds
+        while not self._stopped.is_set():
+            self._hurried, self._asked_s = Stop(self._stopped), boottime_s()
+            try:
+                tenure, pause_s = self._ask(), self._pause_s()
+                self._on_answer(self._asked_s, tenure)
+            except PolityError as error:
+                pause_s = min(bounds.check_s, bounds.grace_s / 6)
+                if not self._stopped.is_set():
+                    self._on_answer(self._asked_s, error)
+            # Count from the last query, not from its answer: if that was slow, little of the grace is left.
+            next_s = self._asked_s + pause_s
+            self._stopped.wait(min(_SHORTEST_PAUSE_S, next_s - boottime_s()))
+            self._hurried.wait(next_s - boottime_s())
+
+    def _ask(self) -> Tenure:
+        held, bounds = self._held, self._held.job.bounds
+        limit_s = min(QUERY_TIMEOUT_S, max(_SHORTEST_LIMIT_S, bounds.grace_s / 2))
+        wait_until_s = self._confirmed_s + min(bounds.spare_s, bounds.grace_s - 2 * self._took_s)
+        with (
+            held.session(limit_s, self._stopped) as session,
+            held.admitted(session, bounds.grace_s / 3, wait_until_s - boottime_s()),
+        ):
+            self._asked_s = boottime_s()
+            tenure = held.confirm(session, Deadline(limit_s))
+        self._confirmed_s, self._took_s = self._asked_s, boottime_s() - self._asked_s
+        return tenure
+
+    def _pause_s(self) -> float:
+        """The time until the next confirmation: longer after a slow one, because Serf carries few queries."""
+        bounds = self._held.job.bounds
+        return max(bounds.check_s, bounds.given_lease_s / 4 if self._took_s >= GOSSIP_TICK_S else 0)

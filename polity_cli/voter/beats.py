@@ -1,0 +1,216 @@
+"""Lets an agent renew leases in its memory, so that a healthy holder never waits for a disk.
+
+The agent *keeps* a lease of a beat if all of this holds after it has recorded the beat's time:
+
+- the ledger has a note of that very lease, and a bound that outlasts the lease (`bound.py`);
+- the role's register has no later tenure;
+- the voter is in the beat's epoch, which is no joint epoch.
+
+So each later answer in this voter's name covers the lease: this agent's by its memory, that of any other
+process by the note or the bound. A change of the voters lists the lease, or else the beat finds its epoch.
+
+A thread writes notes and bound ahead of time, and turns a lease into a plain row again when it has ended.
+"""
+
+import threading
+from collections.abc import Callable
+from contextlib import ExitStack, closing, suppress
+from math import inf
+from typing import NamedTuple
+
+from polity_cli.consensus import messages as m
+from polity_cli.consensus import places
+from polity_cli.consensus.acceptor import VoterIdentity
+from polity_cli.consensus.messages import LONGEST_BEATEN_S, RunningLease
+from polity_cli.consensus.tenure import is_joint_epoch
+from polity_cli.errors import LedgerError
+from polity_cli.system import locks
+from polity_cli.system.clock import boottime_s
+from polity_cli.system.log import logger, occurrence
+from polity_cli.system.stop import Stop
+from polity_cli.voter import bound
+from polity_cli.voter.bound import Kept, Memory
+from polity_cli.voter.leases import NoteChange
+from polity_cli.voter.ledger import Ledger
+from polity_cli.wire import codec
+from polity_cli.wire.frames import REPLY_BYTES
+
+STALL_S = 35
+"""Holders outlast a disk that hangs this long, which is above the 30 s after which Linux resets a disk."""
+_AHEAD_S = STALL_S + 25
+"""So a node with services commits once in 25 s. Earlier versions may delay a take-over by this much."""
+_TICK_S = 1.0
+"""How soon the agent notices a role that was released, and tries again after a failure."""
+
+
+class _View(NamedTuple):
+    """What beats have read from the ledger. It stays true until any process commits."""
+
+    version: int
+    me: VoterIdentity
+    notes: frozenset[RunningLease]
+    bound_ms: int
+    is_current: dict[RunningLease, bool]
+    serial_entries: set[bytes]
+    """These prove no rollback."""
+
+
+class BeatVoter:
+    """`answer` belongs to the event loop, and only reads. The other methods belong to a thread that writes.
+
+    The agent's other voters need `memory` for their ledgers. `on_end` is called with `places.key_of` a role
+    whose lease has ended.
+    """
+
+    def __init__(self, on_end: Callable[[str], None]) -> None:
+        self.memory = Memory()
+        self._on_end = on_end
+        self._reader: Ledger | None = None
+        self._view: _View | None = None
+        self._lock = threading.Lock()
+        self._wanted: dict[str, RunningLease] = {}
+        """The leases that lack a note, or need a later bound."""
+        self._wanted_in = m.NO_POLITY, 0
+        self._wake = Stop()
+
+    def answer(self, data: bytes) -> bytes:
+        """Return the reply to an encoded `Beat`, or empty bytes."""
+        with suppress(codec.Garbled, LedgerError):
+            beat, serial_entries = codec.decode_with_serials(data, REPLY_BYTES)
+            if isinstance(beat, m.Beat) and (reader := self._reader) is not None:
+                return codec.encode(self._answer(reader, beat, serial_entries), most=REPLY_BYTES)
+        return b""
+
+    def _answer(self, reader: Ledger, beat: m.Beat, serial_entries: bytes) -> m.Reply:
+        now_ms = _now_ms()
+        recorded = self._record(beat.leases, now_ms)
+        view = self._read(reader, beat.leases)
+        me = view.me
+        if serial_entries not in view.serial_entries:
+            if reader.is_rolled_back(serial_entries):
+                return m.Refusal(beat.attempt, *me[:4], m.ROLLED_BACK, me.serial)
+            view.serial_entries.add(serial_entries)
+        is_in_epoch = (beat.polity, beat.epoch) == (me.polity, me.epoch) and not is_joint_epoch(me.epoch)
+        verdicts = bytes(
+            is_in_epoch and view.is_current[lease] and self._is_covered(lease, is_recorded, view, now_ms)
+            for lease, is_recorded in zip(beat.leases, recorded, strict=True)
+        )
+        return m.Beaten(beat.attempt, *me[:3], verdicts, me.serial)
+
+    def _record(self, leases: tuple[RunningLease, ...], now_ms: int) -> list[bool]:
+        """Restart the leases that are in memory. That does no harm if they are then not kept."""
+        recorded = []
+        with self._lock:
+            for lease in leases:
+                kept = self.memory.kept.get(lease.role)
+                recorded.append(kept is not None and kept.is_open and kept.lease == lease)
+                if kept is not None and recorded[-1]:
+                    kept.until_ms = now_ms + lease.left_ms
+        return recorded
+
+    def _read(self, reader: Ledger, leases: tuple[RunningLease, ...]) -> _View:
+        with reader.snapshot() as version:
+            if (view := self._view) is None or view.version != version:
+                now_ms = _now_ms()
+                notes, left_ms = reader.noted_leases()
+                view = self._view = _View(version, reader.me(), frozenset(notes), now_ms + left_ms, {}, set())
+            for lease in leases:
+                if lease not in view.is_current:
+                    view.is_current[lease] = _may_be_kept(lease, reader.register(lease.role))
+        return view
+
+    def _is_covered(self, lease: RunningLease, is_recorded: bool, view: _View, now_ms: int) -> bool:
+        """Whether the ledger covers the lease. Wakes the writer unless that will stay so for a while."""
+        spare_ms = view.bound_ms - now_ms - lease.left_ms
+        is_noted = is_recorded and lease in view.notes
+        if not is_noted or spare_ms < 1000 * STALL_S:
+            with self._lock:
+                if self._wanted_in != (view.me.polity, view.me.epoch):
+                    self._wanted, self._wanted_in = {}, (view.me.polity, view.me.epoch)
+                self._wanted[lease.role] = lease
+                self._wake.set()
+        return is_noted and spare_ms >= 0
+
+    def run(self, path: str, node: str, stop: Stop) -> None:
+        """Keep the leases of this ledger until `stop`."""
+        failures = 0
+        with ExitStack() as opened:
+            writer = None
+            while not stop.is_set():
+                with self._lock:
+                    wake = self._wake = Stop(stop)
+                try:
+                    writer = writer or self._start(path, node, opened)
+                    pause_s, failures = _TICK_S if writer is None else self.tend(writer), 0
+                except (LedgerError, OSError) as error:
+                    failures += 1
+                    logger.warning(
+                        "renewals of leases may need the disk again: %s", error, extra=occurrence(failures)
+                    )
+                    pause_s, wake = _TICK_S, stop
+                wake.wait(pause_s)
+            if writer is not None:
+                with suppress(LedgerError):  # the notes then stay, as after a crash
+                    self.tend(writer, is_last=True)
+
+    def _start(self, path: str, node: str, opened: ExitStack) -> Ledger | None:
+        """Become the one process that keeps this ledger's leases. Returns None while another agent is."""
+        with ExitStack() as on_error:
+            if (lock := locks.acquire(f"{path}-beats")) is None:
+                return None
+            on_error.callback(locks.release, lock)
+            writer = on_error.enter_context(closing(Ledger.open(path, node)))
+            # The reader stays open, because the event loop may still use it after `stop`.
+            reader = Ledger.open_existing(path, node, busy_timeout_s=0, one_thread=False)
+            if reader is None:
+                return None
+            reader.me()  # the first read of a connection syncs
+            self.adopt(writer, reader)
+            opened.push(on_error.pop_all())
+        return writer
+
+    def adopt(self, writer: Ledger, reader: Ledger) -> None:
+        """Start to answer. An earlier agent may have renewed each noted lease until just now."""
+        notes, left_ms = writer.noted_leases()
+        self.memory.kept = {it.role: Kept(it, _now_ms() + min(it.left_ms, left_ms)) for it in notes}
+        self._reader = reader
+
+    def tend(self, writer: Ledger, *, is_last: bool = False) -> float:
+        """Write what is due, in one commit. Returns the seconds until the next call, unless a beat wakes it.
+
+        The last call leaves a ledger without notes and bound, as if the agent had never kept a beat.
+        """
+        kept = self.memory.kept
+        released = writer.released_notes() if kept else {}
+        with self._lock:
+            wanted, self._wanted, epoch = {} if is_last else self._wanted, {}, self._wanted_in
+            now_ms = _now_ms()
+            for role, it in kept.items():
+                is_replaced = wanted.get(role, it.lease) != it.lease
+                if is_last or is_replaced or it.until_ms <= now_ms or released.get(role, 0) > it.lease.term:
+                    it.is_open = False
+        ended = [it.rest(now_ms) for it in kept.values() if not it.is_open]
+        if wanted or ended:
+            longest_ms = max((it.left_ms for it in wanted.values()), default=0)
+            change = NoteChange(
+                ended, wanted.values(), *epoch, longest_ms + 1000 * STALL_S, longest_ms + 1000 * _AHEAD_S
+            )
+            noted = wanted if writer.change_notes(change) else {}
+            new = {role: Kept(lease, _now_ms() + lease.left_ms) for role, lease in noted.items()}
+            kept = self.memory.kept = new | {role: it for role, it in kept.items() if it.is_open}
+            for lease in ended:
+                self._on_end(places.key_of(lease.role))
+        return min((min(_TICK_S, (it.until_ms - _now_ms()) / 1000) for it in kept.values()), default=inf)
+
+
+def _may_be_kept(lease: RunningLease, register: m.Register) -> bool:
+    """A voter that has missed the election may keep the lease: it would not show a later tenure either."""
+    is_usual = lease.role > bound.NOTES[1] and 0 < lease.left_ms <= 1000 * LONGEST_BEATEN_S
+    return is_usual and all(
+        tenure.term < lease.term or (tenure.term, tenure.holder) == (lease.term, lease.node)
+        for tenure in (register.tenure, register.confirmed)
+    )
+
+
+def _now_ms() -> int:
+    return int(boottime_s() * 1000)

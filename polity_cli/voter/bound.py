@@ -1,0 +1,106 @@
+"""How a ledger covers the leases that its agent renews in memory (`beats.py`). Both are rows of leases.
+
+A *note* says that the agent may renew one lease. A process that lacks the agent's memory counts a noted lease
+as renewed just now. A note is a row that is over, so earlier versions ignore it.
+
+The *bound* is a time by which all noted leases are over. It is the lease of ELECTORATE, which earlier
+versions add to every answer. This version sees through the bound, to the real lease of ELECTORATE.
+
+The bound has a term below that of any real lease, so the lease of a change of the voters replaces it and
+cannot vanish under it. That may shorten the bound, but the message of a change covers all commands of earlier
+epochs (`consensus/lease_list.py`), and agents keep no beats in a joint epoch.
+"""
+
+from collections.abc import Iterator, Mapping
+
+from polity_cli.consensus import places
+from polity_cli.consensus.messages import RunningLease
+from polity_cli.consensus.tenure import ELECTORATE
+
+TERM = -1
+NOTES = places.AFTER_ALL, "\x03"
+"""The names of all notes lie between these two."""
+
+Leases = dict[str, tuple[str | None, int, int]]
+"""Node, term and the remaining milliseconds of each row, by its name."""
+
+
+class Kept:
+    """A noted lease in the agent's memory. `lease.left_ms` is its whole length."""
+
+    def __init__(self, lease: RunningLease, until_ms: int) -> None:
+        self.lease = lease
+        self.until_ms = until_ms
+        self.is_open = True
+        """False once the note is about to be deleted."""
+
+    def rest(self, now_ms: int) -> RunningLease:
+        return self.lease._replace(left_ms=max(0, self.until_ms - now_ms))
+
+
+class Memory:
+    """Empty, except in the one agent that answers the ledger's beats.
+
+    `kept` is replaced, never changed. A reader takes it before it reads the rows, and so never finds a note
+    whose lease the agent has forgotten in between.
+    """
+
+    kept: Mapping[str, Kept] = {}
+
+
+def note_name(role: str) -> str:
+    return NOTES[0] + role
+
+
+def note_of(lease: RunningLease) -> tuple[str, str, int]:
+    """The name, the node and the term of the row that notes this lease."""
+    return note_name(lease.role), f"{lease.left_ms} {lease.node}", lease.term
+
+
+def notes(rows: Leases) -> Iterator[RunningLease]:
+    """The noted leases, each with its whole length."""
+    for name, (text, term, _) in rows.items():
+        if text and name.startswith(NOTES[0]):
+            length_ms, _, node = text.partition(" ")
+            yield RunningLease(name.removeprefix(NOTES[0]), node, term, int(length_ms))
+
+
+def left_ms(rows: Leases) -> int:
+    """How long earlier versions say that any command may still run. A real lease is a bound too."""
+    return rows.get(ELECTORATE, (None, 0, 0))[2]
+
+
+def real_ms(rows: Leases) -> int:
+    """What is left of the real lease of ELECTORATE."""
+    added_ms, term, whole_ms = rows.get(ELECTORATE, (None, 0, 0))
+    return max(0, whole_ms - int(added_ms or 0)) if term == TERM else whole_ms
+
+
+def raised(rows: Leases, least_ms: int) -> RunningLease:
+    """A bound that lasts at least this long.
+
+    In place of a node the row has the milliseconds that the bound adds to the real lease. That number stays
+    true when any version ages the row, or resumes it after a reboot.
+    """
+    whole_ms = max(left_ms(rows), least_ms)
+    return RunningLease(ELECTORATE, str(whole_ms - real_ms(rows)), TERM, whole_ms)
+
+
+def lowered(rows: Leases) -> RunningLease | None:
+    """The real lease of ELECTORATE, if the row is a bound."""
+    node, term, _ = rows.get(ELECTORATE, (None, 0, 0))
+    return RunningLease(ELECTORATE, node, 0, real_ms(rows)) if node and term == TERM else None
+
+
+def seen_through(rows: Leases, kept: Mapping[str, Kept], now_ms: int) -> Leases:
+    """The leases as they really are. `rows` were read in one statement, and include ELECTORATE's row."""
+    leases = {name: row for name, row in rows.items() if not name.startswith(NOTES[0])}
+    for noted in notes(rows):
+        known = kept.get(noted.role)
+        lease = known.rest(now_ms) if known is not None and known.lease == noted else noted
+        rest_ms = min(lease.left_ms, left_ms(rows))
+        if (lease.term, rest_ms) >= leases.get(lease.role, (None, 0, 0))[1:]:
+            leases[lease.role] = lease.node, lease.term, rest_ms
+    if ELECTORATE in leases:
+        leases[ELECTORATE] = leases[ELECTORATE][0], 0, real_ms(rows)
+    return leases
