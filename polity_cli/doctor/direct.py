@@ -1,17 +1,24 @@
-"""Checks which voters answer this node directly, and whether their Serf agents show this node alive."""
+"""Checks which voters answer this node directly, and whether Serf can make up for the others.
+
+The voters that answer also tell whether their Serf agents show this node alive.
+"""
 
 import asyncio
 import os
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import closing, suppress
+from math import ceil
 from time import sleep
 
 from polity_cli.client.local import find_agent
 from polity_cli.config.settings import Settings, namespace_words
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.messages import Fetch
+from polity_cli.consensus.places import is_place
 from polity_cli.doctor.finding import OK, WARN, Finding
-from polity_cli.doctor.node import has_handler
+from polity_cli.doctor.node import has_handler, own_ledger
+from polity_cli.errors import LedgerError
+from polity_cli.run.job import Bounds
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.process import ALL_ADDRESSES, bound_host
 from polity_cli.serf.types import Member
@@ -26,19 +33,22 @@ from polity_cli.transport.serf_queries import VOTER_TAG
 from polity_cli.wire import codec
 
 _AGENT_LOG = "its log (journalctl -u polity)"
+_SERF_QUERIES_PER_S = 20
+"""Each Serf agent gossips 15 packets a second, of 5 queries each, and sends every query 4 times."""
 
 
 def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Finding]:
     """Ask all voters through the agent of this node, and connect to that agent's port."""
+    tag, members = tag_name(settings.namespace), serf.members()
     try:
         link = AgentLink(find_agent(serf, settings.state_dir, settings.namespace, node))
     except OSError as error:
         yield _without_socket(settings, serf, node, error)
+        yield from _check_leases(settings, node, members, {node})
         return
-    tag = tag_name(settings.namespace)
     endpoints = {
         member.name: Endpoint.of(member.tags.get(tag, ""))
-        for member in serf.members()
+        for member in members
         if member.status == "alive" and settings.namespace in member.tags
     }
     listening = {name for name, endpoint in endpoints.items() if endpoint}
@@ -71,6 +81,37 @@ def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Fi
             f"errors in {_AGENT_LOG}"
         )
     yield Finding("direct", WARN if advice else OK, "; ".join(parts), "; ".join(advice))
+    yield from _check_leases(settings, node, members, closed)
+
+
+def _check_leases(
+    settings: Settings, node: str, members: Collection[Member], unreached: Collection[str]
+) -> Iterator[Finding]:
+    """Warn if more renewals travel by Serf than it carries. The agents of `unreached` have not answered."""
+    leases = []
+    if ledger := own_ledger(settings, node):
+        with closing(ledger), suppress(LedgerError):
+            leases = [lease for lease in ledger.running_leases() if not is_place(lease.role)]
+    alive = [member for member in members if member.status == "alive"]
+    linked = {member.name for member in alive if tag_name(settings.namespace) in member.tags} - {*unreached}
+    voters = {member.name for member in alive if member.tags.get(settings.namespace) == VOTER_TAG}
+    if 2 * len(voters & linked) > len(voters):
+        leases = [lease for lease in leases if lease.node not in linked]
+    if (needed := sum(_queries_per_s(lease.left_ms) for lease in leases)) > _SERF_QUERIES_PER_S:
+        yield Finding(
+            "leases",
+            WARN,
+            f"without direct connections, {len(leases)} running leases need about {needed:.0f} queries a "
+            f"second; Serf carries {_SERF_QUERIES_PER_S} in the whole cluster, so healthy commands may be "
+            "stopped",
+            "run `polity agent` on the voters and the holders, and open its TCP port between them; or give "
+            "these runs a longer --lease",
+        )
+
+
+def _queries_per_s(left_ms: int) -> float:
+    """By Serf a holder sends two queries in each quarter of its lease, or at each default `--check`."""
+    return 2 / min(max(ceil(left_ms / 1000) / 4, 2 * GOSSIP_TICK_S), Bounds().check_s)
 
 
 def _without_socket(settings: Settings, serf: SerfClient, node: str, error: OSError) -> Finding:

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+
 import pytest
 
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.settings import Settings
+from polity_cli.consensus.messages import Renew
 from polity_cli.devcluster import wait_for
 from polity_cli.doctor import direct
 from polity_cli.doctor.finding import OK, WARN
 from polity_cli.transport.endpoint import Endpoint
+from polity_cli.voter.ledger import Ledger, ledger_path
 from tests.cluster.commands import ask
 from tests.doctor.on_nodes import TIMEOUT_S, configure, found, three_agents
 from tests.transport.agents import TAG, FakeSerf, agents
@@ -68,6 +72,48 @@ def test_a_link_that_backs_off_is_not_ok(check, tmp_path):
         finding = check(serf)
     assert finding.level == WARN
     assert f"open TCP port {Endpoint.of(serf.tags_of['n2'][TAG]).port}" in finding.advice
+
+
+def record_leases(tmp_path, holder, count, lease_s):
+    with closing(Ledger.open(ledger_path(str(tmp_path), "polity", "n1"), "n1")) as ledger:
+        me = ledger.me()
+        for number in range(count):
+            ledger.give_lease(Renew(b"attempt1", me.polity, me.epoch, f"web{number}", holder, 1, lease_s))
+
+
+@pytest.fixture
+def leases_do_not_age(monkeypatch):
+    monkeypatch.setattr("polity_cli.voter.leases._now_ms", lambda: 1000)
+
+
+@pytest.mark.parametrize(
+    ("with_agent", "holder", "count", "lease_s", "warns"),
+    [
+        ("", "n2", 7, 3, False),
+        ("", "n2", 8, 3, True),
+        ("", "n2", 51, 51, True),
+        ("n2 n3", "n2", 8, 3, False),
+        ("n2 n3", "n1", 8, 3, True),
+        ("n2", "n2", 8, 3, True),
+    ],
+)
+def test_more_leases_than_serf_carries_are_not_ok(
+    check, tmp_path, leases_do_not_age, with_agent, holder, count, lease_s, warns
+):
+    serf = FakeSerf("n1", "n2", "n3")
+    for node in with_agent.split():
+        serf.tags_of[node][TAG] = "7374:token:print"
+    record_leases(tmp_path, holder, count, lease_s)
+    assert (check(serf, ["query:polity"])[:2] == ("leases", WARN)) == warns
+
+
+def test_many_leases_are_ok_until_the_direct_connections_fail(check, tmp_path, leases_do_not_age):
+    serf = FakeSerf("n1", "n2")
+    record_leases(tmp_path, "n1", 10, 2)
+    with agents(serf, tmp_path, "n1"):
+        with agents(serf, tmp_path, "n2"):
+            wait_for(lambda: check(serf)[:2] == ("direct", OK), TIMEOUT_S, "a link")
+        assert "10 running leases need about 40 queries a second" in check(serf).text
 
 
 def test_a_port_behind_nat_without_hairpin_is_open(check, tmp_path, monkeypatch):
