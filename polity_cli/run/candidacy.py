@@ -12,6 +12,7 @@ from polity_cli.membership.first_election import RETRY_S, elect_or_found
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import is_run_here
 from polity_cli.run.job import Job
+from polity_cli.run.reasons import lease_over
 from polity_cli.run.slots.runs import known_as_done, not_run
 from polity_cli.run.slots.slot_user import noted
 from polity_cli.run.takeover import Holder, HolderWatch
@@ -150,7 +151,7 @@ class Candidacy:
             deadline=Deadline(job.timeout_s),
             anew=True,
             leased=not job.keep,
-            reason=noted(job, f"the lease of {held.holder} was over"),
+            reason=noted(job, lease_over(held.holder)),
         )
         if outcome.verdict in (Verdict.GUARD, Verdict.VACANT):
             lock.clear()

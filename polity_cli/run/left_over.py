@@ -11,12 +11,12 @@ from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import NoQuorum, NotFounded, OutcomeUnknown
 from polity_cli.run.held_role import check_given_back
 from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.reasons import LEFT_HELD
 from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.log import logger
 from polity_cli.system.processes import of_environment
 from polity_cli.voter.run_locks import RunLock, RunRecord, orphans
 
-_REASON = "left held by an earlier run"
 _FIRST_RETRY_S, _LONGEST_RETRY_S = 1.0, 10.0
 """The agent looks once a second, and a waiter on another node should not wait long after an outage."""
 
@@ -111,7 +111,7 @@ def _recall(session: Session, record: RunRecord, deadline: Deadline) -> bool:
         deadline=deadline,
         final=True,
         released=released,
-        reason=_REASON,
+        reason=LEFT_HELD,
     )
     check_given_back(session, record.role, outcome)
     return outcome.verdict is Verdict.RECALLED

@@ -32,7 +32,7 @@ from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.settings import Settings
 from polity_cli.errors import BadInput, FoundingRefused, NotFit, PolityError, SlotTaken, Unfit
-from polity_cli.run import left_over
+from polity_cli.run import left_over, reasons
 from polity_cli.run.candidacy import Candidacy, HolderInDoubt, leave_term, run_under_way
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import wait_for_runs
@@ -40,8 +40,9 @@ from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.only_if import check_fit
 from polity_cli.run.queue import own_address
+from polity_cli.run.reasons import NOT_STARTED
 from polity_cli.run.reload import LastGoodSettings
-from polity_cli.run.slots.runs import NOT_STARTED, ended_with, not_run
+from polity_cli.run.slots.runs import not_run
 from polity_cli.run.takeover import first_lease_s
 from polity_cli.run.waiter import Waiter
 from polity_cli.system.clock import Deadline, backoff_s, boottime_s
@@ -60,12 +61,37 @@ class Ended(NamedTuple):
 
     `lost` is the reason if the role was lost, and `unstarted` the reason if the command was not started. If
     `may_run_on`, some processes of the command may still run.
+
+    At most one of the last three fields is set, for the first cause that stopped the command: the signal
+    that asked the run to stop, the failure of the health check, or the time limit that the command reached.
     """
 
     code: int
     lost: str = ""
     unstarted: str = ""
     may_run_on: bool = False
+    stopped_by: int = 0
+    unhealthy: str = ""
+    timed_out_s: float = 0.0
+
+    @property
+    def reason(self) -> str:
+        """The reason with which the role is given back."""
+        if self.unstarted:
+            return NOT_STARTED
+        if self.stopped_by:
+            return reasons.stopped(self.stopped_by, self.code)
+        if self.unhealthy:
+            return reasons.unhealthy(self.unhealthy)
+        if self.timed_out_s:
+            return reasons.timed_out(self.timed_out_s)
+        return self.lost or reasons.ended_with(self.code)
+
+    @property
+    def own_code(self) -> int | None:
+        """The exit code if the command ended by itself or timed out; otherwise None."""
+        cause, code = reasons.ending_of(self.reason)
+        return code if cause in (reasons.Cause.ENDED, reasons.Cause.TIMED_OUT) else None
 
 
 class Work:
@@ -192,8 +218,7 @@ class Run:
                 held.note_end()
             held.lock.clear()
             return
-        reason = NOT_STARTED if ended.unstarted else ended.lost or ended_with(ended.code)
-        self._give_back(held, reason, released=not ended.may_run_on, spares_slot=bool(ended.unstarted))
+        self._give_back(held, ended.reason, released=not ended.may_run_on, spares_slot=bool(ended.unstarted))
 
     def _attempt(self) -> HeldRole | None:
         """Take steps 1 to 4 once. Returns None if no seat is due, or the role was lost on the way."""

@@ -13,7 +13,7 @@ from contextlib import suppress
 
 from polity_cli.run.job import Job
 from polity_cli.run.process import watchdog
-from polity_cli.run.slots.runs import KILLED
+from polity_cli.run.reasons import KILLED
 from polity_cli.voter.run_locks import RunLock
 
 

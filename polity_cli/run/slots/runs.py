@@ -20,17 +20,15 @@ from polity_cli.consensus.slot import NO_SLOT, is_after, order_of
 from polity_cli.consensus.tenure import MAX_TERM, Tenure
 from polity_cli.errors import NoQuorum, NotFounded, SerfError, SlotTaken
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
+from polity_cli.run.reasons import Cause, ending_of
 from polity_cli.run.slots.cron import latest_slots, time_of
 from polity_cli.run.slots.slot_user import SlotUser, split_note, user_of
 from polity_cli.run.takeover import lease_is_over
 from polity_cli.system.clock import Deadline, utc
 
-NOT_STARTED = "nothing was started"
-KILLED = "polity run was killed"
 SHARED_ROLE_HINT = (
     "a role runs one command for each slot: give this job a role of its own, or a later minute and --wait"
 )
-_ENDED_WITH = "the command ended with "
 _LEASE_OF = "the lease of "
 _TENURES_PER_SLOT = 4
 """Tenures to read at first for each slot: a slot adds two to the log, and other holders add more."""
@@ -40,16 +38,11 @@ _MAY_TAKE_S = 300
 """How late a command may start: the election takes time, and an earlier command may still run."""
 
 
-def ended_with(code: int) -> str:
-    """The reason of a run that gives its role back after its command."""
-    return f"{_ENDED_WITH}{code}"
-
-
 class Fate(Enum):
     RUNNING = "running"
     ENDED = "ended"
     CUT_OFF = "cut_off"
-    """The role was lost, polity was killed, or the node died, before the command had ended."""
+    """The role was lost, polity was stopped or killed, or the node died, before the command had ended."""
     MISSED = "missed"
     """No command has started."""
     UNKNOWN = "unknown"
@@ -181,13 +174,13 @@ def slot_runs(entries: Sequence[HistoryEntry], current: Tenure | None = None) ->
         run = SlotRun(entry.slot, Fate.RUNNING, entry.holder, entry.term, entry.at, user=user)
         if index:
             after = entries[index - 1]
-            code = after.reason.removeprefix(_ENDED_WITH)
+            ending = ending_of(after.reason)
             if after.term > entry.term + 1 + after.skips_a_term:
                 run = run._replace(fate=Fate.UNKNOWN)
-            elif after.reason == NOT_STARTED:
+            elif ending.cause is Cause.NOT_STARTED:
                 continue
-            elif code != after.reason and code.isdecimal():
-                run = run._replace(fate=Fate.ENDED, exit_code=int(code), ended_at=after.at)
+            elif ending.is_complete:
+                run = run._replace(fate=Fate.ENDED, exit_code=ending.code, ended_at=after.at)
             else:
                 run = run._replace(fate=Fate.CUT_OFF, ended_at=after.at, reason=split_note(after.reason)[0])
         runs.append(run)

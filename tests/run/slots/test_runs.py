@@ -9,12 +9,10 @@ import pytest
 from polity_cli.consensus.history import HistoryEntry, entry_of
 from polity_cli.consensus.tenure import MAX_REASON_BYTES, VACANT, usable_reason
 from polity_cli.run.job import Job
+from polity_cli.run.reasons import KILLED, NOT_STARTED, ended_with
 from polity_cli.run.slots import cron
 from polity_cli.run.slots import runs as slots
 from polity_cli.run.slots.runs import (
-    KILLED,
-    NOT_STARTED,
-    ended_with,
     read_runs,
     slot_runs,
     why_lost,

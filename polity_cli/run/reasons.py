@@ -1,0 +1,83 @@
+"""The reasons that a role's log shows for the end of a run: how to write them, and how to read them.
+
+Ledgers keep these texts, and nodes of other versions read them, so a text must never change. Earlier versions
+know `ended_with` and NOT_STARTED. They show any other reason as it is, as the cause of a cut-off.
+"""
+
+import re
+import signal
+from enum import Enum
+from typing import NamedTuple
+
+TIMED_OUT_CODE = 124
+"""The exit code of timeout(1)."""
+NOT_STARTED = "nothing was started"
+KILLED = "polity run was killed"
+LEFT_HELD = "left held by an earlier run"
+"""The run was killed together with its watchdog, or its machine has gone down."""
+
+
+def ended_with(code: int) -> str:
+    return f"the command ended with {code}"
+
+
+def timed_out(limit_s: float) -> str:
+    return f"{ended_with(TIMED_OUT_CODE)}: it ran for its --max-runtime of {limit_s:.10g} s"
+
+
+def stopped(number: int, code: int) -> str:
+    """The signal `number` asked the run to stop, and the command then ended with `code`."""
+    return f"stopped by {signal.Signals(number).name} (exit code {code})"
+
+
+def unhealthy(why: str) -> str:
+    return f"unhealthy: {why}"
+
+
+def lease_over(holder: str | None) -> str:
+    """Unlike the other reasons, this is given by the run that takes the role over, for its own tenure."""
+    return f"the lease of {holder} was over"
+
+
+class Cause(Enum):
+    ENDED = "ended"
+    """The command ended by itself."""
+    TIMED_OUT = "timed_out"
+    STOPPED = "stopped"
+    UNHEALTHY = "unhealthy"
+    KILLED = "killed"
+    NOT_STARTED = "not_started"
+    LEASE_OVER = "lease_over"
+    OTHER = "other"
+    """The run lost its role, a user gave the reason, or there is none."""
+
+
+class Ending(NamedTuple):
+    """What a reason says. `code` is the command's exit code after ENDED, TIMED_OUT and STOPPED."""
+
+    cause: Cause
+    code: int | None = None
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether `code` is the result of a job. A job that was stopped is cut off, unless it succeeded."""
+        return self.cause in (Cause.ENDED, Cause.TIMED_OUT) or self.code == 0
+
+
+_PATTERNS = {
+    Cause.ENDED: r"the command ended with (\d+)",
+    Cause.TIMED_OUT: r"the command ended with (\d+): it ran for .*",
+    Cause.STOPPED: r"stopped by SIG\w+ \(exit code (\d+)\)",
+    Cause.UNHEALTHY: r"unhealthy: .*",
+    Cause.KILLED: f"{KILLED}|{LEFT_HELD}",
+    Cause.NOT_STARTED: NOT_STARTED,
+    Cause.LEASE_OVER: r"the lease of .*",  # a long name of a node cuts the end off
+}
+
+
+def ending_of(reason: str) -> Ending:
+    """Recognise a reason of the log."""
+    for cause, pattern in _PATTERNS.items():
+        if found := re.fullmatch(pattern, reason):
+            return Ending(cause, int(found[1]) if found.groups() else None)
+    return Ending(Cause.OTHER)
