@@ -111,7 +111,7 @@ class RecentChanges:
         for outdated in (self._latest, self._to_ask, self._unexplained):
             outdated.pop(role, None)
         known = _own_log(session, role, tenure)
-        had_slot = any(run.slot == tenure.slot for run in self._slots.get(role, ()))
+        had_slot = any(run.recorded == tenure.slot for run in self._slots.get(role, ()))
         if not self._store(role, tenure, known):
             if tenure.slot or not self._is_once:
                 self._to_ask[role] = tenure
@@ -172,10 +172,12 @@ class RecentChanges:
 
     def _store_slots(self, role: str, runs: Sequence[SlotRun]) -> None:
         """Store the latest runs of a role. An earlier log may have known better how a command ended."""
-        earlier = {run.slot: run for run in self._slots.pop(role, ()) if run.ended_at is not None}
+        earlier = {run.recorded: run for run in self._slots.pop(role, ()) if run.ended_at is not None}
         if runs:
             latest = runs[:SLOTS_OF_ROLE]
-            self._slots[role] = [earlier.get(run.slot, run) if _is_in_doubt(run) else run for run in latest]
+            self._slots[role] = [
+                earlier.get(run.recorded, run) if _is_in_doubt(run) else run for run in latest
+            ]
 
     def _forget(self, role: str) -> None:
         for known in (self._tenures, self._to_ask, self._unexplained, self._latest, self._slots):

@@ -92,6 +92,7 @@ _ROLE = (
 
 _SLOT = (
     Key("slot", "text", "the time or ID"),
+    Key("attempt", "count", "1, or more after `--retries` or `--rerun`"),
     Key(
         "fate",
         "running|ended|cut_off|missed|unknown",

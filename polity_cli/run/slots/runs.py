@@ -21,6 +21,7 @@ from polity_cli.consensus.tenure import MAX_TERM, Tenure
 from polity_cli.errors import NoQuorum, NotFounded, SerfError, SlotTaken
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.reasons import Cause, ending_of
+from polity_cli.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.run.slots.cron import latest_slots, time_of
 from polity_cli.run.slots.slot_user import SlotUser, split_note, user_of
 from polity_cli.run.takeover import lease_is_over
@@ -50,7 +51,7 @@ class Fate(Enum):
 
 
 class SlotRun(NamedTuple):
-    """The command of a slot. The times are in seconds since 1970; None if they are not known."""
+    """One attempt for a slot. The times are in seconds since 1970; None if they are not known."""
 
     slot: str
     fate: Fate
@@ -62,6 +63,12 @@ class SlotRun(NamedTuple):
     reason: str = ""
     """Why the command was cut off, or the slot was missed."""
     user: SlotUser | None = None
+    attempt: int = 1
+
+    @property
+    def recorded(self) -> str:
+        """The slot as the voters record it, which names the attempt too."""
+        return attempt_slot(self.slot, self.attempt)
 
     @property
     def how_it_ended(self) -> str:
@@ -94,6 +101,7 @@ class SlotRun(NamedTuple):
         """For JSON."""
         return {
             "slot": self.slot,
+            "attempt": self.attempt,
             "fate": self.fate.value,
             "node": self.node,
             "term": self.term,
@@ -170,8 +178,8 @@ def slot_runs(entries: Sequence[HistoryEntry], current: Tenure | None = None) ->
     for index, entry in enumerate(entries):
         if not entry.slot:
             continue
-        user = split_note(entry.reason)[1]
-        run = SlotRun(entry.slot, Fate.RUNNING, entry.holder, entry.term, entry.at, user=user)
+        user, (slot, attempt) = split_note(entry.reason)[1], split_attempt(entry.slot)
+        run = SlotRun(slot, Fate.RUNNING, entry.holder, entry.term, entry.at, user=user, attempt=attempt)
         if index:
             after = entries[index - 1]
             ending = ending_of(after.reason)
@@ -184,14 +192,15 @@ def slot_runs(entries: Sequence[HistoryEntry], current: Tenure | None = None) ->
             else:
                 run = run._replace(fate=Fate.CUT_OFF, ended_at=after.at, reason=split_note(after.reason)[0])
         runs.append(run)
-    if current is not None and is_after(current.slot, runs[0].slot if runs else NO_SLOT):
+    if current is not None and is_after(current.slot, runs[0].recorded if runs else NO_SLOT):
         runs.insert(0, _unlogged(current))
     return runs
 
 
 def _unlogged(current: Tenure) -> SlotRun:
     """The latest slot of a role whose log lacks that slot. A cron time stands in for the start."""
-    run = SlotRun(current.slot, Fate.UNKNOWN, begun_at=_time_s(current.slot))
+    slot, attempt = split_attempt(current.slot)
+    run = SlotRun(slot, Fate.UNKNOWN, begun_at=_time_s(slot), attempt=attempt)
     if current.is_vacant or current.slot == current.after_slot:
         return run
     return run._replace(fate=Fate.RUNNING, node=current.holder, term=current.term)
@@ -330,4 +339,4 @@ def with_missed(runs: Sequence[SlotRun], due: Sequence[str], line: str | None = 
             found.append(SlotRun(slot, Fate.MISSED))
         elif run is not None and run not in found:
             found.append(SlotRun(slot, Fate.MISSED, reason=f"{run.user} used the slot"))
-    return sorted(found, key=lambda run: order_of(run.slot), reverse=True)
+    return sorted(found, key=lambda run: order_of(run.recorded), reverse=True)
