@@ -64,7 +64,7 @@ class ProgressLine:
                 self._waiting, self._answered_since = event, set()
                 if self._verbose:
                     self._log(self._line())
-        if not self._verbose and self._is_slow():
+        if self._status.is_enabled and self._is_slow():  # each line may cost a call to Serf
             self.draw(self._line())
 
     def note(self, text: str) -> None:
@@ -77,6 +77,7 @@ class ProgressLine:
     def end(self, unreadable: int, rolled_back: Sequence[str] = ()) -> None:
         """Remove the status line, and report unreadable answers and nodes whose ledgers were rolled back."""
         self.clear()
+        self._queries.clear()  # a run may stand by for months
         if rolled_back:
             terminal.say(rollback_advice(rolled_back))
         if unreadable:

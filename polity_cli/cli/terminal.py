@@ -98,12 +98,12 @@ class StatusLine:
     """A line on a terminal that each `draw` replaces. Writes nothing unless stderr is a terminal."""
 
     def __init__(self, *, enabled: bool = True) -> None:
-        self._enabled = enabled and _has_terminal()
+        self.is_enabled = enabled and _has_terminal()
         self._is_drawn = False
 
     def draw(self, line: str) -> None:
         """Show a line. A signal handler may call this."""
-        if self._enabled:
+        if self.is_enabled:
             write_stderr(f"\r\x1b[K{printable(line)[: _width() - 1]}")
             self._is_drawn = True
 

@@ -12,7 +12,7 @@ from math import inf
 from polity_cli.client.connect import Dialer
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.places import Place
-from polity_cli.consensus.tenure import MAX_TERM
+from polity_cli.consensus.tenure import MAX_TERM, Tenure
 from polity_cli.errors import LedgerError
 from polity_cli.system.stop import Stop
 from polity_cli.transport.news import Subscription
@@ -28,6 +28,7 @@ class Sources:
     """What all followers of a process share: one connection to the agent, and one to the ledger."""
 
     def __init__(self, dialer: Dialer, settings: Settings, node: str) -> None:
+        self.node = node
         self.clock = dialer.clock
         self.agent = dialer.agent(settings, node)
         self.news = dialer.news(self.agent, node)
@@ -96,6 +97,7 @@ class Follower:
         """Sleep until roles have changed, the stop is set, or the time is over. Returns the changed roles.
 
         Each role has its newest term, decided or only proposed, or MAX_TERM if the follower does not know it.
+        `with_queue`, a role that this node holds has MAX_TERM too, because it concerns every waiter here.
         The first call reports all roles, because they may have changed since the caller has read them.
         `stop` replaces the follower's own for this call.
         """
@@ -112,21 +114,20 @@ class Follower:
     def close(self) -> None:
         self._sources.news.cancel(self._subscription)
 
-    def _changes(self, news: Collection[str]) -> dict[str, int]:
-        unchecked = dict.fromkeys(news, MAX_TERM)
+    def _changes(self, news: dict[str, int]) -> dict[str, int]:
         if news and (self._with_queue or self._sources.agent.is_known):  # that agent has another ledger
-            return unchecked
+            return news
         with self._sources.reading, suppress(LedgerError):  # the caller's next query finds the change
             self._has_ledger = (ledger := self._sources.ledger.current()) is not None
             if ledger is not None:
                 return self._read(ledger, self._roles.intersection(news) if self.is_served else self._roles)
-        return unchecked
+        return news
 
     def _read(self, ledger: Ledger, roles: Collection[str]) -> dict[str, int]:
         """A vote counts when it is cast and when it is confirmed, so a vote that fails counts only once."""
         if self._with_queue:
             queues = ((role, ledger.queue(role)) for role in roles)
-            found = {role: (it.tenure.term, (it.tenure, it.places)) for role, it in queues}
+            found = {role: (self._term_of(it.tenure), (it.tenure, it.places)) for role, it in queues}
             return self._new_in(found)
         if self._follows_all:
             registers = ledger.registers(limit=-1)
@@ -134,6 +135,9 @@ class Follower:
             registers = [(role, ledger.register(role)) for role in roles]
         terms = {role: (it.tenure.term, it.confirmed.term) for role, it in registers}
         return self._new_in({role: (max(both), both) for role, both in terms.items()})
+
+    def _term_of(self, tenure: Tenure) -> int:
+        return MAX_TERM if tenure.holder == self._sources.node else tenure.term
 
     def _new_in(self, found: Mapping[str, tuple[int, object]]) -> dict[str, int]:
         before, self._seen = self._seen, self._seen | {role: state for role, (_, state) in found.items()}

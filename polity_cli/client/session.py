@@ -147,9 +147,8 @@ class Session:
 
     def has_own_voter(self, deadline: Deadline) -> bool:
         """Whether the agent runs an enrolled voter. Questions about queues then go to that voter alone."""
-        has_voter = self.has_agent and any(
-            voter.node == self.node for voter in self.electorate(deadline=deadline).voters
-        )
+        self._network.enrolled = {voter.node for voter in self.electorate(deadline=deadline).voters}
+        has_voter = self.has_agent and self.node in self._network.enrolled
         self._network.own_voter = self.node if has_voter else ""
         return has_voter
 

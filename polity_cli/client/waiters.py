@@ -29,6 +29,19 @@ def queue_of(session: Session, role: str, *, deadline: Deadline) -> RoleQueue | 
     return None
 
 
+def excerpt_of(
+    session: Session, role: str, place: Place, *, deadline: Deadline
+) -> tuple[RoleQueue, int] | None:
+    """Ask all voters for `RoleQueue.excerpt`. Returns None if none of them answers. Raises SerfError."""
+    electorate = session.electorate(deadline=deadline)
+    session.voters.start()
+    query = m.AskExcerpt(session.voters.rng.id(), electorate.polity, role, place)
+    for node, reply in session.voters.answers(query, deadline, lambda asks: asks >= 1):
+        if isinstance(reply, m.Excerpt) and electorate.node_of(reply.voter) == node:
+            return reply.queue, reply.skipped
+    return None
+
+
 def is_queued(session: Session, role: str, node: str, deadline: Deadline) -> bool | None:
     """Whether a voter knows a place of `node`.
 
@@ -78,6 +91,12 @@ def waiting_by_role(
 def has_local_queues(session: Session, deadline: Deadline) -> bool:
     """Whether `queue_of` needs no other node."""
     return has_voting_ledger(session, deadline) or session.has_own_voter(deadline)
+
+
+def is_beaten_here(session: Session, role: str, deadline: Deadline) -> bool:
+    """Whether this node's ledger shows that its agent keeps the role's lease, and so reports its end."""
+    ledger = _voting_ledger(session, deadline)
+    return ledger is not None and ledger.is_beaten(role)
 
 
 def has_voting_ledger(session: Session, deadline: Deadline) -> bool:

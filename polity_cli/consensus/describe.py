@@ -78,9 +78,9 @@ def describe(message: m.Message | m.Reply) -> str:
             return "list-leases"
         case m.LeaseList(leases=leases):
             return f"shows {len(leases)} leases"
-        case m.AskQueue(role=role):
+        case m.AskQueue(role=role) | m.AskExcerpt(role=role):
             return f"ask-queue({role})"
-        case m.Queue(queue=queue):
+        case m.Queue(queue=queue) | m.Excerpt(queue=queue):
             return f"queue({', '.join(place.node for place in queue.places)})"
         case m.AskLease(role=role):
             return f"ask-lease({role})"

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.history import HistoryEntry
-from polity_cli.consensus.places import RoleQueue
+from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.tenure import VACANT, Tenure
 
 NO_POLITY = b""
@@ -247,6 +247,15 @@ class AskQueue(NamedTuple):
     role: str
 
 
+class AskExcerpt(NamedTuple):
+    """Like `AskQueue`, for the waiter with this place in a long queue. Earlier versions do not answer."""
+
+    attempt: bytes
+    polity: bytes
+    role: str
+    place: Place
+
+
 class Register(NamedTuple):
     """What a voter stores for a role. `promised` is never below `accepted`."""
 
@@ -472,11 +481,24 @@ class Queue(NamedTuple):
     serial: int = 0
 
 
+class Excerpt(NamedTuple):
+    """The reply to `AskExcerpt`: the results of `RoleQueue.excerpt`."""
+
+    attempt: bytes
+    voter: bytes
+    polity: bytes
+    epoch: int
+    queue: RoleQueue
+    skipped: int
+    serial: int = 0
+
+
 RoleQuery = Read | Prepare | Accept | Stand
 ManyQuery = PrepareMany | AcceptMany
 ListQuery = ListRoles | ListRegisters | ListBallots | ListTenures | ListLeases
 LeaseQuery = Renew | RenewMany | AskLease
-Query = RoleQuery | ManyQuery | Offer | Delta | Fetch | ListQuery | AskEnd | LeaseQuery | AskQueue
+QueueQuery = AskQueue | AskExcerpt
+Query = RoleQuery | ManyQuery | Offer | Delta | Fetch | ListQuery | AskEnd | LeaseQuery | QueueQuery
 Message = Query | Announce | Beat
 Reply = (
     State
@@ -492,4 +514,5 @@ Reply = (
     | LeaseList
     | Beaten
     | Queue
+    | Excerpt
 )

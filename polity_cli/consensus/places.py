@@ -18,6 +18,8 @@ AFTER_ALL = "\x02"
 """Sorts after the names of all places, and before the names of all roles."""
 _HASH_LENGTH = 16
 KEY_LENGTH = len(PREFIX) + _HASH_LENGTH
+NEAREST = 8
+"""How many of the places ahead an excerpt lists. They are a waiter's sample of how many nodes have failed."""
 
 
 class Place(NamedTuple):
@@ -32,6 +34,10 @@ class Place(NamedTuple):
     def rank(self) -> tuple[int, int, str, int]:
         """The place with the lowest rank is served first."""
         return self.priority, self.ticket, self.node, self.number
+
+    def is_ahead_of(self, own: "Place") -> bool:
+        """False also for the place that an earlier waiter has left under the name of `own`."""
+        return self.rank < own.rank and self._replace(ticket=own.ticket) != own
 
     def name(self, role: str) -> str:
         """The name under which voters store the lease of this place."""
@@ -56,10 +62,22 @@ class RoleQueue(NamedTuple):
         """A ticket behind all known ones. The time of day orders waiters that do not know of each other."""
         return 2 * max(self.last_ticket // 2 + 1, int(now_s * 1000))
 
+    def excerpt(self, own: Place) -> tuple["RoleQueue", int]:
+        """Keep the places of the node of `own`, and the nearest ahead. Also counts the other places ahead."""
+        ahead = [place for place in self.places if place.node != own.node and place.is_ahead_of(own)]
+        nearest = set(ahead[-NEAREST:])
+        kept = tuple(place for place in self.places if place.node == own.node or place in nearest)
+        return self._replace(places=kept), len(ahead) - len(nearest)
+
 
 def key_of(role: str) -> str:
     """The start of the names of all places for a role."""
     return PREFIX + _hash(role)
+
+
+def news_of(role: str, tenure: Tenure) -> str:
+    """The key of a role, followed by what its waiters hear of a new tenure (`transport/news.py`)."""
+    return f"{key_of(role)}{tenure.term} {tenure.holder or ''}"
 
 
 def is_place(name: str) -> bool:

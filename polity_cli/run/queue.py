@@ -1,20 +1,90 @@
-"""A waiting run's place in the queue of its role (`consensus/places.py`)."""
+"""A waiting run's place in the queue of its role (`consensus/places.py`), and its position there."""
 
 import os
 from contextlib import suppress
 from functools import partial
+from math import inf
 from time import monotonic, time
+from typing import NamedTuple
 
 from polity_cli.client.session import Session
-from polity_cli.consensus.places import Place, RoleQueue
+from polity_cli.client.waiters import excerpt_of, queue_of
+from polity_cli.consensus.places import NEAREST, Place, RoleQueue
+from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.errors import PolityError
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.voter.run_locks import has_waiter, lock_number
 
-_PLACE_S = 30
-"""How long a place lasts without a renewal. In a longer queue it lasts a second for each waiter, which limits
-the voters to three renewals a second."""
+PLACE_S = 90
+"""How long a place lasts. Each renewal is a commit on each voter, and has over half a minute to spare."""
+_MISSING_S = 10.0
+"""A voter loses its places in a reboot. It may also be unable to store them, so it gets a pause."""
+SILENT_VOTERS_S = 60.0
+"""Voters of earlier versions do not know the questions about a queue, and log each one."""
+
+
+class Position(NamedTuple):
+    """How many living waiters are ahead of a run, and how many of them are on its node."""
+
+    ahead: int = 0
+    here: int = 0
+
+
+class QueueView:
+    """The part of a role's queue that concerns one waiter on `node`. Its size is the same in any long queue.
+
+    The view outlasts silent voters. Otherwise each waiter of an overloaded cluster would take itself for the
+    first and stand, and these elections would keep the cluster overloaded.
+    """
+
+    def __init__(self, role: str, node: str) -> None:
+        self._role = role
+        self._own = Place(node, MAX_TERM, MAX_TERM, 0)
+        """Behind all places, until the run has a place."""
+        self._ahead: list[Place] = []
+        self._skipped = 0
+        self._heard_s = -inf
+        self._excerpts_from_s = inf
+
+    @property
+    def is_known(self) -> bool:
+        return self._heard_s > -inf
+
+    def read(
+        self, session: Session, own: Place | None, deadline: Deadline, *, is_local: bool
+    ) -> RoleQueue | None:
+        """Return `RoleQueue.excerpt`, or None if no voter answers. Raises SerfError, LedgerError."""
+        found = None
+        if own is not None and not is_local and monotonic() >= self._excerpts_from_s:
+            found = excerpt_of(session, self._role, own, deadline=deadline)
+            if found is None:
+                self._excerpts_from_s = monotonic() + SILENT_VOTERS_S
+        self._own = own or self._own
+        if found is None:
+            if (whole := queue_of(session, self._role, deadline=deadline)) is None:
+                return None
+            if len(whole.places) > NEAREST and self._excerpts_from_s == inf:
+                self._excerpts_from_s = -inf
+            found = whole.excerpt(self._own)
+        queue, self._skipped = found
+        self._ahead = [place for place in queue.places if place.is_ahead_of(self._own)]
+        self._heard_s = monotonic()
+        return queue
+
+    def forget_if_lapsed(self) -> None:
+        """Call this when a quorum answers, but no voter shows the queue."""
+        if monotonic() > self._heard_s + PLACE_S:
+            self._ahead, self._skipped, self._heard_s = [], 0, -inf
+
+    def position(self, session: Session) -> Position:
+        """Counts as many of the skipped waiters alive as Serf shows of the listed ones. Raises SerfError."""
+        if not self._ahead:
+            return Position()
+        status = session.status_of({place.node for place in self._ahead})
+        alive = [place for place in self._ahead if status.get(place.node) == "alive"]
+        here = sum(place.node == self._own.node for place in alive)
+        return Position(len(alive) + self._skipped * len(alive) // len(self._ahead), here)
 
 
 class OwnPlace:
@@ -26,18 +96,16 @@ class OwnPlace:
         self._has_waiter = partial(has_waiter, session.namespace, session.node, role, agent=address)
         self.place = Place(session.node, priority, queue.next_ticket(time()), number)
         self._role = role
-        self.renew_at_s = 0.0
+        self._renewed_s = -inf
 
-    def renew(self, session: Session, waiters: int, deadline: Deadline) -> None:
+    def renew(self, session: Session, deadline: Deadline) -> None:
         """Raises NoQuorum, SerfError. A place that has lapsed comes back with its ticket."""
-        lasts_s = max(_PLACE_S, waiters)
-        session.renew_place(self._role, self.place, lasts_s, deadline=deadline)
-        self.renew_at_s = monotonic() + lasts_s / 3
+        session.renew_place(self._role, self.place, PLACE_S, deadline=deadline)
+        self._renewed_s = monotonic()
 
-    def ahead_in(self, queue: RoleQueue) -> list[Place]:
-        """The places before this one, except a place that an earlier waiter has left under the same name."""
-        own = self.place
-        return [it for it in queue.places if it.rank < own.rank and it._replace(ticket=own.ticket) != own]
+    def renew_at_s(self, every_s: float, queue: RoleQueue | None) -> float:
+        """Sooner if the voter that has shown `queue` lacks this place."""
+        return self._renewed_s + (_MISSING_S if queue and self.place not in queue.places else every_s)
 
     def has_lapsed_neighbour(self, queue: RoleQueue) -> bool:
         """Whether a waiter on this node has lost its place. If it is stopped, the agent wakes it in vain."""

@@ -6,21 +6,25 @@ A seat is *open* if it is vacant, if this node holds it and no run uses it, or i
 and the holder's lease seems over. With f seats open, the first f waiters stand at once, each for another
 seat. The next f waiters stand one election later, so a dead waiter costs that long. Nobody is handed a seat,
 so a wrong queue cannot give it to two.
+
+Only the waiters that are *near* their turn watch the seats: two for each seat, and one more. The others read
+the hints again when the news show enough hand-overs to bring them near, and else rarely. So a take-over costs
+the same in a queue of any length.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from math import inf
 from time import monotonic
 
 from polity_cli.client.seats import Seat, Seating, read_seats, seat_names
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import has_local_queues, queue_of
+from polity_cli.client.waiters import has_local_queues, is_beaten_here, queue_of
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
-from polity_cli.run.queue import own_address
+from polity_cli.run.queue import SILENT_VOTERS_S, Position, QueueView, own_address
 from polity_cli.run.takeover import FIRST_LEASE_S
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.voter.run_locks import has_runner
 
 LOOK_S = 0.5
@@ -28,8 +32,11 @@ LOOK_S = 0.5
 DOUBT_S = 1.0
 """Voters show leases in whole seconds, so an earlier question would learn nothing new."""
 _ANSWERS_PER_ELECTION, _ANSWERS_PER_START = 25, 5
-_SILENT_VOTERS_S = 60.0
-"""Voters of earlier versions do not know the question about a queue, and log each one."""
+LONGEST_SLEEP_S = 10.0
+"""No news tell a waiter that `only_if` fails, or that the waiters ahead are gone."""
+_SETTLED_S = 5.0
+"""Gossip may lose news, so a waiter without a voter reads this often. After a change it reads more often,
+because the next change may follow soon."""
 
 
 class SeatState:
@@ -44,6 +51,11 @@ class SeatState:
         self.hint: RoleQueue | None = None
         self.changed_s = self.lease_until_s = self.not_before_s = 0.0
         self.renewed_s = -inf
+        self._renewed_until_s = 0.0
+        self.is_end_news = False
+        """Whether the agent will wake this run when the lease ends."""
+        self.heard_term = 0
+        """The newest term in the news since the last hint."""
         self.open_since_s = inf
         self.is_refused = False
         """Only for a run that does not wait: the seat is lost for good."""
@@ -59,16 +71,24 @@ class SeatState:
 
     def note_hint(self, hint: RoleQueue | None) -> None:
         before, self.hint = self.hint, hint
-        lease_until_s = monotonic() + hint.lease_ms / 1000 if hint and hint.lease_ms else 0.0
-        if before is not None and lease_until_s > self.lease_until_s + DOUBT_S:
-            self.renewed_s = monotonic()
-        self.lease_until_s = lease_until_s
+        self.heard_term = 0
+        self.lease_until_s = monotonic() + hint.lease_ms / 1000 if hint and hint.lease_ms else 0.0
+        if before is None:
+            self._renewed_until_s = self.lease_until_s
+        elif self.lease_until_s > self._renewed_until_s + DOUBT_S:
+            self.renewed_s, self._renewed_until_s = monotonic(), self.lease_until_s
+        self._renewed_until_s = min(self._renewed_until_s, self.lease_until_s)
         is_news = hint is not None and (before is None or hint.tenure != before.tenure)
         if hint and is_news and (self.tenure is None or hint.tenure.term >= self.tenure.term):
             self.note(hint.tenure)
 
     def is_held_by(self, node: str | None) -> bool:
         return self.tenure is not None and self.tenure.holder == node
+
+    @property
+    def hand_overs_heard(self) -> int:
+        """How many hand-overs the news have shown since the last hint. Each takes two terms."""
+        return max(0, self.heard_term - (self.tenure.term if self.tenure else 0) + 1) // 2
 
     @property
     def is_in_doubt(self) -> bool:
@@ -78,7 +98,7 @@ class SeatState:
 class Seats:
     """The seats of `job`, whose role is spelt as the voters know it. All places are in the `queue` of seat 1.
 
-    `election_s` is ample time for an election. Set `is_outdated` after news.
+    `election_s` is ample time for an election. Set `is_outdated` to have the hints read again.
     """
 
     def __init__(self, session: Session, job: Job) -> None:
@@ -89,30 +109,74 @@ class Seats:
         self.election_s = QUERY_TIMEOUT_S  # as with hooks, until an answer is timed
         self.is_local = False
         """Whether this node's own voter gives the hints, which costs the cluster nothing."""
+        self.is_served = False
+        """Whether this node's agent has news of the seats."""
         self.is_outdated = True
+        self.position = Position()
+        self._view = QueueView(job.role, session.node)
         self._job = job
         self._node = session.node
         self._read_s = -inf
-        self._answer_s = 0.0
+        self._silences = 0
+        self._answer_s = self._quorum_s = 0.0
 
     @property
     def queue(self) -> RoleQueue | None:
         return self.all[0].hint
 
+    @property
+    def has_position(self) -> bool:
+        """Whether `position` comes from a voter."""
+        return self._view.is_known
+
+    @property
+    def is_near(self) -> bool:
+        return self.position.ahead <= 2 * len(self.all)
+
+    @property
+    def slowness(self) -> int:
+        """The factor for this run's pauses, so that a long queue retries little more than a short one."""
+        return 1 if self.is_near else 1 + self.position.ahead // len(self.all)
+
+    def renewed_s(self, asked_s: float) -> float:
+        """When all holders were last seen to renew, if a quorum has named them by `asked_s`.
+
+        A voter that gets the renewals would get a change too, and its agent would pass that on.
+        """
+        is_steady = self.is_served and all(it.lease_until_s and it.changed_s <= asked_s for it in self.all)
+        return min(seat.renewed_s for seat in self.all) if is_steady else -inf
+
     def as_last_held(self) -> Seating:
         return Seating(self._job.role, [Seat(it.number, it.role, it.last_held) for it in self.all])
 
-    def update(self, session: Session, ahead: Sequence[Place]) -> None:
-        """Read the hints again if that is cheap or due. Raises PolityError."""
-        if answer_s := session.answer_s:
-            self._answer_s = answer_s
-            self.election_s = min(max(DOUBT_S, _ANSWERS_PER_ELECTION * answer_s), FIRST_LEASE_S)
-        if self.is_local or self.is_outdated or monotonic() >= self._read_at_s(ahead):
-            self._read(session, Deadline(QUERY_TIMEOUT_S))
+    def update(self, session: Session, own: Place | None) -> None:
+        """Read the hints again if that is cheap or due. `own` is the run's place. Raises PolityError."""
+        if self.is_local or self.is_outdated or monotonic() >= self._read_at_s():
+            self._read(session, own, Deadline(QUERY_TIMEOUT_S))
             self._read_s, self.is_outdated = monotonic(), False
 
-    def next_opening(self, session: Session, ahead: Sequence[Place], asked_s: float) -> tuple[float, int]:
-        """When to stand, and for which seat, behind the places `ahead`. A quorum answered at `asked_s`."""
+    def locate(self, session: Session) -> None:
+        """Update `position` by what Serf shows of the waiters ahead. Raises SerfError."""
+        if self._job.wait:
+            self.position = self._view.position(session)
+
+    def note_quorum(self, answer_s: float) -> None:
+        """Record that a quorum has answered, and how long that took; 0 if the time is unknown."""
+        if answer_s:
+            self._quorum_s = answer_s
+            self._time_answers(answer_s)
+        if self._silences:
+            self._view.forget_if_lapsed()
+
+    def hear(self, terms: Mapping[str, int]) -> bool:
+        """Record the result of `Follower.wait`. Returns whether the hints are worth reading again."""
+        for seat in self.all:
+            seat.heard_term = max(seat.heard_term, terms.get(seat.role, 0))
+        moved = sum(seat.hand_overs_heard for seat in self.all)
+        return bool(terms) and (self.is_local or self.position.ahead - moved <= 2 * len(self.all))
+
+    def next_opening(self, session: Session, asked_s: float) -> tuple[float, int]:
+        """When to stand, and for which seat. A quorum answered at `asked_s`."""
         now_s = monotonic()
         for seat in self.all:
             seat.open_since_s = min(seat.open_since_s, now_s) if self._is_open(session, seat) else inf
@@ -126,24 +190,26 @@ class Seats:
         own = [seat for seat in opened if seat.is_held_by(self._node)]
         free = [seat for seat in opened if seat not in own]
         free.sort(key=lambda seat: (not seat.is_held_by(None), seat.doubted_s))
-        ahead_here = sum(place.node == self._node for place in ahead)
+        ahead, ahead_here = self.position
         found = []
         if own:
             # Without a quorum's word, the hint may be older than the end of a run here.
             is_confirmed = asked_s > own[ahead_here % len(own)].open_since_s
-            found.append(self._opening(own, ahead_here, ahead_here if is_confirmed else len(ahead)))
+            found.append(self._opening(own, ahead_here, ahead_here if is_confirmed else ahead))
         if free and ahead_here >= len(own):
-            found.append(self._opening(free, len(ahead), len(ahead)))
+            found.append(self._opening(free, ahead, ahead))
         return min(found)
 
-    def look_at_s(self, ahead: Sequence[Place]) -> float:
+    def look_at_s(self) -> float:
         """When `next_opening` may have another result, although no news has come."""
-        is_first_here = all(place.node != self._node for place in ahead)
-        now_s, times_s = monotonic(), [self._read_at_s(ahead)]
+        is_first_here = not self.position.here
+        now_s, times_s = monotonic(), [self._read_at_s(), monotonic() + LONGEST_SLEEP_S]
         for seat in self.all:
             # A holder on this node may die, a holder in doubt may renew, and a waiter ahead may fail in Serf.
-            if (is_first_here and seat.is_held_by(self._node)) or seat.is_in_doubt or seat.open_since_s < inf:
+            if (is_first_here and seat.is_held_by(self._node)) or seat.is_in_doubt:
                 times_s.append(now_s + LOOK_S)
+            if seat.open_since_s < inf:
+                times_s.append(now_s + LOOK_S * self.slowness)
             if is_first_here and seat.is_held_by(self._node) and not seat.last_held.is_leased:
                 times_s.append(now_s + LOOK_S / 2)  # a run with --keep ends without any news
             if seat.open_since_s == inf and not seat.is_held_by(self._node):
@@ -181,27 +247,44 @@ class Seats:
         if not (job.takes_over and tenure.is_of_a_run):
             return inf
         if hint is None or not job.wait:
-            return -inf
+            return -inf if self.is_near else inf
         if hint.lease_term >= tenure.term:
             return inf if hint.lease_ms else -inf
         # The holder is starting, or waits for that lease; or this voter has missed the holder's lease.
         return seat.changed_s + (job.bounds.lease_s if hint.lease_ms else self.election_s)
 
-    def _read_at_s(self, ahead: Sequence[Place]) -> float:
-        if self.is_local and all(place.node != self._node for place in ahead):
-            every_s = inf  # news reach the first waiter on this node, and the others look in case it hangs
-        elif self.is_local or self.queue is not None:
-            every_s = min(self.election_s * max(0.5, len(ahead)), 2 * QUERY_TIMEOUT_S)
-        else:
-            every_s = _SILENT_VOTERS_S
-        leased = self.all if self._job.takes_over else ()
-        return min([self._read_s + every_s, *(seat.lease_until_s or inf for seat in leased)])
+    def _time_answers(self, answer_s: float) -> None:
+        self._answer_s = answer_s
+        self.election_s = min(max(DOUBT_S, _ANSWERS_PER_ELECTION * answer_s), FIRST_LEASE_S)
 
-    def _read(self, session: Session, deadline: Deadline) -> None:
+    def _read_at_s(self) -> float:
+        every_s = self.election_s * max(0.5, self.position.ahead)
+        if self.is_local:  # news reach the first waiter on this node, and the others look in case it hangs
+            every_s = every_s if self.position.here else inf
+        else:  # the slower the voters answer, the less they are asked
+            every_s = min(every_s, LONGEST_SLEEP_S * self.election_s / DOUBT_S, SILENT_VOTERS_S)
+            if self.is_served and not self.position.here and all(it.open_since_s == inf for it in self.all):
+                unchanged_s = self._read_s - max(seat.changed_s for seat in self.all)
+                every_s = max(every_s, min(unchanged_s / 10, _SETTLED_S))
+            if self._silences:
+                every_s = max(every_s, backoff_s(self._silences, 2 * self.election_s, SILENT_VOTERS_S))
+        leased = self.all if self._job.takes_over and self.is_near else ()
+        return min(
+            [self._read_s + every_s, *(it.lease_until_s or inf for it in leased if not it.is_end_news)]
+        )
+
+    def _read(self, session: Session, own: Place | None, deadline: Deadline) -> None:
         """Without a local voter, ask for one list, and about a single seat only if its lease may be over."""
         self.is_local = has_local_queues(session, deadline)
         first, *others = self.all
-        first.note_hint(queue_of(session, first.role, deadline=deadline))
+        started_s = monotonic()
+        first.note_hint(self._view.read(session, own, deadline, is_local=self.is_local))
+        self._silences = self._silences + 1 if first.hint is None else 0
+        if first.hint is not None and not self.is_local and self._quorum_s:
+            self._time_answers(max(self._quorum_s, monotonic() - started_s))
+        gets_news = self.is_local and self.is_served and not self.position.here
+        for seat in self.all:
+            seat.is_end_news = gets_news and is_beaten_here(session, seat.role, deadline)
         if first.hint is None or self.is_local:
             for seat in others:
                 seat.note_hint(

@@ -18,7 +18,7 @@ from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.role_names import answered
 from polity_cli.client.seats import all_held, note_on_quorum, seats_to_stand_for
 from polity_cli.client.session import Session
-from polity_cli.consensus.places import Place, RoleQueue
+from polity_cli.consensus.places import RoleQueue
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import (
     Busy,
@@ -34,19 +34,23 @@ from polity_cli.run.candidacy import HolderInDoubt, lost_to, run_under_way
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.queue import OwnPlace
-from polity_cli.run.seats import DOUBT_S, LOOK_S, Seats
+from polity_cli.run.seats import DOUBT_S, LONGEST_SLEEP_S, LOOK_S, Seats
 from polity_cli.run.slots.runs import SHARED_ROLE_HINT
 from polity_cli.run.slots.slot_lock import SlotLock, slot_lock_of
 from polity_cli.system.clock import Deadline, backoff_s
 
 _ASK_QUORUM_S = 5.0
-"""How often the first waiter asks a quorum although it has hints, in case its voter has missed a change."""
+"""How often the first waiter asks a quorum unless it sees renewals, in case its voter has missed a change."""
+_RARELY_S, _RARELY_JITTER_S = 55.0, 20.0
+"""How often a waiter renews its place, and asks a quorum at least: a ledger rewrites what is a minute old."""
 _FIRST_RETRY_S = 0.05
 """Other voters end a lease a moment later than this node's, and an ended run soon releases its lock."""
 _LAST_TRY_S = 3.0
 """Enough for an operation by hooks, which a run may still finish when its wait is over."""
 _LONGEST_PAUSE_S, _AGENTS_PAUSE_S = 60.0, 15.0
 """Unanswered questions pile up at hooks, but not at agents."""
+_NODES_PER_PAUSE = 10
+"""A run that knows no queue may have a rival on each node. Its longest pause grows with so many nodes."""
 _REFUSALS = LostElection | Busy
 
 
@@ -60,21 +64,21 @@ class Waiter:
         self._limit_s = monotonic() + job.wait_for_s
         self._jitter = random.uniform(0.5, 1.0)
         """Keeps runs that were started together from asking together."""
+        self._rarely_s = _RARELY_S - _RARELY_JITTER_S * (1 - self._jitter)
         self._node = ""
         self._seats: Seats | None = None
         self._seat = 0
         """The seat of the attempt that is under way, or 0."""
         self._place: OwnPlace | None = None
-        self._ahead: list[Place] = []
         self._follower: Follower | None = None
         self._slot_lock: SlotLock | None = None
         self._why: PolityError | None = None
         """Why this run does not have the role; None before its first attempt."""
-        self._asked_s = self._failed_s = self._pause_until_s = self._look_at_s = -inf
+        self._asked_s = self._failed_s = self._pause_until_s = self._look_at_s = self._fit_s = -inf
         self._failures = 0
         """How often in a row no quorum has answered."""
         self._reachable: tuple[frozenset[str], bool] | None = None
-        """While backing off: the nodes that Serf shows alive, and whether this node has an agent."""
+        """While backing off: the voters that Serf shows alive, and whether this node has an agent."""
         self._last_topic: object = None
         self._notes: set[str] = set()
 
@@ -115,11 +119,15 @@ class Waiter:
         `check_fit` raises NotFit if this node may not take the role. Raises PolityError, also when the job
         has waited as long as it may.
         """
+        if self._seats is not None and self._seat and not self._failures:
+            self._seats.note_quorum(session.answer_s)
         self._seat, self._node, check_fit = 0, session.node, cache(check_fit)
         if self._seats is None:
             check_fit()
             self._job, self._seats = job, Seats(session, job)
-        if not self._backs_off(session) and (seat := self._look(session, self._seats, priority, check_fit)):
+        if not self._backs_off(session, self._seats) and (
+            seat := self._look(session, self._seats, priority, check_fit)
+        ):
             check_fit()
             self._seat = seat
         return self._seat
@@ -140,15 +148,16 @@ class Waiter:
         elif not isinstance(why, _REFUSALS):
             self._failures, self._failed_s, self._reachable = self._failures + 1, now_s, None
             self._jitter = random.uniform(0.5, 1.0)
+            self._seats.is_outdated |= self._seats.has_position
         else:
-            seat = self._seats.all[self._seat - 1]
+            seat, slowness = self._seats.all[self._seat - 1], self._seats.slowness
             self._failures, self._asked_s = 0, now_s if job.wait else -inf
             if tenure is not None:
                 seat.note(tenure)
             if job.wait and self._seats.queue is None and job.seats == 1:  # no hint will say when to stand
-                seat.not_before_s = now_s + self._jitter * max(job.bounds.check_s, DOUBT_S)
+                seat.not_before_s = now_s + self._jitter * max(job.bounds.check_s, DOUBT_S) * slowness
             elif job.wait:  # the pause doubles while the seat seems open
-                most_s = min(max(DOUBT_S, job.bounds.check_s), _ASK_QUORUM_S)
+                most_s = min(max(DOUBT_S, job.bounds.check_s), _ASK_QUORUM_S) * slowness
                 seat.not_before_s = now_s + min(max(_FIRST_RETRY_S, now_s - seat.open_since_s), most_s)
             seat.doubted_s = now_s if isinstance(why, HolderInDoubt) and not job.wait else -inf
             seat.is_refused = not job.wait and not seat.is_in_doubt
@@ -200,9 +209,14 @@ class Waiter:
         is_shadowed = self._place and seats.queue and self._place.has_lapsed_neighbour(seats.queue)
         if seats.is_local and (is_shadowed or self._follower.is_blind):  # news may not reach this run
             timeout_s = min(timeout_s, LOOK_S)
-        if self._follower.wait(timeout_s, is_urgent=seats.is_local and not self._ahead):
-            # News from a hook reach all waiters of a node, and too many would ask the voters.
-            seats.is_outdated |= self._follower.is_served and seats.queue is not None
+        until_s, is_urgent = monotonic() + timeout_s, seats.is_local and not seats.position.ahead
+        while terms := self._follower.wait(until_s - monotonic(), is_urgent=is_urgent):
+            seats.is_served = self._follower.is_served
+            if seats.hear(terms):
+                # News from a hook reach all waiters of a node, and too many would ask the voters.
+                is_first_here = self._place is not None and not seats.position.here
+                seats.is_outdated |= (seats.is_served or is_first_here) and seats.queue is not None
+                return
 
     def _stop_following(self) -> None:
         for part in (self._place, self._follower):
@@ -216,16 +230,17 @@ class Waiter:
         while not self._frontend.stop.is_set():
             try:
                 if job.wait or any(seat.is_in_doubt for seat in seats.all):
-                    seats.update(session, self._ahead)
+                    seats.update(session, None if self._place is None else self._place.place)
             except (NotFounded, NoQuorum) as error:
                 if isinstance(error, NoQuorum) and not (has_arrived and job.seats == 1):
                     raise
                 return 1  # the election founds the polity, or reports what is missing
             if job.seats > 1 and self._why is None:
                 self._ask_quorum(session, seats)  # the ledger may not know yet of a seat that this node holds
-            self._ahead = self._waiters_ahead(session, seats.queue)
-            due_s, seat = seats.next_opening(session, self._ahead, self._asked_s)
+            seats.locate(session)
+            due_s, seat = seats.next_opening(session, self._asked_s)
             now_s = monotonic()
+            renew_at_s = inf if self._place is None else self._place.renew_at_s(self._rarely_s, seats.queue)
             if job.wait and self._place is None and (priority or not has_arrived or now_s < due_s):
                 self._join_queue(session, seats, priority)
             elif now_s >= due_s:
@@ -235,61 +250,55 @@ class Waiter:
                 self._check_limit()
             elif not job.wait and not any(seat.is_in_doubt for seat in seats.all):
                 raise all_held(session, seats.as_last_held(), takes_over=job.takes_over)
-            elif self._place is not None and now_s >= self._place.renew_at_s:
+            elif self._place is not None and now_s >= min(renew_at_s, self._fit_s + LONGEST_SLEEP_S):
                 check_fit()
-                self._renew(session, self._place, seats)
+                self._fit_s = monotonic()
+                if now_s >= renew_at_s:
+                    self._renew(session, self._place, seats)
             else:
-                renew_at_s = inf if self._place is None else self._place.renew_at_s
-                self._look_at_s = min(due_s, ask_at_s, renew_at_s, seats.look_at_s(self._ahead))
+                self._look_at_s = min(due_s, ask_at_s, renew_at_s, seats.look_at_s())
                 break
         return 0
 
-    def _backs_off(self, session: Session) -> bool:
-        """Pause twice as long after each failure, but not after a node or this node's agent has come back."""
+    def _backs_off(self, session: Session, seats: Seats) -> bool:
+        """Pause twice as long after each failure, but not after a voter or this node's agent is back."""
         if self._failed_s == -inf:
             return False
-        bounds = self._job.bounds
-        alive, has_agent = _alive(session), session.has_agent
-        was_alive, had_agent = self._reachable or (alive, has_agent)
-        self._reachable = alive, has_agent
+        bounds, has_agent = self._job.bounds, session.has_agent
+        alive = [node for node in session.members() if node.status == "alive"]
+        voters = frozenset(node.name for node in alive if node.votes)
+        were_alive, had_agent = self._reachable or (voters, has_agent)
+        self._reachable = voters, has_agent
         if has_agent and not had_agent:
             self._failures = 0  # the other agents may be starting too
-        longest_s = (
-            min(max(_ASK_QUORUM_S, bounds.lease_s), _AGENTS_PAUSE_S) if has_agent else _LONGEST_PAUSE_S
-        )
-        until_s = self._failed_s + self._jitter * backoff_s(self._failures, bounds.check_s, longest_s)
-        if not self._failures or not alive <= was_alive or monotonic() >= until_s:
+        seats.locate(session)
+        crowd = seats.slowness if seats.has_position else max(1.0, len(alive) / _NODES_PER_PAUSE)
+        longest_s = crowd * min(max(_ASK_QUORUM_S, bounds.lease_s), _AGENTS_PAUSE_S) if has_agent else inf
+        pause_s = backoff_s(self._failures, bounds.check_s * seats.slowness, min(longest_s, _LONGEST_PAUSE_S))
+        until_s = self._failed_s + self._jitter * pause_s
+        if not self._failures or not voters <= were_alive or monotonic() >= until_s:
             self._failed_s = -inf
             return False
         self._check_limit()
-        self._look_at_s = min(until_s, monotonic() + LOOK_S)
+        self._look_at_s = min(until_s, monotonic() + min(LOOK_S * crowd, LONGEST_SLEEP_S))
         return True
-
-    def _waiters_ahead(self, session: Session, queue: RoleQueue | None) -> list[Place]:
-        if queue is None or not self._job.wait:
-            return []
-        places = queue.places if self._place is None else self._place.ahead_in(queue)
-        alive = _alive(session) if places else ()
-        return [place for place in places if place.node in alive]
 
     def _join_queue(self, session: Session, seats: Seats, priority: int) -> None:
         if self._follower is not None:
             self._follower.close()
-        self._follower, self._place = (
-            None,
-            OwnPlace(session, self._job.role, priority, seats.queue or RoleQueue()),
-        )
+        self._follower, self._fit_s = None, monotonic()
+        self._place = OwnPlace(session, self._job.role, priority, seats.queue or RoleQueue())
         self._renew(session, self._place, seats)
         seats.is_outdated = seats.queue is not None
         if priority:  # nodes with a better priority may be starting at this moment too
-            seats.update(session, ())
             for seat in seats.all:
                 seat.not_before_s = min(monotonic() + seats.election_s, self._limit_s)
 
     def _renew(self, session: Session, place: OwnPlace, seats: Seats) -> None:
-        waiters = len(seats.queue.places) if seats.queue else 0
         with self.admitted(session, Caller.OTHER):
-            place.renew(session, waiters, Deadline(self.limited(QUERY_TIMEOUT_S)))
+            place.renew(session, Deadline(self.limited(QUERY_TIMEOUT_S)))
+        self._failures = 0
+        seats.note_quorum(session.answer_s)
 
     def _ask_at_s(self, session: Session, seats: Seats) -> float:
         """When to ask a quorum next. A run that does not wait asks once more before it gives up."""
@@ -298,11 +307,13 @@ class Waiter:
         seems_given_here = any(
             seat.is_held_by(session.node) and self._asked_s <= seat.open_since_s < inf for seat in seats.all
         )
-        if self._ahead and seems_given_here:
+        if seats.position.ahead and seems_given_here:
             return -inf
-        every_s = max(self._job.bounds.check_s, _ASK_QUORUM_S if seats.queue else DOUBT_S)
-        every_s = min(every_s * (1 + len(self._ahead)), _LONGEST_PAUSE_S)
-        return min(self._asked_s + self._jitter * every_s, self._limit_s)
+        check_s = self._job.bounds.check_s
+        every_s = max(check_s, _ASK_QUORUM_S if seats.queue else DOUBT_S) * (1 + seats.position.ahead)
+        unrenewed_s = seats.renewed_s(self._asked_s) + LONGEST_SLEEP_S + check_s
+        doubt_s = max(self._asked_s + self._jitter * every_s, unrenewed_s) if seats.is_near else inf
+        return min(doubt_s, self._asked_s + self._rarely_s, self._limit_s)
 
     def _ask_quorum(self, session: Session, seats: Seats) -> None:
         """Find out and report why this run still waits. Raises NoQuorum, SerfError."""
@@ -310,6 +321,7 @@ class Waiter:
         with self.admitted(session, Caller.OTHER):
             why = self._ask_who(session, seats) if job.seats == 1 else self._ask_about_seats(session, seats)
         self._asked_s, self._failures = monotonic(), 0
+        seats.note_quorum(session.answer_s)
         self._why = why or Busy(f"other runs wait for {job.role}, and come first", hint="see `polity who`")
         if why is not None and job.wait:
             self._report(why)
@@ -373,7 +385,3 @@ class Waiter:
                 is_news=True,
                 hint=f"a run for {other} waits on this node now",
             )
-
-
-def _alive(session: Session) -> frozenset[str]:
-    return frozenset(node.name for node in session.members() if node.status == "alive")

@@ -25,6 +25,7 @@ from polity_cli.consensus.messages import (
     ListRegisters,
     PrepareMany,
     Query,
+    QueueQuery,
     Renew,
     RenewMany,
 )
@@ -246,7 +247,8 @@ class DirectNetwork:
     """Implements `Network` with this node's agent and with Serf queries. Not thread-safe.
 
     `may_query` is asked before a query replaces a direct message.
-    `own_voter` is this node's name if its voter is known to be enrolled, and so knows the queues.
+    `own_voter` is this node's name if its voter is known to be enrolled, and so knows the queues. `enrolled`
+    are the nodes of the electorate if known: a question about a queue then needs no list of Serf's members.
     """
 
     def __init__(
@@ -258,6 +260,7 @@ class DirectNetwork:
         may_query: Callable[[], bool] = lambda: True,
     ) -> None:
         self.own_voter = ""
+        self.enrolled: set[str] = set()
         self._may_query = may_query
         self._is_agent_silent = False
         self._link = link
@@ -312,9 +315,10 @@ class DirectNetwork:
         if number is None:
             self._ask_by_serf(message, again)
             return
-        if not self.last_members:
+        asked = set(nodes) or (self.enrolled if isinstance(message, QueueQuery) else set())
+        if not asked and not self.last_members:
             self.members()
-        request = _Request(message, again, set(nodes) or self._voters(), self._clock())
+        request = _Request(message, again, asked or self._voters(), self._clock())
         earlier = [other for other in self._requests.values() if other.message == message]
         # A repeat needs Serf unless direct answers are still under way: a voter may be unknown to the agent.
         is_under_way = any(not (other.needs_query or other.is_queried) for other in earlier)

@@ -1,8 +1,9 @@
 """Lets the agent wake the processes of its node when a role or its queue changes.
 
-A process subscribes on the agent's socket. The agent replies at once, and again after each change. A reply
-carries no data, so the process then reads the role itself. Of the waiters for a role the agent wakes only the
-first, because the others could not get the role anyway.
+A process subscribes on the agent's socket. The agent replies at once, and again after each change. The
+process then reads the role itself. Of the waiters for a role the agent wakes only the first, because the
+others could not get the role anyway. A waiter also hears the new term and its holder, so that it can stay
+away from the voters while its turn is far.
 """
 
 import os
@@ -18,6 +19,7 @@ from queue import Empty, SimpleQueue
 from time import monotonic
 
 from polity_cli.consensus.places import KEY_LENGTH, Place, key_of
+from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.system.clock import DAY_S, backoff_s
 from polity_cli.system.stop import Stop
 from polity_cli.transport.access import AgentAddress
@@ -27,6 +29,8 @@ SUBSCRIBE = b"news of "
 _CANCEL = SUBSCRIBE + b"no more "
 """An agent of an earlier version takes this for a subscription, and so gives itself away by a reply."""
 _NEWS = b"!"
+_WITH_TENURE = "+"
+"""Ends the rank of a waiter. Waiters of earlier versions accept only news without a tenure."""
 _MOST_SUBSCRIPTIONS = 4096
 """For each connection."""
 _RETRY_S = 1.0, 10.0
@@ -81,29 +85,39 @@ class Subscribers:
 
     def has_any(self, key: bytes) -> bool:
         """Whether `notify` would wake a process. Any thread may call this."""
-        return key in self._ranks
+        return key[:KEY_LENGTH] in self._ranks
 
-    def notify(self, key: bytes) -> None:
+    def notify(self, news: bytes) -> None:
+        """Wake the subscribers of a role, given by `places.key_of` or `places.news_of`."""
+        key, tenure = news[:KEY_LENGTH], news[KEY_LENGTH:]
         ranks = self._ranks.get(key, {})
         first = min(filter(None, ranks.values()), default=b"")
         for reply, rank in list(ranks.items()):
             if rank in (b"", first):
-                reply(_NEWS)
+                reply(_NEWS + tenure if rank.endswith(_WITH_TENURE.encode()) else _NEWS)
 
 
 class Subscription:
     """The roles that one thread follows. The agent has confirmed those in `served`."""
 
     def __init__(self, place: Place | None = None) -> None:
-        self._rank = "" if place is None else f"{place.priority:08}{place.ticket:020}{place.number:08}"
+        self._node = place and place.node
+        self._rank = f"{place.priority:08}{place.ticket:020}{place.number:08}{_WITH_TENURE}" if place else ""
         self.numbers: dict[str, int] = {}
         """For each role, the number of its request on the present connection."""
         self.served: set[str] = set()
-        self.changed: set[str] = set()
+        self.changed: dict[str, int] = {}
+        """The newest term of each changed role; MAX_TERM if it is unknown, or this node holds the role."""
         self.woken: SimpleQueue[None] = SimpleQueue()
 
     def request(self, role: str) -> bytes:
         return SUBSCRIBE + (key_of(role) + self._rank).encode()
+
+    def hear(self, role: str, news: bytes) -> None:
+        term, _, holder = news.removeprefix(_NEWS).decode(errors="replace").partition(" ")
+        heard = int(term) if term.isdecimal() and holder != self._node else MAX_TERM
+        self.served.add(role)
+        self.changed[role] = max(heard, self.changed.get(role, 0))
 
 
 class News:
@@ -137,7 +151,7 @@ class News:
     def unsubscribe(self, subscription: Subscription, role: str) -> None:
         with self._lock:
             subscription.served.discard(role)
-            subscription.changed.discard(role)
+            subscription.changed.pop(role, None)
             self._cancel([subscription.numbers.pop(role, 0)])
 
     def cancel(self, subscription: Subscription) -> None:
@@ -155,8 +169,8 @@ class News:
         if self._link is not None and not (self._subscriptions and self._link.is_open):
             self._disconnect()
 
-    def wait(self, subscription: Subscription, timeout_s: float, stop: Stop) -> set[str]:
-        """Sleep until the agent has news, and return their roles. The end of the agent is news too."""
+    def wait(self, subscription: Subscription, timeout_s: float, stop: Stop) -> dict[str, int]:
+        """Sleep until the agent has news, and return `changed`. The end of the agent is news too."""
         until_s = monotonic() + timeout_s
         self._connect()
         link = self._link
@@ -176,7 +190,7 @@ class News:
                 if not left_s:
                     break
         with self._lock:
-            changed, subscription.changed = subscription.changed, set()
+            changed, subscription.changed = subscription.changed, {}
         return changed
 
     def close_inherited(self) -> None:
@@ -255,10 +269,9 @@ class News:
         if number == self._last_cancel:  # this agent ends subscriptions only with their connection
             self._disconnect()
             self._retry_at_s = 0.0
-        elif number in self._requests and answer == _NEWS:
+        elif number in self._requests and answer and answer.startswith(_NEWS):
             subscription, role = self._requests[number]
-            subscription.served.add(role)
-            subscription.changed.add(role)
+            subscription.hear(role, answer)
             self._wake(subscription)
 
     def _disconnect(self) -> None:
@@ -268,6 +281,7 @@ class News:
         if not self._subscriptions:
             self._retry_at_s = 0.0
         for subscription in self._subscriptions:
-            subscription.changed |= subscription.served  # or a thread about to wait would miss the end
+            # Otherwise a thread that is about to wait would miss the end.
+            subscription.changed |= dict.fromkeys(subscription.served, MAX_TERM)
             subscription.served = set()
             self._wake(subscription)

@@ -24,8 +24,8 @@ _AGE_LEASES_S = 1.0
 class Voter:
     """Answers events from one ledger, and counts them in `answered`, `garbled` and `failed`.
 
-    `on_change` is called with `places.key_of` a role, after a message that may have changed the role or its
-    queue. `on_behind` is called if a message shows a non-voter that it lacks a record of the electorate.
+    `on_change` is called with `places.news_of` a role that may have changed, or `places.key_of` a role whose
+    queue has. `on_behind` is called if a message shows a non-voter that it lacks a record of the electorate.
     """
 
     def __init__(
@@ -132,7 +132,7 @@ class Voter:
 
     def _report_change(self, query: m.Message) -> None:
         if isinstance(query, m.Accept | m.Stand | m.Announce):
-            self._on_change(places.key_of(query.role))
+            self._on_change(places.news_of(query.role, query.tenure))
         elif isinstance(query, m.Renew) and places.is_place(query.role) and not query.lasts_s:
             self._on_change(query.role[: places.KEY_LENGTH])
 

@@ -52,7 +52,7 @@ def respond(
         reply = _list(ledger, message, reply_bytes)
     else:
         reply = handle(ledger, message)
-    if isinstance(reply, m.RegisterList | m.BallotList | m.Queue):
+    if isinstance(reply, m.RegisterList | m.BallotList | m.Queue | m.Excerpt):
         return _encode_what_fits(reply, reply_bytes)
     return None if reply is None else codec.encode(reply)
 
@@ -89,12 +89,8 @@ def handle(ledger: Ledger, message: m.Message) -> m.Reply | None:
             return _lease(ledger, message)
         case m.Beat():
             return None  # only the agent's memory keeps beats (`beats.py`)
-        case m.AskQueue():
-            me, queue = ledger.me(), ledger.queue(message.role)
-            queue = queue._replace(places=queue.places[:_PLACES_PER_REPLY])
-            return (
-                m.Queue(message.attempt, *me[:3], queue, me.serial) if me.polity == message.polity else None
-            )
+        case m.AskQueue() | m.AskExcerpt():
+            return _queue(ledger, message)
         case m.PrepareMany() | m.AcceptMany():
             return _receive_many(ledger, message)
         case m.Read():
@@ -217,7 +213,7 @@ def _with_horizon(
     return tuple((role, horizon.applied(register, confirmed, accepted)) for role, register in registers)
 
 
-def _encode_what_fits(reply: m.RegisterList | m.BallotList | m.Queue, reply_bytes: int) -> bytes:
+def _encode_what_fits(reply: m.RegisterList | m.BallotList | m.Queue | m.Excerpt, reply_bytes: int) -> bytes:
     """Encode a reply with as many of its roles or places as fit."""
     while True:
         try:
@@ -225,12 +221,23 @@ def _encode_what_fits(reply: m.RegisterList | m.BallotList | m.Queue, reply_byte
         except codec.TooLong:
             if isinstance(reply, m.BallotList):
                 reply = reply._replace(roles=reply.roles[: len(reply.roles) * 7 // 8], more=True)
-            elif isinstance(reply, m.Queue):
+            elif isinstance(reply, m.Queue | m.Excerpt):
                 places = reply.queue.places
                 reply = reply._replace(queue=reply.queue._replace(places=places[: len(places) * 7 // 8]))
             else:
                 count = len(reply.registers) * 7 // 8
                 reply = reply._replace(registers=reply.registers[:count], more=True)
+
+
+def _queue(ledger: Ledger, query: m.QueueQuery) -> m.Queue | m.Excerpt | None:
+    me, queue = ledger.me(), ledger.queue(query.role)
+    if me.polity != query.polity:
+        return None
+    queue, skipped = queue.excerpt(query.place) if isinstance(query, m.AskExcerpt) else (queue, 0)
+    queue = queue._replace(places=queue.places[:_PLACES_PER_REPLY])
+    if isinstance(query, m.AskExcerpt):
+        return m.Excerpt(query.attempt, *me[:3], queue, skipped, me.serial)
+    return m.Queue(query.attempt, *me[:3], queue, me.serial)
 
 
 def _list_tenures(ledger: Ledger, query: m.ListTenures) -> m.Reply:

@@ -30,7 +30,7 @@ def respond(ledger: Ledger, message: m.Message, serial_entries: bytes) -> bytes 
         case m.Offer(chosen=True) | m.Delta(chosen=True):
             reply = handler.respond(ledger, message, serial_entries)
             return reply if is_enrolled(ledger) else None
-        case m.Offer() | m.Delta() | m.Fetch() | m.AskQueue():
+        case m.Offer() | m.Delta() | m.Fetch() | m.AskQueue() | m.AskExcerpt():
             return None
         case m.Announce() | m.AskEnd():  # Serf delivers an `AskEnd` only to the node that it names
             is_for_me = True
@@ -43,7 +43,7 @@ def respond(ledger: Ledger, message: m.Message, serial_entries: bytes) -> bytes 
 
 def shows_newer_record(ledger: Ledger, message: m.Message) -> bool:
     """Whether the sender of the message has a record that the ledger could enter."""
-    if isinstance(message, m.Offer | m.Delta | m.Fetch | m.AskQueue | m.AskEnd):
+    if isinstance(message, m.Offer | m.Delta | m.Fetch | m.QueueQuery | m.AskEnd):
         return False
     me = ledger.me()
     return me.polity in (m.NO_POLITY, message.polity) and message.epoch > me.epoch

@@ -239,6 +239,7 @@ _SHAPES: dict[int, tuple[type, tuple[Callable[[object], object], ...]]] = {
     19: (m.ListLeases, (_id, _id_or_none, _epoch)),
     20: (m.RenewMany, (_id, _id_or_none, _epoch, _running_leases)),
     21: (m.Beat, (_id, _id_or_none, _epoch, _running_leases)),
+    24: (m.AskExcerpt, (_id, _id_or_none, _role, _place)),
     33: (m.State, (*_REPLY_HEAD, _ballot, _ballot, _tenure, _ballot, _tenure, _serial)),
     34: (m.Refusal, (*_REPLY_HEAD, _digest, _small, _serial)),
     35: (m.Page, (*_REPLY_HEAD, _digest, _small, _small, _page, _serial)),
@@ -252,13 +253,16 @@ _SHAPES: dict[int, tuple[type, tuple[Callable[[object], object], ...]]] = {
     43: (m.Queue, (*_REPLY_HEAD, _queue, _serial)),
     44: (m.LeaseList, (*_REPLY_HEAD, _running_leases, _serial)),
     45: (m.Beaten, (*_REPLY_HEAD, _verdicts, _serial)),
+    48: (m.Excerpt, (*_REPLY_HEAD, _queue, _term, _serial)),
 }
 _KINDS = {shape: kind for kind, (shape, _) in _SHAPES.items()}
 _FIRST_REPLY = 33
 # Version and kind, as the second and third byte of an encoded message.
 _LONG_LIST_KINDS = (bytes([VERSION, 41]), bytes([VERSION, 42]))
 _MANY_ROLE_KINDS = tuple(bytes([VERSION, kind]) for kind in (14, 15, 16, 17, 19, 20))
-_READ_KINDS = tuple(bytes([VERSION, _KINDS[kind]]) for kind in (m.Read, m.AskLease, m.AskQueue, m.AskEnd))
+_READ_KINDS = tuple(
+    bytes([VERSION, _KINDS[kind]]) for kind in (m.Read, m.AskLease, m.AskQueue, m.AskExcerpt, m.AskEnd)
+)
 _LIST_AT = 2 + len(_REPLY_HEAD)
 """The index of the list among the fields of a long reply."""
 _ATTEMPT_AT = 5

@@ -30,7 +30,7 @@ class News:
         if not self.pending:
             stop.wait(timeout_s)
         pending, self.pending = self.pending, set()
-        return pending
+        return dict.fromkeys(pending, MAX_TERM)
 
 
 @pytest.fixture

@@ -65,7 +65,7 @@ class NoNews:
 
     def wait(self, subscription, timeout_s, stop):
         stop.wait(timeout_s)
-        return set()
+        return {}
 
     def close_inherited(self):
         pass

@@ -147,6 +147,9 @@ QUERIES: dict[type, SearchStrategy[m.Query]] = {
     m.ListBallots: builds(m.ListBallots, ids, ids_or_none, epochs, roles_or_none),
     m.ListTenures: builds(m.ListTenures, ids, ids_or_none, epochs, roles, numbers(MAX_TERM)),
     m.AskQueue: builds(m.AskQueue, ids, ids, roles),
+    m.AskExcerpt: builds(
+        m.AskExcerpt, ids, ids, roles, builds(Place, nodes, small, numbers(MAX_TERM), small)
+    ),
     m.AskEnd: builds(m.AskEnd, ids, nodes, roles),
     m.Renew: builds(m.Renew, ids, ids_or_none, epochs, roles, nodes, numbers(MAX_TERM), seconds),
     m.RenewMany: builds(m.RenewMany, ids, ids_or_none, epochs, _few_leases),
@@ -202,6 +205,7 @@ REPLIES: dict[type, SearchStrategy[m.Reply]] = {
             st.lists(builds(Place, nodes, small, numbers(MAX_TERM), small), max_size=1).map(tuple),
         ),
     ),
+    m.Excerpt: builds(m.Excerpt, ids, ids, ids_or_none, epochs, builds(RoleQueue, tenures), small),
     m.LeaseList: builds(m.LeaseList, ids, ids, ids_or_none, epochs, _few_leases),
     m.RunEnd: builds(m.RunEnd, ids, ids, ids_or_none, epochs, numbers(MAX_TERM)),
     m.Lease: builds(

@@ -10,7 +10,8 @@ from time import monotonic
 
 import pytest
 
-from polity_cli.consensus.places import Place, key_of
+from polity_cli.consensus.places import Place, key_of, news_of
+from polity_cli.consensus.tenure import MAX_TERM, Tenure
 from polity_cli.devcluster import wait_for
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
@@ -80,12 +81,12 @@ def served(news, role, place=None):
 
 
 def heard(news, subscription, timeout_s=LIMIT_S):
-    return news.wait(subscription, timeout_s, Stop())
+    return set(news.wait(subscription, timeout_s, Stop()))
 
 
 def waiting(news, subscription, stop=None):
     """Wait without a limit in a thread, which has had some time to fall asleep."""
-    future = run_in_thread("wait", lambda: news.wait(subscription, inf, stop or Stop()))
+    future = run_in_thread("wait", lambda: set(news.wait(subscription, inf, stop or Stop())))
     assert not wait([future], 0.02).done
     return future
 
@@ -96,6 +97,20 @@ def test_the_first_waiter_and_all_observers_are_woken(news, agent):
     agent.notify(key_of("job"))
     assert heard(news, first) == heard(news, observer) == {"job"}
     assert heard(news, second, 0.05) == heard(news, other, 0.05) == set()
+
+
+@pytest.mark.parametrize(("holder", "term"), [(None, 7), ("n 2", 7), ("n1", MAX_TERM)])
+def test_a_waiter_hears_the_term_unless_its_own_node_holds_the_role(news, agent, holder, term):
+    waiter, observer = served(news, "job", FIRST), served(news, "job")
+    agent.notify(news_of("job", Tenure(7, holder, b"")))
+    assert [news.wait(it, LIMIT_S, Stop()) for it in (waiter, observer)] == [{"job": term}, {"job": MAX_TERM}]
+
+
+def test_a_waiter_of_an_earlier_version_gets_the_news_that_it_knows():
+    subscribers, replies = Subscribers(), []
+    with subscribers.subscribed(b"news of " + key_of("job").encode() + b"0" * 36, replies.append):
+        subscribers.notify(news_of("job", Tenure(7, "n2", b"")).encode())
+    assert replies == [b"!", b"!"]
 
 
 def test_the_next_waiter_is_woken_when_the_first_cancels_and_the_connection_stays(news, address, agent):
@@ -123,7 +138,7 @@ def test_each_of_many_threads_gets_its_own_news_whichever_thread_reads(news, add
             subscription = served(news, role)
             for _ in range(5):
                 agent.notify(key_of(role))
-                assert news.wait(subscription, inf, Stop()) == {role}
+                assert heard(news, subscription, inf) == {role}
             news.cancel(subscription)
 
     served(news, "keeps the connection")

@@ -321,6 +321,15 @@ def test_places_are_served_by_priority_and_ticket_until_they_are_left_or_lapse(l
     assert ledger.queue("job").next_ticket(0) == 10
 
 
+def test_an_excerpt_has_the_nearest_places_ahead_and_those_of_the_own_node(ledger):
+    found(ledger)
+    queue = [Place("own" if n in (1, 20, 25) else f"n{n}", 0, 2 * n + 2, n) for n in range(30)]
+    for place in queue:
+        take(ledger, place)
+    reply = ask(ledger, m.AskExcerpt(ATTEMPT, POLITY, "job", queue[20]))
+    assert (reply.queue.places, reply.skipped) == ((queue[1], *queue[12:21], queue[25]), 11)
+
+
 def test_a_long_queue_is_cut_to_what_serf_carries(ledger):
     found(ledger)
     for number in range(40):

@@ -56,6 +56,7 @@ LARGEST: dict[type, m.Message | m.Reply] = {
     m.Beaten: m.Beaten(ID, ID, ID, EPOCH, b"\1" * m.MOST_BEATEN, m.MAX_SERIAL),
     m.LeaseList: m.LeaseList(ID, ID, ID, EPOCH, (LEASE,) * 2, m.MAX_SERIAL),
     m.AskQueue: m.AskQueue(ID, ID, ROLE),
+    m.AskExcerpt: m.AskExcerpt(ID, ID, ROLE, Place(NODE, 100, MAX_TERM, 10**6)),
     m.AskLease: m.AskLease(ID, ID, EPOCH, ROLE),
     m.State: m.State(ID, ID, ID, EPOCH, BALLOT, BALLOT, FILLED, BALLOT, FILLED, m.MAX_SERIAL),
     m.Refusal: m.Refusal(ID, ID, ID, EPOCH, DIGEST, 255, m.MAX_SERIAL),
@@ -85,6 +86,7 @@ LARGEST: dict[type, m.Message | m.Reply] = {
         RoleQueue(FILLED, MAX_TERM, MAX_TERM, MAX_TERM, (Place(NODE, 100, MAX_TERM, 10**6),)),
         m.MAX_SERIAL,
     ),
+    m.Excerpt: m.Excerpt(ID, ID, ID, EPOCH, RoleQueue(FILLED, *[MAX_TERM] * 3), 10**6, m.MAX_SERIAL),
     m.RunEnd: m.RunEnd(ID, ID, ID, EPOCH, MAX_TERM, m.MAX_SERIAL),
     m.Lease: m.Lease(ID, ID, ID, EPOCH, NODE, MAX_TERM, 2**32 - 1, 2**32 - 1, m.MAX_SERIAL),
 }

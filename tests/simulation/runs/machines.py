@@ -97,7 +97,9 @@ class Machines:
     def answer(self, ledger: NodeLedger, data: bytes, *reply_bytes: int) -> bytes | None:
         """Let the shipped voter answer, by the clock of its node."""
         self._answering = ledger.node
-        if ledger.is_old and isinstance(codec.decode_message(data), m.AskQueue | m.ListLeases | m.RenewMany):
+        if ledger.is_old and isinstance(
+            codec.decode_message(data), m.QueueQuery | m.ListLeases | m.RenewMany
+        ):
             return None
         notify = self.subscribers[ledger.node].notify
         voter = Voter(ledger, DEFAULT_NAMESPACE, on_change=lambda key: notify(key.encode()))

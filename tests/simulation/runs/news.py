@@ -41,11 +41,10 @@ class SimNews(NoNews):
             with stop.waking(process.wake):
                 process.sleep(max(1e-6, timeout_s))
             del self._waiting[subscription]
-        changed, subscription.changed = subscription.changed, set()
+        changed, subscription.changed = subscription.changed, {}
         return changed
 
-    def _hear(self, subscription, role, _):
-        subscription.served.add(role)
-        subscription.changed.add(role)
+    def _hear(self, subscription, role, news):
+        subscription.hear(role, news)
         if subscription in self._waiting:
             self._waiting[subscription].wake()

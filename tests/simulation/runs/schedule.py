@@ -27,6 +27,7 @@ from polity_cli.failover.service import FailoverService
 from polity_cli.membership import voters
 from polity_cli.run import runner
 from polity_cli.run.left_over import give_back
+from polity_cli.run.queue import PLACE_S
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
@@ -54,8 +55,6 @@ _CALM_S = 60.0
 """A run needs less than this to end, or to wait for the end of an earlier command."""
 _BACK_OFF_S = 60.0
 """The longest pause of a waiter that has found no quorum."""
-_PLACE_S = 30.0
-"""How long the place of a dead waiter may stay in the queue."""
 
 
 class Simulation:
@@ -338,7 +337,7 @@ class Simulation:
             if call is not survivor:
                 call.kill_with_watchdog()
         # A lease may resume after a reboot, and start again in a change of the electorate that is under way.
-        lease_s = max(_PLACE_S, *(plan.bounds.lease_s for plan in self.schedule.runs))
+        lease_s = max(PLACE_S, *(plan.bounds.lease_s for plan in self.schedule.runs))
         limit_s = (2 * lease_s + FIRST_LEASE_S) / 0.9
         if survivor is None:
             survivor = self._add(RunPlan(0.0, others[0], wait=True, takes_over=True), "the survivor")

@@ -1,0 +1,191 @@
+"""What waiters cost does not grow with their number. Three nodes vote, and the waiters are on other nodes."""
+
+from collections import Counter
+from tempfile import TemporaryDirectory
+from unittest.mock import patch
+
+import pytest
+
+from polity_cli.config.environment import DEFAULT_NAMESPACE
+from polity_cli.consensus import messages as m
+from polity_cli.run.queue import PLACE_S
+from polity_cli.run.waiter import Waiter
+from polity_cli.voter.schema import ledger_path
+from polity_cli.wire import codec
+from tests.judges.runs import judge_runs
+from tests.simulation.runs.environment import _Port
+from tests.simulation.runs.machines import NodeLedger
+from tests.simulation.runs.plan import Incident, Kind, Schedule
+from tests.simulation.runs.schedule import IN_MEMORY, Simulation
+from tests.simulation.runs.takeover_bugs import service
+from tests.simulator.electorates import THREE, enter, founding_record, voter_id
+from tests.simulator.faults import Route, Way
+
+VOTERS = ("n0", "n1", "n2")
+QUEUED_S = 10.0
+"""By then all waiters have their places."""
+LEASE_S = 5
+
+
+class Crowd(Simulation):
+    """w0 holds a service, and w1, w2, ... stand by in this order. `log` has time, node and kind of work."""
+
+    def __init__(self, waiters, incidents, folder, span_s, **options):
+        names = [f"w{number}" for number in range(waiters + 1)]
+        runs = [
+            service(1 + n / 5, node, LEASE_S, **{"seconds": 999.0, "obeys_s": 0.0, **options})
+            for n, node in enumerate(names)
+        ]
+        runs[0] = runs[0]._replace(seconds=999.0)
+        super().__init__(Schedule(0, "3", tuple(runs), tuple(incidents), False, has_direct_way=True), folder)
+        self.span_s, self.log, self.longest_reply, self.is_lost = span_s, [], 0, lambda message: False
+        environment, net = self.environment, self.environment.net
+        for number, node in enumerate(names, len(VOTERS)):
+            path = ledger_path(folder, DEFAULT_NAMESPACE, node)
+            environment.ledgers[path] = NodeLedger.create(path, node, voter_id(number))
+            enter(environment.ledgers[path], founding_record(THREE))
+            net.add(node, environment.ledgers[path])
+        environment.nodes += tuple(names)
+        members = net.members
+        net.members = lambda: tuple(node._replace(votes=node.name in VOTERS) for node in members())
+        net.voters = lambda: VOTERS
+        net.broadcast = self._broadcast
+
+    def count(self, from_s, until_s, nodes=None):
+        return Counter(
+            what for at_s, node, what in self.log if from_s <= at_s < until_s and node in (nodes or [node])
+        )
+
+    def starts(self):
+        return [(event.node, event.at) for event in self.events if event.kind == "start"]
+
+    def note(self, node, what):
+        self.log.append((self.environment.net.now_s, node, what))
+
+    def _broadcast(self, caller, way, number, data):
+        for node in self.environment.nodes if way is Way.NEWS else VOTERS:
+            self.environment.net.post(way, caller, number, caller.home, node, data)
+
+    def _set_faults(self, *faults):
+        self.environment.net.faults = (self._observe, self._cut, *faults)
+
+    def _observe(self, parcel, chance):
+        if parcel.way is Way.ANSWER and self.environment.net.now_s > QUEUED_S:
+            self.longest_reply = max(self.longest_reply, len(parcel.data))
+        if parcel.way is not Way.ASK:
+            return (parcel,)
+        message = codec.decode_message(parcel.data)
+        if parcel.target == "n0":
+            self.note(parcel.source, "by Serf" if parcel.route is Route.SERF else _kind(message))
+        return () if self.is_lost(message) else (parcel,)
+
+    def _finish(self):
+        judge_runs(self.events)
+
+
+def _kind(message):
+    if isinstance(message, m.QueueQuery):
+        return "hint"
+    return "place" if isinstance(message, m.Renew) and message.role < " " else "quorum"
+
+
+def play(waiters, *incidents, span_s, prepare=lambda crowd: None, **options):
+    with TemporaryDirectory(dir=IN_MEMORY) as folder:
+        crowd = Crowd(waiters, incidents, folder, span_s, **options)
+        members, choose_seat = _Port.members, Waiter.choose_seat
+        prepare(crowd)
+
+        def wake(waiter, session, *arguments):
+            crowd.note(session.node, "wake")
+            return choose_seat(waiter, session, *arguments)
+
+        def list_members(port):
+            crowd.note(port.home, "members")
+            return members(port)
+
+        with patch.object(Waiter, "choose_seat", wake), patch.object(_Port, "members", list_members):
+            crowd.run()
+    return crowd
+
+
+def nodes(first, last):
+    return [f"w{number}" for number in range(first, last + 1)]
+
+
+def losing(is_lost, from_s, until_s):
+    """Lose these questions for a while, as voters do that are overloaded."""
+
+    def prepare(crowd):
+        net = crowd.environment.net
+        crowd.is_lost = lambda message: from_s <= net.now_s < until_s and is_lost(message)
+
+    return prepare
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("waiters", [12, 36])
+def test_an_idle_waiter_and_a_take_over_cost_the_same_in_any_queue(waiters):
+    crowd = play(waiters, Incident(70.0, "w0", Kind.CRASH), span_s=80.0)
+    for node in nodes(11, waiters):
+        minute = crowd.count(QUEUED_S, QUEUED_S + 60, [node])
+        assert minute <= Counter(hint=6, place=1, quorum=1, members=2, wake=9), node
+        assert crowd.count(70, 80, [node]) <= Counter(hint=1, wake=2), node
+    assert crowd.count(QUEUED_S, QUEUED_S + 60, ["w1"]) <= Counter(
+        hint=40, place=1, quorum=2, members=3, wake=42
+    )
+    assert crowd.count(70, 80, nodes(2, 10)) <= Counter(hint=45, quorum=6, members=6, wake=50)
+    assert crowd.longest_reply < 200
+    assert crowd.starts()[1:] == [("w1", pytest.approx(70 + LEASE_S, abs=0.6))]
+
+
+@pytest.mark.slow
+def test_a_hand_over_costs_the_same_in_any_queue_and_the_order_is_kept():
+    crowd = play(36, Incident(QUEUED_S, "w0", Kind.STOP), span_s=QUEUED_S + 5, seconds=0.05)
+    assert [node for node, _ in crowd.starts()] == nodes(0, 36)
+    assert crowd.count(QUEUED_S, 99)["hint"] < 12 * 36
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("lost", [m.QueueQuery, m.Query], ids=["hints", "everything"])
+def test_silent_voters_make_no_waiter_far_back_ask_more_and_the_queue_recovers(lost):
+    overload = losing(lambda message: isinstance(message, lost), QUEUED_S, 70.0)
+    crowd = play(16, span_s=90.0, prepare=overload)
+    for node in nodes(11, 16):
+        work = crowd.count(QUEUED_S, 70, [node])
+        assert work["hint"] <= 8, node
+        assert work["quorum"] + work["place"] <= (2 if lost is m.QueueQuery else 30), node
+    assert all(crowd.count(70, 90, [node])["by Serf"] <= 3 for node in nodes(1, 16))
+    assert len(crowd.starts()) == (1 if lost is m.QueueQuery else 2)
+
+
+def test_a_waiter_far_back_starts_at_once_after_a_transfer_to_its_node():
+    crowd = play(7, Incident(4.0, "n0", Kind.TRANSFER, ("w7",)), span_s=6.0)
+    assert [node for node, _ in crowd.starts()] == ["w0", "w7"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("end", [Kind.CRASH, Kind.STOP])
+def test_the_first_living_waiter_takes_over_however_many_ahead_are_gone(end):
+    ends = [Incident(QUEUED_S + (node == "w0") / 2, node, end) for node in nodes(0, 20)]
+    crowd = play(22, *ends, span_s=QUEUED_S + 16)
+    assert [node for node, _ in crowd.starts()] == ["w0", "w21"]
+
+
+def test_voters_that_know_no_excerpts_show_the_whole_queue():
+    earlier = losing(lambda message: isinstance(message, m.AskExcerpt), 0, 99)
+    crowd = play(11, Incident(5.0, "w0", Kind.STOP), span_s=8.0, prepare=earlier, seconds=0.05)
+    assert [node for node, _ in crowd.starts()] == nodes(0, 11)
+
+
+@pytest.mark.slow
+def test_a_place_is_back_soon_after_a_reboot_of_the_voters_and_lapses_after_a_kill():
+    seen = []
+
+    def look(crowd):
+        ledger = crowd.environment.net.ledger("n0")
+        for at_s in (5.5, 16.0, 16.0 + PLACE_S):
+            crowd.environment.net.call_at(at_s, lambda _: seen.append(len(ledger.waiters())))
+
+    reboots = [Incident(5.0, node, kind) for kind in (Kind.CRASH, Kind.RESTART) for node in VOTERS]
+    play(1, *reboots, Incident(16.0, "w1", Kind.KILL_BOTH), span_s=17.0 + PLACE_S, prepare=look)
+    assert seen == [0, 1, 0]
