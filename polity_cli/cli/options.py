@@ -27,6 +27,8 @@ EXIT_CODES = {
     7: "the Serf agent cannot be reached, or refuses the connection",
     8: "this node or the electorate has a problem: see `polity doctor`",
     122: "the role was lost, so the command was stopped",
+    123: "the command failed its health checks, and was stopped",
+    124: "the command reached --max-runtime, and was stopped",
     125: "the command cannot be started: not enough memory or processes",
     126: "the command cannot be started",
     127: "the command was not found",

@@ -22,7 +22,7 @@ from polity_cli.cli.options import (
 )
 from polity_cli.consensus.slot import NO_SLOT, check_slot
 from polity_cli.errors import BadInput
-from polity_cli.run.job import Bounds, Job
+from polity_cli.run.job import Bounds, HealthCheck, Job
 from polity_cli.run.process.privileges import renounce
 from polity_cli.run.slots.cron import slot_of
 
@@ -70,10 +70,17 @@ def _signal(_: click.Context, __: click.Parameter, name: str) -> int:
     return number
 
 
+def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -> float | None:
+    return None if value is None else above_zero(ctx, param, value)
+
+
+_DOCKER = HealthCheck("")
+
+
 @click.command(
     cls=_Run,
     short_help="Run CMD while this node holds ROLE.",
-    exits=(2, 3, 5, 6, 7, 8, 122, 125, 126, 127, 130),
+    exits=(2, 3, 5, 6, 7, 8, 122, 123, 124, 125, 126, 127, 130),
     example="polity run backup --slot '0 3 * * *' -- run-backup",
 )
 @click.argument("role")
@@ -106,7 +113,7 @@ def _signal(_: click.Context, __: click.Parameter, name: str) -> int:
     "--wait-for",
     type=Seconds(),
     metavar="DURATION",
-    callback=lambda ctx, param, value: None if value is None else above_zero(ctx, param, value),
+    callback=_duration,
     help="Like --wait, but give up after this time, such as 90 or 10m.",
 )
 @click.option(
@@ -133,6 +140,31 @@ def _signal(_: click.Context, __: click.Parameter, name: str) -> int:
 @seconds_option("--check", 5.0, "How often to ask a quorum whether this node still holds ROLE.")
 @seconds_option("--grace", 30.0, "How long CMD may keep running without a confirmation from a quorum.")
 @seconds_option("--kill-grace", 10.0, "The time between the stop signal and KILL.")
+@click.option(
+    "--max-runtime",
+    type=Seconds(),
+    metavar="DURATION",
+    callback=_duration,
+    help="Stop CMD after this time, such as 2h, and exit with 124.",
+)
+@click.option("--health-cmd", metavar="'COMMAND'", help="A shell command that succeeds while CMD works.")
+@seconds_option("--health-interval", _DOCKER.interval_s, "The pause before each health check.")
+@seconds_option("--health-timeout", _DOCKER.timeout_s, "A check that takes longer has failed.")
+@click.option(
+    "--health-retries",
+    type=click.IntRange(min=1),
+    metavar="N",
+    default=_DOCKER.retries,
+    show_default=True,
+    help="Stop CMD after this many failed checks in a row, and exit with 123.",
+)
+@click.option(
+    "--health-start-period",
+    type=SecondsRange(0, 86_400),
+    metavar="SECONDS",
+    default=_DOCKER.start_period_s,
+    help="Failures in this time after the start do not count, until a check succeeds.",
+)
 @click.option(
     "--no-new-privileges",
     is_flag=True,
@@ -161,6 +193,12 @@ def run(
     check: float,
     grace: float,
     kill_grace: float,
+    max_runtime: float | None,
+    health_cmd: str | None,
+    health_interval: float,
+    health_timeout: float,
+    health_retries: int,
+    health_start_period: float,
     no_new_privileges: bool,
     reason: str,
     options: Options,
@@ -206,6 +244,8 @@ def run(
             wait_for_s=wait_for or inf,
             takes_over=bool(slot or lease) if take_over is None else take_over,
             stop_signal=stop_signal,
+            health=_health(health_cmd, health_interval, health_timeout, health_retries, health_start_period),
+            max_runtime_s=max_runtime or inf,
             seats=seats,
         )
         run_command.check(job, options)
@@ -225,6 +265,22 @@ def _bounds_of(lease_s: int) -> Bounds:
                 hint="give --lease alone, or --take-over with --check, --grace and --kill-grace",
             )
     return Bounds.of_lease(lease_s)
+
+
+def _health(
+    command: str | None, interval_s: float, timeout_s: float, retries: int, start_period_s: float
+) -> HealthCheck | None:
+    """The health check that these options ask for. Raises BadInput."""
+    hint = "give a command that succeeds while CMD works, such as --health-cmd 'curl -fsS localhost'"
+    if command is not None:
+        if not command.strip():
+            raise BadInput("--health-cmd is empty, so it would never fail", hint=hint)
+        return HealthCheck(command, interval_s, timeout_s, retries, start_period_s)
+    context = click.get_current_context()
+    for name in context.params:
+        if name.startswith("health_") and context.get_parameter_source(name) is not ParameterSource.DEFAULT:
+            raise BadInput(f"--{name.replace('_', '-')} needs --health-cmd", hint=hint)
+    return None
 
 
 def _slot(line: str | None, slot_id: str | None, keep: bool) -> str:

@@ -13,8 +13,8 @@ from polity_cli.client.seats import check_seats
 from polity_cli.consensus.names import invisible_in
 from polity_cli.errors import BadConfiguration, LostElection, OutcomeUnknown, PolityError, SlotTaken
 from polity_cli.run.job import Job
-from polity_cli.run.lifecycle import Run, not_started
-from polity_cli.run.runner import ROLE_LOST, SupervisedCommand
+from polity_cli.run.lifecycle import Ended, Run, not_started
+from polity_cli.run.runner import ROLE_LOST, UNHEALTHY, SupervisedCommand
 from polity_cli.run.slots.cron import warnings_about
 from polity_cli.system import processes
 
@@ -54,8 +54,7 @@ def execute(job: Job, options: Options, *, conflict_exit_code: int = 3, report: 
         outcome = "not_started"
         code, reason = _report_failure(error, frontend.interruption, run, conflict_exit_code)
     else:
-        outcome = "not_started" if ended.unstarted else "lost" if ended.lost else "ran"
-        code, reason = ROLE_LOST if outcome == "lost" else ended.code, ended.unstarted or ended.lost
+        outcome, code, reason = _result_of(ended)
     if outcome == "not_started" and job.slot and run.given_back:
         terminal.say(f"  the slot {job.slot} is still free")
     if report is not None:
@@ -74,6 +73,19 @@ def execute(job: Job, options: Options, *, conflict_exit_code: int = 3, report: 
     with suppress(Interrupted):  # the exit code stands
         client.close()
     return code
+
+
+def _result_of(ended: Ended) -> tuple[str, int, str]:
+    """The outcome, the exit code and the reason for the report."""
+    if ended.unstarted:
+        return "not_started", ended.code, ended.unstarted
+    if ended.lost:
+        return "lost", ROLE_LOST, ended.lost
+    if ended.unhealthy:
+        return "unhealthy", UNHEALTHY, ended.unhealthy
+    if ended.timed_out_s:
+        return "timed_out", ended.code, ended.reason
+    return "ran", ended.code, ended.reason if ended.stopped_by else ""
 
 
 def _report_failure(

@@ -83,6 +83,16 @@ class Bounds(NamedTuple):
             )
 
 
+class HealthCheck(NamedTuple):
+    """A shell command that succeeds while the job's command works. The defaults are Docker's."""
+
+    command: str
+    interval_s: float = 30.0
+    timeout_s: float = 30.0
+    retries: int = 3
+    start_period_s: float = 0.0
+
+
 class Job(NamedTuple):
     """A command to run while this node holds a role; with a `slot`, once in the cluster for that slot."""
 
@@ -108,6 +118,8 @@ class Job(NamedTuple):
     """Whether to take the role from a run whose lease is over."""
     stop_signal: int = signal.SIGTERM
     """The signal that asks the command to stop."""
+    health: HealthCheck | None = None
+    max_runtime_s: float = inf
     seats: int = 1
     """How many runs of the role may work at once."""
     seat: int = 1

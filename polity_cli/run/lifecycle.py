@@ -62,8 +62,8 @@ class Ended(NamedTuple):
     `lost` is the reason if the role was lost, and `unstarted` the reason if the command was not started. If
     `may_run_on`, some processes of the command may still run.
 
-    At most one of the last three fields is set, for the first cause that stopped the command: the signal
-    that asked the run to stop, the failure of the health check, or the time limit that the command reached.
+    The last three fields say why a command did not end by itself: the signal that asked the run to stop, the
+    failure of the health check, or the time limit that the command reached.
     """
 
     code: int
@@ -213,7 +213,7 @@ class Run:
         """Take step 6, or keep the role if the job asks for that."""
         if ended.may_run_on:
             held.note_survivors()
-        if self.job.keep and not ended.unstarted and not ended.lost:
+        if self.job.keep and not (ended.unstarted or ended.lost or ended.unhealthy):
             if not ended.may_run_on:
                 held.note_end()
             held.lock.clear()

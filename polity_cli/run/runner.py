@@ -9,6 +9,9 @@ confirms the role as of the moment of the query. The command is stopped in two c
 The command gets its stop signal first, and KILL `kill_grace_s` seconds later. So none of its processes runs
 later than `grace_s + kill_grace_s` after the last confirmation, and the next holder waits that long
 (`handover.py`). The watchdog enforces the deadline, because it can outlive this process (`process/`).
+
+The command is stopped in the same way when it is unhealthy (`health.py`), or has reached its time limit. The
+confirmations then go on until it has ended.
 """
 
 import errno
@@ -17,17 +20,21 @@ import select
 import signal
 from collections.abc import Callable
 from contextlib import closing, suppress
+from math import inf
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
 from polity_cli.run.confirmer import Confirmer
+from polity_cli.run.health import Health
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Ended, Work
-from polity_cli.run.process.command import KILL_TAKES_S
+from polity_cli.run.process.checker import Checker
+from polity_cli.run.process.command import KILL_TAKES_S, exit_code_of
 from polity_cli.run.process.orphans import Orphans
 from polity_cli.run.process.watchdog import POLL_S, cannot_end
-from polity_cli.run.process.watchdog_link import WatchdogLink
+from polity_cli.run.process.watchdog_link import WatchdogLink, environment_of
+from polity_cli.run.reasons import TIMED_OUT_CODE
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger, occurrence
@@ -37,6 +44,8 @@ from polity_cli.voter.run_locks import RunLock
 
 ROLE_LOST = 122
 """The exit code of a run that has lost its role."""
+UNHEALTHY = 123
+"""The exit code of a run whose command has failed its health checks."""
 _START_FAILURES = {errno.ENOENT: 127, errno.EAGAIN: 125, errno.ENOMEM: 125}
 _INSPECT_EVERY_S = 0.5
 """How often the runner reaps unrelated orphans, if it may adopt any, or retries to start the confirmer."""
@@ -48,6 +57,9 @@ _WATCHDOG_LATE_SHARE = 0.05
 """The same as a share of the lease. The shortest leases have only a tenth to spare if the clocks differ."""
 _WATCHDOG_READS_S = 1.0
 """How long the watchdog may take to read `stop` on a busy machine. The kill grace starts after that."""
+_OBEYS_S = 5.0
+"""Servers reload at HUP, and Java lists its threads at QUIT. So these signals count as requests to stop only
+if the command ends this soon."""
 _SIGNALS = (*STOP_SIGNALS, signal.SIGUSR1, signal.SIGUSR2)
 """These signals are passed on to the command."""
 
@@ -99,6 +111,19 @@ class Runner:
         """No quorum answered the last query."""
         self._doubts = 0
         """How often the role has become doubtful."""
+        self._ready = select.poll()
+        self._checks: tuple[Checker, Health] | None = None
+        self._limit_s = inf
+        """When the command reaches its time limit."""
+        self._end_by_s = inf
+        """When the watchdog must have read `end`."""
+        self._failure = ""
+        """The failed health check for which `end` was ordered. Without one, the cause is the time limit."""
+        self._is_ending = False
+        """The watchdog has answered `end`."""
+        self._stopped_by = 0
+        self._maybe_stopped = 0, -inf
+        """The latest HUP or QUIT, and its time."""
 
     def start(self, cancelled_by: Callable[[], int]) -> None:
         """Start the command. From now on signals are passed on to it.
@@ -112,6 +137,7 @@ class Runner:
             _pass_signals_to(self._waker)
             self._watchdog.prepare(self._held.job, self._held.node, self._held.lock)
             self._orphans, self._alarm = Orphans(self._watchdog.pid), Alarm()
+            self._start_checks()
         except OSError as error:  # too little memory, or too many processes or open files
             self._ended = self._unstarted(error.errno or 0)
             return
@@ -128,38 +154,74 @@ class Runner:
     def wait(self) -> Ended:
         """Wait until the command has ended, and stop it if the role is lost."""
         if self._ended is None:
-            ready = select.poll()
-            ready.register(self._watchdog.events, select.POLLIN)
-            ready.register(self._wake, select.POLLIN)
-            ready.register(self._alarm, select.POLLIN)
+            for source in (self._watchdog.events, self._wake, self._alarm.fileno()):
+                self._ready.register(source, select.POLLIN)
             with closing(self._alarm):
                 while self._ended is None:
-                    self._wait_for_events(ready, self._orphans)
+                    self._wait_for_events(self._orphans)
+        self._stop_checks()
         self._confirmer.stop()
         signal.set_wakeup_fd(-1)
         assert self._ended is not None
         return self._ended
 
-    def _wait_for_events(self, ready: select.poll, orphans: Orphans) -> None:
+    def _wait_for_events(self, orphans: Orphans) -> None:
         has_confirmer = self._start_confirmer()
-        left_s = self._latest_end_s() - boottime_s()
+        left_s = min(self._latest_end_s(), self._limit_s) - boottime_s()
         if not has_confirmer or orphans.may_be_unrelated:
             left_s = min(left_s, _INSPECT_EVERY_S)
         self._alarm.set(boottime_s() + (left_s if left_s > 0 else POLL_S))
-        for fd, _ in ready.poll():
-            if fd == self._alarm.fileno():
-                continue
-            if fd == self._wake:
-                self._forward_signals()
-            elif events := os.read(fd, 4096):
+        ready = dict(self._ready.poll())
+        self._forward_signals()  # first, because the same signal may have ended the command or a check
+        if self._watchdog.events in ready:
+            if events := os.read(self._watchdog.events, 4096):
                 for event in events.decode().splitlines():
                     self._handle_event(*event.split())
             else:
                 self._end_without_watchdog(orphans)
         while self._answers:
             self._apply(*self._answers.pop(0))
+        if self._checks is not None and self._checks[0].results in ready:
+            self._judge_health(*self._checks)
+        if boottime_s() >= self._limit_s:
+            self._end()
         if self._ended is None:
             self._check_watchdog(orphans)
+
+    def _start_checks(self) -> None:
+        held, job = self._held, self._held.job
+        if job.health is not None:
+            environment = environment_of(job, held.node) | {"POLITY_TERM": str(held.tenure.term)}
+            checker = Checker(job.health, environment)
+            self._checks = checker, Health(job.role, job.health)
+            self._ready.register(checker.results, select.POLLIN)
+
+    def _stop_checks(self) -> None:
+        if self._checks is not None:
+            (checker, _), self._checks = self._checks, None
+            self._ready.unregister(checker.results)
+            checker.close()
+
+    def _judge_health(self, checker: Checker, health: Health) -> None:
+        results = checker.read()
+        if results is None:
+            self._end("the process that runs the checks was killed")
+        elif failure := next(filter(health.is_lost_by, results), ""):
+            self._end(failure)
+
+    def _end(self, failure: str = "") -> None:
+        """Have the command stopped for a failed health check, or else for its time limit."""
+        self._watchdog.order("end")
+        self._failure, self._limit_s, self._end_by_s = failure, inf, boottime_s() + _WATCHDOG_READS_S
+        self._stop_checks()
+
+    def _report_ending(self) -> None:
+        job = self._held.job
+        if self._failure:
+            why = f"is unhealthy on {self._held.node}: {self._failure}"
+        else:
+            why = f"has run for its --max-runtime of {job.max_runtime_s:.10g} s"
+        logger.error("%s %s. The command is being stopped", job.role, why)
 
     def _start_confirmer(self) -> bool:
         """Returns False if this user has reached the limit of threads."""
@@ -179,12 +241,23 @@ class Runner:
             for number in os.read(self._wake, 4096):
                 if number != _ANSWERED[0]:
                     self._watchdog.order(f"signal {number}")
+                    self._note_signal(number)
+
+    def _note_signal(self, number: int) -> None:
+        if self._lost or self._end_by_s < inf or self._stopped_by:
+            return  # the first cause counts
+        if number in (signal.SIGHUP, signal.SIGQUIT) and number != self._held.job.stop_signal:
+            self._maybe_stopped = number, boottime_s()
+        elif number in STOP_SIGNALS:
+            self._stopped_by = number
+            self._stop_checks()  # a server that shuts down may fail them
 
     def _handle_event(self, word: str, *rest: str) -> None:
         """Handle an event of the watchdog."""
         match word:
             case "started":
                 self._pid = int(rest[0])
+                self._limit_s = boottime_s() + self._held.job.max_runtime_s
             case "failed":
                 self._ended = self._unstarted(int(rest[0]))
             case "cancelled":
@@ -204,6 +277,9 @@ class Runner:
                 )
             case "stopping":
                 self._lose(f"no quorum has confirmed it for {self._bounds.grace_s:g} s")
+            case "ending":
+                self._is_ending = True
+                self._report_ending()
             case "left":
                 logger.warning(
                     "%s has ended, and polity stops the processes that it has left behind: %s. "
@@ -215,10 +291,18 @@ class Runner:
                 self._has_survivors = True
                 logger.error("%s", cannot_end(map(int, rest)))
             case "ended":
-                code = os.waitstatus_to_exitcode(int(rest[0]))
-                self._ended = Ended(
-                    128 - code if code < 0 else code, self._lost, may_run_on=self._has_survivors
-                )
+                self._ended = self._ended_with(exit_code_of(int(rest[0])))
+
+    def _ended_with(self, code: int) -> Ended:
+        ended = Ended(code, self._lost, may_run_on=self._has_survivors, stopped_by=self._stopped_by)
+        if self._is_ending and self._failure:
+            return ended._replace(unhealthy=self._failure)
+        if self._is_ending:
+            return ended._replace(code=TIMED_OUT_CODE, timed_out_s=self._held.job.max_runtime_s)
+        number, sent_s = self._maybe_stopped
+        if not (self._stopped_by or self._lost) and boottime_s() < sent_s + _OBEYS_S:
+            return ended._replace(stopped_by=number)
+        return ended
 
     def _unstarted(self, number: int) -> Ended:
         """Report a command that could not be started for this errno; the exit code is that of env(1)."""
@@ -264,6 +348,8 @@ class Runner:
 
     def _lose(self, why: str, consequence: str = "The command is being stopped") -> None:
         self._confirmer.stop()  # another query would extend the lease for which the next holder waits
+        self._limit_s = inf
+        self._stop_checks()
         if not self._lost:
             held, self._lost = self._held, why
             logger.error(
@@ -278,7 +364,7 @@ class Runner:
     def _latest_end_s(self) -> float:
         """When a working watchdog has killed the command at the latest."""
         late_s = min(_WATCHDOG_LATE_S, _WATCHDOG_LATE_SHARE * self._bounds.lease_s)
-        return self._deadline_s + self._bounds.kill_grace_s + late_s
+        return min(self._deadline_s, self._end_by_s) + self._bounds.kill_grace_s + late_s
 
     def _check_watchdog(self, orphans: Orphans) -> None:
         """Kill the command if the watchdog has missed the deadline, and the watchdog too if it is frozen."""
@@ -292,7 +378,8 @@ class Runner:
         is_frozen = processes.state_of(pid) == "T" or late_s >= KILL_TAKES_S
         command = [member for member in processes.family(pid) if member != pid] if self._pid else []
         processes.signal_all([pid, *command] if is_frozen else command, signal.SIGKILL)
-        self._lose(f"no quorum has confirmed it for {self._bounds.grace_s:g} s")
+        if self._deadline_s <= self._end_by_s:
+            self._lose(f"no quorum has confirmed it for {self._bounds.grace_s:g} s")
         if is_frozen:
             self._end_without_watchdog(orphans)
 

@@ -29,6 +29,8 @@ LOST = "no quorum has confirmed it for 30 s"
     [
         (Ended(0), False, 0, [True]),
         (Ended(4), True, 4, []),
+        (Ended(0, unhealthy="the check ended with 1"), True, 123, [True]),
+        (Ended(124, timed_out_s=5), False, 124, [True]),
         (Ended(143, LOST), True, 122, [True]),
         (Ended(122, LOST, unstarted=LOST), True, 122, [True]),
         (Ended(127, unstarted="there is none"), True, 127, [True]),
@@ -36,7 +38,8 @@ LOST = "no quorum has confirmed it for 30 s"
         (Ended(128 + signal.SIGTERM, unstarted="interrupted"), False, 128 + signal.SIGTERM, [True]),
     ],
     ids=[
-        *("it ends", "it is kept", "it is lost", "it was lost before", "it cannot be started"),
+        *("it ends", "it is kept", "it is unhealthy", "it times out"),
+        *("it is lost", "it was lost before", "it cannot be started"),
         *("processes are left", "it was cancelled"),
     ],
 )

@@ -269,13 +269,13 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     ),
     "run": (
         _ROLE_NAME,
-        Key("outcome", "ran|lost|not_started", "`lost`: the role was lost and the command was stopped"),
+        Key("outcome", "ran|lost|unhealthy|timed_out|not_started", "`lost`: the role was lost"),
         Key("node", "text?", "this node's name"),
         Key("term", "count?", "the term of the run; null if the role was not won"),
         _more("slot", "text?", "the slot of the run"),
         Key("exit_code", "count", "the exit code of `polity run`"),
         Key("given_back", "yes/no", "the run gave the role back"),
-        Key("reason", "text", "why the role was lost or nothing was started"),
+        Key("reason", "text", "why the command was stopped or not started"),
         _SECONDS,
     ),
     "who": (

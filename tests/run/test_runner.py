@@ -265,7 +265,7 @@ def test_signals_are_passed_on_to_the_command(tmp_path: Path) -> None:
         runner = make_runner(tmp_path, sys.executable, "-S", "-c", program, *words)
         # Cancel if a signal has no handler, because it would end the tests.
         ended = run(runner, lambda: signal.SIGTERM * (signal.SIG_DFL in map(signal.getsignal, numbers)))
-    assert ended == Ended(0)
+    assert ended == Ended(0, stopped_by=signal.SIGINT), "HUP and QUIT may ask for something else"
 
 
 def test_nothing_is_started_after_the_deadline(tmp_path: Path) -> None:

@@ -98,7 +98,16 @@ class RunningCommand:
         """
         pid, status = os.waitpid(self.pid, os.WNOHANG)
         self.reap_orphans()
+        if self.end_fd is not None:
+            os.close(self.end_fd)
+            self.end_fd = None
         return status if pid else signal.SIGKILL
+
+
+def exit_code_of(status: int) -> int:
+    """The exit code that a shell gives for a status of waitpid(2)."""
+    code = os.waitstatus_to_exitcode(status)
+    return 128 - code if code < 0 else code
 
 
 def reap(child: int) -> None:

@@ -12,6 +12,8 @@
                      ◄────      refused NUMBER     not sent: all processes of the group belong to other users
     stop             ────►                         stops the command: TERM to all of its processes, and KILL
                                                    to any that still run after the kill grace
+    end              ────►                         like `stop`, but the role is still held
+                     ◄────      ending             the command still ran, and so does not end by itself
                      ◄────      stopping           the deadline has passed: stops the command as for `stop`
                      ◄────      left PROCESSES     the command has ended by itself; stops its other processes
                      ◄────      survivors PID...   these processes could not be killed
@@ -222,6 +224,9 @@ class _Watchdog:
         for word, *rest in self._next_orders(limit_s, end_fd):
             if word == "stop":
                 self._must_stop = True
+            elif word == "end" and command is not None and not command.has_ended():
+                self._must_stop = True
+                self._report("ending")
             elif word == "signal" and command is not None and not command.signal(int(rest[0])):
                 self._report(f"refused {rest[0]}")
 

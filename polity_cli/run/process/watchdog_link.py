@@ -4,15 +4,15 @@ A run forks its watchdog as soon as it has the lock of its role. So the watchdog
 stands for the role, and learns the term with the order to start.
 """
 
-import gc
 import os
 import signal
 import sys
-from collections.abc import Collection
 from contextlib import suppress
+from functools import partial
 
 from polity_cli.run.job import Job
 from polity_cli.run.process import watchdog
+from polity_cli.run.process.forking import fork
 from polity_cli.run.reasons import KILLED
 from polity_cli.voter.run_locks import RunLock
 
@@ -26,11 +26,7 @@ class WatchdogLink:
         self._duty: watchdog.Duty | None = None
 
     def prepare(self, job: Job, node: str, lock: RunLock) -> None:
-        """Fork a watchdog for this job, unless one is already waiting. Raises OSError.
-
-        Starting a new interpreter would take ten times as long. Only a process without threads may fork:
-        otherwise the child could inherit a lock that nobody releases.
-        """
+        """Fork a watchdog for this job, unless one is already waiting. Raises OSError."""
         duty = duty_of(job, node, lock)
         if duty != self._duty or self._has(os.WEXITED | os.WSTOPPED):
             self.dismiss()
@@ -69,22 +65,28 @@ class WatchdogLink:
 
     def _fork(self, duty: watchdog.Duty) -> None:
         pipes: list[int] = []
-        # The child must not run the handlers of this process, so signals wait until it has its own.
-        mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
         try:
             pipes += os.pipe()
             pipes += os.pipe()
             orders_r, orders_w, events_r, events_w = pipes
-            if not (pid := os.fork()):
-                os.close(orders_w)  # frees a descriptor, which listing the other descriptors needs
-                _become_watchdog(duty, orders_r, events_w, mask)
+            serve = partial(watchdog.serve, duty, orders_r, events_w)
+            pid = fork(serve, {orders_r, events_w, *duty.locks}, drop=orders_w)
             os.set_blocking(orders_w, False)  # a frozen watchdog does not read
             self.pid, self.orders, self.events, self._duty = pid, orders_w, events_r, duty
             pipes = [orders_r, events_w]
         finally:
             for fd in pipes:
                 os.close(fd)
-            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
+def environment_of(job: Job, node: str) -> dict[str, str]:
+    """The variables of a command and of its health check, except POLITY_TERM."""
+    return {
+        "POLITY_ROLE": job.role,
+        "POLITY_NODE": node,
+        "POLITY_SLOT": job.slot,
+        "POLITY_SEAT": str(job.seat),
+    }
 
 
 def duty_of(job: Job, node: str, lock: RunLock) -> watchdog.Duty:
@@ -93,35 +95,9 @@ def duty_of(job: Job, node: str, lock: RunLock) -> watchdog.Duty:
     return watchdog.Duty(
         role=job.role,
         argv=job.argv,
-        environment={
-            "POLITY_ROLE": job.role,
-            "POLITY_NODE": node,
-            "POLITY_SLOT": job.slot,
-            "POLITY_SEAT": str(job.seat),
-        },
+        environment=environment_of(job, node),
         kill_grace_s=job.bounds.kill_grace_s,
         locks=lock.fds,
         resign=[*resign, "--released", "--reason", KILLED, "--timeout", "60", "--wait"],
         stop_signal=job.stop_signal,
     )
-
-
-def _become_watchdog(duty: watchdog.Duty, orders: int, events: int, mask: Collection[int]) -> None:
-    try:
-        signal.set_wakeup_fd(-1)
-        gc.freeze()  # collecting the runner's garbage could close descriptor numbers that are reused here
-        _close_others({orders, events, *duty.locks})
-        os.setpgid(0, 0)
-        watchdog.serve(duty, orders, events, mask)
-    except BaseException:  # noqa: BLE001 - the frames below belong to the runner
-        sys.excepthook(*sys.exc_info())
-    finally:
-        os._exit(1)
-
-
-def _close_others(mine: Collection[int]) -> None:
-    """Close the descriptors that exec(2) would close, except `mine`."""
-    for fd in map(int, os.listdir("/proc/self/fd")):
-        with suppress(OSError):  # the descriptor that listed the folder is closed by now
-            if fd not in mine and not os.get_inheritable(fd):
-                os.close(fd)

@@ -1,0 +1,133 @@
+"""The checker of `polity run`: a process that runs the health check again and again.
+
+It is a process of its own so that no check can delay the runner or the watchdog, whatever the check does. For
+each check it writes a line into a pipe: why the check has failed, or nothing. When the runner closes that
+pipe or dies, the checker kills the check and exits. If the checker is killed, the kernel kills the check's
+process group (`parent_death.py`).
+"""
+
+import os
+import select
+import signal
+from collections.abc import Mapping
+from contextlib import ExitStack, suppress
+from functools import partial
+from math import ceil
+from time import sleep
+from typing import NoReturn
+
+from polity_cli.run.job import HealthCheck
+from polity_cli.run.process.command import KILL_TAKES_S, RunningCommand, exit_code_of
+from polity_cli.run.process.forking import Mask, fork
+from polity_cli.run.process.launch import launch
+from polity_cli.run.process.watchdog import POLL_S
+from polity_cli.system import processes
+from polity_cli.system.clock import boottime_s
+from polity_cli.system.signals import STOP_SIGNALS
+
+_KEPT_BYTES = 4096
+"""How much of the end of a check's output is searched for its last line."""
+_LONGEST_LINE = 300
+"""In characters. The pipe then takes each line whole."""
+_PIPE_BYTES = 65_536
+
+
+class Checker:
+    """The runner's end of a checker. `results` is a descriptor to wait for. Raises OSError."""
+
+    def __init__(self, check: HealthCheck, environment: Mapping[str, str]) -> None:
+        self.results, theirs = os.pipe()
+        try:
+            self.pid = fork(partial(_serve, check, environment, theirs), {theirs}, drop=self.results)
+        except OSError:
+            os.close(self.results)
+            raise
+        finally:
+            os.close(theirs)
+
+    def read(self) -> list[str] | None:
+        """Why each of the latest checks has failed, with "" for a success. None if the checker is dead."""
+        return os.read(self.results, _PIPE_BYTES).decode().splitlines() or None
+
+    def close(self) -> None:
+        """Have the checker kill its check and exit. A run does not wait for that."""
+        os.close(self.results)
+
+
+def _serve(check: HealthCheck, environment: Mapping[str, str], results: int, mask: Mask) -> NoReturn:
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if ignored, waitpid(2) would not return the exit status
+    for number in STOP_SIGNALS:  # systemd may send them to all processes of a unit
+        signal.signal(number, signal.SIG_IGN)
+    signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+    os.environ.update(environment)
+    processes.adopt_orphans()
+    _redirect(os.open(os.devnull, os.O_RDWR), 0, 1, 2)
+    runner = select.poll()
+    runner.register(results, 0)  # a pipe without a reader reports an error
+    with suppress(BrokenPipeError):
+        while not runner.poll(ceil(check.interval_s * 1000)):
+            try:
+                failure = _run(check, results)
+            except OSError as error:
+                failure = f"the check cannot be started: {error.strerror}"
+            os.write(results, f"{failure}\n".encode())
+    os._exit(0)
+
+
+def _run(check: HealthCheck, results: int) -> str:
+    """Run the check once, and leave none of its processes. Returns why it has failed, or ""."""
+    with ExitStack() as undo:
+        output, theirs = os.pipe()
+        undo.callback(os.close, output)
+        os.set_blocking(output, False)
+        _redirect(theirs, 1, 2)  # until the next check, so the pipe never shows an end
+        command = launch(("/bin/sh", "-c", check.command), ignored=())
+        try:
+            text = _watch(command, output, results, boottime_s() + check.timeout_s)
+            has_ended = command.has_ended()
+        finally:
+            _kill(command)
+            code = exit_code_of(command.reap())
+        with suppress(BlockingIOError):
+            text += os.read(output, _PIPE_BYTES)
+    if has_ended and not code:
+        return ""
+    how = f"ended with {code}" if has_ended else f"took over {check.timeout_s:g} s"
+    line = _last_line(text)
+    return f"the check {how}{line and f': {line}'}"
+
+
+def _watch(command: RunningCommand, output: int, results: int, until_s: float) -> bytes:
+    """Wait until the check ends, its time is up, or the runner is gone. Returns the end of its output."""
+    ready, text = select.poll(), b""
+    ready.register(results, 0)
+    for fd in (output, command.end_fd):
+        if fd is not None:
+            ready.register(fd, select.POLLIN)
+    while not command.has_ended() and (left_s := until_s - boottime_s()) > 0:
+        events = dict(ready.poll(ceil(1000 * (min(left_s, POLL_S) if command.end_fd is None else left_s))))
+        if results in events:
+            break
+        if output in events:
+            text = (text + os.read(output, _PIPE_BYTES))[-_KEPT_BYTES:]
+    return text
+
+
+def _kill(command: RunningCommand) -> None:
+    until_s = boottime_s() + KILL_TAKES_S
+    while (running := command.running()) and boottime_s() < until_s:
+        command.kill(running)
+        sleep(processes.EXIT_POLL_S)
+
+
+def _last_line(output: bytes) -> str:
+    lines = output.decode(errors="replace").strip().splitlines() or [""]
+    return "".join(c if c.isprintable() else " " for c in lines[-1][:_LONGEST_LINE]).strip()
+
+
+def _redirect(source: int, *targets: int) -> None:
+    for target in targets:
+        os.dup2(source, target)
+        os.set_inheritable(target, True)
+    if source not in targets:  # it is one of them if polity was started with that stream closed
+        os.close(source)

@@ -1,0 +1,46 @@
+"""Forks the processes that serve a run: its watchdog and its checker."""
+
+import gc
+import os
+import signal
+import sys
+from collections.abc import Callable, Collection
+from contextlib import suppress
+
+Mask = Collection[int]
+
+
+def fork(serve: Callable[[Mask], object], keep: Collection[int], drop: int) -> int:
+    """Call `serve` in a child with its own process group, and return the child's ID. Raises OSError.
+
+    Starting a new interpreter would take ten times as long. Only a process without threads may fork:
+    otherwise the child could inherit a lock that nobody releases.
+
+    The child must not run the handlers of this process, so all its signals are blocked. `serve` sets its own
+    handlers, and then the mask that it is given. Of the descriptors that exec(2) would close, the child has
+    only `keep`. It closes `drop` first, because listing the others takes a free descriptor.
+    """
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+    try:
+        if pid := os.fork():
+            return pid
+        try:
+            signal.set_wakeup_fd(-1)
+            gc.freeze()  # collecting the runner's garbage could close descriptor numbers that are reused here
+            os.close(drop)
+            _close_others(keep)
+            os.setpgid(0, 0)
+            serve(mask)
+        except BaseException:  # noqa: BLE001 - the frames below belong to the runner
+            sys.excepthook(*sys.exc_info())
+        finally:
+            os._exit(1)
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
+def _close_others(mine: Collection[int]) -> None:
+    for fd in map(int, os.listdir("/proc/self/fd")):
+        with suppress(OSError):  # the descriptor that listed the folder is closed by now
+            if fd not in mine and not os.get_inheritable(fd):
+                os.close(fd)
