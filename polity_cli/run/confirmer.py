@@ -7,6 +7,7 @@ role is lost. So a role gets a `Renewer` too while its beats fail or are late, o
 
 import os
 import threading
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from functools import partial
@@ -19,6 +20,7 @@ from polity_cli.consensus.messages import LONGEST_BEATEN_S, MOST_BEATEN, Running
 from polity_cli.consensus.tenure import Tenure, is_joint_epoch
 from polity_cli.errors import PolityError
 from polity_cli.run.held_role import HeldRole
+from polity_cli.run.job import Bounds
 from polity_cli.run.renewer import Renewer
 from polity_cli.system.clock import backoff_s, boottime_s
 from polity_cli.system.stop import Stop
@@ -29,6 +31,8 @@ _LONGEST_PAUSE_S = 5.0
 """Between beats that fail. Agents of earlier versions take each beat for a malformed message."""
 _TICK_S = 0.05
 """While a beat is unanswered, the thread looks this often for roles that are late, also for new roles."""
+_MOST_RENEWING = 16
+"""All roles of a process are late together, and each query needs a session with about five descriptors."""
 
 _Key = tuple[Client, str, bytes]
 
@@ -54,6 +58,7 @@ class Confirmer:
         self._failures = 0
         self._stopped = Stop()
         self._renewer: Renewer | None = None
+        self._limiter: threading.Semaphore | None = None
 
     def start(self) -> None:
         """Raises RuntimeError if no thread can be started."""
@@ -62,6 +67,7 @@ class Confirmer:
                 beater = _Beater(self._key)
                 self.held.client.dialer.start_thread("polity confirmer", beater.run)
                 _beaters[self._key] = beater
+            self._limiter = beater.limiters[self.bounds]
             beater.roles = (*beater.roles, self)
             beater.changed.set()
         self.is_started = True
@@ -105,7 +111,7 @@ class Confirmer:
             self._renewer.hurry()
             return
         held = self.held._replace(confirmed_s=self._confirmed_s)
-        renewer = Renewer(held, self._on_answer, self._stopped, took_s=self._took_s)
+        renewer = Renewer(held, self._on_answer, self._stopped, took_s=self._took_s, limiter=self._limiter)
         self.late_s = boottime_s() + self.bounds.patience_s
         with suppress(RuntimeError):  # this user has reached the limit of threads
             self.held.client.dialer.start_thread("polity renewer", renewer.run)
@@ -122,6 +128,10 @@ class _Beater:
         self._followed: set[Confirmer] = set()
         self._has_seen_agent = False
         self.roles: tuple[Confirmer, ...] = ()
+        self.limiters: dict[Bounds, threading.Semaphore] = defaultdict(
+            partial(threading.Semaphore, _MOST_RENEWING)
+        )
+        """By bounds, so that a short lease never waits behind the patient queries of long leases."""
         self.changed = Stop()
         """Set when `roles` changes."""
 

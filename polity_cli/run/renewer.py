@@ -1,6 +1,7 @@
 """Confirms one role by `Renew` and `who`, which all voters answer, by any way, but only after a commit."""
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
@@ -19,7 +20,8 @@ _SHORTEST_LIMIT_S = 0.8
 class Renewer:
     """`run` asks at once, and then every `check_s` seconds, until it is stopped or `stop` is set.
 
-    It calls `on_answer` with the time of each query, and the resulting tenure or error.
+    It calls `on_answer` with the time of each query, and the resulting tenure or error. Each query waits until
+    it can enter `limiter`.
     """
 
     def __init__(
@@ -29,7 +31,9 @@ class Renewer:
         stop: Stop,
         *,
         took_s: float,
+        limiter: AbstractContextManager[object] | None = None,
     ) -> None:
+        self._limiter = limiter or nullcontext()
         self._held = held
         self._on_answer = on_answer
         self._stopped = Stop(stop)
@@ -50,7 +54,10 @@ class Renewer:
         while not self._stopped.is_set():
             self._hurried, self._asked_s = Stop(self._stopped), boottime_s()
             try:
-                tenure, pause_s = self._ask(), self._pause_s()
+                with self._limiter:
+                    if self._stopped.is_set():
+                        return
+                    tenure, pause_s = self._ask(), self._pause_s()
                 self._on_answer(self._asked_s, tenure)
             except PolityError as error:
                 pause_s = min(bounds.check_s, bounds.grace_s / 6)

@@ -113,6 +113,19 @@ def restrict_to_writers(path: str) -> None:
             os.close(fd)
 
 
+def share_like(fd: int, path: str) -> None:
+    """Give a lock file the owner and the mode of the file at `path`, as far as this user may.
+
+    Otherwise one start as root would lock the usual user out. SQLite treats its own files alike.
+    """
+    with suppress(OSError):
+        own, model = os.fstat(fd), os.stat(path)
+        if own.st_nlink == 1 and not own.st_size:  # and so no link to a file that matters
+            os.fchmod(fd, model.st_mode & 0o666)
+            if (own.st_uid, own.st_gid) != (model.st_uid, model.st_gid):
+                os.fchown(fd, -1 if os.geteuid() else model.st_uid, model.st_gid)
+
+
 def _open(path: str, flags: int, mode: int) -> int:
     # O_NONBLOCK: if the path is a named pipe, opening it must not block.
     flags |= os.O_NOFOLLOW | os.O_NONBLOCK

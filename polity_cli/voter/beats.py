@@ -160,6 +160,7 @@ class BeatVoter:
                 return None
             on_error.callback(locks.release, lock)
             writer = on_error.enter_context(closing(Ledger.open(path, node)))
+            locks.share_like(lock, path)
             # The reader stays open, because the event loop may still use it after `stop`.
             reader = Ledger.open_existing(path, node, busy_timeout_s=0, one_thread=False)
             if reader is None:

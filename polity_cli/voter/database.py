@@ -165,6 +165,11 @@ class LedgerDb:
         try:
             self._connection.execute("BEGIN IMMEDIATE")
         except FAULTS as error:
+            if not self._has_thread_lock and getattr(error, "sqlite_errorname", "") == "SQLITE_BUSY":
+                raise LedgerError(
+                    f"the ledger {self.path} stays locked, and an earlier write of this process still waits",
+                    hint=f"check whether its disk is slow, and who else has it open: fuser -v {self.path}",
+                ) from error
             if not self._connection.in_transaction:
                 self._release_thread_lock()
             raise ledger_error(error, self.path) from error

@@ -141,7 +141,7 @@ def age_leases(node: DevNode, seconds: int) -> None:
 def date_leases_before_boot(node: DevNode) -> None:
     """Dates the leases in a node's ledger to an earlier boot, as its voter finds them after a reboot."""
     with closing(sqlite3.connect(ledger_of(node), timeout=LIMIT_S)) as db, db:
-        db.execute("UPDATE lease SET boot = 'an earlier boot'")
+        db.execute("UPDATE lease SET boot = 'an earlier boot' WHERE boot != ''")
 
 
 def wait_until_gossiped(cluster: DevCluster) -> None:

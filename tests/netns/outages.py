@@ -6,6 +6,7 @@ from contextlib import contextmanager
 
 from polity_cli.devcluster import wait_for
 from polity_cli.system.clock import boottime_s
+from tests.cluster.beats import wait_for_beats
 from tests.cluster.commands import OK, date_leases_before_boot
 from tests.cluster.waiters import waiting
 from tests.netns.cluster import NetCluster
@@ -19,11 +20,11 @@ _LIMIT_S = 60
 
 
 @contextmanager
-def service(folder):
+def service(folder, lease_s=LEASE_S):
     """Starts the hosts and their runs, without any configuration. Yields the runs."""
     with (
         NetCluster(len(HOSTS)) as cluster,
-        SupervisedRuns(cluster, folder, {ROLE: HOSTS}, ("--lease", str(LEASE_S)), guarded=False) as runs,
+        SupervisedRuns(cluster, folder, {ROLE: HOSTS}, ("--lease", str(lease_s)), guarded=False) as runs,
     ):
         assert cluster["n1"].polity("found", "--expect", "3", "--min-votes", "2", "--wait").returncode == OK
         try:
@@ -48,16 +49,17 @@ def wait_until_steady(runs):
     return wait_for(holder, _LIMIT_S, "one host to run the service and the others to stand by")
 
 
-def outage_s(runs, fault):
+def outage_s(runs, fault, lease_s=LEASE_S):
     """Seconds from a fault of the holder's host until the service starts on another host."""
     victim = wait_until_steady(runs)
-    time.sleep(random.uniform(1, 2))  # at any moment between two renewals
+    wait_for_beats(runs.cluster.nodes, ROLE)
+    time.sleep(random.random())  # at any moment between two renewals
     began_s = boottime_s()
     runs.cluster.isolate(victim)  # before the kill, so that no process can say goodbye
     if fault == POWER_CUT:
         runs.kill_machine(victim)
         date_leases_before_boot(runs.cluster[victim])
-    time.sleep(LEASE_S + 0.5)  # reading the history meanwhile would take the processor from the runs
+    time.sleep(lease_s + 0.5)  # reading the history meanwhile would take the processor from the runs
 
     def successor():
         starts = (event for event in runs.events() if event.kind == "start" and event.at > began_s)

@@ -4,30 +4,35 @@ One seed determines the faults, but not their timing (see `storm.py`). The judge
 commands recorded. After the storm both roles must have a running command, and each slot must have been run.
 
 In one kind of storm the agents recall the roles of failed nodes. In the other nothing is configured, and runs
-with short leases take the roles over. There the electorate changes too, and two nodes have an earlier
-release.
+with short leases take the roles over. There the electorate changes too, and agents, hooks and runs of two
+earlier releases take part. In both kinds, faults must have hit holders that only beats had renewed.
 """
 
 from __future__ import annotations
 
 import contextlib
+import os
+import signal
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
+from math import inf
 from pathlib import Path
 from random import Random
 
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import SerfError
 from polity_cli.system.clock import boottime_s
-from tests.cluster.commands import OK, ask, date_leases_before_boot
+from tests.cluster.beats import lives_by_beats
+from tests.cluster.commands import OK, ask, date_leases_before_boot, ledger_of
 from tests.judges.runs import Verdict
 from tests.netns.cluster import NetCluster
 from tests.netns.slot_jobs import SlotJobs
 from tests.netns.supervised_runs import TEND, SupervisedRuns, config
+from tests.support import hooks
 from tests.support.clocks import HOUR_S, YEAR_S, step, steppable
-from tests.support.disks import fill, make_room, small_disk
-from tests.support.releases import BEFORE_TAKE_OVER, export, install
+from tests.support.disks import fill, make_room, small_disk, stall, stallable, unstall
+from tests.support.releases import BEFORE_BEATS, BEFORE_TAKE_OVER, ROOT, exported, install, replace_agent, use
 
 Attack = Callable[[str], None]
 POSTS = {"job": ("n1", "n2", "n3"), "chore": ("n3", "n4", "n5")}
@@ -35,7 +40,10 @@ PERIODS_S = {"hourly": 20.0, "nightly": 50.0}
 """No fault lasts so long, so each node is up at some time of each slot."""
 BOUNDS = ("--check", "0.5", "--grace", "3", "--kill-grace", "1")
 SHORT_LEASE = ("--lease", "2")
-OLD_NODES = ("n2", "n5")
+OLDEST_NODE = "n2"
+"""Its agent and its runs are those of BEFORE_TAKE_OVER."""
+OLD_RUNS_NODE = "n5"
+"""Its runs are those of BEFORE_BEATS, and so is its agent after the first restart."""
 TAKEOVER_S = 5.0
 LONG_S = (11.0, 14.0)
 """Faults so long that another node takes the role over and runs the command before this one returns."""
@@ -47,13 +55,29 @@ _ORDERS = 0.4
 """Probability of an additional recall or transfer."""
 _LOOK_S = 0.1
 _LEAST_HANDOVERS, _LEAST_WRITES = 2, 20
-_PATIENCE_S = 60.0
+_PATIENCE_S = 90.0
+"""An earlier release waits for the bound of the beats, which is a minute ahead."""
+_BEATS_S = 4.0
+"""How long a fault waits for a holder that only beats renew. Some sets of voters keep no beats."""
 
 
 class FaultInjector:
     """Causes faults for the nodes that run the commands, and repairs everything after each."""
 
-    def __init__(self, runs: SupervisedRuns, jobs: SlotJobs, rng: Random, *, changes_voters: bool) -> None:
+    def __init__(
+        self,
+        runs: SupervisedRuns,
+        jobs: SlotJobs,
+        rng: Random,
+        *,
+        changes_voters: bool,
+        releases: Sequence[Path],
+    ) -> None:
+        self.beaten = 0
+        """How many rounds of faults began while only beats renewed a role."""
+        self._sources = (ROOT, *releases)
+        self._replaced: set[str] = set()
+        """Nodes with an agent of another version."""
         self._runs = runs
         self._jobs = jobs
         self._rng = rng
@@ -66,7 +90,9 @@ class FaultInjector:
             (self._hit_node, 1),
             (self._cut, 2),
             (self._fill_disk, 1),
+            (self._stall_disks, 2),
             (self._cut_power, 2),
+            (self._change_programs, 2),
             (runs.pause_machine, 2),
         )
         self._short = self._kinds(
@@ -76,7 +102,11 @@ class FaultInjector:
             (self._cut, 1),
             (self._fill_disk, 1),
             (self._step_clock, 1),
+            (self._stall_disks, 1),
+            (self._stop_agent, 2),
+            (self._change_programs, 1),
             (self._cut_power, 1),
+            (self._cut_all_power, 1),
             (runs.pause_machine, 1),
         )
 
@@ -90,6 +120,8 @@ class FaultInjector:
         until_s = time.monotonic() + seconds
         count = 0
         while time.monotonic() < until_s or not is_enough():
+            self._wait(_BEATS_S, self._has_beats)
+            self.beaten += self._has_beats()
             kinds, lasts_s = (self._short, SHORT_S) if count % 3 else (self._long, LONG_S)
             with self._change_of_voters() if self._changes_voters else contextlib.nullcontext():
                 for role in POSTS:
@@ -114,6 +146,10 @@ class FaultInjector:
         self._weakened.clear()
         for node in cluster.nodes:
             make_room(node.state_dir)
+            unstall(node)
+            hooks.remove_hook(node)
+        while self._replaced:
+            cluster[self._replaced.pop()].kill_voter()
         while self._powered_off:
             date_leases_before_boot(cluster[self._powered_off.pop()])
         for name in self._runs.paused_machines:
@@ -128,10 +164,14 @@ class FaultInjector:
             with contextlib.suppress(SerfError):
                 node.start()
 
-    def _wait(self, seconds: float) -> None:
+    def _has_beats(self) -> bool:
+        ledgers = [ledger_of(node) for node in self._runs.cluster.nodes]
+        return any(sum(lives_by_beats(ledger, role) for ledger in ledgers) >= 3 for role in POSTS)
+
+    def _wait(self, seconds: float, is_over: Callable[[], bool] = lambda: False) -> None:
         """Waits, and restarts ended runs on running machines, like systemd."""
         until_s = time.monotonic() + seconds
-        while time.monotonic() < until_s:
+        while time.monotonic() < until_s and not is_over():
             up = [node.name for node in self._runs.cluster.nodes if node.serf_pid is not None]
             if up:
                 self._jobs.fire(up)
@@ -169,6 +209,50 @@ class FaultInjector:
     def _cut_power(self, name: str) -> None:
         self._runs.kill_machine(name)
         self._powered_off.add(name)
+
+    def _cut_all_power(self, name: str) -> None:
+        """The other nodes boot at once, and only their ledgers know of the command on `name`."""
+        self._runs.cluster.isolate(name)
+        for node in self._runs.cluster.nodes:
+            if node.name != name and node.name not in self._runs.paused_machines:
+                self._runs.kill_machine(node.name)
+                date_leases_before_boot(node)
+                node.spawn_serf()
+                node.start_voter()
+
+    def _stall_disks(self, name: str) -> None:
+        """Stalls the disk of this node and of random others, and sometimes cuts the node off too."""
+        flush_s = self._rng.choice((2.0, inf))
+        for node in self._runs.cluster.nodes:
+            if node.name == name or self._rng.random() < 0.7:
+                self._runs.log(f"flushes take {flush_s:g} s on {node.name}")
+                stall(node, flush_s)
+        if self._rng.random() < 0.5:
+            self._cut(name)
+
+    def _stop_agent(self, name: str) -> None:
+        """Stops or reloads the agents of random nodes, and sometimes cuts this node off."""
+        for node in self._rng.sample(self._runs.cluster.nodes, 3):
+            number = self._rng.choice((signal.SIGTERM, signal.SIGHUP))
+            self._runs.log(f"{number.name} to the agent of {node.name}")
+            if (pid := node.voter_pid) is not None:
+                os.kill(pid, number)
+        if self._rng.random() < 0.5:
+            self._cut(name)
+
+    def _change_programs(self, name: str) -> None:
+        """Cuts the node off, and lets programs without the agents' memory answer for two other voters."""
+        self._cut(name)
+        for node in self._rng.sample([it for it in self._runs.cluster.running if it.name != name] * 2, 2):
+            source, kind = self._rng.choice(self._sources), self._rng.choice(("agent", "hook", "lone hook"))
+            self._runs.log(f"{node.name} gets the {kind} of {source.name}")
+            if kind == "agent":
+                self._replaced.add(node.name)
+                replace_agent(node, source)
+            else:
+                hooks.add_hook(node, source)
+            if kind == "lone hook":
+                node.kill_voter()
 
     def _kill_parts(self, name: str) -> None:
         choices = (
@@ -223,22 +307,27 @@ def runs_storm(
     Raises Violation if a rule was broken, and SerfTimeout if a command does not run at the end.
     """
     env = {**(TEND if take_over else config(folder, (*POSTS, *PERIODS_S), TAKEOVER_S)), **steppable()}
+    env |= stallable(folder)
+    releases = [exported(commit, folder) for commit in (BEFORE_TAKE_OVER, BEFORE_BEATS) if take_over]
     bounds = SHORT_LEASE if take_over else BOUNDS
     with (
-        NetCluster(5, env=env) as cluster,
+        NetCluster(5, env=env, serf_config=hooks.SERF_CONFIG) as cluster,
         ExitStack() as disks,
-        SupervisedRuns(cluster, folder, POSTS, bounds, bounds_on=dict.fromkeys(OLD_NODES, BOUNDS)) as runs,
+        SupervisedRuns(cluster, folder, POSTS, bounds, bounds_on={OLDEST_NODE: BOUNDS}) as runs,
     ):
-        if take_over:
-            _install_release(cluster, folder / "release")
         for node in cluster.nodes:
             disks.enter_context(small_disk(node))
+        if take_over:
+            install(cluster[OLDEST_NODE], releases[0])
+            use(cluster[OLD_RUNS_NODE], releases[1])
         try:
             assert cluster["n1"].polity("found", "--expect", "5", "--wait").returncode == OK
             runs.restart()
             _wait_at_work(runs, 0.0)
             jobs = SlotJobs(runs, folder, PERIODS_S, BOUNDS)
-            injector = FaultInjector(runs, jobs, Random(f"{seed} runs"), changes_voters=take_over)
+            injector = FaultInjector(
+                runs, jobs, Random(f"{seed} runs"), changes_voters=take_over, releases=releases
+            )
 
             def is_enough() -> bool:
                 """On a busy machine few faults fit into the time, and they may all miss the holders."""
@@ -252,20 +341,15 @@ def runs_storm(
             wait_for(jobs.are_over, _PATIENCE_S, "all slots to be run")
             verdict = runs.judge(instant_s=INSTANT_S)
             slots = jobs.judge()
+            assert injector.beaten, "no fault has hit a holder that only beats had renewed"
         except BaseException:
             report(runs.evidence())
             raise
         codes = dict(sorted(runs.codes.items()))
         epoch = ask(cluster["n1"], "voters").data["epoch"]
-        report(f"seed {seed}: {count} attacks, {verdict}; {slots}; epoch {epoch}; runs ended with {codes}")
+        attacks = f"{count} attacks, {injector.beaten} on beats"
+        report(f"seed {seed}: {attacks}, {verdict}; {slots}; epoch {epoch}; runs ended with {codes}")
         return verdict
-
-
-def _install_release(cluster: NetCluster, folder: Path) -> None:
-    folder.mkdir()
-    assert export(BEFORE_TAKE_OVER, folder), f"this checkout lacks the commit {BEFORE_TAKE_OVER}"
-    for name in OLD_NODES:
-        install(cluster[name], folder)
 
 
 def _wait_at_work(runs: SupervisedRuns, since_s: float) -> None:

@@ -12,6 +12,7 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.system.clock import boottime_s
+from tests.cluster.beats import wait_for_beats
 from tests.cluster.commands import OK, ask
 from tests.judges.runs import Event
 from tests.netns.cluster import NetCluster
@@ -43,6 +44,7 @@ def test_no_command_of_a_paused_node_runs_beside_another(networks: None, tmp_pat
         runs.restart(*HOLDERS.values())
         wait_for(lambda: all(beats(*item) for item in HOLDERS.items()), 60, "all roles to be run")
         runs.restart("n2")
+        wait_for_beats(cluster.nodes, *HOLDERS)
         (watchdog,) = runs.pids("n4", "watchdog")
         runs.pause("n4", "watchdog")
         runs.pause("n3", "runner")

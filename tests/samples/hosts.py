@@ -35,6 +35,13 @@ def on_all(site: Site, script: str) -> list[str]:
         return list(pool.map(lambda host: host.do(script), site.hosts))
 
 
+def lives_by_beats(host: Host, role: str) -> bool:
+    """See `tests/cluster/beats.py`."""
+    code = "import sys; from tests.cluster.beats import *; sys.exit(not lives_by_beats(*sys.argv[1:]))"
+    ledger = f"/var/lib/polity/polity@{host.name}.ledger"
+    return host.run(f"/opt/polity/bin/python -c '{code}' {ledger} {role}").returncode == 0
+
+
 def node_json(host: Host) -> str:
     """The sample, edited for this host as the manual says."""
     node = json.loads((SAMPLES / "serf/node.json").read_text())

@@ -112,6 +112,8 @@ echo '0.00 0.00 0.00 0/100 1' >/run/loadavg
 mount --bind /run/loadavg /proc/loadavg
 mount --bind /proc/sys /proc/sys
 mount -o remount,bind,ro /proc/sys
+cat /proc/sys/kernel/random/uuid >/run/boot_id
+mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
 mount -t sysfs -o ro sysfs /sys
 mount -t cgroup2 cgroup2 /sys/fs/cgroup
 # systemd would talk to the console of the machine.

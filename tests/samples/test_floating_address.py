@@ -11,13 +11,14 @@ import pytest
 from tests.samples import floating
 from tests.samples.conftest import Sites
 from tests.samples.floating import ADDRESS, Witness, answering, steady_holder
-from tests.samples.hosts import on_all, set_up, wait_for
+from tests.samples.hosts import lives_by_beats, on_all, set_up, wait_for
 from tests.samples.machine import Host, Site
 from tests.samples.recipe_pages import commands, text
 from tests.support.needs import demand
 
 pytestmark = pytest.mark.slow
 PAGE = "floating-address"
+BOOT_ID = "/proc/sys/kernel/random/boot_id"
 PROCESSES = """
 polity=$(systemctl show --property=MainPID --value address)
 watchdog=$(pgrep -P $polity)
@@ -92,6 +93,19 @@ def test_a_reboot(site: Site, witness: Witness) -> None:
         holder.do("systemctl start shutdown.target")
         assert "not given back" not in holder.log()
         site.pull_plug(holder)
+
+
+def test_the_other_hosts_boot_anew_and_the_holder_stays_away(site: Site, witness: Witness) -> None:
+    with fault(site, witness) as holder:
+        others = [host for host in site.hosts if host is not holder]
+        wait_for(lambda: all(lives_by_beats(host, "address") for host in others), 60, "only beats to renew")
+        boots = {host.read(BOOT_ID) for host in site.hosts}
+        site.cut(holder)
+        for host in others:
+            site.pull_plug(host)
+        for host in others:
+            site.plug_in(host)
+            assert host.read(BOOT_ID) not in boots
 
 
 def test_the_commands_that_show_and_move_it(site: Site, witness: Witness) -> None:

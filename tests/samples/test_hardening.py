@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.samples.hosts import node_json, wait_for
+from tests.samples.hosts import lives_by_beats, node_json, wait_for
 from tests.samples.page import installation
 
 COMMAND = """#!/bin/sh -e
@@ -75,3 +75,5 @@ def test_the_unit_is_confined_and_commands_and_other_users_still_work(new_site):
     host.do("systemctl daemon-reload; systemctl restart polity")
     check(host, 3.5)
     host.do("polity elect strict --wait --timeout 50; polity doctor")
+    host.do("systemd-run --quiet polity run beaten --lease 3 -- sleep 600")
+    wait_for(lambda: lives_by_beats(host, "beaten"), 60, "the confined agent to keep beats")

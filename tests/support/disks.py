@@ -1,10 +1,12 @@
-"""Small file systems that a test can fill. Only root can mount them."""
+"""Small file systems that a test can fill, which only root can mount; and disks that stall."""
 
 from __future__ import annotations
 
 import contextlib
+import shutil
 import subprocess
 from collections.abc import Iterator
+from math import inf
 from pathlib import Path
 
 from polity_cli.devcluster import DevNode
@@ -46,6 +48,23 @@ def fill(folder: Path | str) -> None:
 def make_room(folder: Path | str) -> None:
     """Frees the space that `fill` used."""
     _filler(folder).unlink(missing_ok=True)
+
+
+def stallable(folder: Path) -> dict[str, str]:
+    """The environment for nodes whose disks a test will stall. Compiles `slow_flush.c` into this folder."""
+    demand(None if shutil.which("cc") else "there is no `cc`; `scripts/setup --all` installs it")
+    library, source = folder / "slow_flush.so", Path(__file__).with_name("slow_flush.c")
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
+    return {"LD_PRELOAD": str(library)}
+
+
+def stall(node: DevNode, flush_s: float = inf) -> None:
+    """Lets each flush of the node's processes take this long, until `unstall`."""
+    Path(f"{node.state_dir}.flush").write_text(str(flush_s))
+
+
+def unstall(node: DevNode) -> None:
+    Path(f"{node.state_dir}.flush").unlink(missing_ok=True)
 
 
 def _filler(folder: Path | str) -> Path:

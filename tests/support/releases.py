@@ -6,6 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from polity_cli.devcluster import wait_for
+from tests.support.needs import demand
 
 ROOT = Path(__file__).parents[2]
 RELEASES = ("691cdb0", "290e780", "eca6b01")
@@ -13,6 +14,8 @@ BEFORE_TAKE_OVER = "290e780"
 """A release whose runs neither mark their tenures nor queue."""
 WITH_HORIZONS = "290e780"
 """A release whose changes of the electorate delete forgotten roles, and raise the horizon."""
+BEFORE_BEATS = "eca6b01"
+"""A release whose runs take over by `--lease`, and renew only by commits."""
 
 
 def export(commit, folder):
@@ -24,11 +27,32 @@ def export(commit, folder):
     return compileall.compile_dir(folder, quiet=1)
 
 
-def install(node, source):
-    """Let the node's agent and all its later commands use the package in the folder `source`."""
+def exported(commit, folder):
+    """Like `export`, into a new folder below `folder`, which it returns."""
+    (source := folder / commit).mkdir()
+    demand(None if export(commit, source) else f"there is no commit {commit} in this checkout")
+    return source
+
+
+def use(node, source):
+    """Let the node's later processes use the package in the folder `source`."""
     # Without PYTHONSAFEPATH, `python -m` would prefer the package in the current folder.
     env = {**node.settings.env, "PYTHONPATH": str(source), "PYTHONSAFEPATH": "1"}
     node.settings = replace(node.settings, env=env)
+
+
+def replace_agent(node, source):
+    """Kill the node's agent and start that of `source`. Later processes have the node's own version."""
+    settings = node.settings
+    use(node, source)
+    node.kill_voter()
+    node.start_voter()
+    node.settings = settings
+
+
+def install(node, source):
+    """Let the node's agent and all its later commands use the package in the folder `source`."""
+    use(node, source)
     node.kill_voter()
     node.voter_log.write_text("")
     node.start_voter()

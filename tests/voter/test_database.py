@@ -387,6 +387,16 @@ def test_a_transaction_fails_while_another_process_has_the_lock(path):
     ledger.close()
 
 
+def test_a_lock_of_this_process_is_not_blamed_on_another_process(path):
+    with (
+        contextlib.closing(open_ledger(path)) as slow,
+        contextlib.closing(open_ledger(path, busy_timeout_s=0.05)) as ledger,
+    ):
+        with slow.transaction("leader"), refused("an earlier write of this process"):
+            promise(ledger, "leader", 1)
+        assert promise(ledger, "leader", 1).promised == ballot(1)
+
+
 def test_a_transaction_waits_for_the_lock(path):
     def hold(pipe):
         with open_ledger(path).transaction("leader") as transaction:

@@ -1,0 +1,189 @@
+"""Leases that real agents renew in their memory. `tests/netns/runs_storm.py` adds random faults."""
+
+import os
+import select
+import signal
+import stat
+import subprocess
+import sys
+import time
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+import pytest
+
+from polity_cli.devcluster import wait_for
+from polity_cli.system.processes import is_running
+from tests.cluster.beats import wait_for_beats
+from tests.cluster.commands import OK, VACANT, ask, founded, ledger_of, ok, start
+from tests.cluster.runs import end, pid_in, running
+from tests.support import hooks
+from tests.support.disks import stall, stallable, unstall
+from tests.support.needs import demand
+from tests.support.releases import BEFORE_BEATS, BEFORE_TAKE_OVER, ROOT, exported, replace_agent
+
+pytestmark = pytest.mark.slow
+LEASE_S = 3
+NOBODY = 65534
+HOLDS = """
+import os, resource, select, sys
+from polity_cli import Polity
+import polity_cli.run.hold
+resource.setrlimit(resource.RLIMIT_NOFILE, (1024, 1024))
+user, count, lease_s = map(int, sys.argv[2:])
+os.setuid(user)  # after the imports, since only root may be able to read the source
+polity = Polity.connect(vote=False)
+holds = [polity.hold(f"{sys.argv[1]}-{n}", lease_s=lease_s).acquire() for n in range(count)]
+print(flush=True)
+most = 0
+while not select.select([sys.stdin], [], [], 0.02)[0]:
+    most = max(most, len(os.listdir("/proc/self/fd")))
+print(sum(hold.valid for hold in holds), most, flush=True)
+os._exit(0)
+"""
+
+
+@pytest.fixture(scope="module")
+def options(tmp_path_factory):
+    return {
+        "voters": "agent",
+        "env": stallable(tmp_path_factory.mktemp("flush")),
+        "serf_config": hooks.SERF_CONFIG,
+    }
+
+
+@pytest.fixture
+def nodes(shared_cluster, options):
+    nodes = founded(shared_cluster(3, **options), "--min-votes", "2").nodes
+    yield nodes
+    for node in nodes:
+        unstall(node)
+        hooks.remove_hook(node)
+
+
+@contextmanager
+def service(node, role, pid, *options):
+    command = ("sh", "-c", f"echo $$ >{pid}; exec sleep 600")
+    with running(node, role, "--wait", "--lease", str(LEASE_S), *options, "--", *command) as run:
+        yield run
+
+
+@contextmanager
+def holds(node, name, count, lease_s, *, user=None):
+    """Yields a function that ends the process, and returns its valid holds and its most descriptors."""
+    env = node.env if user is None else node.env | {"POLITY_STATE_DIR": "/nonexistent/polity"}
+    line = [sys.executable, "-c", HOLDS, name, *map(str, (user or os.geteuid(), count, lease_s))]
+    with subprocess.Popen(line, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        try:
+            assert select.select([process.stdout], [], [], 120)[0]
+            assert process.stdout.readline()
+            yield lambda: tuple(map(int, process.communicate(b"\n", 30)[0].split()))
+        finally:
+            process.kill()
+
+
+def survive(runs, seconds):
+    time.sleep(seconds)
+    for run in runs:
+        assert run.poll() is None, end(run)
+
+
+def restart_agent(node, number):
+    starts = node.voter_log.read_text().count("voting as")
+    os.kill(node.voter_pid, number)
+    if number != signal.SIGHUP:
+        wait_for(lambda: node.voter_pid is None, 30, "the agent to end")
+        node.start_voter()
+    wait_for(lambda: node.voter_log.read_text().count("voting as") > starts, 30, "the agent to vote again")
+
+
+def test_seats_and_another_users_block_outlast_stalled_disks_and_a_seat_is_then_taken_over(nodes, tmp_path):
+    demand("only root can become another user" if os.geteuid() else None)
+    n1, n2, n3 = nodes
+    with ExitStack() as stack:
+        runs = [stack.enter_context(service(n, "seats", tmp_path / n.name, "--max", "2")) for n in (n1, n2)]
+        finish = stack.enter_context(holds(n3, "guest", 1, LEASE_S, user=NOBODY))
+        pids = [pid_in(tmp_path / node.name) for node in (n1, n2)]
+        runs.append(stack.enter_context(service(n3, "seats", tmp_path / "n3", "--max", "2")))
+        wait_for_beats(nodes, "seats", "seats#2", "guest-0")
+        for flush_s in (2.0, float("inf")):
+            for node in nodes:
+                stall(node, flush_s)
+            with n1.popen("elect", f"during-{flush_s}"):  # its votes take the ledgers' write locks
+                survive(runs, LEASE_S)
+        for node in nodes:
+            unstall(node)
+        assert finish()[0] == 1
+        assert not (tmp_path / "n3").exists()
+        runs[0].send_signal(signal.SIGSTOP)
+        pid_in(tmp_path / "n3")
+        assert list(map(is_running, pids)) == [False, True]
+    assert not any("another process" in node.voter_log.read_text() for node in nodes)
+
+
+def test_a_service_outlasts_agents_that_are_stopped_reloaded_or_killed_beside_a_hook(nodes, tmp_path):
+    n1, n2, n3 = nodes
+    hooks.add_hook(n2)
+    with service(n1, "restarts", tmp_path / "n1") as holder:
+        pid_in(tmp_path / "n1")
+        with service(n2, "restarts", tmp_path / "n2") as waiter:
+            for node, number in ((n1, signal.SIGHUP), (n2, signal.SIGKILL), (n3, signal.SIGTERM)):
+                restart_agent(node, number)
+            wait_for_beats(nodes, "restarts")
+            survive([holder, waiter], 0)
+            assert not (tmp_path / "n2").exists()
+
+
+def test_programs_without_the_agents_memory_cover_the_beats(nodes, tmp_path):
+    """The holder's node stands still, and its successors ask only programs that never heard a beat."""
+    n1, n2, n3 = nodes
+    programs = [
+        (hooks.add_hook, ROOT),
+        (hooks.add_hook, exported(BEFORE_BEATS, tmp_path)),
+        (replace_agent, exported(BEFORE_TAKE_OVER, tmp_path)),
+    ]
+    with ExitStack() as stack:
+        stack.enter_context(holds(n1, "covered", len(programs), LEASE_S))
+        wait_for_beats(nodes, *(f"covered-{number}" for number in range(len(programs))))
+        for node in (n2, n3):
+            node.kill_voter()
+            stack.callback(node.kill_voter)
+        n1.pause()
+        for number, (start_program, source) in enumerate(programs):
+            role = f"covered-{number}"
+            for node in (n2, n3):
+                hooks.remove_hook(node)
+                start_program(node, source)
+            wait_for(lambda role=role: ask(n2, "recall", role).code in (OK, VACANT), 60, "the recall")
+            with running(n2, role, "--", "true") as successor:
+                assert any("once the earlier one" in line for line in successor.stderr), "it has not waited"
+
+
+def test_two_hundred_holds_outlast_a_restart_of_their_agent_and_a_change_of_the_voters(cluster):
+    n1, n2, _ = nodes = founded(cluster(3, voters="agent"), "--min-votes", "2").nodes
+    with holds(n1, "shard", 200, 10) as finish:
+        n1.kill_voter()
+        start(n1)
+        ok(ask(n2, "voters", "rule", "--min-votes", "3"))
+        wait_for_beats(nodes, *(f"shard-{number}" for number in range(0, 200, 20)))
+        valid, descriptors = finish()
+    assert valid == 200
+    assert descriptors <= 768, "a quarter of the usual limit is left to the program"
+
+
+def test_the_lock_of_the_beats_belongs_to_the_ledgers_owner_after_root_has_run_the_agent(cluster):
+    demand("only root can give a file away" if os.geteuid() else None)
+    (node,) = cluster(1, voters="agent").nodes
+    node.kill_voter()
+    lock = Path(f"{ledger_of(node)}-beats")
+    with suppress(FileNotFoundError):
+        lock.unlink()
+    os.chown(ledger_of(node), NOBODY, NOBODY)
+    ledger_of(node).chmod(0o660)
+    node.start_voter()
+
+    def is_like_the_ledger():
+        found = lock.stat()
+        return (found.st_uid, found.st_gid, stat.S_IMODE(found.st_mode)) == (NOBODY, NOBODY, 0o660)
+
+    wait_for(lambda: lock.exists() and is_like_the_ledger(), 20, "the lock to be like the ledger")
