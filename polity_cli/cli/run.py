@@ -122,7 +122,7 @@ _DOCKER = HealthCheck("")
     metavar="SECONDS",
     callback=_whole_seconds,
     help="For services: the time after which another run takes ROLE over if this node dies. Sets --check, "
-    "--grace and --kill-grace. Below 10 seconds, it needs agents.",
+    "--grace and --kill-grace. Below 10 seconds, it needs agents, which renew it without their disks.",
 )
 @click.option(
     "--take-over/--no-take-over",
@@ -137,7 +137,9 @@ _DOCKER = HealthCheck("")
     callback=_signal,
     help="The signal that asks CMD to stop.",
 )
-@seconds_option("--check", 5.0, "How often to ask a quorum whether this node still holds ROLE.")
+@seconds_option(
+    "--check", 5.0, "How often to renew the lease, and ask a quorum whether this node still holds ROLE."
+)
 @seconds_option("--grace", 30.0, "How long CMD may keep running without a confirmation from a quorum.")
 @seconds_option("--kill-grace", 10.0, "The time between the stop signal and KILL.")
 @click.option(

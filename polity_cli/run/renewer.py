@@ -20,8 +20,8 @@ _SHORTEST_LIMIT_S = 0.8
 class Renewer:
     """`run` asks at once, and then every `check_s` seconds, until it is stopped or `stop` is set.
 
-    It calls `on_answer` with the time of each query, and the resulting tenure or error. Each query waits until
-    it can enter `limiter`.
+    It calls `on_answer` with the time of each query, and the resulting tenure or error. Each query waits
+    until it can enter `limiter`.
     """
 
     def __init__(

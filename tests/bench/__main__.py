@@ -36,6 +36,7 @@ from tests.bench.failover import measure_successions
 from tests.bench.faults import measure_faults
 from tests.bench.hold import measure_holds
 from tests.bench.http import measure_checks, measure_monitoring
+from tests.bench.idle import measure_idle_services
 from tests.bench.jobs import measure_jobs
 from tests.bench.links import measure_links
 from tests.bench.load import measure_load
@@ -44,6 +45,7 @@ from tests.bench.recipes import measure_recipes
 from tests.bench.soak import measure_long_life
 from tests.bench.takeover import measure_busy_machine, measure_packet_loss, measure_take_overs
 from tests.bench.ticks import moments, wait_for_moment
+from tests.netns.outages import LEASE_S
 from tests.support.sessions import session_on
 
 ROLE = "bench"
@@ -64,6 +66,7 @@ def main() -> None:
             "http",
             "takeover",
             "busy",
+            "idle",
             "loss",
             "queue",
             "hold",
@@ -76,7 +79,8 @@ def main() -> None:
         help="elections; how long a role has no living holder (needs root); many roles and voters; "
         "elections beside etcd; under faults (needs root); what checks by HTTP cost an agent; "
         "how soon a service is back, beside keepalived (needs root); whether a busy machine ends a healthy "
-        "service (needs root); whether lost packets do (needs root); "
+        "service (needs root); what idle services cost, beside etcd; "
+        "whether lost packets end a service (needs root); "
         "how soon and in which order waiters are served, beside etcd; "
         "the same for blocks of Python; "
         "operations a second with 1 to 64 clients, beside etcd; "
@@ -93,16 +97,22 @@ def main() -> None:
         metavar="NODES,HOOK_MS,JOBS,JOB_S",
         help="of jobs: only this row; 0 ms: agents",
     )
+    parser.add_argument("--lease", type=int, default=LEASE_S, metavar="SECONDS", help="of takeover and busy")
+    parser.add_argument(
+        "--only-writer", action="store_true", help="of busy: load the disk, but not the cores"
+    )
     options = parser.parse_args()
     report = Report()
     if options.what == "succession":
         measure_successions(report, 3 if options.quick else 10)
     elif options.what == "takeover":
-        measure_take_overs(report, 2 if options.quick else 10)
+        measure_take_overs(report, 2 if options.quick else 10, options.lease)
     elif options.what == "recipes":
         measure_recipes(report, 2 if options.quick else 10)
     elif options.what == "busy":
-        measure_busy_machine(report, 30 if options.quick else 600)
+        measure_busy_machine(report, 30 if options.quick else 600, options.lease, options.only_writer)
+    elif options.what == "idle":
+        measure_idle_services(report, 25 if options.quick else 100)
     elif options.what == "loss":
         measure_packet_loss(report, 60 if options.quick else 600)
     elif options.what == "queue":

@@ -1,4 +1,4 @@
-"""`scripts/bench takeover`, `busy` and `loss`: a service with `--lease 2` on three hosts in namespaces.
+"""`scripts/bench takeover`, `busy` and `loss`: a service with a short lease on three hosts in namespaces.
 
 They need root. An outage lasts from the fault until the first instruction of the next command, or until
 another keepalived has the address. The two take turns.
@@ -20,28 +20,28 @@ from tests.bench.keepalived import keepalived
 from tests.netns.namespace import ENV, obstacle
 from tests.netns.outages import FAULTS, LEASE_S, ROLE, outage_s, service, wait_until_steady
 
-_AIM_S = 2.5
+_BEYOND_LEASE_S = 0.5
 _SPINNERS_PER_CORE = 4
 _SPIN = "while :; do :; done"
 _WRITE = 'while :; do dd if=/dev/zero of="$0" bs=1M count=32 conv=fsync; done'
 
 
-def measure_take_overs(report, rounds):
+def measure_take_overs(report, rounds, lease_s):
     if reason := obstacle():
         sys.exit(f"not here: {reason}")
     if shutil.which("keepalived", path=ENV["PATH"]) is None:
         sys.exit("not here: there is no `keepalived`; `scripts/setup --bench` installs it")
-    with TemporaryDirectory() as folder, service(Path(folder)) as runs, keepalived() as peer:
+    with TemporaryDirectory() as folder, service(Path(folder), lease_s) as runs, keepalived() as peer:
         for fault in FAULTS:
             ours, theirs, peer.overlaps = [], [], 0
             for _ in range(rounds):
-                ours.append(outage_s(runs, fault))
+                ours.append(outage_s(runs, fault, lease_s))
                 wait_until_steady(runs)
                 theirs.append(peer.outage_s(fault))
                 print(f"    {fault}: {ours[-1]:.2f} s, keepalived {theirs[-1]:.2f} s", file=sys.stderr)
             runs.judge(instant_s=0)
-            what = f"{fault}: service is back"
-            report.at_most(f"{what}, longest of {rounds}", max(ours), _AIM_S, "s", "no two ran at once")
+            what, aim_s = f"{fault}: --lease {lease_s} is back", lease_s + _BEYOND_LEASE_S
+            report.at_most(f"{what}, longest of {rounds}", max(ours), aim_s, "s", "no two ran at once")
             detail = (
                 f"{median(ours):.2f} s / {median(theirs):.2f} s; keepalived's longest {max(theirs):.2f} s, "
                 f"two masters {peer.overlaps} times"
@@ -49,12 +49,12 @@ def measure_take_overs(report, rounds):
             report.at_most(f"{what}, to keepalived", median(ours) / median(theirs), 1, "x", detail)
 
 
-def measure_busy_machine(report, seconds):
-    """Counts how often a healthy service is ended while other processes take all cores and the disk."""
+def measure_busy_machine(report, seconds, lease_s, only_writer):
+    """Counts how often a healthy service is ended while other processes take the disk, and all cores."""
     if reason := obstacle():
         sys.exit(f"not here: {reason}")
-    spinners = _SPINNERS_PER_CORE * len(os.sched_getaffinity(0))
-    with TemporaryDirectory() as folder, service(Path(folder)) as runs:
+    spinners = 0 if only_writer else _SPINNERS_PER_CORE * len(os.sched_getaffinity(0))
+    with TemporaryDirectory() as folder, service(Path(folder), lease_s) as runs:
         wait_until_steady(runs)
         began_s = boottime_s()
         with closing(Children()) as load:
@@ -67,7 +67,7 @@ def measure_busy_machine(report, seconds):
             average = os.getloadavg()[0]
         restarts = _restarts(runs, began_s)
     detail = f"{spinners} busy loops and a writer that syncs; load {average:.1f}"
-    report.at_most(f"--lease {LEASE_S}: healthy service ended in {seconds} s", restarts, 0, "", detail)
+    report.at_most(f"--lease {lease_s}: healthy service ended in {seconds} s", restarts, 0, "", detail)
 
 
 def measure_packet_loss(report, seconds):
