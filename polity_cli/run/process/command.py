@@ -87,6 +87,9 @@ class RunningCommand:
 
     def reap_orphans(self) -> None:
         """Reap the adopted processes that have ended."""
+        with suppress(ChildProcessError):
+            if os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None:
+                return  # much cheaper than reading /proc, which an idle watchdog would do at each wake-up
         for pid in processes.children(os.getpid()):
             if pid != self.pid:
                 reap(pid)
