@@ -103,7 +103,10 @@ class Confirmer:
     def on_failure(self) -> None:
         """The first beat of a lease fails, because it only makes the voters note the lease."""
         self._failures += 1
-        self.due_s = boottime_s() + backoff_s(self._failures, self.bounds.patience_s / 4, _LONGEST_PAUSE_S)
+        now_s, patience_s = boottime_s(), self.bounds.patience_s
+        # Renewers cannot carry hundreds of roles, so beats must be back before the last one runs out.
+        longest_s = patience_s if now_s < self._confirmed_s + self.bounds.grace_s else _LONGEST_PAUSE_S
+        self.due_s = now_s + backoff_s(self._failures, patience_s / 4, min(longest_s, _LONGEST_PAUSE_S))
 
     def ask_now(self) -> None:
         """Have a renewer ask a quorum at once."""

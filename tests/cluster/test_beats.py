@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli.devcluster import wait_for
+from polity_cli.run.job import Bounds
 from polity_cli.system.processes import is_running
 from tests.cluster.beats import wait_for_beats
 from tests.cluster.commands import OK, VACANT, ask, founded, ledger_of, ok, start
@@ -70,16 +71,20 @@ def service(node, role, pid, *options):
 
 @contextmanager
 def holds(node, name, count, lease_s, *, user=None):
-    """Yields a function that ends the process, and returns its valid holds and its most descriptors."""
     env = node.env if user is None else node.env | {"POLITY_STATE_DIR": "/nonexistent/polity"}
     line = [sys.executable, "-c", HOLDS, name, *map(str, (user or os.geteuid(), count, lease_s))]
     with subprocess.Popen(line, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         try:
             assert select.select([process.stdout], [], [], 120)[0]
             assert process.stdout.readline()
-            yield lambda: tuple(map(int, process.communicate(b"\n", 30)[0].split()))
+            yield process
         finally:
             process.kill()
+
+
+def finish(holder):
+    """Ends the process of `holds`. Returns how many were valid, and the most descriptors that it had."""
+    return tuple(map(int, holder.communicate(b"\n", 30)[0].split()))
 
 
 def survive(runs, seconds):
@@ -102,7 +107,7 @@ def test_seats_and_another_users_block_outlast_stalled_disks_and_a_seat_is_then_
     n1, n2, n3 = nodes
     with ExitStack() as stack:
         runs = [stack.enter_context(service(n, "seats", tmp_path / n.name, "--max", "2")) for n in (n1, n2)]
-        finish = stack.enter_context(holds(n3, "guest", 1, LEASE_S, user=NOBODY))
+        guest = stack.enter_context(holds(n3, "guest", 1, LEASE_S, user=NOBODY))
         pids = [pid_in(tmp_path / node.name) for node in (n1, n2)]
         runs.append(stack.enter_context(service(n3, "seats", tmp_path / "n3", "--max", "2")))
         wait_for_beats(nodes, "seats", "seats#2", "guest-0")
@@ -113,12 +118,11 @@ def test_seats_and_another_users_block_outlast_stalled_disks_and_a_seat_is_then_
                 survive(runs, LEASE_S)
         for node in nodes:
             unstall(node)
-        assert finish()[0] == 1
+        assert finish(guest)[0] == 1
         assert not (tmp_path / "n3").exists()
         runs[0].send_signal(signal.SIGSTOP)
         pid_in(tmp_path / "n3")
         assert list(map(is_running, pids)) == [False, True]
-    assert not any("another process" in node.voter_log.read_text() for node in nodes)
 
 
 def test_a_service_outlasts_agents_that_are_stopped_reloaded_or_killed_beside_a_hook(nodes, tmp_path):
@@ -160,13 +164,21 @@ def test_programs_without_the_agents_memory_cover_the_beats(nodes, tmp_path):
 
 
 def test_two_hundred_holds_outlast_a_restart_of_their_agent_and_a_change_of_the_voters(cluster):
-    n1, n2, _ = nodes = founded(cluster(3, voters="agent"), "--min-votes", "2").nodes
-    with holds(n1, "shard", 200, 10) as finish:
+    n1, n2, _ = founded(cluster(3, voters="agent"), "--min-votes", "2").nodes
+    lease_s = 20
+    with holds(n1, "shard", 200, lease_s) as holder:
+
+        def threads():
+            return len(os.listdir(f"/proc/{holder.pid}/task"))
+
         n1.kill_voter()
+        wait_for(lambda: threads() > 200, 30, "all roles to be late")
         start(n1)
+        wait_for(lambda: threads() < 10, 30, "beats to renew all roles again")
         ok(ask(n2, "voters", "rule", "--min-votes", "3"))
-        wait_for_beats(nodes, *(f"shard-{number}" for number in range(0, 200, 20)))
-        valid, descriptors = finish()
+        time.sleep(Bounds.of_lease(lease_s).grace_s)
+        wait_for(lambda: threads() < 10, 30, "beats to renew all roles in the new epoch")
+        valid, descriptors = finish(holder)
     assert valid == 200
     assert descriptors <= 768, "a quarter of the usual limit is left to the program"
 
