@@ -76,6 +76,7 @@ class FaultInjector:
         self.beaten = 0
         """How many rounds of faults began while only beats renewed a role."""
         self._sources = (ROOT, *releases)
+        self._stalled: set[str] = set()
         self._replaced: set[str] = set()
         """Nodes with an agent of another version."""
         self._runs = runs
@@ -144,6 +145,7 @@ class FaultInjector:
         cluster = self._runs.cluster
         cluster.remove_faults()
         self._weakened.clear()
+        self._stalled.clear()
         for node in cluster.nodes:
             make_room(node.state_dir)
             unstall(node)
@@ -185,7 +187,9 @@ class FaultInjector:
 
     def _give_order(self, role: str) -> None:
         """Recalls the role or transfers it to a waiting node. It may fail."""
-        up = [node for node in self._runs.cluster.nodes if node.serf_pid is not None]
+        up = [
+            it for it in self._runs.cluster.nodes if it.serf_pid is not None and it.name not in self._stalled
+        ]
         to = self._rng.choice(POSTS[role])
         words = self._rng.choice((["recall", role], ["transfer", role, "--to", to, "--force"]))
         if up:
@@ -216,6 +220,8 @@ class FaultInjector:
         for node in self._runs.cluster.nodes:
             if node.name != name and node.name not in self._runs.paused_machines:
                 self._runs.kill_machine(node.name)
+                make_room(node.state_dir)
+                unstall(node)
                 date_leases_before_boot(node)
                 node.spawn_serf()
                 node.start_voter()
@@ -227,6 +233,7 @@ class FaultInjector:
             if node.name == name or self._rng.random() < 0.7:
                 self._runs.log(f"flushes take {flush_s:g} s on {node.name}")
                 stall(node, flush_s)
+                self._stalled.add(node.name)
         if self._rng.random() < 0.5:
             self._cut(name)
 
@@ -243,7 +250,7 @@ class FaultInjector:
     def _change_programs(self, name: str) -> None:
         """Cuts the node off, and lets programs without the agents' memory answer for two other voters."""
         self._cut(name)
-        for node in self._rng.sample([it for it in self._runs.cluster.running if it.name != name] * 2, 2):
+        for node in self._rng.sample([it for it in self._runs.cluster.nodes if it.name != name], 2):
             source, kind = self._rng.choice(self._sources), self._rng.choice(("agent", "hook", "lone hook"))
             self._runs.log(f"{node.name} gets the {kind} of {source.name}")
             if kind == "agent":
