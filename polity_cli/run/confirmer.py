@@ -30,7 +30,7 @@ _NEWS_AFTER_S = 0.02
 _LONGEST_PAUSE_S = 5.0
 """Between beats that fail. Agents of earlier versions take each beat for a malformed message."""
 _TICK_S = 0.05
-"""While a beat is unanswered, the thread looks this often for roles that are late, also for new roles."""
+"""While a beat is unanswered, the thread looks this often for news and for late roles, also new ones."""
 _MOST_RENEWING = 16
 """All roles of a process are late together, and each query needs a session with about five descriptors."""
 
@@ -100,13 +100,18 @@ class Confirmer:
         self.late_s = self.due_s + self.bounds.patience_s
         self._on_answer(asked_s, self.held.tenure)
 
-    def on_failure(self) -> None:
-        """The first beat of a lease fails, because it only makes the voters note the lease."""
+    def on_failure(self, *, is_answered: bool) -> None:
+        """The first beat of a lease fails, because it only makes the voters note the lease.
+
+        So if a quorum of agents has answered, the next beat must come before their notes end.
+        """
         self._failures += 1
-        now_s, patience_s = boottime_s(), self.bounds.patience_s
+        now_s, bounds = boottime_s(), self.bounds
         # Renewers cannot carry hundreds of roles, so beats must be back before the last one runs out.
-        longest_s = patience_s if now_s < self._confirmed_s + self.bounds.grace_s else _LONGEST_PAUSE_S
-        self.due_s = now_s + backoff_s(self._failures, patience_s / 4, min(longest_s, _LONGEST_PAUSE_S))
+        is_urgent = now_s < self._confirmed_s + bounds.grace_s
+        longest_s = bounds.patience_s if is_urgent else bounds.beat_s if is_answered else inf
+        pause_s = backoff_s(self._failures, bounds.patience_s / 4, min(longest_s, _LONGEST_PAUSE_S))
+        self.due_s = now_s + pause_s
 
     def ask_now(self) -> None:
         """Have a renewer ask a quorum at once."""
@@ -145,14 +150,17 @@ class _Beater:
                     self._step(roles, follower)
         finally:
             with _lock:
-                if _beaters.get(self._key) is self:  # after a bug; the roles then run out
-                    del _beaters[self._key]
+                self._retire()  # after a bug; the roles then run out
+
+    def _retire(self) -> None:
+        if _beaters.get(self._key) is self:  # a thread whose start was interrupted is not
+            del _beaters[self._key]
 
     def _take_roles(self) -> tuple[Confirmer, ...]:
         with _lock:
             self.changed = Stop()
             if not self.roles:
-                del _beaters[self._key]
+                self._retire()
             return self.roles
 
     def _step(self, roles: Sequence[Confirmer], follower: Follower) -> None:
@@ -160,8 +168,11 @@ class _Beater:
         if due := [role for role in roles if role.due_s <= now_s][:MOST_BEATEN]:
             self._confirm(due, follower)
         wake_s = min(self._help_late_roles(), self._follow(roles, follower), *(role.due_s for role in roles))
-        terms = follower.wait(wake_s - boottime_s(), stop=self.changed)
-        for role in roles if terms else ():
+        self._hear_news(follower, wake_s - boottime_s())
+
+    def _hear_news(self, follower: Follower, timeout_s: float) -> None:
+        terms = follower.wait(timeout_s, stop=self.changed)
+        for role in self.roles if terms else ():
             if terms.get(role.lease.role, 0) > role.lease.term:
                 role.ask_now()
 
@@ -195,25 +206,28 @@ class _Beater:
             if role not in beaten and not role.has_renewer:
                 role.ask_now()
         asked_s = boottime_s()
-        send = partial(self._sender.send, electorate)
+        is_answered = False
         for _ in range(2):
             if beaten := [role for role in beaten if not role.is_stopped]:
-                kept = set(self._await(send([role.lease for role in beaten]), asked_s))
+                beat = self._sender.send(electorate, [role.lease for role in beaten])
+                kept, is_answered = set(self._await(beat, asked_s, follower)), beat.has_quorum
                 beaten = [role for role in beaten if role.lease in kept]
         for role in due:
             if role in beaten:
                 role.on_beaten(asked_s)
             else:
-                role.on_failure()
+                role.on_failure(is_answered=is_answered)
 
-    def _await(self, beat: Beat, asked_s: float) -> list[RunningLease]:
+    def _await(self, beat: Beat, asked_s: float, follower: Follower) -> list[RunningLease]:
         """Return the leases that a quorum has kept. The role with the shortest grace limits the wait."""
-        while beat.silent and len(kept := beat.kept()) < len(beat.message.leases) and (roles := self.roles):
+        while beat.silent and len(beat.kept()) < len(beat.message.leases) and (roles := self.roles):
             bounds = min((role.bounds for role in roles), key=lambda bounds: bounds.grace_s)
-            # A silent voter could still save some leases, but the kept ones must not wait for it.
-            limit_s = bounds.patience_s / 2 if kept else bounds.grace_s / 2
+            # A silent voter could still save some leases, but the other roles must not wait for it.
+            limit_s = bounds.patience_s / 2 if beat.has_quorum else bounds.grace_s / 2
             if (left_s := asked_s + limit_s - boottime_s()) <= 0:
                 break
+            if boottime_s() >= asked_s + _TICK_S:
+                self._hear_news(follower, 0)
             late_in_s = self._help_late_roles() - boottime_s()
             self._sender.listen(beat, max(0.0, min(left_s, late_in_s, _TICK_S)))
         return beat.kept()

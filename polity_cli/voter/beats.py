@@ -88,6 +88,7 @@ class BeatVoter:
         me = view.me
         if serial_entries not in view.serial_entries:
             if reader.is_rolled_back(serial_entries):
+                self._view = None  # the reader's own commit does not change the version
                 return m.Refusal(beat.attempt, *me[:4], m.ROLLED_BACK, me.serial)
             view.serial_entries.add(serial_entries)
         is_in_epoch = (beat.polity, beat.epoch) == (me.polity, me.epoch) and not is_joint_epoch(me.epoch)
@@ -166,6 +167,7 @@ class BeatVoter:
             if reader is None:
                 return None
             reader.me()  # the first read of a connection syncs
+            on_error.callback(self._abandon)
             self.adopt(writer, reader)
             opened.push(on_error.pop_all())
         return writer
@@ -175,6 +177,10 @@ class BeatVoter:
         notes, left_ms = writer.noted_leases()
         self.memory.kept = {it.role: Kept(it, _now_ms() + min(it.left_ms, left_ms)) for it in notes}
         self._reader = reader
+
+    def _abandon(self) -> None:
+        """Once the lock is free, another agent may renew the leases whose notes are left."""
+        self._reader, self.memory.kept = None, {}
 
     def tend(self, writer: Ledger, *, is_last: bool = False) -> float:
         """Write what is due, in one commit. Returns the seconds until the next call, unless a beat wakes it.

@@ -1,0 +1,45 @@
+"""The beats of an agent on a real ledger, without threads, and a machine whose clock the test moves."""
+
+from contextlib import closing
+
+from polity_cli.consensus import messages as m
+from polity_cli.voter import beats, leases
+from polity_cli.voter.beats import BeatVoter
+from polity_cli.wire import codec
+from tests.support.ledgers import open_ledger
+from tests.voter.voters import ATTEMPT, POLITY
+
+
+class Agent:
+    """An agent's beats, without the thread. `ledger` answers as the agent does."""
+
+    def __init__(self, path, opened):
+        self.ended = []
+        self.voter = BeatVoter(self.ended.append)
+        self.ledger, self.writer, reader = (opened.enter_context(closing(open_ledger(path))) for _ in "123")
+        self.ledger.memory = self.voter.memory
+        self.voter.adopt(self.writer, reader)
+
+    def beat(self, *asked, epoch=1):
+        return verdicts(self.voter, *asked, epoch=epoch)
+
+    def tend(self, **options):
+        return self.voter.tend(self.writer, **options)
+
+    def keep(self, *asked, epoch=1):
+        self.beat(*asked, epoch=epoch)
+        self.tend()
+        assert all(self.beat(*asked, epoch=epoch))
+
+
+def verdicts(voter, *asked, epoch=1):
+    data = voter.answer(codec.encode(m.Beat(ATTEMPT, POLITY, epoch, asked)))
+    return [bool(kept) for kept in codec.decode_reply(data).kept] if data else []
+
+
+class Machine:
+    def __init__(self, monkeypatch):
+        self.now_s, self.boot = 1000.0, "first"
+        for module in beats, leases:
+            monkeypatch.setattr(module, "boottime_s", lambda: self.now_s)
+        monkeypatch.setattr(leases, "boot_id", lambda: self.boot)
