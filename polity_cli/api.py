@@ -16,6 +16,7 @@ from math import inf
 from types import TracebackType
 from typing import Any
 
+from polity_cli.client import uses
 from polity_cli.client.client import Client
 from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.explain import error_of
@@ -324,7 +325,7 @@ class Polity:
 
         Raises GuardFailed if a node holds the role, and RoleUnfilled if there is no such role.
         """
-        forget = partial(Session.forget, retry=wait, reason=reason)
+        forget = partial(uses.forget, retry=wait, reason=reason)
         return self._start(Purpose.FORGET, forget, role, timeout_s)
 
     def query_log(

@@ -8,6 +8,7 @@ from polity_cli.cli.decision import decide
 from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, reason_option, with_options
 from polity_cli.cli.results import holder_and_term
+from polity_cli.client import uses
 from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.tenure import check_role
 
@@ -22,16 +23,16 @@ from polity_cli.consensus.tenure import check_role
 @reason_option
 @with_options
 def forget(role: str, reason: str, options: Options) -> int:
-    """Remove a vacant ROLE from the lists, for example a mistyped name.
+    """Remove a vacant ROLE from the lists: a retired service or job, or a mistyped name.
 
-    If a node is elected into ROLE later, its terms, slots and log continue, also after a change of the
-    voters. Exits with 3 if a node holds ROLE, and with 4 if there is no such role.
+    `polity status` then no longer expects its work. If a node is elected into ROLE later, its terms, slots and
+    log continue. Exits with 3 if a node holds ROLE, and with 4 if there is no such role.
 
     The voters keep a tombstone, which takes as much space as a role, and as much time when they change.
     """
     check_role(role)
     with open_invocation("forget", options) as invocation:
         session = invocation.connect()
-        decision = decide(invocation, Purpose.FORGET, role, partial(session.forget, reason=reason))
+        decision = decide(invocation, Purpose.FORGET, role, partial(uses.forget, session, reason=reason))
         text = f"{role} is forgotten" if decision.error is None else ""
         return invocation.report(decision.answer(holder_and_term(decision.outcome.tenure), text))

@@ -13,11 +13,13 @@ from functools import partial
 from polity_cli.client import addresses, queries
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.connections import Connections, HolderTerms
+from polity_cli.client.explain import error_of
 from polity_cli.client.operations import run_operation
 from polity_cli.client.records import ElectorateRecords
 from polity_cli.client.role_names import RoleNames, answered
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.paths import file_of
+from polity_cli.consensus import uses
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import NO_POLITY, Lease, Register
@@ -32,6 +34,7 @@ from polity_cli.consensus.tenure import (
     Tenure,
     check_name,
     check_visible,
+    exited_claim,
     forgetting_claim,
     leased_claim,
     usable_reason,
@@ -227,6 +230,7 @@ class Session:
         released: bool = False,
         spares_slot: bool = False,
         final: bool = False,
+        exit_code: int | None = None,
         reason: str = "",
     ) -> Outcome:
         """Make `role` vacant. If `holder` or `term` is given, the current tenure must match.
@@ -234,13 +238,14 @@ class Session:
         The holder sets `released` if its commands for the role have ended. The process that won the term sets
         `spares_slot` if no command has started, which keeps the slot free. With `final`, earlier operations
         of this node whose outcome is unknown can no longer take effect. The verdict is RECALLED, VACANT,
-        GUARD, NO_QUORUM or UNKNOWN.
+        GUARD, NO_QUORUM or UNKNOWN. For `exit_code` see `Tenure.exit_code`.
         """
+        claim = self.voters.rng.id()
         order = Order(
             Purpose.RECALL,
             role,
             self.node,
-            self.voters.rng.id(),
+            claim if exit_code is None else exited_claim(claim, exit_code),
             holder=holder,
             term=term,
             retry=retry,
@@ -305,6 +310,13 @@ class Session:
         claim = forgetting_claim(self.voters.rng.id())
         order = Order(Purpose.FORGET, role, self.node, claim, retry=retry, reason=reason or "forgotten")
         return self._run(order, deadline)
+
+    def set_record(self, name: str, *, is_in_force: bool, deadline: Deadline) -> None:
+        """Decide a record of a role's use (`consensus/uses.py`). Raises the errors of an operation."""
+        claim = uses.claim_of(self.voters.rng.id(), is_in_force=is_in_force)
+        outcome = self._run_exactly(Order(Purpose.FORGET, name, self.node, claim, anew=True), deadline)
+        if error := error_of((Purpose.FORGET, name), outcome, self.electorate()):
+            raise error
 
     def who(self, role: str, *, deadline: Deadline | None = None, retry: bool = False) -> Outcome:
         """Find out the tenure of `role` from a quorum. The verdict is ANSWER or NO_QUORUM."""

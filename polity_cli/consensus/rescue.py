@@ -40,7 +40,7 @@ from polity_cli.consensus.electorate import Electorate, Enrolled, first_record
 from polity_cli.consensus.machine import Codec, Randomness
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.quorum import QuorumPercentage
-from polity_cli.consensus.tenure import ELECTORATE, Tenure, forgetting_claim
+from polity_cli.consensus.tenure import ELECTORATE, Tenure
 
 TERM_JUMP = 1_000_000
 """A role that changes hands every minute needs almost a year for this many terms."""
@@ -113,7 +113,7 @@ def _decided(register: Register, ballot: Ballot, claim: bytes, jump: int) -> Reg
     term += term % 2 if tenure.is_vacant else 1 - term % 2
     after = b"" if tenure.is_vacant else claim
     if tenure.is_forgotten:
-        claim = forgetting_claim(claim)
+        claim = tenure.claim  # it may be a record of a role's use (`uses.py`)
     # There may have been a later holder, so it is not known whether the last holder released the role.
     again = tenure._replace(term=term, claim=claim, after=after, released=False)
     return Register(ballot, ballot, again, ballot, again)

@@ -29,6 +29,8 @@ FORGOTTEN = bytes(4)
 """The prefix of the claim in the vacancy of a forgotten role."""
 LEASED = b"\xa7run"
 """The prefix of the claim in a tenure that needs its lease, because a run without --keep started it."""
+EXITED = b"\xa7ex"
+"""The prefix of the claim in a vacancy after a command that ended by itself. Its exit code follows."""
 
 
 class Tenure(NamedTuple):
@@ -64,6 +66,13 @@ class Tenure(NamedTuple):
     def is_leased(self) -> bool:
         """True if the holder is a run that other runs may depose once its lease is over."""
         return self.holder is not None and self.claim.startswith(LEASED)
+
+    @property
+    def exit_code(self) -> int | None:
+        """For a vacancy: the code with which the last command ended by itself. Unlike a reason in the log,
+        it outlasts the voters that saw it. Runs of earlier versions leave none.
+        """
+        return self.claim[len(EXITED)] if self.holder is None and self.claim.startswith(EXITED) else None
 
     @property
     def is_of_a_run(self) -> bool:
@@ -126,6 +135,11 @@ def forgetting_claim(claim: bytes) -> bytes:
 def leased_claim(claim: bytes) -> bytes:
     """Turn a random claim into the claim of a tenure that needs its lease."""
     return LEASED + claim[len(LEASED) :]
+
+
+def exited_claim(claim: bytes, code: int) -> bytes:
+    """Turn a random claim into the claim of the vacancy after a command that ended with this code."""
+    return EXITED + bytes([code]) + claim[len(EXITED) + 1 :]
 
 
 def check_name(name: str, what: str, max_bytes: int) -> str:

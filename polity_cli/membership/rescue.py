@@ -26,6 +26,7 @@ from time import gmtime, strftime
 from typing import NamedTuple
 
 from polity_cli.client.broadcast import SystemRandomness
+from polity_cli.client.local import known_roles
 from polity_cli.consensus import rescue as rules
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.electorate import Electorate
@@ -216,7 +217,7 @@ def _read_memory(ledger: Ledger, node: str) -> Memory:
             hint="rescue on another node",
         )
     roles = []
-    for role in ledger.roles(limit=-1):
+    for role in known_roles(ledger):
         register = ledger.register(role)
         tenure, known = rules.newest(register)
         ballots = str(register.accepted), str(register.promised)

@@ -101,6 +101,7 @@ class HeldRole(NamedTuple):
         released: bool,
         reason: str,
         spares_slot: bool = False,
+        exit_code: int | None = None,
         stop: Stop | None = None,
     ) -> bool:
         """Resign. Returns False if this node did not hold the role in this term any more.
@@ -121,6 +122,7 @@ class HeldRole(NamedTuple):
                         deadline=Deadline(timeout_s),
                         released=released,
                         spares_slot=spares_slot,
+                        exit_code=exit_code,
                         reason=reason,
                     )
             finally:  # afterwards, so that the next holder does not wait for this disk

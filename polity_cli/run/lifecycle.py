@@ -44,6 +44,7 @@ from polity_cli.run.reasons import NOT_STARTED
 from polity_cli.run.reload import LastGoodSettings
 from polity_cli.run.slots.runs import not_run
 from polity_cli.run.takeover import first_lease_s
+from polity_cli.run.use import record_use
 from polity_cli.run.waiter import Waiter
 from polity_cli.system.clock import Deadline, backoff_s, boottime_s
 from polity_cli.system.forks import no_fork
@@ -336,6 +337,8 @@ class Run:
         if note := session.note_on_case(self.job.role, tenure):
             logger.warning("%s", note)
         self._waiter.leave_queue(session)
+        # Only the winner records, and in less time than other runs wait for its first lease.
+        record_use(session, self._role, self.job, tenure, first_lease_s(self.job.bounds) / 2)
         return self.held
 
     def _resolve_name(self, session: Session, holder: str | None = None) -> str:

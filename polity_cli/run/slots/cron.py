@@ -65,6 +65,14 @@ def latest_slots(line: str, count: int) -> list[str]:
     return slots
 
 
+def next_slot(line: str, now: datetime) -> str:
+    """The first time of `line` after `now`, which has the line's time zone. Raises BadInput."""
+    try:
+        return next(CronSim(_schedule_of(line), now)).astimezone(UTC).strftime(_SLOT)
+    except (CronSimError, StopIteration):
+        raise _never_runs(line) from None
+
+
 def times_of(line: str) -> str:
     """The times of `line` as a text that does not depend on how the line spells them. Raises BadInput."""
     try:
@@ -126,6 +134,22 @@ def cron_zone() -> tzinfo:
                 hint="use a name from /usr/share/zoneinfo, such as Europe/Berlin, or unset CRON_TZ",
             ) from None
     return _system_zone()
+
+
+def zone_name() -> str:
+    """The name of cron's time zone, such as Europe/Berlin. Empty if it has none, as a copied file."""
+    name = os.environ.get("CRON_TZ", "").removeprefix(":") or _ZONE_FILE
+    if os.path.isabs(name):
+        name = os.path.realpath(name).partition("/zoneinfo/")[2] if os.path.exists(name) else "UTC"
+    return "UTC" if name == "Etc/UTC" else name
+
+
+def zone_named(name: str) -> tzinfo | None:
+    """The zone of a `zone_name`, perhaps of another node. None if this node does not know that name."""
+    try:
+        return UTC if name == "UTC" else ZoneInfo(name) if name else _system_zone()
+    except (ZoneInfoNotFoundError, OSError, ValueError):
+        return None
 
 
 def _system_zone() -> tzinfo:

@@ -1,0 +1,67 @@
+"""Writes and retires the record of what a role is for (`consensus/uses.py`)."""
+
+from contextlib import suppress
+
+from polity_cli.client import own_voter, queries
+from polity_cli.client.session import Session
+from polity_cli.client.waiters import has_voting_ledger
+from polity_cli.consensus import uses
+from polity_cli.consensus.operation import Outcome, Verdict
+from polity_cli.consensus.tenure import FORGOTTEN, Tenure
+from polity_cli.consensus.uses import Kind, RoleUse
+from polity_cli.errors import PolityError
+from polity_cli.system.clock import Deadline
+
+
+def record(session: Session, role: str, use: RoleUse, won: Tenure, deadline: Deadline) -> None:
+    """Record the use of a role of which this node has `won` a seat, if that is new. Raises PolityError.
+
+    A lock replaces no other use, because people also run a job or a service by hand.
+    """
+    name = use.name(role)
+    # This node's voter may have been away when the role was forgotten.
+    is_new = won.claim_before.startswith(FORGOTTEN)
+    if not is_new and uses.is_in_force(own_voter.confirmed(session, name)):
+        return
+    is_first = won.term == 1 and use.seats == 1
+    if not is_first and uses.is_in_force(session.tenure_of(name, deadline=deadline)):
+        return
+    others = [] if is_first else _in_force(session, role, deadline)
+    if use.kind is Kind.LOCK and any(not it.startswith(f"{uses.stem_of(role)}{Kind.LOCK}") for it in others):
+        return
+    # In this order, a run that is cut off leaves no record, and the next run starts over.
+    for other in others:
+        session.set_record(other, is_in_force=False, deadline=deadline)
+    session.set_record(name, is_in_force=True, deadline=deadline)
+
+
+def forget(session: Session, role: str, *, deadline: Deadline, retry: bool, reason: str) -> Outcome:
+    """`Session.forget`, which also retires the role's record, so that its name is free for another use."""
+    outcome = session.forget(role, deadline=deadline, retry=retry, reason=reason)
+    if outcome.verdict is Verdict.FORGOTTEN:
+        with suppress(PolityError):  # a record of a forgotten role counts for nothing
+            role = session.name_of(role, deadline=deadline)
+            for name in (
+                _in_force(session, role, deadline) if _may_have_record(session, role, deadline) else ()
+            ):
+                session.set_record(name, is_in_force=False, deadline=deadline)
+    return outcome
+
+
+def _may_have_record(session: Session, role: str, deadline: Deadline) -> bool:
+    """Programs forget many locks, and a list for each would take long."""
+    if session.ledger is None or not has_voting_ledger(session, deadline):
+        return True
+    stem = uses.stem_of(role)
+    return any(name.startswith(stem) for name in session.ledger.roles(stem, limit=1))
+
+
+def _in_force(session: Session, role: str, deadline: Deadline) -> list[str]:
+    stem, electorate = uses.stem_of(role), session.electorate(deadline=deadline)
+    listed = queries.list_holders(
+        session.voters, electorate, deadline=deadline, after=stem.rstrip(), until=f"{stem}~"
+    )
+    session.records.follow(electorate)
+    tenures, unsettled = listed or ({}, session.roles(deadline=deadline))
+    tenures |= {it: session.tenure_of(it, deadline=deadline) for it in unsettled if it.startswith(stem)}
+    return [name for name, tenure in tenures.items() if name.startswith(stem) and uses.is_in_force(tenure)]

@@ -1,0 +1,106 @@
+"""The record of what a role is for, in a simulated cluster whose n4 does not vote."""
+
+from math import inf
+
+import pytest
+
+from polity_cli.client import uses
+from polity_cli.consensus.operation import Purpose
+from polity_cli.consensus.uses import Kind, RoleUse, uses_in
+from polity_cli.membership import voters
+from polity_cli.run.job import Job
+from polity_cli.run.use import record_use, use_of
+from polity_cli.system.clock import Deadline
+
+LOCK = Job("web", ("true",))
+SERVICE = LOCK._replace(wait=True, takes_over=True)
+NIGHTLY = LOCK._replace(slot="2026-01-01T03:00Z", line="0  3 * * *")
+
+
+@pytest.fixture
+def cluster(simulated, monkeypatch):
+    monkeypatch.setenv("CRON_TZ", "Europe/Berlin")
+    return simulated(3, 4)
+
+
+def run(cluster, job, node="n1"):
+    """Returns the number of records that the run has written."""
+    session, before = cluster.session(node), len(cluster.done)
+    record_use(session, job.role, job, session.elect(job.role).tenure, 10)
+    session.recall(job.role)
+    cluster.sleep(1)
+    return sum(done.order.purpose is Purpose.FORGET for done in cluster.done[before:])
+
+
+def recorded(cluster, node="n2"):
+    return uses_in(cluster.session(node).holders()).get("web")
+
+
+@pytest.mark.parametrize(
+    ("job", "use"),
+    [
+        (LOCK, None),
+        (LOCK._replace(seats=3), RoleUse(Kind.LOCK, 3)),
+        (SERVICE._replace(seats=2), RoleUse(Kind.SERVICE, 2)),
+        (SERVICE._replace(wait_for_s=60), None),
+        (SERVICE._replace(takes_over=False), None),
+        (SERVICE._replace(is_block=True, wait_for_s=inf), None),
+        (NIGHTLY, RoleUse(Kind.JOB, 1, "0 3 * * *", "Europe/Berlin")),
+        (NIGHTLY._replace(line=""), RoleUse(Kind.JOB)),
+    ],
+)
+def test_a_run_records_what_its_role_is(cluster, job, use):
+    run(cluster, job)
+    assert use_of(job) == recorded(cluster) == use
+
+
+def test_a_line_that_does_not_fit_is_left_out(cluster):
+    run(cluster, NIGHTLY._replace(line=",".join(map(str, range(59))) + " * * * *"))
+    assert recorded(cluster) == RoleUse(Kind.JOB)
+
+
+def test_the_usual_run_writes_no_record(cluster):
+    assert [run(cluster, SERVICE, node) for node in ("n1", "n1", "n2", "n4")] == [1, 0, 0, 0]
+
+
+def test_the_latest_use_counts_but_a_run_by_hand_does_not(cluster):
+    for job, kind in (SERVICE, Kind.SERVICE), (NIGHTLY, Kind.JOB), (SERVICE, Kind.SERVICE):
+        run(cluster, job)
+        run(cluster, LOCK)
+        run(cluster, LOCK._replace(seats=2))
+        assert recorded(cluster).kind == kind
+
+
+@pytest.mark.parametrize("node", ["n2", "n4"])
+def test_forgetting_frees_the_name_for_another_use(cluster, node):
+    run(cluster, SERVICE)
+    uses.forget(cluster.session(node), "web", deadline=Deadline(10), retry=False, reason="")
+    run(cluster, LOCK)
+    assert recorded(cluster) is None
+    run(cluster, SERVICE)
+    assert recorded(cluster).kind == Kind.SERVICE
+
+
+def test_a_record_is_no_role(cluster):
+    run(cluster, SERVICE)
+    assert [role for role, it in cluster.session("n2").holders().items() if not it.is_unused] == ["web"]
+
+
+def test_a_record_outlasts_all_its_voters(simulated):
+    cluster = simulated(1, 2)
+    run(cluster, SERVICE)
+    session = cluster.session("n1")
+    found = voters.voter_list(session, deadline=Deadline(10))
+    wish = voters.wish_to_add(session, ["n2"], found)._replace(strike=frozenset({"n1"}))
+    voters.carry_out(session, wish, found, deadline=Deadline(30))
+    cluster.kill("n1")
+    assert recorded(cluster) == RoleUse(Kind.SERVICE)
+
+
+def test_a_run_without_a_quorum_for_its_record_goes_on(cluster):
+    session = cluster.session("n1")
+    won = session.elect("web").tenure
+    cluster.kill("n2", "n3")
+    started_s = cluster.now_s
+    record_use(session, "web", SERVICE, won, 0.6)
+    assert cluster.now_s - started_s < 1
