@@ -101,6 +101,10 @@ class SlotFailed(PolityError):
     exit_code = 3
 
 
+class WorkNotDone(PolityError):
+    exit_code = 3
+
+
 class LostElection(PolityError):
     """`holder` holds the role in term `term`. `is_gone` is True unless Serf shows the holder alive."""
 

@@ -25,8 +25,11 @@ def failure(command: str | None, error: PolityError) -> Answer:
     return Answer({"command": command, "outcome": "error"}, error=error)
 
 
-def report(answer: Answer, *, as_json: bool, code: int | None = None) -> int:
-    """Print the answer and return the exit code: `code`, by default the error's, or 1 if stdout fails."""
+def report(answer: Answer, *, as_json: bool, code: int | None = None, is_error_shown: bool = False) -> int:
+    """Print the answer and return the exit code: `code`, by default the error's, or 1 if stdout fails.
+
+    With `is_error_shown`, the answer itself names the error.
+    """
     error = answer.error
     if code is None:
         code = 0 if error is None else error.exit_code
@@ -39,7 +42,7 @@ def report(answer: Answer, *, as_json: bool, code: int | None = None) -> int:
         is_written = terminal.write_answer(json.dumps(data))
     elif answer.text:
         is_written = terminal.write_answer("\n".join(map(terminal.printable, answer.text.split("\n"))))
-    if error is not None:
+    if error is not None and not is_error_shown:
         terminal.print_error(error)
     if answer.note and not as_json:
         terminal.say(answer.note)

@@ -25,8 +25,8 @@ from polity_cli.consensus.tenure import check_role
 def forget(role: str, reason: str, options: Options) -> int:
     """Remove a vacant ROLE from the lists: a retired service or job, or a mistyped name.
 
-    `polity status` then no longer expects its work. If a node is elected into ROLE later, its terms, slots and
-    log continue. Exits with 3 if a node holds ROLE, and with 4 if there is no such role.
+    `polity status` then no longer expects its work. If a node is elected into ROLE later, its terms, slots
+    and log continue. Exits with 3 if a node holds ROLE, and with 4 if there is no such role.
 
     The voters keep a tombstone, which takes as much space as a role, and as much time when they change.
     """

@@ -14,6 +14,7 @@ COMMANDS = (
     "init",
     "join",
     "run",
+    "status",
     "who",
     "roles",
     "slots",

@@ -133,7 +133,7 @@ class Invocation:
                 self._progress.note(str(error))
                 self.interruption.wait(RETRY_S)
 
-    def report(self, answer: Answer) -> int:
+    def report(self, answer: Answer, *, is_error_shown: bool = False) -> int:
         """End the session, print the answer with the key `command` added, and return the exit code."""
         self.close()
         code, error = None, answer.error
@@ -143,7 +143,7 @@ class Invocation:
             may = "may still" if error.exit_code == OutcomeUnknown.exit_code else "cannot"
             terminal.print_error(PolityError(f"interrupted; the command {may} take effect"))
         answer = answer._replace(data={"command": self.command, **answer.data})
-        return report(answer, as_json=self.options.as_json, code=code)
+        return report(answer, as_json=self.options.as_json, code=code, is_error_shown=is_error_shown)
 
     def close(self) -> None:
         """End the session or close the ledger, and remove the progress line. May be called twice."""

@@ -41,10 +41,9 @@ def forget(session: Session, role: str, *, deadline: Deadline, retry: bool, reas
     if outcome.verdict is Verdict.FORGOTTEN:
         with suppress(PolityError):  # a record of a forgotten role counts for nothing
             role = session.name_of(role, deadline=deadline)
-            for name in (
-                _in_force(session, role, deadline) if _may_have_record(session, role, deadline) else ()
-            ):
-                session.set_record(name, is_in_force=False, deadline=deadline)
+            if _may_have_record(session, role, deadline):
+                for name in _in_force(session, role, deadline):
+                    session.set_record(name, is_in_force=False, deadline=deadline)
     return outcome
 
 

@@ -66,11 +66,12 @@ def is_queued(session: Session, role: str, node: str, deadline: Deadline) -> boo
 
 
 def waiting_by_role(
-    session: Session, tenures: Mapping[str, Tenure], deadline: Deadline
+    session: Session, tenures: Mapping[str, Tenure], deadline: Deadline, *, also: Collection[str] = ()
 ) -> dict[str, list[str]]:
     """Return the nodes that stand by for each role, as far as that is known.
 
-    Without a ledger each role costs a query, so the voters are asked only about the roles that runs hold.
+    Without a ledger each role costs a query, so the voters are asked only about the roles that runs hold,
+    and about those in `also`.
     """
     members = session.last_members
     if ledger := _voting_ledger(session, deadline):
@@ -80,7 +81,7 @@ def waiting_by_role(
             for role in tenures
         }
     waiting = {}
-    for role in (role for role, tenure in tenures.items() if tenure.is_leased):
+    for role in (role for role, tenure in tenures.items() if tenure.is_leased or role in also):
         queue = queue_of(session, role, deadline=deadline)
         if queue is None:
             break

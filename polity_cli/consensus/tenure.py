@@ -70,7 +70,7 @@ class Tenure(NamedTuple):
     @property
     def exit_code(self) -> int | None:
         """For a vacancy: the code with which the last command ended by itself. Unlike a reason in the log,
-        it outlasts the voters that saw it. Runs of earlier versions leave none.
+        it outlasts the voters that saw it. Only jobs and services of this version leave a code.
         """
         return self.claim[len(EXITED)] if self.holder is None and self.claim.startswith(EXITED) else None
 

@@ -31,6 +31,7 @@ from polity_cli.client.seats import seat_name
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.settings import Settings
+from polity_cli.consensus.uses import Kind
 from polity_cli.errors import BadInput, FoundingRefused, NotFit, PolityError, SlotTaken, Unfit
 from polity_cli.run import left_over, reasons
 from polity_cli.run.candidacy import Candidacy, HolderInDoubt, leave_term, run_under_way
@@ -44,7 +45,7 @@ from polity_cli.run.reasons import NOT_STARTED
 from polity_cli.run.reload import LastGoodSettings
 from polity_cli.run.slots.runs import not_run
 from polity_cli.run.takeover import first_lease_s
-from polity_cli.run.use import record_use
+from polity_cli.run.use import record_use, use_of
 from polity_cli.run.waiter import Waiter
 from polity_cli.system.clock import Deadline, backoff_s, boottime_s
 from polity_cli.system.forks import no_fork
@@ -219,7 +220,16 @@ class Run:
                 held.note_end()
             held.lock.clear()
             return
-        self._give_back(held, ended.reason, released=not ended.may_run_on, spares_slot=bool(ended.unstarted))
+        # A run by hand neither finishes a service nor makes up for a job.
+        use = use_of(self.job)
+        code = ended.own_code if use is not None and use.kind is not Kind.LOCK else None
+        self._give_back(
+            held,
+            ended.reason,
+            released=not ended.may_run_on,
+            spares_slot=bool(ended.unstarted),
+            exit_code=code,
+        )
 
     def _attempt(self) -> HeldRole | None:
         """Take steps 1 to 4 once. Returns None if no seat is due, or the role was lost on the way."""
@@ -407,13 +417,16 @@ class Run:
         leave_term(held.lock, self.job.role, self.node, current)
         return None
 
-    def _give_back(self, held: HeldRole, reason: str, *, released: bool, spares_slot: bool) -> None:
+    def _give_back(
+        self, held: HeldRole, reason: str, *, released: bool, spares_slot: bool, exit_code: int | None = None
+    ) -> None:
         """Give the role back. A failure is only reported, because this node's voter retries."""
         try:
             with self._frontend.giving_back(held) as stop:
                 self.given_back = held.give_back(
                     released=released,
                     spares_slot=spares_slot,
+                    exit_code=exit_code,
                     reason=reason,
                     stop=stop,
                 )

@@ -6,7 +6,7 @@ tenure. Each update asks about a few roles, and leaves the rest to later updates
 """
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from heapq import nlargest
 from itertools import islice
@@ -37,7 +37,7 @@ _ALL_ROWS = 2_000
 _ASK_FOR_S = 0.02
 """A refresh starts no further query after this time, because a page or a scrape is waiting."""
 _ASK_ONCE_FOR_S = 10.0
-"""`polity status` has no later refresh that could fill the gaps."""
+"""A command has no later refresh that could fill the gaps."""
 _BRIEF_S = 60
 """A shorter vacancy counts as part of the next change: a node took the role over from a dead holder."""
 
@@ -62,7 +62,7 @@ class RecentChanges:
     """The recent history of all roles. Call `update` with the current tenures, as a quorum reported them.
 
     Set `is_once` if there will be only one update, as in `polity metrics`. That update may take longer, and
-    asks the voters only about slots.
+    asks the voters only about slots and services.
     """
 
     def __init__(self, *, is_once: bool = False) -> None:
@@ -74,6 +74,8 @@ class RecentChanges:
         self._latest: dict[str, HolderChange] = {}
         self._changes: dict[tuple[str, int], HolderChange] = {}
         self._slots: dict[str, list[SlotRun]] = {}
+        self._services: Collection[str] = ()
+        self._logs: dict[str, Sequence[HistoryEntry]] = {}
 
     def latest(self, role: str) -> HolderChange | None:
         """Return the change that started the current tenure of a role, or None if it is not known yet.
@@ -81,6 +83,14 @@ class RecentChanges:
         Its reason is that of this tenure alone, without the reason why the previous tenure ended.
         """
         return self._latest.get(role)
+
+    def log(self, role: str) -> Sequence[HistoryEntry]:
+        """Return the log from the current tenure back, if it is known: the latest tenures of a service."""
+        return self._logs.get(role, ())
+
+    def runs(self, role: str) -> Sequence[SlotRun]:
+        """Return the commands of a role's latest slots, newest first."""
+        return self._slots.get(role, ())
 
     def newest(self) -> list[HolderChange]:
         """Return the latest changes of all roles, newest first, without the changes made for slots."""
@@ -93,12 +103,20 @@ class RecentChanges:
         found = latest + nlargest(MAX_SLOTS - len(latest), others, key=_start_time)
         return sorted(found, key=_start_time, reverse=True)
 
-    def update(self, session: Session, tenures: Mapping[str, Tenure], *, may_ask: bool = True) -> None:
+    def update(
+        self,
+        session: Session,
+        tenures: Mapping[str, Tenure],
+        *,
+        may_ask: bool = True,
+        services: Collection[str] = (),
+    ) -> None:
         """Read the logs of the roles whose tenure has changed. With `may_ask`, also ask the voters."""
+        before, self._services = self._services, services
         for role in self._tenures.keys() - tenures.keys():
             self._forget(role)
         for role, tenure in tenures.items():
-            if self._tenures.get(role) != tenure:
+            if self._tenures.get(role) != tenure or (role in services and role not in before):
                 self._read_ledger(session, role, tenure)
         if may_ask:
             self._ask_voters(session)
@@ -108,17 +126,21 @@ class RecentChanges:
     def _read_ledger(self, session: Session, role: str, tenure: Tenure) -> None:
         """Read a new tenure from this node's ledger, and note whether the other voters must fill a gap."""
         self._tenures[role] = tenure
-        for outdated in (self._latest, self._to_ask, self._unexplained):
+        for outdated in (self._latest, self._logs, self._to_ask, self._unexplained):
             outdated.pop(role, None)
         known = _own_log(session, role, tenure)
         had_slot = any(run.recorded == tenure.slot for run in self._slots.get(role, ()))
         if not self._store(role, tenure, known):
-            if tenure.slot or not self._is_once:
+            self._store_slots(role, [*slot_runs([], tenure), *self._earlier_runs(role, tenure)])
+            is_needed = role in self._services or (tenure.slot and tenure.exit_code != 0)
+            if is_needed or not self._is_once:
                 self._to_ask[role] = tenure
         elif tenure.slot and not had_slot and _is_in_doubt(self._slots[role][0]):
             self._to_ask[role] = tenure
         elif _lacks_reason(known[0]):
-            if tenure.is_vacant and tenure.slot:  # this reason records how the command exited
+            if tenure.is_vacant and (
+                tenure.slot or role in self._services
+            ):  # this reason records how the command exited
                 self._to_ask[role] = tenure
             else:
                 self._unexplained[role] = known[0].at
@@ -162,6 +184,7 @@ class RecentChanges:
             return False
         self._store_slots(role, slot_runs(log, tenure))
         log = log[:_TENURES]
+        self._logs[role] = log if role in self._services else log[:1]
         self._latest[role] = _change(role, log, 0)._replace(reason=_reason(log[0]))
         # What an earlier log showed as a change may be a brief vacancy or a slot by now.
         for entry in log:
@@ -178,9 +201,15 @@ class RecentChanges:
             self._slots[role] = [
                 earlier.get(run.recorded, run) if _is_in_doubt(run) else run for run in latest
             ]
+            code, newest = self._tenures[role].exit_code, self._slots[role][0]
+            if code is not None and _is_in_doubt(newest):
+                self._slots[role][0] = newest._replace(fate=Fate.ENDED, exit_code=code)
+
+    def _earlier_runs(self, role: str, tenure: Tenure) -> list[SlotRun]:
+        return [run for run in self.runs(role) if run.recorded != tenure.slot and run.ended_at is not None]
 
     def _forget(self, role: str) -> None:
-        for known in (self._tenures, self._to_ask, self._unexplained, self._latest, self._slots):
+        for known in (self._tenures, self._to_ask, self._unexplained, self._latest, self._logs, self._slots):
             known.pop(role, None)
         self._changes = {key: change for key, change in self._changes.items() if key[0] != role}
 

@@ -1,10 +1,10 @@
 """Finds idle roles: a node holds the role of `polity run`, but no run works there.
 
-A role that `polity elect` or `--keep` has filled needs no run, so it is never idle. Neither is a role whose
-new holder still waits for the earlier command.
+A role that `polity elect` or `--keep` has filled needs no run, so it is idle only if it is a service. Nor is
+a role idle whose new holder still waits for the earlier command.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from itertools import zip_longest
 from time import sleep, time
@@ -32,7 +32,7 @@ _SETTLE_S = 2.0
 
 
 class _Origin(NamedTuple):
-    """When a tenure started, as a Unix time, and whether transfers alone lead to it from a run's tenure."""
+    """When a tenure started, as a Unix time, and whether it is of a service, or transferred from a run."""
 
     at: int
     is_from_run: bool
@@ -43,17 +43,26 @@ class IdleRoles:
 
     def __init__(self) -> None:
         self._idle: dict[tuple[str, Tenure], str] = {}
+        self._services: Collection[str] = ()
         self._origins: dict[tuple[str, Tenure], _Origin] = {}
         self._queue: dict[tuple[str, Tenure], None] = {}
         """The tenures to check, the one that has waited longest first."""
 
-    def find(self, session: Session, tenures: Mapping[str, Tenure], timeout_s: float) -> dict[str, str]:
+    def find(
+        self,
+        session: Session,
+        tenures: Mapping[str, Tenure],
+        timeout_s: float,
+        *,
+        services: Collection[str] = (),
+    ) -> dict[str, str]:
         """Return the idle roles, each with LEASE_OVER or NO_RUN.
 
         A role that seems newly idle is checked twice, with a pause. Each pass may take `timeout_s`. The roles
         that a pass does not reach keep their state, and come first in the next call.
         """
-        current = dict.fromkeys(item for item in tenures.items() if _may_be_idle(item[1]))
+        self._services = services
+        current = dict.fromkeys(item for item in tenures.items() if self._may_be_idle(*item))
         self._queue = {key: None for key in self._queue if key in current} | current
         self._origins = {key: origin for key, origin in self._origins.items() if key in current}
         self._idle = {key: why for key, why in self._idle.items() if key in current}
@@ -61,6 +70,10 @@ class IdleRoles:
             sleep(_SETTLE_S)
             self._second_pass(session, suspects, Deadline(timeout_s))
         return {role: why for (role, _), why in self._idle.items()}
+
+    def _may_be_idle(self, role: str, tenure: Tenure) -> bool:
+        needs_run = role in self._services or tenure.is_of_a_run or _entry(tenure).is_transfer
+        return needs_run and not tenure.is_vacant
 
     def _first_pass(self, session: Session, deadline: Deadline) -> list[tuple[str, Tenure]]:
         """Drop the roles that work again, and return the roles that seem newly idle."""
@@ -112,16 +125,14 @@ class IdleRoles:
                 log = session.tenures(role, current=tenure, deadline=deadline)
             # New voters have no log of the tenures that were decided before they were enrolled.
             log = [entry for entry in log if entry.term <= tenure.term] or [_entry(tenure)]
-            self._origins[role, tenure] = _Origin(log[0].at, bool(_leads_to_run(log)))
+            self._origins[role, tenure] = _Origin(
+                log[0].at, role in self._services or bool(_leads_to_run(log))
+            )
         return self._origins[role, tenure]
 
 
 def _entry(tenure: Tenure) -> HistoryEntry:
     return entry_of(tenure, 0, is_chosen=True)
-
-
-def _may_be_idle(tenure: Tenure) -> bool:
-    return not tenure.is_vacant and (tenure.is_of_a_run or _entry(tenure).is_transfer)
 
 
 def _leads_to_run(log: Sequence[HistoryEntry]) -> bool | None:

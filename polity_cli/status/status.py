@@ -1,4 +1,4 @@
-"""The state of the cluster as this node sees it: for the page, `GET /status` and the metrics.
+"""The state of the cluster as this node sees it: for `polity status`, the page and the metrics.
 
 The voters are asked only on demand. The result is cached for some seconds, so the load on the voters does not
 depend on the number of browsers that show the page.
@@ -7,20 +7,20 @@ depend on the number of browsers that show the page.
 import json
 from collections.abc import Mapping
 from time import monotonic, thread_time, time
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from polity_cli.client import own_voter
 from polity_cli.client.client import Client
 from polity_cli.client.explain import recall_words
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import waiting_by_role
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, TwoPolities
 from polity_cli.membership.advice import summary
 from polity_cli.membership.voters import voter_list
-from polity_cli.status.changes import RecentChanges
-from polity_cli.status.idle import IdleRoles
+from polity_cli.status.judge import Voters, judge
+from polity_cli.status.survey import Survey
+from polity_cli.status.work import RoleFacts, Work
 from polity_cli.system.clock import Deadline, utc
 
 _MIN_CACHE_S = 2.0
@@ -38,17 +38,22 @@ _ROLES_S = 3.0
 _MANY_ROLES_S = 7.0
 """The time limit for listing the roles once a quorum has answered. Hooks are slow, but Prometheus waits only
 10 s."""
-_VOTERS_S, _QUEUES_S, _IDLE_S = 2.0, 1.0, 1.5
-"""Short, because these steps share the time of a scrape with the list of roles."""
-_ONCE_ROLES_S, _ONCE_IDLE_S = 30.0, 10.0
-"""No scrape waits for `polity metrics`, and no later read can finish its work."""
+_VOTERS_S = 2.0
+"""Short, because this step shares the time of a scrape with the list of roles."""
+_ONCE_ROLES_S = 30.0
+"""No scrape waits for a command, and no later read can finish its work."""
 
 
 class View(NamedTuple):
-    """The response of `GET /status` (docs/json.md), as an object and as JSON."""
+    """The response of `GET /status` (docs/json.md), as an object and as JSON.
 
-    data: dict[str, object]
+    `work` is None unless a quorum has just confirmed the roles.
+    """
+
+    data: dict[str, Any]
     body: bytes
+    work: Work | None = None
+    error: PolityError | None = None
 
 
 class Status:
@@ -61,8 +66,9 @@ class Status:
         self._expires_s = self._cpu_s = 0.0
         self._node: str | None = None
         self._polity: bytes | None = None
-        self._changes = RecentChanges()
-        self._idle = IdleRoles()
+        self._survey = Survey(is_once=is_once)
+        self._facts: list[RoleFacts] = []
+        self._nodes: list[dict[str, object]] = []
         self._roles: list[dict[str, object]] = []
         self._addresses: dict[str, str] = {}
         self._confirmed_at: int | None = None
@@ -71,18 +77,18 @@ class Status:
         """Return the state of the cluster. Blocks while it asks the voters, if the cache has expired."""
         if monotonic() >= self._expires_s:
             cpu_before_s = thread_time()
-            data = self._ask()
-            self._view = View(data, json.dumps(data, separators=(",", ":")).encode())
+            self._view = self._ask()
             previous_cpu_s, self._cpu_s = self._cpu_s, thread_time() - cpu_before_s
             cost_s = min(previous_cpu_s, self._cpu_s)  # a single read may have a backlog to work off
             cache_s = min(cost_s / _TARGET_CPU_SHARE, _MAX_CACHE_S)
             self._expires_s = monotonic() + max(_MIN_CACHE_S, cache_s, cost_s / _MAX_CPU_SHARE)
         return self._view
 
-    def _ask(self) -> dict[str, object]:
+    def _ask(self) -> View:
         """Ask the voters. Without a quorum, report the roles that a quorum last confirmed."""
         error: PolityError | None = None
-        electorate: dict[str, object] | None = None
+        electorate: dict[str, Any] | None = None
+        work = None
         try:
             with self._client.session(limit_s=_SERF_S) as session:
                 self._node = session.node
@@ -90,10 +96,16 @@ class Status:
                     electorate = summary(voter_list(session, deadline=Deadline(_VOTERS_S)))
                 except TwoPolities as failure:  # this node's own polity may still report its roles
                     error = failure
+                self._nodes = _nodes(session, electorate)
                 self._read_roles(session, has_quorum=bool(electorate and electorate["has_quorum"]))
+                voters = electorate and Voters(
+                    electorate["population"], electorate["may_fail"], electorate["hint"]
+                )
+                work = judge(self._facts, time(), voters or None)
         except PolityError as failure:
             error = error or failure
-        return {
+        changes = self._survey.changes
+        data = {
             "node": self._node,
             "outcome": "told" if error is None else "no_quorum" if isinstance(error, NoQuorum) else "error",
             "error": "" if error is None else str(error),
@@ -102,11 +114,14 @@ class Status:
             "asked": utc(int(time())),
             "confirmed": None if self._confirmed_at is None else utc(self._confirmed_at),
             "electorate": electorate,
+            "work": work and work.data(),
+            "nodes": self._nodes,
             "addresses": self._addresses,
             "roles": self._roles,
-            "changes": [change.data() for change in self._changes.newest()],
-            "slots": [{"role": role, **run.data()} for role, run in self._changes.slots()],
+            "changes": [change.data() for change in changes.newest()],
+            "slots": [{"role": role, **run.data()} for role, run in changes.slots()],
         }
+        return View(data, json.dumps(data, separators=(",", ":")).encode(), work, error)
 
     def _read_roles(self, session: Session, *, has_quorum: bool) -> None:
         """Ask a quorum who holds what. Raises NoQuorum.
@@ -116,7 +131,7 @@ class Status:
         polity = session.electorate(deadline=Deadline(_ROLES_S)).polity
         if polity != self._polity:  # the terms of different polities are unrelated
             self._polity, self._confirmed_at = polity, None
-            self._roles, self._changes, self._idle = [], RecentChanges(is_once=self._is_once), IdleRoles()
+            self._roles, self._survey = [], Survey(is_once=self._is_once)
         long_timeout_s = _ONCE_ROLES_S if self._is_once else _MANY_ROLES_S
         try:
             tenures = session.holders(deadline=Deadline(long_timeout_s if has_quorum else _ROLES_S))
@@ -128,8 +143,7 @@ class Status:
         self._update_roles(session, tenures)
 
     def _update_roles(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
-        tenures = {role: tenure for role, tenure in tenures.items() if not tenure.is_unused}
-        self._changes.update(session, tenures, may_ask=self._confirmed_at is not None)
+        self._facts = self._survey.update(session, tenures, may_ask=self._confirmed_at is not None)
         members = {node.name: node for node in session.last_members}
         named = {tenure.holder for tenure in tenures.values()} | {
             voter.node for voter in session.electorate().voters
@@ -139,16 +153,12 @@ class Status:
             for name, node in members.items()
             if name in named and node.address
         }
-        idle: Mapping[str, str] = {}
-        waiting: Mapping[str, list[str]] = {}
-        if self._confirmed_at is not None:
-            waiting = waiting_by_role(session, tenures, Deadline(_QUEUES_S))
-            idle = self._idle.find(session, tenures, _ONCE_IDLE_S if self._is_once else _IDLE_S)
         self._roles = []
-        for role, tenure in tenures.items():
-            change, member = self._changes.latest(role), members.get(tenure.holder or "")
+        seats = (seat for facts in self._facts for seat in facts.seats)
+        for role, tenure, _, idle, *_ in sorted(seats, key=lambda seat: seat.name.encode()):
+            change, member = self._survey.changes.latest(role), members.get(tenure.holder or "")
             is_gone = not tenure.is_vacant and (member is None or member.status not in ("alive", "leaving"))
-            is_stuck = self._confirmed_at is not None and (is_gone or role in idle)
+            is_stuck = self._confirmed_at is not None and (is_gone or idle is not None)
             self._roles.append(
                 {
                     "role": role,
@@ -157,8 +167,18 @@ class Status:
                     "holder_status": None if member is None else member.status,
                     "since": None if change is None else utc(change.at),
                     "reason": "" if change is None else change.reason,
-                    "waiting": waiting.get(role),
-                    "idle": idle.get(role),
+                    "waiting": self._survey.waiting.get(role),
+                    "idle": idle,
                     "recall": recall_words(role, tenure) if is_stuck else None,
                 }
             )
+
+
+def _nodes(session: Session, electorate: dict[str, Any] | None) -> list[dict[str, object]]:
+    """Serf's members, and the voters that Serf does not know. A node that has left counts only as a voter."""
+    voters = {row["node"] for row in electorate["voters"] if row["enrolled"]} if electorate else set()
+    known = {
+        node.name: node.status for node in session.members() if node.status != "left" or node.name in voters
+    }
+    statuses = dict.fromkeys(voters, "unknown") | known
+    return [{"node": node, "status": statuses[node], "is_voter": node in voters} for node in sorted(statuses)]

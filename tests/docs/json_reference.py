@@ -128,7 +128,50 @@ _ELECTORATE = (
     _HINT,
 )
 
+_WORK = Key("work", "work?", "null without a quorum")
+_NODES = _more("nodes", "[member]", "all nodes")
+
 PARTS: dict[str, tuple[Key, ...]] = {
+    "work": (
+        Key("level", "ok|warning|error", "of the worst problem"),
+        _more("headline", "text", "for people"),
+        Key("problems", "[problem]", "errors first"),
+        Key("services", "[service]", "by name"),
+        Key("jobs", "[job]", "by name"),
+        _more("held", "[service]", "other roles with a holder"),
+        _more("vacant", "[text]", "the remaining roles"),
+    ),
+    "problem": (
+        Key("level", "warning|error", "`error`: work is not being done"),
+        Key("kind", "text", "a state below, `no_standby`, `unfit`, `holder_gone` or `no_spare`"),
+        Key("role", "text?", "null for the cluster"),
+        _more("text", "text", "the cause"),
+        _more("hint", "text", "what helps"),
+    ),
+    "service": (
+        _ROLE_NAME,
+        Key("state", "running|starting|finished|down|idle|crashing|held", "`held`: no service"),
+        Key("holders", "[text]", "one for each held seat"),
+        _more("seats", "count", "`--max`"),
+        _SINCE,
+        Key("standbys", "[text]?", "the next one first"),
+        _more("unfit", "texts by name", "why `only_if` fails, by node"),
+    ),
+    "job": (
+        _ROLE_NAME,
+        Key(
+            "state", "done|running|unknown|failed|cut_off|missed|overrun", "`overrun`: runs at its next time"
+        ),
+        _more("line", "text?", "its cron line"),
+        _more("zone", "text?", "its time zone"),
+        Key("last", "slot?", "its latest run"),
+        Key("next", "text?", "its next slot"),
+    ),
+    "member": (
+        _more("node", "text", "its name"),
+        _more("status", "text", "in Serf"),
+        _more("is_voter", "yes/no", "it is enrolled"),
+    ),
     "votes": (
         Key("yes", "count", "voters that agreed"),
         Key("no", "count", "voters that named another holder"),
@@ -224,6 +267,14 @@ _CHANGE = (
 )
 CHANGES = tuple(f"voters {word}" for word in ("add", "remove", "replace", "rule", "sync"))
 COMMANDS: dict[str, tuple[Key, ...]] = {
+    "status": (
+        Key("outcome", "told|no_quorum|error", "`told`: a quorum has answered"),
+        _WORK,
+        _NODES,
+        _more("node", "text?", "this node"),
+        _more("asked", "text", "when"),
+        _more("electorate", "electorate?", "as of `voters`"),
+    ),
     "elect": (
         _ROLE_NAME,
         Key("outcome", "won|held|lost|no_quorum|unknown", "`held`: this node already held the role"),
@@ -406,6 +457,8 @@ HTTP: dict[str, tuple[Key, ...]] = {
         Key("error", "text", "why the HTTP status is not 200"),
     ),
     "GET /status": (
+        _WORK,
+        _NODES,
         Key("node", "text?", "the agent's node"),
         Key("outcome", "told|no_quorum|error", "`told`: a quorum answered"),
         Key("error", "text", "why no quorum answered"),

@@ -26,6 +26,8 @@ STATUS = {
         ],
         "hint": "Run `polity doctor` there.",
     },
+    "work": None,
+    "nodes": [],
     "addresses": {"n1": "10.0.0.1", "n2": "10.0.0.2", "n3": "2001:db8:1234:5678:9abc:def0:1234:3"},
     "roles": [
         {

@@ -35,7 +35,7 @@ _TENURES_PER_SLOT = 4
 """Tenures to read at first for each slot: a slot adds two to the log, and other holders add more."""
 _SHORT_LOG = 64
 _LONG_H = 2
-_MAY_TAKE_S = 300
+MAY_TAKE_S = 300
 """How late a command may start: the election takes time, and an earlier command may still run."""
 
 
@@ -318,9 +318,9 @@ def _is_another_job(run: SlotRun, job: Job, node: str) -> bool:
 
 def due_slots(line: str, count: int) -> list[str]:
     """The latest slots of a cron line for which a command must have started by now. Raises BadInput."""
-    before_s = time() - _MAY_TAKE_S
+    before_s = time() - MAY_TAKE_S
     # A line has at most one slot a minute.
-    slots = latest_slots(line, count + _MAY_TAKE_S // 60)
+    slots = latest_slots(line, count + MAY_TAKE_S // 60)
     return [slot for slot in slots if time_of(slot).timestamp() < before_s][:count]
 
 

@@ -1,0 +1,167 @@
+"""Judges whether the work of the roles is being done: for `polity status`, the page, metrics and `doctor`.
+
+An error needs proof. What a role without a record is for cannot be known, so such a role causes an error only
+by a command that has failed or died in its slot. The judge asks nobody, and gets the time from its caller.
+"""
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from polity_cli.client.explain import recall_words
+from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.slot import NO_SLOT
+from polity_cli.consensus.uses import Kind
+from polity_cli.run.reasons import Cause, ending_of
+from polity_cli.run.slots.slot_user import split_note
+from polity_cli.status.idle import LEASE_OVER
+from polity_cli.status.judge_jobs import judge_job
+from polity_cli.status.work import Level, Problem, RoleFacts, SeatFacts, Service, Work
+from polity_cli.system.clock import utc
+
+_HAND_OVER_S = 10
+"""A vacancy with a standby is a hand-over for this long. Hooks need some seconds for one."""
+_CRASHES = 3
+_BRIEF_S = 600
+"""A command that fails after this time has done its work for the most part."""
+_STEADY_S = 60
+"""A service has recovered once it has run this long, and twice as long as in its recent failures."""
+
+
+class Voters(NamedTuple):
+    """`spare` voters may fail before the quorum is lost. `advice` is that of `polity voters`."""
+
+    population: int
+    spare: int
+    advice: str
+
+
+def judge(roles: Iterable[RoleFacts], now_s: float, voters: Voters | None = None) -> Work:
+    """`now_s` is a Unix time."""
+    problems, services, jobs, held, vacant = list[Problem](), [], [], [], []
+    for facts in roles:
+        kind = facts.use and facts.use.kind
+        if kind is Kind.SERVICE:
+            service, found = _judge_service(facts, now_s)
+            services.append(service)
+        elif kind is Kind.JOB or (kind is None and facts.seats[0].tenure.slot != NO_SLOT):
+            job, found = judge_job(facts, now_s)
+            jobs.append(job)
+            if job.state != "cut_off":  # that has its own words for a holder that is gone
+                found += _stuck_holders(facts)
+        elif any(not seat.tenure.is_vacant for seat in facts.seats):
+            found = list(_stuck_holders(facts))
+            held.append(_row(facts, "idle" if any(seat.idle for seat in facts.seats) else "held"))
+        else:
+            found = []
+            vacant.append(facts.role)
+        problems += found
+    if voters is not None and voters.spare == 0:
+        text = f"the quorum has nothing to spare: if one more of the {voters.population} voters fails"
+        text = text if voters.population > 1 else "the quorum has nothing to spare: if the only voter fails"
+        problems.append(
+            Problem(
+                Level.WARNING, "no_spare", None, f"{text}, all work stops", voters.advice or "`polity voters`"
+            )
+        )
+    return Work(sorted(problems, key=lambda it: it.level is not Level.ERROR), services, jobs, held, vacant)
+
+
+def _judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Problem]]:
+    role = facts.role
+    working = [seat for seat in facts.seats if not seat.tenure.is_vacant and not seat.idle]
+    unfinished = [seat for seat in facts.seats if seat.tenure.is_vacant and seat.tenure.exit_code != 0]
+    problems = list(_stuck_holders(facts, Level.ERROR))
+    crashes = max((_crashes(seat, now_s) for seat in facts.seats), key=len)
+    if any(seat.idle for seat in facts.seats):
+        state = "idle"
+    elif crashes and (working or any(_age_s(seat, now_s) < _STEADY_S for seat in unfinished)):
+        state = "crashing"
+        nodes = ", ".join(sorted({node for node, _ in crashes}))
+        text = f"{role} fails again and again, on {nodes}: {crashes[0][1]}"
+        problems.append(
+            Problem(Level.ERROR, state, role, text, f"`polity log {shell_word(role)}` shows each failure")
+        )
+    elif working:
+        state = "running"
+    elif not unfinished:
+        state = "finished"
+    elif facts.waiting and any(_age_s(seat, now_s) < _HAND_OVER_S for seat in unfinished):
+        state = "starting"
+    else:
+        state = "down"
+        problems.append(_down(facts, min(unfinished, key=lambda seat: _age_s(seat, now_s))))
+    if state == "running" and facts.waiting is not None and not facts.waiting:
+        seats = facts.use.seats if facts.use else 1
+        some = f"; {len(working)} of its {seats} seats work" if len(working) < seats else ""
+        hint = "start the same `polity run` on another node"
+        problems.append(Problem(Level.WARNING, "no_standby", role, f"{role} has no standby{some}", hint))
+    for node, why in facts.unfit.items():
+        text = f"{node} is unfit to take {role} over: {why}"
+        problems.append(Problem(Level.WARNING, "unfit", role, text, f"run its `only_if` by hand on {node}"))
+    return _row(facts, state), problems
+
+
+def _down(facts: RoleFacts, seat: SeatFacts) -> Problem:
+    role = facts.role
+    last = next((entry.holder for entry in seat.log[1:2]), None)
+    reason = _reason(seat, 0) or (f"its command ended with {code}" if (code := seat.tenure.exit_code) else "")
+    cause = f": {f'on {last}, ' if last else ''}{reason}" if reason else ""
+    if facts.waiting:
+        hint = f"{', '.join(facts.waiting)} stand by, but start nothing: see the output of their runs"
+    elif facts.unfit:
+        hint = "all nodes that could run it are unfit"
+    else:
+        hint = f"no run stands by: start the service{f' on {last}' if last else ''}, as by its systemd unit"
+    hint += f". `polity log {shell_word(role)}` has the history, and `polity forget` retires a role"
+    return Problem(Level.ERROR, "down", role, f"{role} is down{cause}", hint)
+
+
+def _crashes(seat: SeatFacts, now_s: float) -> list[tuple[str, str]]:
+    """Node and reason of the latest tenures, if enough of them in a row have failed, and none lasted long."""
+    crashes, longest_s = [], 0
+    for index, (after, entry) in enumerate(zip(seat.log, seat.log[1:], strict=False)):
+        if entry.holder is None:
+            continue
+        if not _is_failure(after.reason) or after.at - entry.at > _BRIEF_S:
+            break
+        crashes.append((entry.holder, _reason(seat, index)))
+        longest_s = max(longest_s, after.at - entry.at)
+    is_steady = not seat.tenure.is_vacant and _age_s(seat, now_s) > max(_STEADY_S, 2 * longest_s)
+    return crashes if len(crashes) >= _CRASHES and not is_steady else []
+
+
+def _is_failure(reason: str) -> bool:
+    cause, code = ending_of(reason)
+    is_bad_code = cause in (Cause.ENDED, Cause.TIMED_OUT) and code != 0
+    return is_bad_code or cause in (Cause.UNHEALTHY, Cause.KILLED, Cause.NOT_STARTED)
+
+
+def _stuck_holders(facts: RoleFacts, level_if_idle: Level = Level.WARNING) -> Iterator[Problem]:
+    for name, tenure, gone, idle, *_ in facts.seats:
+        holds = f"{tenure.holder} holds {name} (term {tenure.term}){gone}"
+        if idle:
+            why = "the lease of its run is over" if idle == LEASE_OVER else "no run has started there"
+            start = "" if gone else f"start `polity run` on {tenure.holder}, or "
+            hint = f"{start}let another node have the role: `{recall_words(name, tenure)}`"
+            yield Problem(level_if_idle, "idle", facts.role, f"{holds}, but no command runs: {why}", hint)
+        elif gone:
+            hint = f"if it is gone for good, `{recall_words(name, tenure)}` makes the role vacant"
+            yield Problem(Level.WARNING, "holder_gone", facts.role, holds, hint)
+
+
+def _row(facts: RoleFacts, state: str) -> Service:
+    holders = [seat.tenure.holder for seat in facts.seats if seat.tenure.holder is not None]
+    since = max((seat.log[0].at for seat in facts.seats if seat.log), default=None)
+    seats = facts.use.seats if facts.use else max(1, len(holders))
+    return Service(
+        facts.role, state, holders, seats, utc(since) if since else None, facts.waiting, facts.unfit
+    )
+
+
+def _age_s(seat: SeatFacts, now_s: float) -> float:
+    """A tenure without a log was decided before the present voters were enrolled, so it counts as old."""
+    return now_s - (seat.log[0].at if seat.log else 0)
+
+
+def _reason(seat: SeatFacts, index: int) -> str:
+    return split_note(seat.log[index].reason)[0] if index < len(seat.log) else ""

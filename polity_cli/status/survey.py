@@ -1,0 +1,58 @@
+"""Gathers the facts about the roles that `judge.py` needs, mostly from this node's ledger."""
+
+from collections import defaultdict
+from collections.abc import Mapping
+
+from polity_cli.client.explain import gone_word
+from polity_cli.client.seats import split_seat
+from polity_cli.client.session import Session
+from polity_cli.client.waiters import waiting_by_role
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.uses import Kind, uses_in
+from polity_cli.status.changes import RecentChanges
+from polity_cli.status.idle import IdleRoles
+from polity_cli.status.work import RoleFacts, SeatFacts
+from polity_cli.system.clock import Deadline
+
+_QUEUES_S, _IDLE_S = 1.0, 1.5
+"""Short, because these steps share the time of a scrape with the list of roles."""
+_ONCE_S = 10.0
+"""No scrape waits for a command, and no later read can finish its work."""
+
+
+class Survey:
+    """Remembers what it has read, for the next `update`. For `is_once`, see `RecentChanges`.
+
+    `waiting` has the nodes that stand by, by the name of each seat whose queue is known.
+    """
+
+    def __init__(self, *, is_once: bool) -> None:
+        self._is_once = is_once
+        self._idle = IdleRoles()
+        self.changes = RecentChanges(is_once=is_once)
+        self.waiting: Mapping[str, list[str]] = {}
+
+    def update(self, session: Session, listed: Mapping[str, Tenure], *, may_ask: bool) -> list[RoleFacts]:
+        """`listed` are all registers, with the tombstones. Without `may_ask`, only the ledger is read."""
+        uses = uses_in(listed)
+        tenures = {name: tenure for name, tenure in listed.items() if not tenure.is_unused}
+        role_of = {name: base if (base := split_seat(name)[0]) in uses else name for name in tenures}
+        services = {
+            name for name, role in role_of.items() if role in uses and uses[role].kind is Kind.SERVICE
+        }
+        self.changes.update(session, tenures, may_ask=may_ask, services=services)
+        idle: Mapping[str, str] = {}
+        if may_ask:
+            deadline = Deadline(_ONCE_S if self._is_once else _QUEUES_S)
+            self.waiting = waiting_by_role(session, tenures, deadline, also=services)
+            idle = self._idle.find(session, tenures, _ONCE_S if self._is_once else _IDLE_S, services=services)
+        members = session.last_members or session.members()
+        seats = defaultdict(list)
+        for name, tenure in tenures.items():
+            log, runs = self.changes.log(name), self.changes.runs(name)
+            seats[role_of[name]].append(
+                SeatFacts(name, tenure, gone_word(tenure, members), idle.get(name), log, runs)
+            )
+        return [
+            RoleFacts(role, uses.get(role), found, self.waiting.get(role)) for role, found in seats.items()
+        ]

@@ -1,0 +1,119 @@
+"""What is known about the work of the roles, and what `judge.py` makes of it. docs/json.md has the keys."""
+
+from collections.abc import Mapping, Sequence
+from enum import StrEnum
+from typing import NamedTuple
+
+from polity_cli.consensus.history import HistoryEntry
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.uses import RoleUse
+from polity_cli.run.slots.runs import SlotRun
+
+
+class SeatFacts(NamedTuple):
+    """A role with one seat, or one seat of a role.
+
+    `gone` are the words for a holder that Serf does not show alive, and `idle` is from `idle.py`. `log` and
+    `runs` are newest first. `log` starts with `tenure`, or is empty.
+    """
+
+    name: str
+    tenure: Tenure
+    gone: str = ""
+    idle: str | None = None
+    log: Sequence[HistoryEntry] = ()
+    runs: Sequence[SlotRun] = ()
+
+
+class RoleFacts(NamedTuple):
+    """`waiting` is None if the voters cannot tell. `unfit` says why `only_if` fails on each node."""
+
+    role: str
+    use: RoleUse | None
+    seats: Sequence[SeatFacts]
+    waiting: Sequence[str] | None = None
+    unfit: Mapping[str, str] = {}
+
+
+class Level(StrEnum):
+    ERROR = "error"
+    """Work is not being done."""
+    WARNING = "warning"
+
+
+class Problem(NamedTuple):
+    """`role` is None for a problem of the cluster. `hint` does no harm if it is typed as it stands."""
+
+    level: Level
+    kind: str
+    role: str | None
+    text: str
+    hint: str
+
+
+class Service(NamedTuple):
+    """`state` is running, starting, finished, down, idle or crashing; or held, if the role has no record."""
+
+    role: str
+    state: str
+    holders: Sequence[str]
+    seats: int
+    since: str | None
+    standbys: Sequence[str] | None
+    unfit: Mapping[str, str]
+
+
+class ScheduledJob(NamedTuple):
+    """`state` is done, running, unknown, failed, cut_off, missed or overrun."""
+
+    role: str
+    state: str
+    line: str | None
+    zone: str | None
+    last: SlotRun | None
+    next: str | None
+
+
+class Work(NamedTuple):
+    """Errors come first among the `problems`. `held` and `vacant` are locks, and roles of `polity elect`."""
+
+    problems: Sequence[Problem] = ()
+    services: Sequence[Service] = ()
+    jobs: Sequence[ScheduledJob] = ()
+    held: Sequence[Service] = ()
+    vacant: Sequence[str] = ()
+
+    @property
+    def level(self) -> Level | None:
+        return self.problems[0].level if self.problems else None
+
+    @property
+    def headline(self) -> str:
+        """One sentence about the work."""
+        errors = [problem for problem in self.problems if problem.level is Level.ERROR]
+        roles = list(dict.fromkeys(str(problem.role) for problem in errors))
+        if roles:
+            named = ", ".join(roles[:_MOST_NAMED])
+            more = f" and {len(roles) - _MOST_NAMED} more" if len(roles) > _MOST_NAMED else ""
+            return f"Work is not being done: {named}{more}"
+        services = sum(service.state != "finished" for service in self.services)
+        counts = (services, "service"), (len(self.jobs), "job")
+        what = " and ".join(f"{count} {noun}{'s' * (count > 1)}" for count, noun in counts if count)
+        warnings = len(self.problems)
+        but = f", with {warnings} warning{'s' * (warnings > 1)}" if warnings else ""
+        return f"All work is being done: {what}{but}" if what else f"No service or job is known{but}"
+
+    def data(self) -> dict[str, object]:
+        """For JSON."""
+        return {
+            "level": self.level or "ok",
+            "headline": self.headline,
+            "problems": [problem._asdict() for problem in self.problems],
+            "services": [service._asdict() for service in self.services],
+            "jobs": [job._asdict() | {"last": job.last and job.last.data()} for job in self.jobs],
+            "held": [held._asdict() for held in self.held],
+            "vacant": list(self.vacant),
+        }
+
+
+_MOST_NAMED = 3
