@@ -29,6 +29,8 @@ class Interruption(Stop):
     def __init__(self, *harmless: int) -> None:
         super().__init__()
         self.signal = 0
+        self.has_heard = False
+        """Whether a signal has arrived, even one that `listen` ignores."""
         self._harmless = harmless
         self._has_asked = False
         self._on_slow: Callable[[], None] | None = None
@@ -63,6 +65,7 @@ class Interruption(Stop):
         return "interrupted; no request was sent"
 
     def _on_signal(self, number: int, _: object) -> None:
+        self.has_heard = True
         if self._ignores_signals:
             return
         if self.signal:

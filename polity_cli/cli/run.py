@@ -20,11 +20,14 @@ from polity_cli.cli.options import (
     seconds_option,
     with_options,
 )
-from polity_cli.consensus.slot import NO_SLOT, check_slot
+from polity_cli.consensus.slot import MAX_SLOT_BYTES, NO_SLOT, check_slot
 from polity_cli.errors import BadInput
 from polity_cli.run.job import Bounds, HealthCheck, Job
 from polity_cli.run.process.privileges import renounce
+from polity_cli.run.slots.attempts import attempt_slot
 from polity_cli.run.slots.cron import slot_of
+
+_MOST_RETRIES = 9
 
 
 class _Run(Command):
@@ -93,7 +96,8 @@ _DOCKER = HealthCheck("")
     metavar="CODE",
     default=3,
     show_default=True,
-    help="The exit code if another node holds ROLE. 0 also silences the message, unless that node is gone.",
+    help="The exit code if another node holds ROLE. 0 also silences the message, unless that node is gone "
+    "or no node runs the slot.",
 )
 @click.option(
     "--report", callback=from_home, metavar="FILE", help="Write the result to FILE, as one JSON object."
@@ -108,6 +112,33 @@ _DOCKER = HealthCheck("")
     "--slot-id",
     metavar="ID",
     help="Like --slot, with an ID of your own. Each ID must come after the last, like dates: 2026-11-24.",
+)
+@click.option(
+    "--retries",
+    type=click.IntRange(0, _MOST_RETRIES),
+    metavar="N",
+    default=0,
+    help="With a slot: if CMD fails or its node dies, start it up to N more times, on other nodes first.",
+)
+@click.option(
+    "--retry-delay",
+    type=SecondsRange(0, 86_400),
+    metavar="DURATION",
+    default=60,
+    show_default=True,
+    help="The time between a failure and the next attempt.",
+)
+@click.option(
+    "--rerun",
+    is_flag=True,
+    help="With a slot: make one more attempt now, unless the latest has succeeded or still runs.",
+)
+@click.option(
+    "--start-within",
+    type=Seconds(),
+    metavar="DURATION",
+    callback=lambda ctx, param, value: None if value is None else above_zero(ctx, param, value),
+    help="With --slot: start no attempt later than this after the slot's time, such as 2h.",
 )
 @click.option(
     "--wait-for",
@@ -188,6 +219,10 @@ def run(
     report: str | None,
     line: str | None,
     slot_id: str | None,
+    retries: int,
+    retry_delay: float,
+    rerun: bool,
+    start_within: float | None,
     wait_for: float | None,
     lease: int | None,
     take_over: bool | None,
@@ -209,7 +244,8 @@ def run(
 
     With --slot or --slot-id, CMD runs at most once for each slot in the whole cluster, even if it is very
     short or clocks differ. If the slot was used already, polity exits with 3, as it does if another node
-    holds ROLE. CMD finds the slot in POLITY_SLOT.
+    holds ROLE. CMD finds the slot in POLITY_SLOT. With --retries, every node's run stays until an attempt has
+    succeeded or none is left. Only the node of the last attempt exits with CMD's code.
 
     If the node of a run dies, another run takes ROLE over when the lease is over: see --take-over. So `polity
     run web --wait --lease 3 -- CMD` on each node keeps a service available. A role of `polity elect` or
@@ -250,6 +286,7 @@ def run(
             max_runtime_s=max_runtime or inf,
             seats=seats,
         )
+        job = _with_attempts(job, retries, retry_delay, rerun, start_within)
         run_command.check(job, options)
         if no_new_privileges:
             renounce(argv[0])
@@ -283,6 +320,41 @@ def _health(
         if name.startswith("health_") and context.get_parameter_source(name) is not ParameterSource.DEFAULT:
             raise BadInput(f"--{name.replace('_', '-')} needs --health-cmd", hint=hint)
     return None
+
+
+def _with_attempts(job: Job, retries: int, delay_s: float, rerun: bool, within_s: float | None) -> Job:
+    """The job with the options that say when to start it, and how often. Raises BadInput."""
+    has_delay = click.get_current_context().get_parameter_source("retry_delay") is not ParameterSource.DEFAULT
+    if has_delay and not retries:
+        raise BadInput("--retry-delay has no effect without --retries", hint="add --retries N, such as 2")
+    if within_s is not None and not job.line:
+        raise BadInput("--start-within needs --slot", hint="only the slot of a cron line has a time")
+    if retries or rerun:
+        _check_attempts(job, "--rerun" if rerun else "--retries")
+    if rerun:  # a user has added it to the job's usual line
+        return job._replace(is_rerun=True)
+    if retries and not job.takes_over:
+        raise BadInput(
+            "--retries and --no-take-over exclude each other",
+            hint="a retry takes the role from a node that has died: leave one of them out",
+        )
+    return job._replace(retries=retries, retry_delay_s=delay_s, start_within_s=within_s or inf)
+
+
+def _check_attempts(job: Job, option: str) -> None:
+    """Raise BadInput unless the job's slot can have several attempts."""
+    if not job.slot:
+        raise BadInput(
+            f"{option} needs --slot or --slot-id",
+            hint="the voters count attempts for a slot; to keep a service running, use --wait and --lease",
+        )
+    # After a letter, the attempts could sort behind the next ID.
+    room = MAX_SLOT_BYTES - len(attempt_slot("", 1 + _MOST_RETRIES))
+    if not job.line and (not job.slot[-1].isdigit() or len(job.slot) > room or job.attempt > 1):
+        raise BadInput(
+            f"the ID {job.slot} does not work with {option}",
+            hint=f"give up to {room} characters without +try, and end with a digit: 2026-11-24, build-7",
+        )
 
 
 def _slot(line: str | None, slot_id: str | None, keep: bool) -> str:

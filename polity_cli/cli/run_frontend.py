@@ -25,10 +25,15 @@ class TerminalFrontend(Frontend):
         # SIGUSR1 and SIGUSR2 are meant for the command, which does not run yet.
         self.interruption = Interruption(signal.SIGUSR1, signal.SIGUSR2)
         super().__init__(self.interruption)
+        self._giving_back = self.interruption
         self._rolled_back: set[str] = set()
         self._progress = ProgressLine(verbose=verbose, started=monotonic())
         # cron mails every line of output, so a run for a slot is quiet unless stderr is a terminal.
         self._is_quiet = bool(job.slot) and not verbose and not os.isatty(2)
+
+    @property
+    def was_signalled(self) -> bool:
+        return self._giving_back.has_heard
 
     @contextmanager
     def session(self, client: Client, timeout_s: float) -> Iterator[Session]:
@@ -55,6 +60,7 @@ class TerminalFrontend(Frontend):
     def giving_back(self, held: HeldRole) -> Iterator[Stop]:
         slow = f"still giving {held.job.role} back; Ctrl-C leaves that to the voter on {held.node}"
         status, interruption = terminal.StatusLine(), Interruption()
+        self._giving_back = interruption
         interruption.listen(lambda: status.draw(slow), has_asked=True)
         try:
             yield interruption

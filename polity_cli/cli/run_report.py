@@ -5,12 +5,13 @@ import json
 import os
 import select
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from fcntl import F_GETFL, fcntl
 
 from polity_cli.cli import terminal
 from polity_cli.errors import PolityError
+from polity_cli.run.slots.runs import SlotRun
 from polity_cli.system import files
 
 _PIPE_TIMEOUT_S = 5.0
@@ -27,6 +28,8 @@ def content(
     slot: str = "",
     given_back: bool = False,
     reason: str = "",
+    attempt: int | None = None,
+    attempts: Sequence[SlotRun] = (),
     seconds: float = 0.0,
 ) -> dict[str, object]:
     """The JSON object, as docs/json.md describes it."""
@@ -37,6 +40,8 @@ def content(
         "node": node or None,
         "term": term,
         "slot": slot or None,
+        "attempt": attempt,
+        "attempts": [run.data() for run in attempts],
         "exit_code": code,
         "given_back": given_back,
         "reason": reason,

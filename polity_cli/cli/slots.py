@@ -44,22 +44,25 @@ def slots(role: str, count: int, line: str | None, options: Options) -> int:
 
     The list comes from a quorum of the voters, so this works on any node. With --slot it also shows the
     scheduled times that were missed; a time counts as missed after five minutes. For monitoring, the exit
-    code is 0 if the command of the latest slot exited with 0, or is running and its lease is not over.
+    code is 0 if the command of the latest slot exited with 0, or is running and its lease is not over. A slot
+    has a line for each attempt of --retries or --rerun, and its last attempt counts.
     """
     check_role(role)
     due = [] if line is None else due_slots(line, count)
     for warning in [] if line is None else warnings_about(line):
         say(f"polity: {warning}")
 
-    def is_listed(run: SlotRun) -> bool:
-        return line is None or run.slot in due or not run.is_of_another(line)
+    def counts(run: SlotRun) -> bool:
+        return run.attempt == 1 and (line is None or run.slot in due or not run.is_of_another(line))
 
     with open_invocation("slots", options) as invocation:
         session = invocation.connect()
         runs = invocation.with_retries(
-            lambda: read_runs(session, role, count, deadline=invocation.deadline, counts=is_listed)
+            lambda: read_runs(session, role, count, deadline=invocation.deadline, counts=counts)
         )
-        runs = with_missed(runs, due, line)[:count]
+        runs = with_missed(runs, due, line)
+        listed = list(dict.fromkeys(run.slot for run in runs))[:count]
+        runs = [run for run in runs if run.slot in listed]
         return invocation.report(_answer(role, runs, invocation.seconds()))
 
 
@@ -77,8 +80,14 @@ def _answer(role: str, runs: Sequence[SlotRun], seconds: float) -> Answer:
     error = None
     if not runs[0].is_good:
         hint = SHARED_ROLE_HINT if runs[0].fate is Fate.MISSED and runs[0].reason else ""
-        error = SlotFailed(f"the slot {runs[0].slot} of {role} {runs[0].how_it_ended}", hint=hint)
+        error = SlotFailed(
+            f"{_attempt(runs[0], 'for ')}the slot {runs[0].slot} of {role} {runs[0].how_it_ended}", hint=hint
+        )
     return Answer(data, "\n".join(_lines(runs)), error)
+
+
+def _attempt(run: SlotRun, then: str = "") -> str:
+    return f"attempt {run.attempt} {then}" if run.attempt > 1 else ""
 
 
 def _lines(runs: Sequence[SlotRun]) -> list[str]:
@@ -86,7 +95,9 @@ def _lines(runs: Sequence[SlotRun]) -> list[str]:
     rows = []
     for run in reversed(runs):
         started = "" if run.begun_at is None else local_time(run.begun_at)
-        rows.append((run.slot, started, printable(run.node or ""), printable(run.how_it_ended)))
+        rows.append(
+            (run.slot, started, printable(run.node or ""), _attempt(run) + printable(run.how_it_ended))
+        )
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     return [
         "  ".join(f"{cell:<{width}}" for cell, width in zip(row, widths, strict=True)).rstrip()

@@ -19,6 +19,11 @@ class Frontend:
     def __init__(self, stop: Stop | None = None) -> None:
         self.stop = stop or Stop()
 
+    @property
+    def was_signalled(self) -> bool:
+        """Whether the user has asked the run to stop while it gave the role back."""
+        return False
+
     def session(self, client: Client, timeout_s: float) -> AbstractContextManager[Session]:
         """Borrow the session for one attempt to acquire the role."""
         return client.session(self.stop, timeout_s)

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus.slot import NO_SLOT
 from polity_cli.errors import BadInput
+from polity_cli.run.slots.attempts import split_attempt
 from polity_cli.system.clock import DAY_S
 
 QUERY_TIMEOUT_S = 5.0
@@ -100,6 +101,7 @@ class Job(NamedTuple):
     argv: tuple[str, ...]
     bounds: Bounds = Bounds()
     slot: str = NO_SLOT
+    """As the voters record it, so with the number of a later attempt."""
     line: str = ""
     """The cron line of which the slot is a time, if any."""
     reason: str = ""
@@ -125,6 +127,22 @@ class Job(NamedTuple):
     seat: int = 1
     is_block: bool = False
     """Whether the work is a block of Python in this process, and so cannot outlive the process."""
+    retries: int = 0
+    """How many attempts may follow the slot's first."""
+    retry_delay_s: float = 60.0
+    """Long enough for a database to restart, and short beside the time between two slots of most jobs."""
+    is_rerun: bool = False
+    """Whether a user asks for one more attempt now."""
+    start_within_s: float = inf
+    """How long after the time of its slot the command may start."""
+
+    @property
+    def plain_slot(self) -> str:
+        return split_attempt(self.slot)[0]
+
+    @property
+    def attempt(self) -> int:
+        return split_attempt(self.slot)[1]
 
     @property
     def is_cron_slot(self) -> bool:

@@ -32,7 +32,16 @@ from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.uses import Kind
-from polity_cli.errors import BadInput, FoundingRefused, NotFit, PolityError, SlotTaken, Unfit
+from polity_cli.errors import (
+    BadInput,
+    FoundingRefused,
+    NoQuorum,
+    NotFit,
+    NotFounded,
+    PolityError,
+    SlotTaken,
+    Unfit,
+)
 from polity_cli.run import left_over, reasons
 from polity_cli.run.candidacy import Candidacy, HolderInDoubt, leave_term, run_under_way
 from polity_cli.run.frontend import Frontend
@@ -43,7 +52,7 @@ from polity_cli.run.only_if import check_fit
 from polity_cli.run.queue import own_address
 from polity_cli.run.reasons import NOT_STARTED
 from polity_cli.run.reload import LastGoodSettings
-from polity_cli.run.slots.runs import not_run
+from polity_cli.run.slots.runs import is_too_old, not_run, refusal, too_old
 from polity_cli.run.takeover import first_lease_s
 from polity_cli.run.use import record_use, use_of
 from polity_cli.run.waiter import Waiter
@@ -62,7 +71,8 @@ class Ended(NamedTuple):
     """How the work ended. `code` is the command's exit code, or the code that env(1) would give instead.
 
     `lost` is the reason if the role was lost, and `unstarted` the reason if the command was not started. If
-    `may_run_on`, some processes of the command may still run.
+    `may_run_on`, some processes of the command may still run. If it `was_signalled`, the run has got
+    TERM or INT, perhaps after another cause had stopped the command.
 
     The last three fields say why a command did not end by itself: the signal that asked the run to stop, the
     failure of the health check, or the time limit that the command reached.
@@ -72,6 +82,7 @@ class Ended(NamedTuple):
     lost: str = ""
     unstarted: str = ""
     may_run_on: bool = False
+    was_signalled: bool = False
     stopped_by: int = 0
     unhealthy: str = ""
     timed_out_s: float = 0.0
@@ -88,6 +99,10 @@ class Ended(NamedTuple):
         if self.timed_out_s:
             return reasons.timed_out(self.timed_out_s)
         return self.lost or reasons.ended_with(self.code)
+
+    @property
+    def has_failed(self) -> bool:
+        return bool(self.code or self.lost or self.unhealthy)
 
     @property
     def own_code(self) -> int | None:
@@ -264,12 +279,17 @@ class Run:
         self.job = self.job._replace(role=self._role, seat=1)
         if not self._waiter.is_following:
             self._role = self._resolve_name(session)
+        if is_too_old(self.job):
+            raise self._refusal(session) or too_old(self.job)
         policy = settings.failover_of(self._role)
         is_fit = partial(check_fit, policy, session.node, self._stop)
         try:
             seat = self._waiter.choose_seat(session, self.job, policy.priority if policy else 0, is_fit)
         except NotFit:
             self._waiter.leave_queue(session)
+            # An unfit run never stands, so no election tells it that it waits for a used slot.
+            if self.job.slot and self.job.wait and (used := self._refusal(session)):
+                raise used from None
             raise
         if seat:
             self.job = self.job._replace(role=seat_name(self._role, seat), seat=seat)
@@ -277,6 +297,12 @@ class Run:
                 self._role = self.job.role
                 self._waiter.leave_queue(session)  # the queue belongs to the other spelling
         return bool(seat)
+
+    def _refusal(self, session: Session) -> SlotTaken | None:
+        """The error for a slot that a quorum knows to be used."""
+        with suppress(NoQuorum, NotFounded), self._waiter.admitted(session, Caller.OTHER):
+            return refusal(session, self.job._replace(role=self._role))
+        return None
 
     def _stand_back(self, error: PolityError) -> None:
         """Prepare for the next attempt after this error."""
@@ -405,6 +431,8 @@ class Run:
 
     def _confirm(self, session: Session, held: HeldRole) -> HeldRole | None:
         """Have a quorum confirm the role, and use the slot. Returns None if the role was lost."""
+        if is_too_old(self.job):
+            raise too_old(self.job)
         held.lock.note_free(self.job.role, held.tenure.term, held.electorate.polity)
         asked_s = boottime_s()
         confirm = held.use_slot if self.job.slot else held.confirm

@@ -103,6 +103,7 @@ class Runner:
         self._answers: list[tuple[float, Tenure | PolityError]] = []
         self._wake = self._waker = -1
         """A pipe that receives the number of each signal, and a byte for each answer of the confirmer."""
+        self._ignored: list[int] = []
         self._pid = 0
         self._ended: Ended | None = None
         self._lost = ""
@@ -122,6 +123,7 @@ class Runner:
         self._is_ending = False
         """The watchdog has answered `end`."""
         self._stopped_by = 0
+        self._was_signalled = False
         self._maybe_stopped = 0, -inf
         """The latest HUP or QUIT, and its time."""
 
@@ -144,7 +146,8 @@ class Runner:
         # Ctrl-Z would stop only this process, while the command runs on. So would writing to the terminal
         # while the command has it and `stty tostop` is set.
         for number in (signal.SIGTSTP, signal.SIGTTOU):
-            signal.signal(number, signal.SIG_IGN)
+            if signal.signal(number, signal.SIG_IGN) is signal.SIG_DFL:
+                self._ignored.append(number)
         self._watchdog.order(f"until {self._deadline_s}")
         if cancelling := cancelled_by():
             self._watchdog.order(f"signal {cancelling}")
@@ -162,6 +165,8 @@ class Runner:
         self._stop_checks()
         self._confirmer.stop()
         signal.set_wakeup_fd(-1)
+        for number in self._ignored if self._held.job.retries else ():
+            signal.signal(number, signal.SIG_DFL)  # or the command of the next attempt would ignore them
         assert self._ended is not None
         return self._ended
 
@@ -244,6 +249,7 @@ class Runner:
                     self._note_signal(number)
 
     def _note_signal(self, number: int) -> None:
+        self._was_signalled |= number in (signal.SIGTERM, signal.SIGINT)
         if self._lost or self._end_by_s < inf or self._stopped_by:
             return  # the first cause counts
         if number in (signal.SIGHUP, signal.SIGQUIT) and number != self._held.job.stop_signal:
@@ -295,6 +301,7 @@ class Runner:
 
     def _ended_with(self, code: int) -> Ended:
         ended = Ended(code, self._lost, may_run_on=self._has_survivors, stopped_by=self._stopped_by)
+        ended = ended._replace(was_signalled=self._was_signalled)
         if self._is_ending and self._failure:
             return ended._replace(unhealthy=self._failure)
         if self._is_ending:

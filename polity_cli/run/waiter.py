@@ -364,7 +364,7 @@ class Waiter:
 
     def _exit_if_superseded(self, has_role: bool) -> None:
         """Raise SlotTaken if another run waits for the cron line in place of this run."""
-        role, slot = self._job.role, self._job.slot
+        role, slot = self._job.role, self._job.plain_slot
         if has_role or not self._job.is_cron_slot or not self._job.wait:
             return
         try:

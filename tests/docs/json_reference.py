@@ -324,6 +324,8 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("node", "text?", "this node's name"),
         Key("term", "count?", "the term of the run; null if the role was not won"),
         _more("slot", "text?", "the slot of the run"),
+        _more("attempt", "count?", "this node's last attempt for the slot, which the other keys describe"),
+        _more("attempts", "[slot]", "the slot's attempts on all nodes, as far as this run has followed them"),
         Key("exit_code", "count", "the exit code of `polity run`"),
         Key("given_back", "yes/no", "the run gave the role back"),
         Key("reason", "text", "why the command was stopped or not started"),

@@ -84,7 +84,8 @@ def environment_of(job: Job, node: str) -> dict[str, str]:
     return {
         "POLITY_ROLE": job.role,
         "POLITY_NODE": node,
-        "POLITY_SLOT": job.slot,
+        "POLITY_SLOT": job.plain_slot,
+        "POLITY_ATTEMPT": str(job.attempt),
         "POLITY_SEAT": str(job.seat),
     }
 

@@ -7,6 +7,7 @@ back, so the lease says whether the command of the current tenure can still run.
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from enum import Enum
+from math import inf
 from time import time
 from typing import NamedTuple
 
@@ -92,6 +93,12 @@ class SlotRun(NamedTuple):
     @property
     def is_good(self) -> bool:
         return self.fate in (Fate.RUNNING, Fate.UNKNOWN) or self.exit_code == 0
+
+    def ended(self, reason: str, at: int) -> "SlotRun":
+        """This run, after its tenure has ended for this reason."""
+        if (ending := ending_of(reason)).is_complete:
+            return self._replace(fate=Fate.ENDED, exit_code=ending.code, ended_at=at)
+        return self._replace(fate=Fate.CUT_OFF, ended_at=at, reason=split_note(reason)[0])
 
     def is_of_another(self, line: str) -> bool:
         """Whether the slot is known to have been used for a cron line with other times."""
@@ -182,15 +189,12 @@ def slot_runs(entries: Sequence[HistoryEntry], current: Tenure | None = None) ->
         run = SlotRun(slot, Fate.RUNNING, entry.holder, entry.term, entry.at, user=user, attempt=attempt)
         if index:
             after = entries[index - 1]
-            ending = ending_of(after.reason)
             if after.term > entry.term + 1 + after.skips_a_term:
                 run = run._replace(fate=Fate.UNKNOWN)
-            elif ending.cause is Cause.NOT_STARTED:
+            elif ending_of(after.reason).cause is Cause.NOT_STARTED:
                 continue
-            elif ending.is_complete:
-                run = run._replace(fate=Fate.ENDED, exit_code=ending.code, ended_at=after.at)
             else:
-                run = run._replace(fate=Fate.CUT_OFF, ended_at=after.at, reason=split_note(after.reason)[0])
+                run = run.ended(after.reason, after.at)
         runs.append(run)
     if current is not None and is_after(current.slot, runs[0].recorded if runs else NO_SLOT):
         runs.insert(0, _unlogged(current))
@@ -213,6 +217,24 @@ def _time_s(slot: str) -> int | None:
     return None
 
 
+def age_s(slot: str) -> float:
+    """How long ago the time of a cron line's slot was, by this node's clock."""
+    return time() - time_of(slot).timestamp()
+
+
+def is_too_old(job: Job) -> bool:
+    return job.is_cron_slot and job.start_within_s < inf and age_s(job.plain_slot) >= job.start_within_s
+
+
+def too_old(job: Job) -> SlotTaken:
+    return SlotTaken(
+        f"nothing was started for the slot {job.plain_slot} of {job.role}: its time was "
+        f"{age_s(job.plain_slot):.0f} s ago, and --start-within is {job.start_within_s:.10g} s",
+        is_news=True,
+        hint="to run it all the same, add --rerun to the line",
+    )
+
+
 def why_lost(runs: Sequence[SlotRun], slot: str) -> str:
     """Why a slot that can no longer be used has no finished command; "" if it has one, or may get one."""
     run = next((run for run in runs if run.slot == slot), None)
@@ -229,7 +251,7 @@ def known_as_done(session: Session, job: Job) -> SlotTaken | None:
     Every later tenure keeps the slot of a chosen vacancy, so no quorum is needed. A tenure with a holder may
     still free its slot.
     """
-    if not job.slot:
+    if not job.slot or job.attempt > 1:
         return None
     vacancy = own_voter.confirmed(session, job.role)
     if not vacancy.is_vacant or vacancy.slot != job.slot:
@@ -238,11 +260,21 @@ def known_as_done(session: Session, job: Job) -> SlotTaken | None:
     return (_error_of(runs, job, session.node) or slot_taken(job.role, vacancy)) if runs else None
 
 
+def refusal(session: Session, job: Job) -> SlotTaken | None:
+    """Ask a quorum whether the job's slot is used, and return the error if so. Raises a query's errors."""
+    current = session.tenure_of(job.role, deadline=Deadline(job.query_timeout_s))
+    if not current.has_had(job.slot):
+        return None
+    return not_run(session, job, current) or slot_taken(job.role, current)
+
+
 def not_run(session: Session, job: Job, current: Tenure | None = None) -> SlotTaken | None:
     """The error for a used slot in which the job's command did not run, or may not have; otherwise None.
 
     `current` is the role's tenure, if a quorum has just named it.
     """
+    if job.attempt > 1:
+        return None  # `retries.py` finds out
     deadline = Deadline(QUERY_TIMEOUT_S)
 
     def counts(run: SlotRun) -> bool:
@@ -257,7 +289,7 @@ def not_run(session: Session, job: Job, current: Tenure | None = None) -> SlotTa
             )
             runs = judged_by_lease(session, job.role, current, runs, deadline=deadline)
     except (NoQuorum, SerfError):
-        return None
+        runs = [] if current is None else slot_runs([], current)
     return _error_of(runs, job, session.node)
 
 
@@ -279,7 +311,8 @@ def _error_of(runs: Sequence[SlotRun], job: Job, node: str) -> SlotTaken | None:
     if not runs or is_after(slot, runs[0].slot):
         return None
     run = next((run for run in runs if run.slot == slot), None)
-    why = why_lost(runs, slot)
+    # With retries, an attempt that was cut off is not the last word.
+    why = "" if run is not None and job.retries else why_lost(runs, slot)
     if run is not None and not why and _is_another_job(run, job, node):
         return SlotTaken(
             f"nothing was started: the slot {slot} of {role} was used on {run.node} for another command"
@@ -291,12 +324,22 @@ def _error_of(runs: Sequence[SlotRun], job: Job, node: str) -> SlotTaken | None:
         return SlotTaken(
             f"the slot {slot} of {role} is lost: {why}",
             is_news=True,
-            hint=f"to run it all the same: `polity run {shell_word(role)} -- ...`",
+            hint=f"to run it all the same: `polity run {shell_word(role)} -- ...`"
+            if runs[0].slot != slot
+            else "to run it again, add --rerun to the line",
+        )
+    if run is None and job.is_cron_slot:
+        return SlotTaken(
+            f"nothing was started for the slot {slot} of {role}: the later slot {runs[0].slot} is used, and "
+            "the voters know of no command for this one",
+            is_news=True,
+            hint="compare the clocks and time zones of the nodes",
         )
     # A node that starts late on purpose finds that another node has run the command. A node that finds its
     # own command of hours ago is started at times that --slot does not name.
     hours = (time() - (_time_s(slot) or time())) / 3600
-    if hours >= _LONG_H and (run is None or run.node == node):
+    may_follow = job.retries and run is not None and run.exit_code != 0
+    if hours >= _LONG_H and (run is None or run.node == node) and not may_follow:
         return SlotTaken(
             f"nothing was started for {role}: the latest time of its cron line was {hours:.0f} h ago",
             is_news=True,

@@ -1,0 +1,362 @@
+"""Follows a slot after this node's first try: to make further attempts, or to report that no node runs it.
+
+Each attempt is an ordinary run for a slot of its own (`attempts.py`), so the voters allow it once, and the
+hand-over keeps it apart from the attempt before. This module decides when the next attempt may be made.
+
+- The register says how many attempts were made. The log also shows uses that only a minority has accepted.
+- A retry needs proof of a failure: a quorum's log shows the next tenure, with a reason of failure. Only the
+  maker of a tenure sends a reason with it, so a reason may be missing but is never wrong. And a tenure has
+  one successor, so a failure excludes a recorded success for good.
+- A lease that is over proves nothing, because the holder may yet record a success. A recall settles that.
+
+If the attempts end without a success, the node of the last attempt reports. If that node is dead, the node
+that has recalled the role reports. In doubt, every node does.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from math import inf
+from time import monotonic
+from typing import NamedTuple
+
+from polity_cli.client import own_voter
+from polity_cli.client.client import Client
+from polity_cli.client.explain import shell_word
+from polity_cli.client.follow import Follower
+from polity_cli.client.gate import Caller, admitted
+from polity_cli.client.session import Session
+from polity_cli.consensus.history import HistoryEntry, entry_of, missing
+from polity_cli.consensus.operation import Verdict
+from polity_cli.consensus.slot import check_slot, is_after
+from polity_cli.consensus.tenure import VACANT, Tenure
+from polity_cli.errors import (
+    LostElection,
+    NoQuorum,
+    NotFit,
+    NotFounded,
+    OutcomeUnknown,
+    PolityError,
+    SerfError,
+    SlotTaken,
+)
+from polity_cli.run.frontend import Frontend
+from polity_cli.run.held_role import check_given_back
+from polity_cli.run.job import QUERY_TIMEOUT_S, Job
+from polity_cli.run.lifecycle import Ended, not_started
+from polity_cli.run.reasons import Cause, ending_of, lease_over
+from polity_cli.run.slots.attempts import attempt_slot, split_attempt
+from polity_cli.run.slots.cron import cron_zone, next_slot, time_of
+from polity_cli.run.slots.runs import Fate, SlotRun, age_s, judged_by_lease, read_log, refusal, slot_runs
+from polity_cli.system.clock import Deadline, backoff_s
+
+_OTHERS_START_S = 60.0
+"""How long an unfit node waits for another node to use the slot. A timer may start a minute late."""
+_ASK_S = 60.0
+"""How often to ask a quorum although nothing seems to change, in case this node's voter has missed news."""
+_LOOK_S = 1.0
+"""The shortest time between two looks without news: hooks bear one query a second."""
+_VOTE_S = 0.2
+"""News may come with the first vote. A query that completed the vote itself would send no reason."""
+_AGENTS_HANDICAP_S, _HOOKS_HANDICAP_S = 3.0, 15.0
+"""For each attempt of its own, a node lets the others go first for so long: thrice an ample election."""
+_PASSING = NoQuorum, OutcomeUnknown, SerfError, NotFounded
+_FAILED = Cause.KILLED, Cause.LEASE_OVER, Cause.STOPPED, Cause.UNHEALTHY
+LOSSES = ("no quorum has confirmed it for ", "the watchdog of its command was killed", "the holder was gone ")
+"""The beginnings of the other reasons that prove a failure. A person's recall is no failure."""
+
+
+def has_failed(run: SlotRun) -> bool:
+    """Whether the log proves a failure that calls for another attempt."""
+    if run.fate is Fate.CUT_OFF:
+        return ending_of(run.reason).cause in _FAILED or run.reason.startswith(LOSSES)
+    return bool(run.exit_code)
+
+
+def described(role: str, run: SlotRun) -> str:
+    where = f" on {run.node}" if run.node else ""
+    return f"attempt {run.attempt} for the slot {run.slot} of {role}{where} {run.how_it_ended}"
+
+
+class Progress(NamedTuple):
+    """What a quorum knows of a slot: the role's tenure, and the slot's attempts, newest first."""
+
+    tenure: Tenure = VACANT
+    runs: Sequence[SlotRun] = ()
+
+
+def progress_of(slot: str, tenure: Tenure, log: Sequence[HistoryEntry]) -> Progress:
+    """The attempts in a log. If the role is at this slot, the first of them is the one that it has used."""
+    log = [entry for entry in log if entry.term <= tenure.term]
+    by_attempt: dict[int, SlotRun] = {}
+    for run in slot_runs(log, tenure):
+        if run.slot == slot and tenure.has_had(run.recorded):
+            by_attempt.setdefault(run.attempt, run)  # in an earlier term, only a minority accepted the use
+    current, made = split_attempt(tenure.slot)
+    if current == slot:
+        latest = by_attempt.get(made)
+        gaps = missing([entry_of(tenure, 0, is_chosen=True), *log])
+        if latest is None or any(term > (latest.term or 0) for term in gaps) or _lacks_end(latest, tenure):
+            by_attempt[made] = SlotRun(slot, Fate.UNKNOWN, attempt=made)
+    return Progress(tenure, [by_attempt[attempt] for attempt in sorted(by_attempt, reverse=True)])
+
+
+def _lacks_end(run: SlotRun, tenure: Tenure) -> bool:
+    return run.fate is Fate.RUNNING and run.term != tenure.term
+
+
+class Attempts:
+    """The attempts of one `polity run`. `is_silent` means that its user hears nothing of a conflict.
+
+    `progress` is what a quorum has said last, and `own` has the attempts that this process has started.
+    """
+
+    def __init__(self, job: Job, client: Client, frontend: Frontend, *, is_silent: bool) -> None:
+        self.progress = Progress()
+        self.own: dict[int, Ended] = {}
+        self._job = job
+        self._client = client
+        self._frontend = frontend
+        self._is_silent = is_silent
+        self._role = job.role
+        self._follower: Follower | None = None
+        self._asked_s = -inf
+        self._ended_s: dict[int, float] = {}
+        """For each attempt: when this process first saw that it had ended."""
+        self._recalled = 0
+        """The attempt that this process has, or may have, cut off after its lease."""
+
+    @property
+    def own_latest(self) -> Ended | None:
+        """How the slot's latest known attempt ended, if this process made it."""
+        return self.own.get(max([0, *self.own, *(run.attempt for run in self.progress.runs)]))
+
+    def make(self, execute: Callable[[Job], Ended]) -> Ended:
+        """Have `execute` run attempts until this process has nothing more to do.
+
+        Returns the end of the attempt that settled the slot. Raises PolityError if no attempt here did.
+        """
+        job = self._for_rerun() if self._job.is_rerun else self._job
+        while True:
+            try:
+                ended = execute(job)
+            except PolityError as error:
+                if error.exit_code != SlotTaken.exit_code or not job.slot:
+                    raise
+                self._after_conflict(job, error)
+            else:
+                if ended.unstarted:
+                    return ended  # the slot is free again, and the other nodes stand for it
+                self.own[job.attempt] = ended
+                must_end = ended.stopped_by or ended.was_signalled or self._frontend.was_signalled
+                if not ended.has_failed or job.attempt > job.retries or must_end:
+                    return ended
+            job = self._await_next()
+
+    def _after_conflict(self, job: Job, error: PolityError) -> None:
+        """Return if the slot is in use and its attempts are to be followed. Otherwise raise the last word."""
+        is_told = isinstance(error, LostElection) and error.is_gone
+        if is_told or not (job.retries or self._is_silent) or self._frontend.stop.is_set():
+            raise error
+        if job.is_rerun:
+            raise SlotTaken(str(error), is_news=True, hint=error.hint)
+        if not isinstance(error, SlotTaken):
+            patience_s = _OTHERS_START_S if isinstance(error, NotFit) and not job.wait else 0.0
+            error = self._await_use(job, error, min(patience_s, self._left_s()))
+        if error.is_news or not job.retries:
+            raise error
+
+    def _await_use(self, job: Job, why: PolityError, patience_s: float) -> SlotTaken:
+        """The refusal of a slot that is used in time, or else the news that the slot has not started."""
+        until_s = monotonic() + patience_s
+        if patience_s > 0:
+            self._frontend.report(f"{why}; waiting {patience_s:.0f} s for another node to start")
+        with self._following():
+            while True:
+                with suppress(*_PASSING), self._session() as session:  # in doubt, report
+                    if used := refusal(session, job._replace(role=self._role)):
+                        return used
+                if monotonic() >= until_s:
+                    return SlotTaken(
+                        f"nothing was started for the slot {job.plain_slot} of {job.role}: {why}",
+                        is_news=True,
+                        hint=why.hint if isinstance(why, NotFit) else self._hint(),
+                    )
+                self._sleep(min(until_s - monotonic(), _OTHERS_START_S / 4))
+
+    def _for_rerun(self) -> Job:
+        """The job for one more attempt. Raises SlotTaken if the latest has succeeded or still runs."""
+        job = self._job
+        with suppress(NotFounded), self._following(), self._session() as session:
+            self._look(session)
+        tenure, runs = self.progress
+        if not tenure.has_had(job.slot):
+            return job
+        why = self._why_over()
+        if runs and (runs[0].exit_code == 0 or runs[0].fate is Fate.RUNNING):
+            why = described(job.role, runs[0])
+        elif runs and job.line and runs[0].is_of_another(job.line):
+            why = f"{runs[0].user} has used the slot"
+        if why:
+            raise SlotTaken(f"nothing was started: {why}", is_news=True)
+        return job._replace(slot=check_slot(attempt_slot(job.slot, runs[0].attempt + 1)))
+
+    def _await_next(self) -> Job:
+        """Wait until this node should make an attempt. Raises PolityError if there will be none."""
+        failures, has_news = 0, True
+        with self._following():
+            while True:
+                try:
+                    with self._session() as session:
+                        if has_news or not self._seems_running(session):
+                            self._look(session)
+                        failures, pause_s = 0, self._pause_s(session)
+                except _PASSING:
+                    if self._left_s() <= 0:
+                        raise
+                    failures += 1
+                    pause_s = backoff_s(failures, _LOOK_S, _ASK_S)
+                if pause_s <= 0:
+                    return self._next_job()
+                has_news = self._sleep(min(pause_s, _ASK_S, self._left_s())) or self._left_s() <= 0
+
+    def _next_job(self) -> Job:
+        """It waits like a run with --wait, through outages and for a role that others hold."""
+        job, runs = self._job, self.progress.runs
+        slot = attempt_slot(job.slot, runs[0].attempt + 1 if runs else 1)
+        return job._replace(slot=slot, wait=True, wait_for_s=min(job.wait_for_s, self._left_s()))
+
+    def _pause_s(self, session: Session) -> float:
+        """How long to sleep, or 0 if the next attempt is due. Raises SlotTaken if there will be none."""
+        job, (tenure, runs), left_s = self._job, self.progress, self._left_s()
+        if not tenure.has_had(job.slot):
+            return 0.0  # the winner could not start its command, and has freed the slot
+        if not runs:
+            raise SlotTaken(f"nothing was started: {self._why_over()}", is_news=True, hint=self._hint())
+        latest = runs[0]
+        if latest.exit_code == 0:
+            raise SlotTaken(described(job.role, latest))
+        if latest.fate is Fate.RUNNING:
+            if left_s <= 0:
+                raise SlotTaken(described(job.role, latest), is_news=latest.attempt in self.own)
+            return max(_LOOK_S, job.bounds.lease_s / 4)
+        is_new = latest.attempt not in self._ended_s
+        ended_s = monotonic() - self._ended_s.setdefault(latest.attempt, monotonic())
+        if not has_failed(latest):
+            if not latest.reason and ended_s < QUERY_TIMEOUT_S and left_s > 0:
+                return _LOOK_S  # a voter that has the reason may answer the next time
+            raise self._last_word(latest, "only a proven failure is tried again", is_told=False)
+        if latest.attempt > job.retries:
+            raise self._last_word(latest, "", is_told=True)
+        if why := self._why_over():
+            raise self._last_word(latest, why, is_told=True)
+        if left_s <= max(0.0, job.retry_delay_s - ended_s):
+            # The node of the failure sees that at once too. Later, that node may be gone.
+            raise self._last_word(latest, "it is too late for another attempt", is_told=is_new)
+        if is_new:
+            self._frontend.report(
+                f"{described(job.role, latest)}; the next follows in {job.retry_delay_s:g} s"
+            )
+        handicap_s = len(self.own) * (_AGENTS_HANDICAP_S if session.has_agent else _HOOKS_HANDICAP_S)
+        return max(0.0, job.retry_delay_s + handicap_s - ended_s)
+
+    def _last_word(self, latest: SlotRun, why: str, *, is_told: bool) -> SlotTaken:
+        """The error after the last attempt. If `is_told`, the node that knows best reports it alone."""
+        is_own = latest.attempt in self.own or latest.attempt == self._recalled
+        has_witness = latest.fate is Fate.ENDED or ending_of(latest.reason).cause is Cause.LEASE_OVER
+        return SlotTaken(
+            f"{described(self._job.role, latest)}{why and f'; {why}'}",
+            is_news=is_own or not (is_told and has_witness),
+            hint=self._hint(),
+        )
+
+    def _look(self, session: Session) -> None:
+        """Ask a quorum, and end the tenure of an attempt whose lease is over. Raises PolityError."""
+        role, slot, deadline = self._role, self._job.slot, Deadline(self._job.timeout_s)
+        tenure = session.tenure_of(role, deadline=deadline)
+        runs = self.progress.runs
+        if not tenure.has_had(slot):
+            self.progress = Progress(tenure)
+        elif tenure != self.progress.tenure or not (
+            runs and (runs[0].fate is Fate.RUNNING or has_failed(runs[0]))
+        ):
+            count = split_attempt(tenure.slot)[1]
+            log = read_log(
+                session, role, tenure, count, deadline=deadline, counts=lambda it: not is_after(it.slot, slot)
+            )
+            self.progress = progress_of(slot, tenure, log)
+        self._asked_s, runs = monotonic(), self.progress.runs
+        if self._job.takes_over and judged_by_lease(session, role, tenure, runs, deadline=deadline) != [
+            *runs
+        ]:
+            self._recall(session, tenure, runs[0].attempt)
+            self._look(session)
+
+    def _recall(self, session: Session, tenure: Tenure, attempt: int) -> None:
+        before, self._recalled = self._recalled, attempt
+        outcome = session.recall(
+            self._role,
+            holder=tenure.holder,
+            term=tenure.term,
+            deadline=Deadline(self._job.timeout_s),
+            reason=lease_over(tenure.holder),
+        )
+        if outcome.verdict in (Verdict.VACANT, Verdict.GUARD, Verdict.NO_QUORUM):
+            self._recalled = before
+        check_given_back(session, self._role, outcome)
+
+    def _seems_running(self, session: Session) -> bool:
+        """Whether this node's voter shows that the latest attempt goes on, which costs the others nothing."""
+        tenure, runs = self.progress
+        if not runs or runs[0].fate is not Fate.RUNNING or monotonic() >= self._asked_s + _ASK_S:
+            return False
+        lease = own_voter.running_lease(session, self._role)
+        return lease is not None and lease.term == tenure.term
+
+    @contextmanager
+    def _session(self) -> Iterator[Session]:
+        job = self._job
+        with (
+            self._frontend.session(self._client, job.timeout_s) as session,
+            admitted(session, Caller.OTHER, job.timeout_s),
+        ):
+            if self._follower is None:
+                self._role = session.name_of(job.role, deadline=Deadline(job.timeout_s))
+                self._follower = self._client.follow(session.node, [self._role], self._frontend.stop)
+                self._follower.wait(0)  # the first call reports the role in any case
+            yield session
+
+    @contextmanager
+    def _following(self) -> Iterator[None]:
+        try:
+            yield
+        finally:
+            if self._follower is not None:
+                self._follower.close()
+                self._follower = None
+
+    def _sleep(self, timeout_s: float) -> bool:
+        """Returns whether the role may have changed. Raises PolityError if the run is stopped."""
+        stop = self._frontend.stop
+        if self._follower is None:
+            has_news = not stop.wait(timeout_s)
+        elif has_news := bool(self._follower.wait(timeout_s)):
+            stop.wait(_VOTE_S)
+        if stop.is_set():
+            raise not_started()
+        return has_news
+
+    def _left_s(self) -> float:
+        """How long from now an attempt may still start: until the next slot, and by --start-within."""
+        job = self._job
+        if not job.line:
+            return inf
+        following = next_slot(job.line, time_of(job.slot).astimezone(cron_zone()))
+        return min(-age_s(following), job.start_within_s - age_s(job.slot))
+
+    def _why_over(self) -> str:
+        """Why the slot can have no further attempt, by the register; "" if it can."""
+        current = split_attempt(self.progress.tenure.slot)[0]
+        return "" if current == self._job.slot else f"{self._job.role} has gone on to the slot {current}"
+
+    def _hint(self) -> str:
+        return f"`polity slots {shell_word(self._job.role)}` shows what has run, and what still runs"
