@@ -233,7 +233,7 @@ class Seats:
     def _opens_at_s(self, seat: SeatState) -> float:
         """When the seat is open if nothing changes, and if no run on this node uses it."""
         job, tenure, hint = self._job, seat.tenure, seat.hint
-        if seat.is_refused:
+        if seat.is_refused or (seat.hand_overs_heard and not self.is_near):  # the hint is outdated
             return inf
         if seat.is_in_doubt:
             # The holder needs several round trips to use its slot, and each question delays them.
