@@ -24,6 +24,7 @@ from polity_cli.consensus.messages import Announce, Fetch, Register
 from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.consensus.quorum import SimpleMajority, fast_quorum
 from polity_cli.devcluster import DevCluster, DevNode, wait_for
+from polity_cli.devcluster.loopback import MAX_NODES
 from polity_cli.errors import SerfTimeout
 from polity_cli.membership.founding import found
 from polity_cli.serf.types import Ack
@@ -34,6 +35,7 @@ from tests.bench.changes import measure_changes
 from tests.bench.etcd import measure_beside_etcd
 from tests.bench.failover import measure_successions
 from tests.bench.faults import measure_faults
+from tests.bench.fleet import FEWEST_NODES, PARTS, measure_fleet
 from tests.bench.hold import measure_holds
 from tests.bench.http import measure_checks, measure_monitoring
 from tests.bench.idle import measure_idle_services
@@ -74,6 +76,7 @@ def main() -> None:
             "links",
             "jobs",
             "recipes",
+            "fleet",
         ),
         default="elections",
         help="elections; how long a role has no living holder (needs root); many roles and voters; "
@@ -87,6 +90,7 @@ def main() -> None:
         "slow links, busy agents and cuts (needs root); "
         "many cron jobs at the same second; "
         "how soon the samples are back after a pulled plug (needs root); "
+        "five voters among 100 nodes; "
         "or whether 100,000 elections in one process leave memory and open files where they were",
     )
     parser.add_argument("--quick", action="store_true", help="a quarter of the rounds, or a tenth")
@@ -101,7 +105,11 @@ def main() -> None:
     parser.add_argument(
         "--only-writer", action="store_true", help="of busy: load the disk, but not the cores"
     )
+    parser.add_argument("--nodes", type=int, default=100, metavar="N", help="of fleet: its size [100]")
+    parser.add_argument("--part", action="append", choices=PARTS, help="of fleet: only this part")
     options = parser.parse_args()
+    if not FEWEST_NODES <= options.nodes <= MAX_NODES:
+        parser.error(f"--nodes takes {FEWEST_NODES} to {MAX_NODES}, not {options.nodes}")
     report = Report()
     if options.what == "succession":
         measure_successions(report, 3 if options.quick else 10)
@@ -109,6 +117,8 @@ def main() -> None:
         measure_take_overs(report, 2 if options.quick else 10, options.lease)
     elif options.what == "recipes":
         measure_recipes(report, 2 if options.quick else 10)
+    elif options.what == "fleet":
+        measure_fleet(report, options.nodes, options.part or PARTS, options.quick)
     elif options.what == "busy":
         measure_busy_machine(report, 30 if options.quick else 600, options.lease, options.only_writer)
     elif options.what == "idle":
