@@ -23,6 +23,7 @@ from functools import partial
 
 from polity_cli.client.client import Client
 from polity_cli.client.connect import check_reload, connect_to_serf
+from polity_cli.client.electorate import is_voter
 from polity_cli.client.local import enrolled_nodes, node_name
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
@@ -39,7 +40,7 @@ from polity_cli.run.left_over import AbandonedRoles, give_back
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
 from polity_cli.serf.process import bound_host
-from polity_cli.serf.types import Event, MemberEvent, UserEvent
+from polity_cli.serf.types import Event, Member, MemberEvent, UserEvent
 from polity_cli.system.clock import Deadline
 from polity_cli.system.interfaces import is_local
 from polity_cli.system.log import log_to_stderr, logger, occurrence
@@ -51,7 +52,7 @@ from polity_cli.transport.endpoint import withdraw
 from polity_cli.transport.exchange.keyring import KeyWatch
 from polity_cli.transport.exchange.server import Exchange
 from polity_cli.transport.own_tag import OwnTag
-from polity_cli.transport.serf_queries import leave_no_lock_file
+from polity_cli.transport.serf_queries import VOTER_TAG, leave_no_lock_file
 from polity_cli.transport.subscription import subscribe
 from polity_cli.voter.beats import BeatVoter
 from polity_cli.voter.departures import Departures, query_name
@@ -98,6 +99,8 @@ class Agent:
         self._members_changed = threading.Event()
         self._record_follower = RecordFollower(self._client, self._stopping, self._note_new_members)
         self._tag: OwnTag | None = None
+        self._votes = True
+        """Whether this node was a voter when the agent last looked."""
         self._watcher = None if settings.watch is None else AgentWatcher(settings, self._stopping)
         self._http = None if settings.http is None else HttpService(settings)
         self._ledger: Ledger | None = None
@@ -191,8 +194,12 @@ class Agent:
             self._wake_readers(event)
         if self._voter is not None:
             self._voter.age_leases()
-        if isinstance(event, MemberEvent):
+        if isinstance(event, MemberEvent) and any(map(self._is_of_interest, event.members)):
             self._note_new_members()
+
+    def _is_of_interest(self, member: Member) -> bool:
+        """The regular polls find other changes. A poll of each agent for each change slows a fleet down."""
+        return member.name == self._node or member.tags.get(self._settings.namespace) == VOTER_TAG
 
     def _note_new_members(self) -> None:
         self._members_changed.set()
@@ -226,14 +233,16 @@ class Agent:
                 on_behind=self._record_follower.fetch_soon,
             )
             self._beats_thread = start_thread("beats", self._beats.run, path, node, self._stopping)
+        assert self._voter is not None
+        self._tag = OwnTag(self._settings.namespace, node)
+        self._votes = self._voter.votes(partial(self._tag.is_set, client))
+        if self._exchange_thread is None:
             self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
             start_thread("orphans", self._give_back_orphans, node)
             start_thread("rejoin", self._call_absent_voters)
             start_thread("record", self._record_follower.run)
-        self._tag = OwnTag(self._settings.namespace, node)
-        status = f"voting as {node}"
-        if self._voter is not None and not self._voter.votes(partial(self._tag.is_set, client)):
-            status = f"serving as the non-voter {node}"
+        status = f"voting as {node}" if self._votes else f"serving as the non-voter {node}"
+        if not self._votes:
             self._record_follower.fetch_soon()
         logger.info("%s with %s", status, self._ledger.path)
         _notify_systemd(f"READY=1\nSTATUS={status}")
@@ -282,7 +291,11 @@ class Agent:
             lender=Lender(state_dir, namespace, node),
             answer_beat=self._beats.answer,
         )
-        start_thread("keys", KeyWatch(self._connect, self._exchange.replace_token).run, self._stopping)
+        start_thread(
+            "keys",
+            KeyWatch(self._connect, self._exchange.replace_token, lambda: self._votes).run,
+            self._stopping,
+        )
         self._exchange.run()
 
     def _wake_waiters(self, key: str) -> None:
@@ -320,7 +333,7 @@ class Agent:
                 self._stopping.wait(RETRY_S)
 
     def _reconcile_electorate(self) -> None:
-        """Keep the electorate in line with the cluster.
+        """Keep the electorate in line with the cluster, unless this node is a non-voter.
 
         Each round queries all voters in the Serf cluster, so it also finds and logs voters of another polity.
         """
@@ -334,6 +347,9 @@ class Agent:
                     lock = lock or take_charge(session, self._settings.state_dir)
                     # A new host name now and a new card at the next boot must not add up to a copy.
                     Identity(self._settings.state_dir, self._settings.namespace, session.node).follow()
+                    self._votes = is_voter(session)
+                    if not self._votes:
+                        continue
                     try:
                         reconcile(
                             session,

@@ -12,7 +12,7 @@ from polity_cli.consensus.messages import NO_POLITY, AskEnd, Page, Read, RunEnd
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.survey import QUICK_ASKS
 from polity_cli.consensus.tenure import ELECTORATE
-from polity_cli.errors import SerfError
+from polity_cli.errors import NoQuorum, SerfError
 from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
 
@@ -61,6 +61,22 @@ def newest_electorate(
             session.records.adopt(record)
             electorate = record
     return electorate, pages
+
+
+def fetch_electorate(session: Session, deadline: Deadline) -> None:
+    """Bring the record in this node's ledger up to date. Raises NoQuorum if no other node answers."""
+    if session.records.stored() is None:
+        session.records.adopt(session.electorate(deadline=deadline))
+    elif not newest_electorate(session, deadline, ())[1].keys() - {session.node}:
+        raise NoQuorum(queries.NOBODY_ANSWERED)
+
+
+def is_voter(session: Session) -> bool:
+    """Whether this node is enrolled or has the voters' tag, as far as it knows without a query."""
+    record = session.records.stored()
+    if record is not None and any(e.node == session.node for e in record.voters):
+        return True
+    return any(node.votes for node in session.members() if node.name == session.node)
 
 
 def gossip_epoch(session: Session, electorate: Electorate) -> None:

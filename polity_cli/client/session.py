@@ -155,6 +155,10 @@ class Session:
         self._network.own_voter = self.node if has_voter else ""
         return has_voter
 
+    def spare_serf(self) -> None:
+        """Use the agent alone if there is one, because this work can wait and a query costs every node."""
+        self._network.spares_serf = True
+
     def suppress_hook_checks(self) -> None:
         """Keep hooks from checking the electorate, because the caller is about to change it."""
         self._network.serial_entries = lambda: [NO_CHECK, *self.voters.rollbacks.serial_entries()]

@@ -10,7 +10,7 @@ import threading
 from collections.abc import Callable
 
 from polity_cli.client.client import Client
-from polity_cli.client.electorate import newest_electorate
+from polity_cli.client.electorate import fetch_electorate
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.errors import PolityError, TwoPolities
 from polity_cli.system.clock import Deadline, backoff_s
@@ -43,7 +43,7 @@ class RecordFollower:
         while not self._stop.is_set():
             self._is_due.wait(backoff_s(failures, *_RETRY_S) if failures else None)
             try:
-                self._fetch()
+                self._fetch(may_query=failures % 2 == 1)
                 failures = 0
             except PolityError as error:  # missing voters are reported where they matter: by operations
                 failures += 1
@@ -51,12 +51,15 @@ class RecordFollower:
                 if isinstance(error, TwoPolities):
                     logger.warning("cannot learn who votes: %s", error, extra=occurrence(failures))
 
-    def _fetch(self) -> None:
+    def _fetch(self, *, may_query: bool) -> None:
+        """Only hooks and closed ports need queries, which would overload Serf while many nodes start."""
         with self._client.session(self._stop) as session:
             nodes = len(session.members())
         if self._stop.wait(_LINKS_S + random.uniform(0, nodes * _SPREAD_PER_NODE_S)):
             return
         self._is_due.clear()
         with self._client.session(self._stop) as session:
-            newest_electorate(session, Deadline(DEFAULT_TIMEOUT_S), ())
+            if not may_query:
+                session.spare_serf()
+            fetch_electorate(session, Deadline(DEFAULT_TIMEOUT_S))
         self._on_learned()

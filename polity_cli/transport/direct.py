@@ -261,6 +261,8 @@ class DirectNetwork:
     ) -> None:
         self.own_voter = ""
         self.enrolled: set[str] = set()
+        self.spares_serf = False
+        """Whether no query may follow a message that the agent has taken."""
         self._may_query = may_query
         self._is_agent_silent = False
         self._link = link
@@ -286,7 +288,7 @@ class DirectNetwork:
         """
         self._link.notice_hang_up()
         self._by_serf.is_for_holder = bool(voters)
-        self.own_voter, self.undecodable = "", 0
+        self.own_voter, self.undecodable, self.spares_serf = "", 0, False
         if self._clock() >= self._members_until_s:
             self._by_serf.assume_members(voters)
 
@@ -391,7 +393,9 @@ class DirectNetwork:
             if not request.needs_query and request.silent == request.asked:
                 self._is_agent_silent = True
             request.needs_query = True
-            if self._by_serf.is_for_holder or self._may_query():
+            if self.spares_serf:
+                request.is_queried = True
+            elif self._by_serf.is_for_holder or self._may_query():
                 request.is_queried = True
                 self._ask_by_serf(request.message, request.again)
             else:  # the node has no budget left

@@ -15,6 +15,8 @@ PARTS = ("cost", "takeover", "start", "cron", "seats")
 FEWEST_NODES = 10
 _SIZES = (FEWEST_NODES, 50, 100)
 _LEASE_S = 3
+_STARTS_AT_ONCE = 4
+"""More would starve the holder, which on a machine of its own would not notice them."""
 _SEATS, _JOB_S = 5, 0.5
 _SERVICE = (
     "exec 9>service.lock; flock -n 9 && fits=alone || fits=beside; "
@@ -40,8 +42,9 @@ def measure_fleet(report, size, parts, is_quick):
         if "start" in parts:
             _measure_start(report, nodes)
         elif "takeover" in parts:
-            nodes.cluster.heal()
-            nodes.wait_until_found()
+            for node in nodes.nodes:
+                node.start()
+            nodes.sync_members()
         if "cron" in parts:
             _measure_cron(report, nodes, 2 if is_quick else 3)
         if "seats" in parts:
@@ -56,17 +59,19 @@ def _holder(nodes):
 
 def _stand_by(nodes):
     """Voters and other nodes alternate in the queue, so that holders of both kinds die."""
+
+    def has_arrived(node):
+        is_waiting = "standing by" in (node.folder / "run.log").read_text()
+        return is_waiting or node.name in chain.from_iterable(nodes.lines("service"))
+
     pairs = zip_longest(nodes.nodes[VOTERS:], nodes.nodes[:VOTERS])
-    for node in filter(None, chain.from_iterable(pairs)):
-        if node not in nodes.runs:
-            log = node.folder / "run.log"
+    new = [node for node in chain.from_iterable(pairs) if node and node not in nodes.runs]
+    while new:
+        count = 1 if len(nodes.runs) < FEWEST_NODES else _STARTS_AT_ONCE
+        group, new = new[:count], new[count:]
+        for node in group:
             nodes.run(node, "web", "--wait", "--lease", str(_LEASE_S), script=_SERVICE)
-            wait(
-                lambda log=log, node=node: (
-                    "standing by" in log.read_text() or node.name in chain(*nodes.lines("service"))
-                ),
-                f"{node.name} to stand by",
-            )
+        wait(lambda group=group: all(map(has_arrived, group)), f"{group[0].name} to stand by")
 
 
 def _measure_cost(report, nodes, state, seconds):
@@ -123,7 +128,7 @@ def _measure_start(report, nodes):
         node.wait_ready(timeout_s=60)
     election = nodes.nodes[-1].polity("elect", "first", "--wait", "--timeout", "120", timeout_s=150)
     elected_s = time.monotonic() - started_s
-    nodes.wait_until_found()
+    nodes.wait_for_ports()
     found_s = time.monotonic() - started_s
     what = f"{len(nodes.nodes)} nodes start at once"
     report.at_most(f"{what}: first election", elected_s, _start_s(nodes), "s", election.stderr.strip())

@@ -55,22 +55,23 @@ class Fleet:
 
     def grow(self, size):
         new = [self.cluster.add_node(voters="non-voter") for _ in range(size - len(self.nodes))]
-        self.wait_until_found()
         for node in new:
             path = ledger_path(str(node.state_dir), "polity", node.name)
             wait(lambda at=(path, node.name): enrolled_nodes(*at), f"{node.name} to learn who votes")
+        self.sync_members()
 
-    def wait_until_found(self):
-        """Waits until each node sees the present direct port of each voter, and each node alive."""
-        self.cluster.wait_converged(timeout_s=LIMIT_S)
+    def sync_members(self):
+        """Has each Serf exchange its whole state now, as it does by itself only once a minute."""
+        for node in self.nodes[1:]:
+            node.join([self.nodes[0].bind_addr], timeout_s=LIMIT_S)
+        self.wait_for_ports()
+
+    def wait_for_ports(self):
+        """Waits until each node sees the present direct port of each voter."""
+        voters = self.nodes[:VOTERS]
+        ports = {it.name: wait(lambda it=it: _ports(it).get(it.name), f"{it.name}'s port") for it in voters}
         for node in self.nodes:
-            wait(lambda node=node: self._sees_ports(node), f"{node.name} to see the voters' agents")
-
-    def _sees_ports(self, node):
-        ports = _ports(node)
-        return node.name in ports and all(
-            ports.get(voter.name) == _ports(voter).get(voter.name, "") for voter in self.nodes[:VOTERS]
-        )
+            wait(lambda node=node: _ports(node) == ports, f"{node.name} to see the voters' ports")
 
     def run(self, node, *options, script):
         """Starts `polity run`. The script's folder is the cluster's."""
@@ -150,7 +151,8 @@ def wait(predicate, what):
 def _ports(node):
     with node.serf(timeout_s=LIMIT_S) as serf:
         tag = tag_name("polity")
-        return {member.name: member.tags[tag] for member in serf.members() if tag in member.tags}
+        voters = serf.members_filtered(tags={"polity": "voter"})
+        return {member.name: member.tags[tag] for member in voters if tag in member.tags}
 
 
 def _processor_s(pid):

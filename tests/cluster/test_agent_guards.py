@@ -109,6 +109,15 @@ def test_a_restart_of_serf_changes_the_token_only_with_another_key(cluster):
 
 
 @pytest.mark.slow
+def test_a_non_voter_asks_nobody_for_the_keys_and_still_notices_a_new_one(cluster):
+    (node,) = cluster(1, voters="non-voter", serf_config={"encrypt_key": OLD_KEY}).nodes
+    first = token(node)
+    restart_serf(node, encrypt_key=NEW_KEY)
+    wait_for(lambda: token(node) != first, 30, "a new token")
+    assert "list-keys" not in node.serf_log.read_text()
+
+
+@pytest.mark.slow
 def test_a_short_lease_outlasts_a_new_key_and_a_reload(cluster):
     nodes = founded(cluster(3, voters="agent", serf_config={"encrypt_key": OLD_KEY}), "--min-votes", "2")
     node = nodes["n1"]

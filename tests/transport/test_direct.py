@@ -142,6 +142,14 @@ def test_the_answer_time_is_that_of_serf_unless_most_voters_answer_directly(netw
     assert network.answer_s == 0
 
 
+def test_work_that_can_wait_sends_no_query(network, serf):
+    network.spares_serf = True
+    for again in (False, True):
+        network.ask(READ, again=again)
+        assert network.listen(2 * QUERY_AFTER_S) is None
+    assert serf.asked == []
+
+
 def test_no_query_follows_after_the_operation_has_ended(network, serf):
     network.ask(READ, again=False)
     network.forget()

@@ -2,10 +2,11 @@
 
 Serf sends no event for that, and listing the keys is a query to all nodes. So the agent follows Serf's log,
 which has a line for each removal at any `log_level`. It lists the keys only on connecting, because Serf may
-have restarted with another key.
+have restarted with another key. A non-voter never lists them: it takes each restart for a change of the key.
 """
 
 import random
+import secrets
 from collections.abc import Callable
 from math import inf
 from time import monotonic
@@ -22,13 +23,16 @@ _TICK_S = 1.0
 _LIST_TIMEOUT_S = 60.0
 """Longer than Serf waits for a silent node."""
 _LIST_WITHIN_S = 30.0
-"""After a removal all agents list the keys again, spread over this time."""
+"""After a removal all voters list the keys again, spread over this time."""
 
 
 class KeyWatch:
     """Calls `on_removal` whenever Serf stops accepting a key, or starts to encrypt."""
 
-    def __init__(self, connect: Callable[[], SerfClient], on_removal: Callable[[], None]) -> None:
+    def __init__(
+        self, connect: Callable[[], SerfClient], on_removal: Callable[[], None], votes: Callable[[], bool]
+    ) -> None:
+        self._votes = votes
         self._connect = connect
         self._on_removal = on_removal
         self._keys: frozenset[str] = frozenset()
@@ -42,7 +46,7 @@ class KeyWatch:
                 stop.wait(_TICK_S)
 
     def _follow(self, serf: SerfClient, stop: Stop) -> None:
-        known, self._keys = self._keys, _list_keys(serf)
+        known, self._keys = self._keys, _list_keys(serf, self._votes())
         if known - self._keys:
             self._on_removal()
         # Without encryption the stream only has to notice Serf's restart.
@@ -53,13 +57,15 @@ class KeyWatch:
                 self._on_removal()
                 list_at_s = monotonic() + random.uniform(_TICK_S, _LIST_WITHIN_S)
             if monotonic() >= list_at_s:
-                self._keys, list_at_s = _list_keys(serf), inf
+                self._keys, list_at_s = _list_keys(serf, self._votes()), inf
 
 
-def _list_keys(serf: SerfClient) -> frozenset[str]:
-    """Return the keys that all answering nodes have."""
+def _list_keys(serf: SerfClient, may_query: bool) -> frozenset[str]:
+    """Return the keys that all answering nodes have, or else a key that no later list contains."""
     if serf.stats().get("serf", {}).get("encrypted") != "true":
         return _NO_ENCRYPTION
+    if not may_query:
+        return frozenset({secrets.token_hex()})
     try:
         answer = serf.list_keys(timeout_s=_LIST_TIMEOUT_S)
     except SerfKeyError as error:

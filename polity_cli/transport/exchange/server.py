@@ -65,7 +65,7 @@ _TO_NON_VOTER_IDLE_S = 2.0
 _FROM_NON_VOTER_IDLE_S = 70.0
 """A non-voter keeps its links to the voters this long, so that a job of each minute needs no handshake."""
 _FEW_NON_VOTERS = 16
-"""Up to this many non-voters get announcements directly, and so a gossip tick sooner."""
+"""Up to this many non-voters get a voter's announcements directly, and so a gossip tick sooner."""
 _UNLISTED_KEPT_S = 300.0
 """How long a link is kept after Serf has stopped listing its agent. Serf may need a minute to rejoin."""
 _BEAT_LINK_IDLE_S = 60.0
@@ -330,7 +330,8 @@ class Exchange:
         """Send an announcement to the voters' agents, and have it gossiped to the other nodes."""
         news = decode_message(message)
         if isinstance(news, Announce):
-            links = self._links if len(self._non_voters) <= _FEW_NON_VOTERS else self._voter_links()
+            tells_all = self._node not in self._non_voters and len(self._non_voters) <= _FEW_NON_VOTERS
+            links = self._links if tells_all else self._voter_links()
             for link in links.values():
                 link.ask(message, lambda answer: None, is_timed=False)
             self._answer(message, lambda answer: None)

@@ -128,13 +128,18 @@ def test_only_voters_stay_connected(fast, tmp_path, monkeypatch):
         assert voter._links["n2"].is_responsive
 
 
-@pytest.mark.parametrize(("count", "is_direct"), [(1, True), (17, False)])
-def test_only_a_few_non_voters_get_announcements_directly(fast, tmp_path, monkeypatch, count, is_direct):
+@pytest.mark.parametrize(
+    ("votes", "count", "is_direct"), [(True, 1, True), (True, 17, False), (False, 1, False)]
+)
+def test_only_a_voter_announces_directly_to_a_few_non_voters(
+    fast, tmp_path, monkeypatch, votes, count, is_direct
+):
     heard = []
     monkeypatch.setattr(
         Voter, "answer", lambda voter, message, _: heard.append((voter.node, message)) or b"!"
     )
     serf = FakeSerf("n1")
+    serf.tags_of["n1"] = {"polity": "voter"} if votes else {}
     serf.tags_of |= {"n2": {}} | {f"m{i}": {TAG: "1:token:print"} for i in range(1, count)}
     with agents(serf, tmp_path, "n1", "n2"):
         link = AgentLink(str(tmp_path / "n1" / "socket"))
