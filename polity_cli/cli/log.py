@@ -26,7 +26,7 @@ from polity_cli.system.clock import utc
 @click.option(
     "-n",
     "limit",
-    type=click.IntRange(1, 400),
+    type=click.IntRange(1, 500),
     default=20,
     show_default=True,
     metavar="COUNT",
@@ -38,7 +38,8 @@ def log(role: str, limit: int, cached: bool, options: Options) -> int:
     """List the latest tenures of ROLE, newest last: term, time, holder and reason.
 
     The list comes from a quorum of the voters. Times are taken from the voters' clocks and shown in the local
-    time zone. Each voter keeps the last 400 terms of each role. Exits with 4 if no node ever held ROLE.
+    time zone. Each voter keeps the last 400 terms of each role, and the first failure of a service that is
+    still unhealthy. Exits with 4 if no node ever held ROLE.
     """
     check_role(role)
     with open_invocation("log", options) as invocation:

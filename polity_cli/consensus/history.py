@@ -21,6 +21,10 @@ from polity_cli.consensus.tenure import Tenure
 
 MAX_AT = 2**37
 """The latest time that can be saved, in the year 6325. A wrong clock may show anything."""
+UNHEALTHY = "unhealthy: "
+"""The start of the reason of a run whose command has failed its health checks."""
+_RECOVERED_S = 3600
+"""A service that was not unhealthy for so long has recovered. Even slow checks fail sooner."""
 
 
 class HistoryEntry(NamedTuple):
@@ -99,6 +103,25 @@ def _follows(later: HistoryEntry, term: int, claim: bytes) -> bool:
     """True if the chosen tenure `later` names this term and claim as one of its two predecessors."""
     before = later.after[:ID_BYTES], later.after[ID_BYTES:]
     return later.term - 2 <= term < later.term and before[later.term - term - 1] == claim
+
+
+def unhealthy_spell(entries: Sequence[HistoryEntry]) -> list[HistoryEntry]:
+    """The ends of the unhealthy runs since the service last recovered. Both lists have the newest first.
+
+    The spell goes on across missing terms, because voters keep only its start and its latest runs.
+    """
+    spell: list[HistoryEntry] = []
+    later = None
+    for entry in entries:
+        if later is None or (spell and entry.term < later.term - 2):
+            unhealthy_at = entry.at
+        if unhealthy_at - entry.at > _RECOVERED_S:
+            break
+        if entry.reason.startswith(UNHEALTHY):
+            spell.append(entry)
+            unhealthy_at = entry.at
+        later = entry
+    return spell
 
 
 def missing(entries: Sequence[HistoryEntry]) -> list[int]:

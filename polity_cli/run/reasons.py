@@ -9,6 +9,8 @@ import signal
 from enum import Enum
 from typing import NamedTuple
 
+from polity_cli.consensus.history import UNHEALTHY
+
 TIMED_OUT_CODE = 124
 """The exit code of timeout(1)."""
 NOT_STARTED = "nothing was started"
@@ -31,7 +33,7 @@ def stopped(number: int, code: int) -> str:
 
 
 def unhealthy(why: str) -> str:
-    return f"unhealthy: {why}"
+    return f"{UNHEALTHY}{why}"
 
 
 def lease_over(holder: str | None) -> str:
@@ -68,7 +70,7 @@ _PATTERNS = {
     Cause.ENDED: r"the command ended with (\d+)",
     Cause.TIMED_OUT: r"the command ended with (\d+): it ran for .*",
     Cause.STOPPED: r"stopped by SIG\w+ \(exit code (\d+)\)",
-    Cause.UNHEALTHY: r"unhealthy: .*",
+    Cause.UNHEALTHY: f"{UNHEALTHY}.*",
     Cause.KILLED: f"{KILLED}|{LEFT_HELD}",
     Cause.NOT_STARTED: NOT_STARTED,
     Cause.LEASE_OVER: r"the lease of .*",  # a long name of a node cuts the end off

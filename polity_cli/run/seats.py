@@ -57,6 +57,8 @@ class SeatState:
         self.heard_term = 0
         """The newest term in the news since the last hint."""
         self.open_since_s = inf
+        self.paused_until_s: float | None = None
+        """When this vacancy opens, if the service is unhealthy (`relapse.py`); None until the log is read."""
         self.is_refused = False
         """Only for a run that does not wait: the seat is lost for good."""
         self.doubted_s = -inf
@@ -67,6 +69,7 @@ class SeatState:
             if self.tenure is not None:
                 self.not_before_s, self.doubted_s = 0.0, -inf
             self.tenure, self.changed_s, self.open_since_s = tenure, monotonic(), inf
+            self.paused_until_s = None
             self.last_held = self.last_held if tenure.is_vacant else tenure
 
     def note_hint(self, hint: RoleQueue | None) -> None:
@@ -235,6 +238,8 @@ class Seats:
         job, tenure, hint = self._job, seat.tenure, seat.hint
         if seat.is_refused or (seat.hand_overs_heard and not self.is_near):  # the hint is outdated
             return inf
+        if seat.paused_until_s is not None:
+            return seat.paused_until_s
         if seat.is_in_doubt:
             # The holder needs several round trips to use its slot, and each question delays them.
             pause_s = max(DOUBT_S, min(_ANSWERS_PER_START * self._answer_s, FIRST_LEASE_S))

@@ -34,7 +34,8 @@ from polity_cli.run.candidacy import HolderInDoubt, lost_to, run_under_way
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.queue import OwnPlace
-from polity_cli.run.seats import DOUBT_S, LONGEST_SLEEP_S, LOOK_S, Seats
+from polity_cli.run.relapse import pause_before
+from polity_cli.run.seats import DOUBT_S, LONGEST_SLEEP_S, LOOK_S, Seats, SeatState
 from polity_cli.run.slots.runs import SHARED_ROLE_HINT
 from polity_cli.run.slots.slot_lock import SlotLock, slot_lock_of
 from polity_cli.system.clock import Deadline, backoff_s
@@ -244,7 +245,8 @@ class Waiter:
             if job.wait and self._place is None and (priority or not has_arrived or now_s < due_s):
                 self._join_queue(session, seats, priority)
             elif now_s >= due_s:
-                return seat
+                if not self._pauses_for_health(session, seats.all[seat - 1]):
+                    return seat
             elif now_s >= (ask_at_s := self._ask_at_s(session, seats)):
                 self._ask_quorum(session, seats)
                 self._check_limit()
@@ -259,6 +261,19 @@ class Waiter:
                 self._look_at_s = min(due_s, ask_at_s, renew_at_s, seats.look_at_s())
                 break
         return 0
+
+    def _pauses_for_health(self, session: Session, seat: SeatState) -> bool:
+        """Close a vacant seat for a while if its runs keep failing their health checks. Raises NoQuorum."""
+        job, tenure = self._job, seat.tenure
+        is_service = job.health is not None and job.wait and not job.slot
+        if not (is_service and tenure and tenure.term and tenure.is_vacant and seat.paused_until_s is None):
+            return False
+        with self.admitted(session, Caller.OTHER):
+            pause_s, self._why = pause_before(session, job, seat.role, tenure) or (0.0, self._why)
+        seat.paused_until_s = monotonic() + pause_s
+        if pause_s and self._why:
+            self._report(self._why)
+        return pause_s > 0
 
     def _backs_off(self, session: Session, seats: Seats) -> bool:
         """Pause twice as long after each failure, but not after a voter or this node's agent is back."""
@@ -322,6 +337,8 @@ class Waiter:
             why = self._ask_who(session, seats) if job.seats == 1 else self._ask_about_seats(session, seats)
         self._asked_s, self._failures = monotonic(), 0
         seats.note_quorum(session.answer_s)
+        if why is None and any((seat.paused_until_s or 0) > monotonic() for seat in seats.all):
+            return
         self._why = why or Busy(f"other runs wait for {job.role}, and come first", hint="see `polity who`")
         if why is not None and job.wait:
             self._report(why)

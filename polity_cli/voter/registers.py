@@ -7,9 +7,9 @@ from typing import Any, NamedTuple
 from polity_cli.consensus import horizon
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import FAST, Ballot
-from polity_cli.consensus.history import HistoryEntry, entry_of
+from polity_cli.consensus.history import UNHEALTHY, HistoryEntry, entry_of, unhealthy_spell
 from polity_cli.consensus.messages import Register, RoleBallots
-from polity_cli.consensus.tenure import ELECTORATE, FORGOTTEN, Tenure
+from polity_cli.consensus.tenure import ELECTORATE, FORGOTTEN, MAX_TERM, Tenure
 from polity_cli.voter.database import LedgerDb
 from polity_cli.voter.schema import HORIZON_FUNCTION
 
@@ -60,6 +60,8 @@ _TRIM_ALL_BUT_SLOTS = f"""
 WITH slots AS (SELECT term FROM seen WHERE role = ? AND slot != '' ORDER BY term DESC LIMIT {_KEPT_SLOTS})
 {_TRIM_HISTORY} AND term NOT IN (SELECT term + column1 FROM slots, (VALUES (0), (1), (2)))
 """
+_TRIM_ALL_BUT_RUN = f"{_TRIM_HISTORY} AND term NOT IN (? - 1, ?)"
+_HAS_OLD_UNHEALTHY = f"SELECT 1 FROM seen WHERE role = ? AND term <= ? AND reason GLOB '{UNHEALTHY}*' LIMIT 1"
 _SAVE_HISTORY = """
 INSERT INTO seen VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)
 ON CONFLICT (role, term, claim) DO UPDATE SET
@@ -157,6 +159,10 @@ def save(
         oldest = term - _KEPT_TERMS
         if changed[role].tenure.slot:
             db.execute(_TRIM_ALL_BUT_SLOTS, (role, role, oldest))
+        elif db.execute(_HAS_OLD_UNHEALTHY, (role, oldest)) and (
+            spell := unhealthy_spell(history(db, role, MAX_TERM, -1))
+        ):  # the first failure of a service often names the cause of all later ones
+            db.execute(_TRIM_ALL_BUT_RUN, (role, oldest, spell[-1].term, spell[-1].term))
         else:
             db.execute(_TRIM_HISTORY, (role, oldest))
 

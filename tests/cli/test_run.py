@@ -14,7 +14,7 @@ from polity_cli.cli.interruption import Interruption
 from polity_cli.cli.options import Location, Options
 from polity_cli.cli.run import run as run_command
 from polity_cli.cli.run_command import execute
-from polity_cli.errors import BadConfiguration, NoQuorum
+from polity_cli.errors import BadConfiguration, BadInput, NoQuorum
 from polity_cli.run import runner
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.lifecycle import Ended, Run
@@ -117,6 +117,19 @@ def test_the_words_of_the_command_stay_as_they_are(words, options, command):
     }
     assert (found["role"], " ".join(found["argv"])) == ("r", command)
     assert [option for option, is_given in changed.items() if is_given] == given
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        (["--health-retries", "3"], "--health-retries needs --health-cmd"),
+        (["--health-cmd", " "], "--health-cmd is empty"),
+    ],
+)
+def test_a_health_check_that_would_check_nothing_is_refused(monkeypatch, words, message):
+    monkeypatch.setattr(terminal, "log_to_terminal", lambda: None)
+    with pytest.raises(BadInput, match=message):
+        run_command.main(["job", *words, "--", "true"], standalone_mode=False)
 
 
 def test_a_failure_after_the_command_is_not_reported_as_not_started(tmp_path, monkeypatch):

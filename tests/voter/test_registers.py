@@ -152,6 +152,26 @@ def test_the_latest_slots_outlast_the_four_hundred_terms_and_so_do_their_ends(tm
     ledger.close()
 
 
+def test_the_first_failure_of_a_service_stays_until_the_service_has_recovered(tmp_path, monkeypatch):
+    ledger = open_ledger(tmp_path / "x.ledger")
+    found(ledger)
+
+    def run(term, minute, reason):
+        monkeypatch.setattr("polity_cli.voter.registers.time", lambda: 60 * minute)
+        accept(ledger, term, Tenure(term, "n1", b"%08d" % term))
+        accept(ledger, term + 1, Tenure(term + 1, None, b"its end!"), reason)
+        return [seen.term for seen in ledger.history("leader", term - 400, 100)]
+
+    run(1, 0, "unhealthy: long ago")
+    run(3, 100, "unhealthy: the first cause")
+    for term in range(5, 1000, 40):
+        kept = run(term, 100 + term, "unhealthy: again")
+    assert kept == [4, 3]
+    assert run(1001, 1100, "stopped by SIGTERM (exit code 0)") == [4, 3]
+    assert run(1003, 1200, "stopped by SIGTERM (exit code 0)") == []
+    ledger.close()
+
+
 @pytest.mark.parametrize("says_s", [-62_135_596_800.0, 1e18])
 def test_an_absurd_wall_clock_does_not_prevent_history(tmp_path, monkeypatch, says_s):
     monkeypatch.setattr("polity_cli.voter.registers.time", lambda: says_s)

@@ -1,0 +1,47 @@
+"""Slows down a service that is unhealthy on one node after the other.
+
+Each unhealthy run exits, and its successor knows nothing of it. So the count comes from the role's log.
+"""
+
+from collections.abc import Sequence
+from time import time
+
+from polity_cli.client.session import Session
+from polity_cli.consensus.history import HistoryEntry, unhealthy_spell
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.errors import Busy
+from polity_cli.run.job import Job
+from polity_cli.system.clock import Deadline, backoff_s
+
+_FIRST_S, _LONGEST_S = 5.0, 60.0
+"""From one start to the next. The first outlasts a restart by systemd, and a service that has been mended is
+back after the longest."""
+_EVERYWHERE = 6
+"""After so many unhealthy runs, a node that has not tried yet waits too, or a large cluster would race."""
+_ENTRIES = 4 * _EVERYWHERE
+"""Each run adds two entries to the log, and some runs end in other ways."""
+
+
+def pause_before(session: Session, job: Job, role: str, vacancy: Tenure) -> tuple[float, Busy] | None:
+    """How long this node leaves a vacant seat alone, and why; None if it does not. Raises NoQuorum."""
+    log = session.tenures(role, current=vacancy, limit=_ENTRIES, deadline=Deadline(job.query_timeout_s))
+    if not (left_s := pause_s(log, session.node, time())):
+        return None
+    why = f"its last runs were unhealthy, so the next one starts in {left_s:.0f} s"
+    return left_s, Busy(why, hint="`polity log` shows the causes")
+
+
+def pause_s(log: Sequence[HistoryEntry], node: str, now: float) -> float:
+    """The pause of `node` at the time `now`, by a log that ends with a vacancy.
+
+    The pause counts from the start of the last run, so a service that has worked for a while loses no time.
+    """
+    spell = unhealthy_spell(log)
+    if len(spell) < 2 or spell[0] != log[0]:
+        return 0.0
+    terms = {end.term - 1 for end in spell}
+    runs = [entry for entry in log if entry.term in terms]
+    if not runs or (len(spell) < _EVERYWHERE and all(run.holder != node for run in runs)):
+        return 0.0
+    whole_s = backoff_s(len(spell) - 1, _FIRST_S, _LONGEST_S)
+    return min(max(0.0, runs[0].at + whole_s - now), whole_s)  # the voters' clocks may be ahead
