@@ -14,6 +14,7 @@ from polity_cli.consensus.names import invisible_in
 from polity_cli.errors import BadConfiguration, LostElection, OutcomeUnknown, PolityError, SlotTaken
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Ended, Run, not_started
+from polity_cli.run.reasons import ending_of
 from polity_cli.run.runner import ROLE_LOST, UNHEALTHY, SupervisedCommand
 from polity_cli.run.slots.cron import warnings_about
 from polity_cli.run.slots.retries import Attempts, described
@@ -78,6 +79,7 @@ def execute(job: Job, options: Options, *, conflict_exit_code: int = 3, report: 
             attempts=[known[attempt] for attempt in sorted(known)],
             given_back=run is not None and run.given_back,
             reason=reason,
+            cause=None if runs.started is None else ending_of(runs.started[1].reason).cause,
             seconds=monotonic() - started,
         )
         run_report.write(report, content)
@@ -140,10 +142,8 @@ def _result_of(ended: Ended) -> tuple[str, int, str]:
     if ended.lost:
         return "lost", ROLE_LOST, ended.lost
     if ended.unhealthy:
-        return "unhealthy", UNHEALTHY, ended.unhealthy
-    if ended.timed_out_s:
-        return "timed_out", ended.code, ended.reason
-    return "ran", ended.code, ended.reason if ended.stopped_by else ""
+        return "ran", UNHEALTHY, ended.reason
+    return "ran", ended.code, ended.reason if ended.stopped_by or ended.timed_out_s else ""
 
 
 def _report_failure(

@@ -11,11 +11,17 @@ from fcntl import F_GETFL, fcntl
 
 from polity_cli.cli import terminal
 from polity_cli.errors import PolityError
+from polity_cli.run.reasons import Cause
 from polity_cli.run.slots.runs import SlotRun
 from polity_cli.system import files
 
 _PIPE_TIMEOUT_S = 5.0
 """How long to wait for a reader if a pipe or terminal is full."""
+_STOPPED_BY: dict[Cause | None, str] = {
+    Cause.STOPPED: "signal",
+    Cause.UNHEALTHY: "health_check",
+    Cause.TIMED_OUT: "max_runtime",
+}
 
 
 def content(
@@ -28,6 +34,7 @@ def content(
     slot: str = "",
     given_back: bool = False,
     reason: str = "",
+    cause: Cause | None = None,
     attempt: int | None = None,
     attempts: Sequence[SlotRun] = (),
     seconds: float = 0.0,
@@ -45,6 +52,7 @@ def content(
         "exit_code": code,
         "given_back": given_back,
         "reason": reason,
+        "stopped_by": _STOPPED_BY.get(cause),
         "seconds": round(seconds, 3),
     }
 

@@ -71,8 +71,7 @@ class Ended(NamedTuple):
     """How the work ended. `code` is the command's exit code, or the code that env(1) would give instead.
 
     `lost` is the reason if the role was lost, and `unstarted` the reason if the command was not started. If
-    `may_run_on`, some processes of the command may still run. If it `was_signalled`, the run has got
-    TERM or INT, perhaps after another cause had stopped the command.
+    `may_run_on`, some processes of the command may still run.
 
     The last three fields say why a command did not end by itself: the signal that asked the run to stop, the
     failure of the health check, or the time limit that the command reached.
@@ -82,7 +81,6 @@ class Ended(NamedTuple):
     lost: str = ""
     unstarted: str = ""
     may_run_on: bool = False
-    was_signalled: bool = False
     stopped_by: int = 0
     unhealthy: str = ""
     timed_out_s: float = 0.0
@@ -92,12 +90,12 @@ class Ended(NamedTuple):
         """The reason with which the role is given back."""
         if self.unstarted:
             return NOT_STARTED
-        if self.stopped_by:
-            return reasons.stopped(self.stopped_by, self.code)
         if self.unhealthy:
             return reasons.unhealthy(self.unhealthy)
         if self.timed_out_s:
             return reasons.timed_out(self.timed_out_s)
+        if self.stopped_by and (self.code or not self.lost):  # after a loss, 0 proves no success
+            return reasons.stopped(self.stopped_by, self.code)
         return self.lost or reasons.ended_with(self.code)
 
     @property

@@ -123,7 +123,6 @@ class Runner:
         self._is_ending = False
         """The watchdog has answered `end`."""
         self._stopped_by = 0
-        self._was_signalled = False
         self._maybe_stopped = 0, -inf
         """The latest HUP or QUIT, and its time."""
 
@@ -249,13 +248,10 @@ class Runner:
                     self._note_signal(number)
 
     def _note_signal(self, number: int) -> None:
-        self._was_signalled |= number in (signal.SIGTERM, signal.SIGINT)
-        if self._lost or self._end_by_s < inf or self._stopped_by:
-            return  # the first cause counts
         if number in (signal.SIGHUP, signal.SIGQUIT) and number != self._held.job.stop_signal:
             self._maybe_stopped = number, boottime_s()
         elif number in STOP_SIGNALS:
-            self._stopped_by = number
+            self._stopped_by = self._stopped_by or number
             self._stop_checks()  # a server that shuts down may fail them
 
     def _handle_event(self, word: str, *rest: str) -> None:
@@ -301,7 +297,6 @@ class Runner:
 
     def _ended_with(self, code: int) -> Ended:
         ended = Ended(code, self._lost, may_run_on=self._has_survivors, stopped_by=self._stopped_by)
-        ended = ended._replace(was_signalled=self._was_signalled)
         if self._is_ending and self._failure:
             return ended._replace(unhealthy=self._failure)
         if self._is_ending:

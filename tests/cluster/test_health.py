@@ -40,7 +40,7 @@ def test_a_service_that_is_sick_everywhere_slows_down_and_comes_back(cluster, tm
         sick.unlink()
         wait_for(well.exists, 90, "the service to come back", seen=output)
         tenures = ask(nodes["n1"], "log", "web").data["tenures"]
-        assert json.loads(report.read_text())["outcome"] == "unhealthy"
+        assert json.loads(report.read_text())["stopped_by"] == "health_check"
     assert [tenure["reason"] for tenure in tenures[1:6:2]] == [
         f"unhealthy: the check ended with 1: {name} is full" for name in ("n1", "n2", "n3")
     ]

@@ -320,7 +320,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     ),
     "run": (
         _ROLE_NAME,
-        Key("outcome", "ran|lost|unhealthy|timed_out|not_started", "`lost`: the role was lost"),
+        Key("outcome", "ran|lost|not_started", "`lost`: the role was lost"),
         Key("node", "text?", "this node's name"),
         Key("term", "count?", "the term of the run; null if the role was not won"),
         _more("slot", "text?", "the slot of the run"),
@@ -329,6 +329,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("exit_code", "count", "the exit code of `polity run`"),
         Key("given_back", "yes/no", "the run gave the role back"),
         Key("reason", "text", "why the command was stopped or not started"),
+        _more("stopped_by", "signal|health_check|max_runtime?", "null if the command ended otherwise"),
         _SECONDS,
     ),
     "who": (

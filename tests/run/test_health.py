@@ -151,6 +151,14 @@ def test_a_command_that_shuts_down_is_stopped_and_not_unhealthy(tmp_path: Path, 
     assert run(make_runner(tmp_path, *command, health=check)) == Ended(code, stopped_by=signal.SIGTERM)
 
 
+def test_a_signal_counts_although_the_command_is_being_stopped_already(tmp_path: Path) -> None:
+    """Otherwise a job with --retries would start again."""
+    command = shell(f"trap 'trap \"\" TERM; kill {os.getpid()}; exit' TERM; echo >{tmp_path}/up; sleep 60")
+    check = quick(f"test ! -e {tmp_path}/up", retries=1)
+    ended = run(make_runner(tmp_path, *command, health=check))
+    assert (ended.stopped_by, ended.reason) == (signal.SIGTERM, "unhealthy: the check ended with 1")
+
+
 @pytest.mark.parametrize(("soon_s", "stopped_by"), [(60, signal.SIGHUP), (0, 0)], ids=["soon", "much later"])
 def test_a_crash_long_after_a_reload_is_no_stop(tmp_path: Path, monkeypatch, soon_s, stopped_by) -> None:
     monkeypatch.setattr(runner_module, "_OBEYS_S", soon_s)

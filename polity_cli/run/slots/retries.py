@@ -147,7 +147,7 @@ class Attempts:
                 if ended.unstarted:
                     return ended  # the slot is free again, and the other nodes stand for it
                 self.own[job.attempt] = ended
-                must_end = ended.stopped_by or ended.was_signalled or self._frontend.was_signalled
+                must_end = ended.stopped_by or self._frontend.was_signalled
                 if not ended.has_failed or job.attempt > job.retries or must_end:
                     return ended
             job = self._await_next()
