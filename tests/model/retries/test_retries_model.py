@@ -1,0 +1,29 @@
+"""Retries keep their promises in every state of the small cases, and each planted bug breaks one."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.model.retries.cases import BUGS, SMALL
+from tests.model.retries.space import Bug, Case, check
+
+
+@pytest.mark.parametrize("case", SMALL, ids=lambda case: case.name)
+def test_every_state_keeps_the_promises(case: Case) -> None:
+    result = check(case)
+    assert not result.violation, "\n".join(result.trace)
+    assert result.states == SMALL[case]
+
+
+@pytest.mark.parametrize(
+    "case",
+    [pytest.param(case, id=case.name, marks=[pytest.mark.slow] * (case.attempts > 2)) for case in BUGS],
+)
+def test_a_planted_bug_is_found(case: Case) -> None:
+    result = check(case)
+    assert result.violation.startswith(f"{BUGS[case]}: ")
+    assert result.trace[0].endswith("wins the role")
+
+
+def test_every_bug_has_a_case() -> None:
+    assert [case.bug for case in BUGS] == list(Bug)

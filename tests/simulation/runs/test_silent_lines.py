@@ -1,0 +1,116 @@
+"""Each way in which a line with `--conflict-exit-code 0` ends without starting its command.
+
+The line is silent only if the slot has started elsewhere. `tests/cluster/test_cron.py` has two more ways: a
+slot that another job has used, and a line that waits until the next line arrives.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+from polity_cli.client.session import Session
+from polity_cli.errors import NoQuorum
+from tests.simulation.runs.bugs import plan_of
+from tests.simulation.runs.plan import Incident, Kind, RunPlan, Stall
+from tests.simulation.runs.retries import SLOT, Script, line_on, simulate
+
+LAST_NIGHT, NEXT_NIGHT = "2026-11-23T03:00Z", "2026-11-25T03:00Z"
+HUNG = line_on("n0", 0.0, slot=LAST_NIGHT, seconds=80.0)
+OUSTED = RunPlan(0.0, "n0", seconds=60.0, obeys_s=9.0), Incident(2.0, "n2", Kind.CUT_OFF_HOLDER)
+"""The next winner must wait for the lease of n0."""
+WITHIN_10 = (("start_within_s", 10.0),)
+
+
+def script(*of: RunPlan | Incident, codes: tuple[int | None, ...] = (0,), **fields) -> Script:
+    return Script(plan_of(*of)._replace(has_direct_way=True), codes, line="0 3 * * *", **fields)
+
+
+NOT_RUN = {
+    "last night's job hangs": (script(HUNG, line_on("n1")), "n0 holds leader"),
+    "last night's job hangs on this node": (script(HUNG, line_on("n0")), "is under way on n0"),
+    "a lock is held": (script(RunPlan(0.0, "n0", 80.0), line_on("n1")), "n0 holds leader"),
+    "a node was elected": (script(Incident(0.0, "n0", Kind.ELECT), line_on("n1")), "n0 holds leader"),
+    "an elected node is dead": (
+        script(Incident(0.0, "n0", Kind.ELECT), Incident(1.0, "n0", Kind.CRASH), line_on("n1", 30.0)),
+        "is failed in Serf",
+    ),
+    "--wait-for is over": (script(HUNG, line_on("n1", wait=True, wait_for_s=10.0)), "n0 holds leader"),
+    "no node is fit": (script(line_on("n1"), unfit=("n1",)), "n1 is not fit"),
+    "no node is fit within --wait-for": (
+        script(line_on("n1", wait=True, wait_for_s=10.0), unfit=("n1",)),
+        "n1 is not fit",
+    ),
+    "an unfit node finds no quorum": (
+        script(line_on("n1"), Incident(0.0, "n1", Kind.SCATTER), unfit=("n1",)),
+        "n1 is not fit",
+    ),
+    "there is no quorum": (script(Incident(0.0, "n1", Kind.SCATTER), line_on("n1")), "it is not known whether"),
+    "the use is in doubt": (
+        script(line_on("n1", stalls=(Stall("use_slot", 2.0),)), Incident(2.0, "n1", Kind.REACH_FEW, ("n2",))),
+        "may count as used",
+    ),
+    "the winner frees the slot that the others found used": (
+        script(
+            line_on("n0", stalls=(Stall("use_slot", 3.0, is_after=True),)), line_on("n1", 2.0), codes=(None,)
+        ),
+        "is still free",
+    ),
+    "the winner is stopped": (script(*OUSTED, line_on("n1", 4.0, patience_s=2.0)), "interrupted"),
+    "a later slot was the first of all": (
+        script(line_on("n0", 0.0, slot=NEXT_NIGHT), line_on("n1", 5.0)),
+        f"the later slot {NEXT_NIGHT} is used",
+    ),
+    "a later slot came first": (
+        script(line_on("n0", 0.0, slot=LAST_NIGHT), line_on("n0", 3.0, slot=NEXT_NIGHT), line_on("n1", 6.0)),
+        f"the command for {NEXT_NIGHT} began first",
+    ),
+    "the slot is too old": (script(line_on("n1", 11.0), options=WITHIN_10), "--start-within is 10 s"),
+    "the slot gets too old in the queue": (
+        script(HUNG._replace(seconds=20.0), line_on("n1", wait=True), options=WITHIN_10),
+        "--start-within is 10 s",
+    ),
+    "the slot gets too old in the hand-over": (
+        script(*OUSTED, line_on("n1", 4.0), options=WITHIN_10),
+        "--start-within is 10 s",
+    ),
+}
+
+RUN_ELSEWHERE = {
+    "it runs": script(line_on("n0", seconds=20.0), line_on("n1", 2.0)),
+    "it has ended": script(line_on("n0"), line_on("n1", 5.0)),
+    "it starts at the same moment": script(line_on("n0"), line_on("n1")),
+    "its winner waits for an earlier command": script(*OUSTED, line_on("n2", 4.0), line_on("n1", 5.0)),
+    "a fit node starts late": script(line_on("n1"), line_on("n0", 50.0), unfit=("n1",)),
+    "an unfit node waits": script(line_on("n1", wait=True), line_on("n0", 5.0), unfit=("n1",)),
+    "it is too old here": script(line_on("n0"), line_on("n1", 11.0), options=WITHIN_10),
+    "a later slot has followed": script(
+        line_on("n0"), line_on("n0", 4.0, slot=NEXT_NIGHT), line_on("n1", 8.0)
+    ),
+}
+
+
+@pytest.mark.parametrize("retries", [0, 1])
+@pytest.mark.parametrize("way", NOT_RUN)
+def test_a_slot_that_no_node_starts_is_reported(way: str, retries: int) -> None:
+    night, cause = NOT_RUN[way]
+    simulation = simulate(night._replace(retries=retries))
+    assert simulation.starts == []
+    assert any(cause in said for _, said in simulation.reports.values()), simulation.environment.lines
+    assert not retries or all(code for code, _ in simulation.reports.values())
+
+
+@pytest.mark.parametrize("retries", [0, 1])
+@pytest.mark.parametrize("way", RUN_ELSEWHERE)
+def test_a_slot_that_another_node_starts_is_not(way: str, retries: int) -> None:
+    simulation = simulate(RUN_ELSEWHERE[way]._replace(retries=retries))
+    assert [start.slot for start in simulation.starts] == [SLOT]
+    assert simulation.reports == {}
+
+
+def test_a_slot_that_was_passed_over_is_reported_although_the_log_cannot_be_read(monkeypatch) -> None:
+    def fail(*_, **__):
+        raise NoQuorum("no answer")
+
+    monkeypatch.setattr(Session, "tenures", fail)
+    simulation = simulate(NOT_RUN["a later slot came first"][0]._replace(retries=0))
+    assert f"the later slot {NEXT_NIGHT} is used" in simulation.reports["n1"][1]
