@@ -122,3 +122,16 @@ def test_the_manuals_two_lines_run_one_after_the_other_without_a_mail(cluster, t
         busy.write_text("end\n")
         assert {(*run.communicate(timeout=60), run.returncode) for run in runs} == {("", "", OK)}
     assert done.read_text().split() == ["run-backup", "end", "run-prune", "end"]
+
+
+@pytest.mark.slow
+def test_with_hooks_a_job_is_retried_on_another_node_and_one_node_reports(cluster):
+    nodes = founded(cluster(3, voters="hook")).nodes[:2]
+    line = ("job", *minutes_ago(1), "--retries", "1", "--retry-delay", "0", "--conflict-exit-code", "0")
+    work = ("--timeout", "60", "--", "/bin/sh", "-c", "echo $POLITY_ATTEMPT; exit 7")
+    with ExitStack() as stack:
+        runs = [started(stack, node, *line, *work) for node in nodes]
+        first, last = sorted((*run.communicate(timeout=120), run.returncode) for run in runs)
+    assert first == ("1\n", "", OK)
+    assert (last[0], last[2]) == ("2\n", 7)
+    assert last[1].startswith("polity: attempt 2 for the slot 20")

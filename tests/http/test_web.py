@@ -115,7 +115,7 @@ def test_columns_have_visible_headings(show):
 def test_the_legend_explains_each_mark_and_no_two_look_alike(show):
     run = {"role": "job", "slot": "1", "node": "n2", "term": 1, "begun": AT, "ended": None, "reason": ""}
     fates = (("unknown", None), ("cut_off", None), ("ended", 3), ("running", None), ("ended", 0))
-    browser = show(slots=[run | {"fate": fate, "exit_code": code} for fate, code in fates])
+    browser = show(slots=[run | {"attempt": 1, "fate": fate, "exit_code": code} for fate, code in fates])
     shapes = """[...document.querySelectorAll('{} .mark')].map((mark) => getComputedStyle(mark))
         .map((it) => [it.backgroundColor.startsWith('rgba'), it.borderStyle, it.transform].join())"""
     assert texts(browser, "#legend li") == ["done", "running", "failed", "cut off", "end unknown"]

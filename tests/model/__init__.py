@@ -4,7 +4,8 @@ each.
     operations/       operations in one electorate
     reconfiguration/  operations while the electorate changes
     takeover/         a timed model of the take-over by lease, which `scripts/prove` runs
-    search            breadth-first search, for all three
+    retries/          a model of `polity run --retries`
+    search            breadth-first search, for all of them
     ids               ids of operations, and the orders in which ballots can be
     ways              Serf queries and direct connections
     interning         numbers in place of large values

@@ -62,4 +62,4 @@ def test_the_job_runs_once_and_is_repeated_only_by_hand(new_site: Sites) -> None
     assert started.read_text().split() == [worker.name]
     db1.do(repeat)
     assert started.read_text().split() == [worker.name, "db1"]
-    assert db1.run(check).returncode == NO
+    db1.do(check)

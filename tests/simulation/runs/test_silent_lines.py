@@ -44,7 +44,10 @@ NOT_RUN = {
         script(line_on("n1"), Incident(0.0, "n1", Kind.SCATTER), unfit=("n1",)),
         "n1 is not fit",
     ),
-    "there is no quorum": (script(Incident(0.0, "n1", Kind.SCATTER), line_on("n1")), "it is not known whether"),
+    "there is no quorum": (
+        script(Incident(0.0, "n1", Kind.SCATTER), line_on("n1")),
+        "it is not known whether",
+    ),
     "the use is in doubt": (
         script(line_on("n1", stalls=(Stall("use_slot", 2.0),)), Incident(2.0, "n1", Kind.REACH_FEW, ("n2",))),
         "may count as used",

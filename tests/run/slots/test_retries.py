@@ -1,0 +1,51 @@
+"""What counts as proof that an attempt has failed. `tests/simulation/runs/test_retries.py` has the rest."""
+
+import inspect
+
+import pytest
+
+from polity_cli.consensus.history import entry_of
+from polity_cli.consensus.tenure import VACANT
+from polity_cli.failover import manager
+from polity_cli.run import reasons, runner
+from polity_cli.run.slots.retries import LOSSES, has_failed, progress_of
+from polity_cli.run.slots.runs import Fate, slot_runs
+from tests.run.slots.test_runs import log
+
+
+@pytest.mark.parametrize(
+    ("reason", "is_proof"),
+    [
+        ("the command ended with 7", True),
+        ("the command ended with 0", False),
+        (reasons.timed_out(60), True),
+        (reasons.stopped(15, 143), True),
+        (reasons.stopped(15, 0), False),
+        (reasons.unhealthy("refused"), True),
+        ("polity run was killed", True),
+        ("left held by an earlier run", True),
+        ("the lease of n1 was over [cron @daily; command 00ff]", True),
+        ("no quorum has confirmed it for 30 s", True),
+        ("the watchdog of its command was killed", True),
+        ("the holder was gone for 10 s", True),
+        ("maintenance", False),
+        ("", False),
+    ],
+)
+def test_only_a_reason_of_failure_is_proof(reason: str, is_proof: bool) -> None:
+    (run,) = slot_runs(log(("7", reason)))
+    assert has_failed(run) == is_proof
+
+
+def test_the_reasons_of_a_loss_are_still_written_like_that() -> None:
+    source = inspect.getsource(runner) + inspect.getsource(manager) + inspect.getsource(reasons)
+    assert [text for text in LOSSES if f'"{text}' not in source] == []
+
+
+def test_a_log_with_a_gap_proves_nothing() -> None:
+    """The failure may be that of a use that only a minority accepted, and the gap may hide the real one."""
+    tenure = VACANT._replace(term=4, claim=b"claim--4", slot="7")
+    failed = log(("7", reasons.KILLED))
+    for entries in (failed, [entry_of(tenure, 0, is_chosen=True), *failed], failed[1:], []):
+        assert [run.fate for run in progress_of("7", tenure, entries).runs] == [Fate.UNKNOWN]
+    assert has_failed(progress_of("7", tenure._replace(term=2), failed).runs[0])
