@@ -94,6 +94,7 @@ def test_term_ends_a_line_with_attempts_left(nodes: DevCluster, is_running: bool
         assert end(line)[0] == 143
 
 
+@pytest.mark.slow
 def test_a_job_that_hangs_does_not_silence_the_next_night(nodes: DevCluster) -> None:
     n1, n2, _ = nodes.nodes
     work = ("--check", "0.5", "--", "sh", "-c", "echo started; exec sleep 100")

@@ -18,11 +18,15 @@ from typing import NamedTuple
 import pytest
 
 from tests.model.parallel import CI, FLOORS, FULL, explore_all
+from tests.model.retries import cases as retry_cases
+from tests.model.retries.space import check as check_retries
 from tests.model.takeover.cases import BUGS, LARGE, SMALL
 from tests.model.takeover.space import check
 from tests.planted_bugs.checks import Finding, RandomScripts
 from tests.planted_bugs.registry import all_bugs
 from tests.simulation.campaign import CHANGES, campaign, explain
+from tests.simulation.runs import retry_bugs
+from tests.simulation.runs.retries import failure_of
 
 
 class Row(NamedTuple):
@@ -44,6 +48,7 @@ def main() -> int:
     )
     parser.add_argument("--scripts", type=int, default=1000, help="random scripts (default %(default)s)")
     parser.add_argument("--full", action="store_true", help="also explore the cases that take minutes")
+    parser.add_argument("--retries", type=int, default=100, help="random retries (default %(default)s)")
     parser.add_argument("--brief", action="store_true", help="do not print how each bug shows itself")
     parser.add_argument("--without-bugs", action="store_true", help="plant no bugs; the test suite does")
     parser.add_argument(
@@ -55,6 +60,7 @@ def main() -> int:
     for part in (
         explorations(full=args.full, jobs=args.jobs),
         take_overs(with_bugs=not args.without_bugs, jobs=args.jobs, brief=args.brief),
+        retries(args.retries, with_bugs=not args.without_bugs, jobs=args.jobs),
         iter(()) if args.without_bugs else bugs(jobs=args.jobs, brief=args.brief),
         schedules("S1-S3, L1: random schedules", args.schedules, jobs=args.jobs),
         schedules("S1-S3, S5, L1: random reconfigurations", args.changes, jobs=args.jobs, shape=CHANGES),
@@ -145,6 +151,32 @@ def bugs(*, jobs: int, brief: bool) -> Iterator[Row]:
             else:
                 result = f"found by {bug.checks[i].name}" if found.violation else "NOT FOUND"
                 yield Row(f"bug: {name}", found.effort, result, bool(found.violation))
+
+
+def retries(count: int, *, with_bugs: bool, jobs: int) -> Iterator[Row]:
+    """Every state of the retries' model, random faults in the shipped code, and the bugs in both."""
+    states = retry_cases.LARGE | retry_cases.SMALL
+    cases = [*states, *(retry_cases.BUGS if with_bugs else ())]
+    with multiprocessing.get_context("fork").Pool(jobs) as pool:
+        for case, found in zip(cases, pool.imap(check_retries, cases), strict=True):
+            extent = f"{found.states:,} states"
+            if case.bug:
+                is_found = found.violation.startswith(retry_cases.BUGS[case]) and retry_bugs.is_found(
+                    case.bug
+                )
+                result = "found by the retries' model and in the shipped code" if is_found else "NOT FOUND"
+                yield Row(f"bug: {case.name}", extent, result, is_found)
+                continue
+            if found.violation:
+                print(f"\n{case.name}: {found.violation}", *(f"    {line}" for line in found.trace), sep="\n")
+            result = "BROKEN" if found.violation else "INCOMPLETE" if found.states < states[case] else "kept"
+            yield Row(f"A1, A2, retries: {case.name}", extent, result, result == "kept")
+        failure = next(filter(None, pool.imap(failure_of, range(count))), "")
+    if failure:
+        print(failure)
+    yield Row(
+        "A1-A4, L: random retries", f"{count:,} schedules", "BROKEN" if failure else "kept", not failure
+    )
 
 
 def _find(planted: tuple[str, int], *, with_trace: bool) -> Finding:

@@ -262,5 +262,14 @@ def simulate(script: Script | int) -> Retries:
     return simulation
 
 
+def failure_of(seed: int) -> str:
+    """The log and the broken promise of this seed, or ""."""
+    try:
+        simulate(seed)
+    except Violation as violation:
+        return "\n".join([*violation.__notes__, str(violation)])
+    return ""
+
+
 if __name__ == "__main__":
     print(*simulate(int(sys.argv[1])).environment.lines, sep="\n")
