@@ -68,7 +68,7 @@ class Silence:
             self._owed -= 1
             if answer:
                 self._measure_pause()
-            if not self._owed:
+            if not self._owed and answer is not None:  # else the silence lasts until the next connection
                 self._since_s = inf
             on_answer(answer)
 

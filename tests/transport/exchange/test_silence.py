@@ -60,6 +60,17 @@ def test_a_slow_answer_long_ago_does_not_hide_a_dead_voter(clock):
     assert voter.is_overdue
 
 
+def test_a_voter_stays_overdue_from_a_broken_connection_until_the_next_one(clock):
+    voter = Silence()
+    finish = voter.timed(bool)
+    clock.now_s += 5
+    finish(None)
+    voter.timed(bool)
+    assert voter.is_overdue
+    voter.connected(0.001)
+    assert not voter.is_overdue
+
+
 def test_lost_packets_do_not_prolong_the_wait(clock):
     voter, resent = Silence(), [3]
     voter.connected(0.001, lambda: sum(resent))
