@@ -223,7 +223,8 @@ class _Beater:
         while beat.silent and len(beat.kept()) < len(beat.message.leases) and (roles := self.roles):
             bounds = min((role.bounds for role in roles), key=lambda bounds: bounds.grace_s)
             # A silent voter could still save some leases, but the other roles must not wait for it.
-            limit_s = bounds.patience_s / 2 if beat.has_quorum else bounds.grace_s / 2
+            # Without a quorum, wait long: after lost packets a new beat would only queue behind this one.
+            limit_s = bounds.patience_s / 2 if beat.has_quorum else 2 * bounds.grace_s / 3
             if (left_s := asked_s + limit_s - boottime_s()) <= 0:
                 break
             if boottime_s() >= asked_s + _TICK_S:
