@@ -18,6 +18,8 @@ from tests.model.parallel import Case, space_of
 from tests.model.search import explore
 from tests.simulation.random_schedule import Ledgers, run_schedule
 from tests.simulation.random_script import run_script
+from tests.simulation.runs.plan import Schedule
+from tests.simulation.runs.schedule import simulate
 from tests.simulation.scripted import Scenario
 from tests.simulation.shrink import shorten
 from tests.simulation.sqlite_ledgers import SqliteLedgers
@@ -135,4 +137,38 @@ class Directed:
         return Finding("one script")
 
 
-Check = ModelCheck | RandomSchedules | RandomScripts | Directed
+@dataclass(frozen=True)
+class Runs:
+    """Simulates a written schedule of `polity run`."""
+
+    schedule: Schedule
+    breaks: str
+
+    name: ClassVar = "simulated runs"
+
+    def run(self, *, with_trace: bool = True) -> Finding:
+        try:
+            simulate(self.schedule.seed, self.schedule)
+        except Violation as violation:
+            return Finding("one schedule", str(violation), tuple(violation.__notes__[0].splitlines()))
+        return Finding("one schedule")
+
+
+@dataclass(frozen=True)
+class RandomRuns:
+    """Simulates the schedules of `polity run` that a function draws, until one breaks a promise."""
+
+    draw: Callable[[int], Schedule]
+    most: int = 400
+
+    name: ClassVar = "random runs"
+    breaks: ClassVar = ""
+
+    def run(self, *, with_trace: bool = True) -> Finding:
+        for seed in range(self.most):
+            if (found := Runs(self.draw(seed), "").run()).violation:
+                return found._replace(effort=f"{seed + 1:,} schedule{'s' if seed else ''}")
+        return Finding(f"{self.most:,} schedules")
+
+
+Check = ModelCheck | RandomSchedules | RandomScripts | Directed | Runs | RandomRuns

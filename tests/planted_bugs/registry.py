@@ -52,6 +52,7 @@ def all_bugs() -> dict[str, Bug]:
         "harmless_reconfiguration",
         "horizon",
         "ways",
+        "beats",
     ):
         import_module(f"tests.planted_bugs.{module}")
     return _BUGS

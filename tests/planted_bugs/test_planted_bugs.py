@@ -14,7 +14,7 @@ from tests.model.parallel import CI, space_of
 from tests.model.search import explore
 from tests.model.ways import BOTH, DIRECT, SERF
 from tests.planted_bugs import ways
-from tests.planted_bugs.checks import Directed, ModelCheck
+from tests.planted_bugs.checks import Directed, ModelCheck, Runs
 from tests.planted_bugs.registry import all_bugs
 
 BUGS = all_bugs().values()
@@ -77,6 +77,13 @@ _CASES = {check.case: check for bug in BUGS for check in bug.checks if isinstanc
 @pytest.mark.parametrize("check", _SCRIPTS.values())
 def test_a_script_ends_well_without_its_bug(check):
     found = check.run()
+    assert not found.violation, "\n".join((found.violation, *found.trace))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("bug", [it for it in BUGS if isinstance(it.checks[0], Runs)], ids=lambda it: it.name)
+def test_simulated_runs_end_well_without_their_bug(bug):
+    found = bug.checks[0].run()
     assert not found.violation, "\n".join((found.violation, *found.trace))
 
 

@@ -22,10 +22,11 @@ from tests.model.retries import cases as retry_cases
 from tests.model.retries.space import check as check_retries
 from tests.model.takeover.cases import BUGS, LARGE, SMALL
 from tests.model.takeover.space import check
-from tests.planted_bugs.checks import Finding, RandomScripts
+from tests.planted_bugs.checks import Finding, RandomRuns, RandomScripts
 from tests.planted_bugs.registry import all_bugs
 from tests.simulation.campaign import CHANGES, campaign, explain
 from tests.simulation.runs import retry_bugs
+from tests.simulation.runs.beats import DRAWS
 from tests.simulation.runs.retries import failure_of
 
 
@@ -47,6 +48,9 @@ def main() -> int:
         "--changes", type=int, default=600, help="... in which the electorate changes (default %(default)s)"
     )
     parser.add_argument("--scripts", type=int, default=1000, help="random scripts (default %(default)s)")
+    parser.add_argument(
+        "--beats", type=int, default=50, help="random runs with beats, of each kind (default %(default)s)"
+    )
     parser.add_argument("--full", action="store_true", help="also explore the cases that take minutes")
     parser.add_argument("--retries", type=int, default=100, help="random retries (default %(default)s)")
     parser.add_argument("--brief", action="store_true", help="do not print how each bug shows itself")
@@ -65,6 +69,7 @@ def main() -> int:
         schedules("S1-S3, L1: random schedules", args.schedules, jobs=args.jobs),
         schedules("S1-S3, S5, L1: random reconfigurations", args.changes, jobs=args.jobs, shape=CHANGES),
         scripts(args.scripts),
+        beats(args.beats, jobs=args.jobs),
     ):
         for row in part:
             print(f"[{time.monotonic() - began:5.0f} s] {row.what}: {row.extent}: {row.result}", flush=True)
@@ -134,6 +139,16 @@ def scripts(count: int) -> Iterator[Row]:
         print(*found.trace, found.violation, sep="\n")
     result = "BROKEN" if found.violation else "kept"
     yield Row("S1-S3, S5: random scripts about a forgotten role", found.effort, result, not found.violation)
+
+
+def beats(count: int, *, jobs: int) -> Iterator[Row]:
+    checks = [RandomRuns(draw, count) for draw in DRAWS.values()]
+    with multiprocessing.get_context("fork").Pool(jobs) as pool:
+        for name, found in zip(DRAWS, pool.imap(RandomRuns.run, checks), strict=True):
+            if found.violation:
+                print(*found.trace, found.violation, sep="\n")
+            result = "BROKEN" if found.violation else "kept"
+            yield Row(f"S6, T2-T5: random runs with beats, {name}", found.effort, result, not found.violation)
 
 
 def bugs(*, jobs: int, brief: bool) -> Iterator[Row]:

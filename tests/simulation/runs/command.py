@@ -51,6 +51,11 @@ class FakeWatchdog:
             environment.net, f"watchdog of {current().name}", "", self._serve, when_over, plan.node
         )
 
+    def command(self) -> tuple[str, int, float]:
+        """The role, the term, and the time until which the command may run without another confirmation."""
+        job = self._held.job
+        return job.role, self._held.tenure.term, self._deadline_s + job.bounds.kill_grace_s / self._rate
+
     def obey(self, order: str, until_s: str = "") -> None:
         if order == "until":
             self._deadline_s = self._booted_s + float(until_s) / self._rate

@@ -14,13 +14,13 @@ import time
 from contextlib import AbstractContextManager
 from itertools import product
 from math import inf
-from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
 from polity_cli.cli import terminal
 from polity_cli.cli.interruption import Interruption
 from polity_cli.client import gate
 from polity_cli.client.client import Client, open_session
+from polity_cli.client.follow import Follower
 from polity_cli.client.session import Session
 from polity_cli.config.environment import DEFAULT_NAMESPACE
 from polity_cli.config.settings import Settings
@@ -34,13 +34,17 @@ from polity_cli.system.stop import Stop
 from polity_cli.transport.port import Node
 from polity_cli.voter import registers, run_locks
 from polity_cli.voter.schema import ledger_path
+from tests.simulation.runs.agents import HostNet
 from tests.simulation.runs.command import FakeLink
+from tests.simulation.runs.disks import play_disks
 from tests.simulation.runs.machines import Machines, NodeLedger
 from tests.simulation.runs.news import SimNews
 from tests.simulation.runs.process import Process, current
+from tests.simulation.runs.versions import seen_by
 from tests.simulator.dialer import GivenLedger, SimDialer, SimSerf
 from tests.simulator.electorates import enter, founding_record, voter_id
-from tests.simulator.network import DETECTION_S, Seeded, SimNet, SimPort
+from tests.simulator.network import DETECTION_S, Seeded, SimPort
+from tests.simulator.ports import SimLink
 
 if TYPE_CHECKING:
     import pytest
@@ -65,7 +69,7 @@ class Environment:
 
     def __init__(self, voters: Voters, seed: int, folder: str) -> None:
         self.machines = Machines(lambda: self.net.now_s)
-        self.net = SimNet(self.machines.answer, seed=seed)
+        self.net = HostNet(self.machines, seed)
         self.folder = folder
         self.nodes = tuple(f"n{i}" for i in voters.numbers)
         self.lines: list[str] = []
@@ -80,6 +84,8 @@ class Environment:
         self.reported_failed: set[str] = set()
         """Serf shows these nodes as failed on all other nodes, although they reach them."""
         self.ledgers: dict[str, NodeLedger] = {}
+        self.earlier_programs: set[str] = set()
+        """These programs are of a version that sends no beats, and reads no notes."""
         self._containers: dict[str, str] = {}
         for i, node in enumerate(self.nodes):
             path = ledger_path(folder, DEFAULT_NAMESPACE, node)
@@ -88,6 +94,8 @@ class Environment:
             self.net.add(node, ledger)
 
     def close(self) -> None:
+        for host in self.net.hosts.values():
+            host.kill()
         for ledger in self.ledgers.values():
             ledger.shut_down()
 
@@ -117,6 +125,9 @@ class Environment:
             "_node_socket",
             lambda namespace, node, role, agent: place(namespace, node, role, f"{self._place()} {agent}"),
         )
+        play_disks(patch, self.net.disk_of)
+        has_agent = Follower.has_agent.fget
+        patch.setattr(Follower, "has_agent", property(lambda it: has_agent(it) and not self.is_earlier()))
         patch.setattr(confirmer, "_beaters", {})
         patch.setattr(Client, "dialer", _Dialer(self))
         patch.setattr(Stop, "wait", lambda stop, timeout_s=inf: self._wait(stop, timeout_s))
@@ -139,6 +150,9 @@ class Environment:
 
     def is_in_container(self) -> bool:
         return current().name in self._containers
+
+    def is_earlier(self) -> bool:
+        return current().name.rpartition(" in ")[2] in self.earlier_programs
 
     def _place(self) -> str:
         return self._containers.get(current().name, self.folder)
@@ -216,14 +230,28 @@ class _Dialer(SimDialer):
         parent.threads.append(Process(self._environment.net, name, parent.node, work, home=parent.home))
 
     def link(self, agent, node):
-        return SimpleNamespace(is_open=False, wait=lambda timeout_s: None, next=lambda: None, close=list)
+        return _BeatLink(self._environment, node)
 
     def news(self, agent, node):
         return SimNews(self._environment, node)
 
     def ledger(self, settings, node, busy_timeout_s=0.0):
         path = ledger_path(settings.state_dir, settings.namespace, node)
-        return GivenLedger(lambda: self._environment.ledgers.get(path))
+        if (ledger := self._environment.ledgers.get(path)) and self._environment.is_earlier():
+            ledger = seen_by("4a22099b", ledger)
+        return GivenLedger(lambda: ledger)
+
+
+class _BeatLink(SimLink):
+    def __init__(self, environment, node):
+        self._port = _Port(environment, node)
+        self._rate = environment.machines.rate(node)
+        super().__init__(environment.net, node, self._port, reconnects=False)
+        self._port.link = self
+
+    def wait(self, timeout_s):
+        if self.is_open:
+            self._port.wait(self._net.now_s + max(1e-6, timeout_s / self._rate))
 
 
 class _Log(logging.Handler):
@@ -272,6 +300,8 @@ class _Port(SimPort):
         return self.last_members
 
     def wait(self, until_s: float) -> None:
+        if not self.link.is_open:
+            self.link.inbox.clear()  # nobody reads these answers, so they would end each wait
         self._process = current()
         while not self.has_arrived() and self._environment.net.now_s < until_s:
             self._process.sleep_until(until_s)

@@ -11,13 +11,8 @@ from collections import Counter, defaultdict
 from contextlib import closing
 from typing import TYPE_CHECKING
 
-from polity_cli.config.environment import DEFAULT_NAMESPACE
-from polity_cli.consensus import messages as m
 from polity_cli.transport.news import Subscribers
-from polity_cli.voter import leases
-from polity_cli.voter.events import Voter
 from polity_cli.voter.ledger import Ledger
-from polity_cli.wire import codec
 from tests.simulation.runs.process import Process, current
 
 if TYPE_CHECKING:
@@ -28,10 +23,9 @@ _LEAST_SLEEP_S = 1e-6
 
 
 class NodeLedger(Ledger):
-    """The ledger of a voter, which all programs on its node share. `is_old` is for a voter of 290e780."""
+    """The ledger of a voter, which all programs on its node share."""
 
     node = ""
-    is_old = False
 
     @classmethod
     def create(cls, path: str, node: str, voter: bytes) -> NodeLedger:
@@ -48,15 +42,6 @@ class NodeLedger(Ledger):
     def shut_down(self) -> None:
         super().close()
 
-    def age_leases(self) -> None:
-        if not self.is_old:
-            super().age_leases()
-
-    def leased_s(self) -> int:
-        """An old voter takes the places of waiters for leases of commands."""
-        found = leases._load(self._db, "1").values() if self.is_old else ()
-        return max([super().leased_s(), *(leases._seconds(left_ms) for _, _, left_ms in found)])
-
 
 class Machines:
     """`rates` has the speed of each clock that is wrong. `boots` counts the reboots of each node."""
@@ -67,12 +52,13 @@ class Machines:
         self.booted_s: dict[str, float] = defaultdict(float)
         self.subscribers: dict[str, Subscribers] = defaultdict(Subscribers)
         self._true_clock = true_clock
-        self._answering = ""
+        self.answering = ""
+        """The node whose voter runs in the main thread."""
 
     def here(self) -> str:
         """The node whose program or voter runs now."""
         thread = threading.current_thread()
-        return thread.home if isinstance(thread, Process) else self._answering
+        return thread.home if isinstance(thread, Process) else self.answering
 
     def rate(self, node: str) -> float:
         return self.rates.get(node, 1.0)
@@ -84,25 +70,11 @@ class Machines:
     def boot_id(self) -> str:
         return f"boot {self.boots[self.here()]}"
 
-    def boot(self, ledger: NodeLedger) -> None:
-        """Start the clock of a node again. Its voter then gets Serf's event that the node has joined."""
-        self._answering = ledger.node
-        self.boots[ledger.node] += 1
-        self.booted_s[ledger.node] = self._true_clock()
-        ledger.age_leases()
+    def boot(self, node: str) -> None:
+        """Start the clock of a node again."""
+        self.answering = node
+        self.boots[node] += 1
+        self.booted_s[node] = self._true_clock()
 
     def sleep(self, seconds: float) -> None:
         current().sleep(max(_LEAST_SLEEP_S, seconds / self.rate(self.here())))
-
-    def answer(self, ledger: NodeLedger, data: bytes, *reply_bytes: int) -> bytes | None:
-        """Let the shipped voter answer, by the clock of its node."""
-        self._answering = ledger.node
-        if ledger.is_old and isinstance(
-            codec.decode_message(data), m.QueueQuery | m.ListLeases | m.RenewMany
-        ):
-            return None
-        notify = self.subscribers[ledger.node].notify
-        voter = Voter(ledger, DEFAULT_NAMESPACE, on_change=lambda key: notify(key.encode()))
-        reply = voter.answer(data, *reply_bytes)
-        ledger.age_leases()  # as a hook does; an agent does so without a message too
-        return reply

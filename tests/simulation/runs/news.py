@@ -27,9 +27,9 @@ class SimNews(NoNews):
 
     def wait(self, subscription, timeout_s, stop):
         net, process = self._environment.net, current()
-        if not net.agent(self._node):
+        if not net.agent(self._node) or net.hosts[self._node].agent_version == "290e780":
             self.cancel(subscription)
-        elif not net.ledger(self._node).is_old and not self._is_in_container:
+        elif not self._is_in_container:
             subscribers = self._environment.machines.subscribers[self._node]
             for role in sorted(subscription.numbers.keys() - subscription.served):
                 hear = partial(self._hear, subscription, role)

@@ -16,7 +16,9 @@ from typing import NamedTuple
 
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.run.job import Bounds
+from polity_cli.wire import codec
 from tests.simulator.electorates import ROLE
+from tests.simulator.faults import Parcel
 
 SPAN_S = 90.0
 DISTURBED_S = 2.0
@@ -48,6 +50,7 @@ class RunPlan(NamedTuple):
 
     If `in_container`, the run has a container of its own: it ignores the locks of other runs, and finds no
     ledger. If it `is_old`, it behaves like a run of 290e780: it marks no tenure, and knows of no queue.
+    Unless it `beats`, it confirms and waits like a run of 4a22099b. If it `is_healthy`, nothing may stop it.
     """
 
     at_s: float
@@ -73,6 +76,8 @@ class RunPlan(NamedTuple):
     is_old: bool = False
     stalls: tuple[Stall, ...] = ()
     seats: int = 1
+    beats: bool = True
+    is_healthy: bool = False
 
 
 class Kind(Enum):
@@ -105,6 +110,11 @@ class Kind(Enum):
     SLOW = "the handlers of some nodes are slow; to: these"
     STEP = "its clock is set; to: the minutes by which it is fast"
     UPGRADE = "its agent is replaced by a newer one"
+    KILL_AGENT = "its agent is killed"
+    STOP_AGENT = "its agent is stopped"
+    START_AGENT = "its agent starts unless it runs; to: the version"
+    HOOK = "a hook answers beside its agent; to: the version"
+    STALL = "its disk changes its speed; to: the seconds of a commit"
 
 
 class Incident(NamedTuple):
@@ -114,6 +124,25 @@ class Incident(NamedTuple):
     to: tuple[str, ...] = ()
 
 
+class Lag(NamedTuple):
+    """Messages of these kinds, sent to `nodes` between two times, come `by_s` late, or never."""
+
+    from_s: float
+    until_s: float
+    kinds: tuple[type, ...]
+    nodes: tuple[str, ...]
+    by_s: float = inf
+    sender: str = ""
+    """If given, only the messages of this node."""
+
+    def __call__(self, parcel: Parcel, chance: Random) -> tuple[Parcel, ...]:
+        is_meant = parcel.target in self.nodes and self.from_s <= parcel.sent_s < self.until_s
+        is_meant &= self.sender in ("", parcel.source)
+        if not is_meant or not any(codec.is_kind(parcel.data, kind) for kind in self.kinds):
+            return (parcel,)
+        return () if self.by_s == inf else (parcel._replace(due_s=parcel.due_s + self.by_s),)
+
+
 class Schedule(NamedTuple):
     """If `ends_vacant`, only `polity run` fills the role and never keeps it, so the role must be free at the
     end.
@@ -121,7 +150,7 @@ class Schedule(NamedTuple):
     `policy` is the failover policy of all agents, if any. Messages travel directly too if `has_direct_way`.
     `rates` has the speeds of the first nodes' clocks, and `old_voters` the nodes with voters of 290e780. If
     `has_survivor`, all runs but one die at the end, with the holder's node. A command must start between the
-    two times of `due`.
+    two times of `due`. The judge of leases (`cover.py`) looks every `probe_s` seconds.
     """
 
     seed: int
@@ -135,6 +164,8 @@ class Schedule(NamedTuple):
     old_voters: tuple[str, ...] = ()
     has_survivor: bool = False
     due: tuple[float, float] | None = None
+    lags: tuple[Lag, ...] = ()
+    probe_s: float = inf
 
 
 _NETWORK = (Kind.CLEAR,) * 4 + (Kind.PART,) * 6 + (Kind.SCATTER, Kind.SCATTER, Kind.REACH_FEW, Kind.LOSE)

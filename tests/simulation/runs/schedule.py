@@ -1,6 +1,7 @@
 """Simulates a schedule of runs and checks the promises of `docs/running.md`.
 
 - Safety: no two commands of a role run at once, and no slot is run twice (`tests/judges/runs.py`).
+- Leases: the voters cover each command (`cover.py`), and a healthy command runs to its end (B2).
 - Liveness: a role without a run becomes free. At the end all faults are over, all runs have ended, and the
   agents have given back what was left. Then the next run must get the role. This is checked only for
   schedules in which nobody gives the role to a node by hand.
@@ -35,11 +36,13 @@ from polity_cli.wire import codec
 from tests.judges.operation import Violation
 from tests.judges.runs import Event, judge_runs, spans
 from tests.simulation.runs.call import Call
+from tests.simulation.runs.cover import CoverJudge
 from tests.simulation.runs.environment import Environment
 from tests.simulation.runs.old_runs import play_old_runs
 from tests.simulation.runs.plan import DISTURBED_S, SPAN_S, STALLED, Incident, Kind, RunPlan, Schedule, draw
 from tests.simulation.runs.process import Process, current
 from tests.simulation.runs.takeovers import TakeoverJudge
+from tests.simulation.runs.versions import TODAY
 from tests.simulator.electorates import FIXED, ROLE
 from tests.simulator.faults import Drop, Only, Parcel, Way
 
@@ -73,7 +76,8 @@ class Simulation:
         self._judge_of_takeovers = TakeoverJudge(self.environment.net.clock, self._plan_of)
         self.environment.machines.rates.update(zip(self.environment.nodes, schedule.rates, strict=False))
         for node in schedule.old_voters:
-            self.environment.net.ledger(node).is_old = True
+            host = self.environment.net.hosts[node]
+            host.agent_version = host.hook_version = "290e780"
 
     def run(self) -> None:
         """Raises Violation."""
@@ -95,12 +99,18 @@ class Simulation:
                 net.call_at(plan.at_s, self._call, plan)
             for incident in self.schedule.incidents:
                 self._plan_incident(incident)
+            if self.schedule.probe_s < inf:
+                net.observer = CoverJudge(self.environment, self._commands)
+                net.observer.probe(self.schedule.probe_s)
             try:
                 net.run(self.span_s)
                 self._finish()
             finally:
                 self._kill_all()
                 self.environment.close()
+
+    def _commands(self) -> list[tuple[str, int, float]]:
+        return [call.watchdog.command() for call in self.calls if call.watchdog and call.watchdog.is_running]
 
     def _with_stalls(self, method: str) -> Callable[..., object]:
         shipped = getattr(Session, method)
@@ -161,6 +171,8 @@ class Simulation:
             )
 
     def _add(self, plan: RunPlan, name: str) -> Call:
+        if plan.is_old or not plan.beats:
+            self.environment.earlier_programs.add(name)
         self.calls.append(Call(self.environment, plan, name, self._note, self._on_end))
         self._by_name[name] = self.calls[-1]
         return self.calls[-1]
@@ -174,7 +186,7 @@ class Simulation:
 
     def _set_faults(self, *faults: Fault) -> None:
         """Set the faults of the network, in addition to the cuts between nodes."""
-        self.environment.net.faults = (self._cut, Only(Way.NEWS, Drop(0.3)), *faults)
+        self.environment.net.faults = (self._cut, Only(Way.NEWS, Drop(0.3)), *self.schedule.lags, *faults)
 
     def _cut(self, parcel: Parcel, chance: Random) -> Sequence[Parcel]:
         return () if self.environment.is_cut(parcel.source, parcel.target) else (parcel,)
@@ -229,9 +241,20 @@ class Simulation:
                 for holder in self._holders():
                     self._apply_incident(Incident(0.0, holder, Kind.CRASH))
             case Kind.RESTART if not net.is_up(node):
-                environment.machines.boot(net.ledger(node))
                 net.restart(node)
                 self._start_agent(node)
+            case Kind.KILL_AGENT | Kind.STOP_AGENT:
+                net.stop_agent(node, is_orderly=incident.kind is Kind.STOP_AGENT)
+            case Kind.START_AGENT if net.agent(node) is None:
+                (net.hosts[node].agent_version,) = incident.to
+                net.start_agent(node)
+            case Kind.UPGRADE if not net.is_up(node):
+                net.hosts[node].agent_version = net.hosts[node].hook_version = TODAY
+            case Kind.HOOK:
+                (net.hosts[node].hook_version,) = incident.to
+                net.hosts[node].has_hook_beside = True
+            case Kind.STALL:
+                net.hosts[node].disk.set_speed(float(incident.to[0]))
             case Kind.PAUSE:
                 net.pause(node)
             case Kind.RESUME:
@@ -288,6 +311,7 @@ class Simulation:
         self._apply_incident(Incident(0.0, "all", Kind.CLEAR))
         for node in nodes:
             net.resume(node)
+            net.hosts[node].disk.set_speed(0.0)
         is_stalled = self.schedule.has_survivor and not self._survivor_starts()
         for node in nodes:
             self._apply_incident(Incident(0.0, node, Kind.RESTART))
@@ -313,6 +337,10 @@ class Simulation:
     def _judge_events(self) -> None:
         judge_runs(self.events)
         self.takeovers = self._judge_of_takeovers.judge(self.events)
+        lasted_s = {span.run: span.ended - span.began for span in spans(self.events)}
+        for call in self.calls:
+            if call.plan.is_healthy and lasted_s.get(call.name, 0.0) < call.plan.seconds - 1e-6:
+                raise Violation(f"B2: {call.name} is healthy, but its command did not run to its end")
         if (due := self.schedule.due) is not None:
             starts = [span.began for span in spans(self.events) if span.role == ROLE and span.began > due[0]]
             if min(starts, default=inf) > due[1]:
@@ -393,6 +421,8 @@ def simulate(seed: int, schedule: Schedule | None = None) -> Simulation:
             error.add_note("\n".join(simulation.environment.lines))
             if schedule is None:
                 error.add_note(f"replay: python -m tests.simulation.runs {seed}")
+            else:
+                error.add_note(f"seed {seed}")
             raise
     return simulation
 
@@ -411,11 +441,11 @@ class Totals(NamedTuple):
         )
 
 
-def simulate_many(seeds: range) -> Totals:
+def simulate_many(seeds: range, draw: Callable[[int], Schedule] | None = None) -> Totals:
     """Simulate the schedules of these seeds. Raises Violation at the first that fails."""
     commands = handovers = failovers = takeovers = 0
     for seed in seeds:
-        simulation = simulate(seed)
+        simulation = simulate(seed, draw and draw(seed))
         verdict = judge_runs(simulation.events)
         commands += verdict.runs
         handovers += verdict.handovers

@@ -168,7 +168,8 @@ def _(patch: Patch) -> None:
 
 
 def reboot(at_s: float, *nodes: str) -> list[Incident]:
-    return [Incident(at_s, node, kind) for node in nodes for kind in (Kind.CRASH, Kind.RESTART)]
+    """Old voters come back in today's version."""
+    return [Incident(at_s, node, kind) for node in nodes for kind in (Kind.CRASH, Kind.UPGRADE, Kind.RESTART)]
 
 
 def _after_reboot(patch: Patch, change: str) -> None:

@@ -133,9 +133,11 @@ def test_an_idle_waiter_and_a_take_over_cost_the_same_in_any_queue(waiters):
     assert crowd.count(QUEUED_S, QUEUED_S + 60, ["w1"]) <= Counter(
         hint=40, place=1, quorum=2, members=3, wake=42
     )
-    assert crowd.count(70, 80, nodes(2, 10)) <= Counter(hint=45, quorum=6, members=6, wake=50)
+    assert crowd.count(70, 80, nodes(2, 10)) <= Counter(hint=50, quorum=6, members=6, wake=50)
     assert crowd.longest_reply < 200
-    assert crowd.starts()[1:] == [("w1", pytest.approx(70 + LEASE_S, abs=0.6))]
+    assert crowd.starts()[1:] == [
+        ("w1", pytest.approx(70 + LEASE_S - 0.5, abs=1.1))
+    ]  # a beat is up to 1.25 s old
 
 
 @pytest.mark.slow
@@ -146,7 +148,7 @@ def test_a_hand_over_costs_the_same_in_any_queue_and_the_order_is_kept():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("lost", [m.QueueQuery, m.Query], ids=["hints", "everything"])
+@pytest.mark.parametrize("lost", [m.QueueQuery, m.Query | m.Beat], ids=["hints", "everything"])
 def test_silent_voters_make_no_waiter_far_back_ask_more_and_the_queue_recovers(lost):
     overload = losing(lambda message: isinstance(message, lost), QUEUED_S, 70.0)
     crowd = play(16, span_s=90.0, prepare=overload)

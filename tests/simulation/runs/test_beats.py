@@ -1,0 +1,51 @@
+"""Holders confirm by beats in any trouble. `tests/planted_bugs/beats.py` has the planted bugs."""
+
+from collections import Counter
+
+import pytest
+
+from polity_cli.wire import codec
+from tests.judges.runs import spans
+from tests.simulation.runs.agents import Host
+from tests.simulation.runs.beats import DRAWS, THREE, stalls, with_agents
+from tests.simulation.runs.plan import Incident, Kind
+from tests.simulation.runs.schedule import simulate
+from tests.simulation.runs.takeover_bugs import service
+
+SHARE = 400
+"""One schedule of each kind is run for this many of `--schedules`."""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", DRAWS)
+def test_random_schedules_keep_the_promises(request, name):
+    first, count = (request.config.getoption(it) for it in ("--first-seed", "--schedules"))
+    for seed in range(first, first + count // SHARE):
+        simulate(seed, DRAWS[name](seed))
+
+
+def test_a_holder_runs_on_by_beats_alone_while_all_disks_hang(monkeypatch):
+    asked, receive = Counter(), Host.receive
+
+    def count(host, parcel):
+        if 3.0 < parcel.sent_s < 36.0:
+            asked[type(codec.decode_message(parcel.data)).__name__] += 1
+        receive(host, parcel)
+
+    monkeypatch.setattr(Host, "receive", count)
+    simulate(0, with_agents(service(1.0, "n0", 2, seconds=36.0, is_healthy=True), *stalls(3.0, THREE, 33.0)))
+    assert set(asked) == {"Beat"}
+
+
+@pytest.mark.slow
+def test_a_power_cut_is_taken_over_no_later_than_without_beats():
+    """A single cut may come just after a beat and long after a renewal, so the cuts span several of both."""
+
+    def gap_s(cut_s, beats):
+        holder, waiter = service(1.0, "n0", 4, beats=beats), service(2.0, "n1", 4, seconds=0.1, beats=beats)
+        schedule = with_agents(holder, waiter, Incident(cut_s, "n0", Kind.CRASH))
+        return spans(simulate(0, schedule).events)[1].began - cut_s
+
+    by_beats, without = ([gap_s(6.03 + step / 5, beats) for step in range(10)] for beats in (True, False))
+    assert max(by_beats) <= max(without) + 0.02
+    assert sum(by_beats) <= sum(without)
