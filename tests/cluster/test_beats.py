@@ -7,7 +7,7 @@ import stat
 import subprocess
 import sys
 import time
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
@@ -87,12 +87,6 @@ def finish(holder):
     return tuple(map(int, holder.communicate(b"\n", 30)[0].split()))
 
 
-def survive(runs, seconds):
-    time.sleep(seconds)
-    for run in runs:
-        assert run.poll() is None, end(run)
-
-
 def restart_agent(node, number):
     starts = node.voter_log.read_text().count("voting as")
     os.kill(node.voter_pid, number)
@@ -115,7 +109,8 @@ def test_seats_and_another_users_block_outlast_stalled_disks_and_a_seat_is_then_
             for node in nodes:
                 stall(node, flush_s)
             with n1.popen("elect", f"during-{flush_s}"):  # its votes take the ledgers' write locks
-                survive(runs, LEASE_S)
+                time.sleep(LEASE_S)
+            assert all(map(is_running, pids))
         for node in nodes:
             unstall(node)
         assert finish(guest)[0] == 1
@@ -134,7 +129,8 @@ def test_a_service_outlasts_agents_that_are_stopped_reloaded_or_killed_beside_a_
             for node, number in ((n1, signal.SIGHUP), (n2, signal.SIGKILL), (n3, signal.SIGTERM)):
                 restart_agent(node, number)
             wait_for_beats(nodes, "restarts")
-            survive([holder, waiter], 0)
+            for run in (holder, waiter):
+                assert run.poll() is None, end(run)
             assert not (tmp_path / "n2").exists()
 
 
@@ -188,8 +184,7 @@ def test_the_lock_of_the_beats_belongs_to_the_ledgers_owner_after_root_has_run_t
     (node,) = cluster(1, voters="agent").nodes
     node.kill_voter()
     lock = Path(f"{ledger_of(node)}-beats")
-    with suppress(FileNotFoundError):
-        lock.unlink()
+    lock.unlink(missing_ok=True)
     os.chown(ledger_of(node), NOBODY, NOBODY)
     ledger_of(node).chmod(0o660)
     node.start_voter()
