@@ -26,7 +26,7 @@ from polity_cli.system.clock import boottime_s
 from tests.cluster.beats import lives_by_beats
 from tests.cluster.commands import OK, ask, date_leases_before_boot, ledger_of
 from tests.judges.runs import Verdict
-from tests.netns.cluster import NetCluster
+from tests.netns.cluster import NetCluster, NetNode
 from tests.netns.slot_jobs import SlotJobs
 from tests.netns.supervised_runs import TEND, SupervisedRuns, config
 from tests.support import hooks
@@ -43,7 +43,7 @@ SHORT_LEASE = ("--lease", "2")
 OLDEST_NODE = "n2"
 """Its agent and its runs are those of BEFORE_TAKE_OVER."""
 OLD_RUNS_NODE = "n5"
-"""Its runs are those of BEFORE_BEATS, and so is its agent after the first restart."""
+"""Its runs are those of BEFORE_BEATS, beside today's agent."""
 TAKEOVER_S = 5.0
 LONG_S = (11.0, 14.0)
 """Faults so long that another node takes the role over and runs the command before this one returns."""
@@ -55,8 +55,8 @@ _ORDERS = 0.4
 """Probability of an additional recall or transfer."""
 _LOOK_S = 0.1
 _LEAST_HANDOVERS, _LEAST_WRITES = 2, 20
-_PATIENCE_S = 90.0
-"""An earlier release waits for the bound of the beats, which is a minute ahead."""
+_PATIENCE_S = 150.0
+"""Old releases answer with the bound of the beats, and a change of the voters lengthens it."""
 _BEATS_S = 4.0
 """How long a fault waits for a holder that only beats renew. Some sets of voters keep no beats."""
 
@@ -162,9 +162,14 @@ class FaultInjector:
             self._runs.resume(node.name)
             node.resume()
         for node in cluster.nodes:
+            self._start_newer_agent(node)
             # No node to join is up. Serf's snapshot or `heal` lets it join later.
             with contextlib.suppress(SerfError):
                 node.start()
+
+    def _start_newer_agent(self, node: NetNode) -> None:
+        if self._changes_voters and node.name == OLD_RUNS_NODE and node.voter_pid is None:
+            replace_agent(node, ROOT)
 
     def _has_beats(self) -> bool:
         ledgers = [ledger_of(node) for node in self._runs.cluster.nodes]
@@ -224,6 +229,7 @@ class FaultInjector:
                 unstall(node)
                 date_leases_before_boot(node)
                 node.spawn_serf()
+                self._start_newer_agent(node)
                 node.start_voter()
 
     def _stall_disks(self, name: str) -> None:
