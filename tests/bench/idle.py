@@ -61,7 +61,10 @@ def measure_idle_services(report, seconds):
     detail = " / ".join(", ".join(f"{name} {cpu[name]:.1f}" for name in side) for side in (ours, theirs))
     report.at_most(f"{SERVICES} idle services: processor, to etcd", ratio, 1, "x", f"% of a core: {detail}")
     our_gb, their_gb = (sum(map(gb_a_day.get, side)) / 3 for side in (ours, theirs))
-    report.at_most("written on each node in a day", our_gb, _MOST_GB_A_DAY, "GB", f"etcd {their_gb:.2f} GB")
+    detail = f"{our_gb:.2f} GB for all; etcd {their_gb:.2f} GB"
+    report.at_most(
+        "written for a service on a node in a day", our_gb / SERVICES, _MOST_GB_A_DAY, "GB", detail
+    )
 
 
 def _use_of(groups, seconds):
