@@ -24,7 +24,7 @@ from tests.support.needs import demand
 from tests.support.releases import BEFORE_BEATS, BEFORE_TAKE_OVER, ROOT, exported, replace_agent
 
 pytestmark = pytest.mark.slow
-LEASE_S = 3
+LEASE_S = 4
 NOBODY = 65534
 HOLDS = """
 import os, resource, select, sys
