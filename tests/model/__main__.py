@@ -4,7 +4,7 @@ have.
 Without names it explores the cases of CI, with `--full` also those that take minutes. A name such as
 `1-3/stands` is that of a reconfiguration, here from one voter to three. Messages travel by Serf, unless
 the name ends with `@direct` or `@both-ways`. The exit code is 1 if a promise is broken; the steps that break
-it are printed.
+it are printed. Names that start with `beats/` are those of the timed model of beats.
 """
 
 from __future__ import annotations
@@ -12,9 +12,16 @@ from __future__ import annotations
 import argparse
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
-from tests.model.parallel import CI, FULL, Case, explore_all
+from tests.model import parallel
+from tests.model.beats import cases as beats
+from tests.model.beats.space import check
+from tests.model.search import Result
+
+Case = parallel.Case | beats.Case
+CI: tuple[Case, ...] = (*parallel.CI, *beats.SMALL)
+FULL: tuple[Case, ...] = (*parallel.FULL, *beats.LARGE)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -39,19 +46,25 @@ def _names(cases: Sequence[Case]) -> str:
     return ", ".join(case.name for case in cases)
 
 
+def _explore(cases: Sequence[Case], *, processes: int) -> Iterator[tuple[Case, str, Result]]:
+    with_ballots = [case for case in cases if not isinstance(case, beats.Case)]
+    for case, order, result in parallel.explore_all(with_ballots, processes=processes):
+        yield case, f" (ballots {case.name_order(order)}{case.bound})", result
+    yield from ((case, "", check(case)) for case in cases if isinstance(case, beats.Case))
+
+
 def _report(cases: Sequence[Case], *, processes: int) -> int:
     """Explore these cases and print a line for each order of ballots; returns the exit code."""
     began = time.monotonic()
     states = transitions = broken = 0
     width = max(len(case.name) for case in cases)
     print(f"{'case':{width}}     states transitions  L1 runs    reads  seconds   MB  promises")
-    for case, order, result in explore_all(cases, processes=processes):
+    for case, remark, result in _explore(cases, processes=processes):
         states, transitions = states + result.states, transitions + result.transitions
         print(
             f"{case.name:{width}} {result.states:10,} {result.transitions:11,} "
             f"{result.lone_runs:8,} {result.reads:8,} "
-            f"{result.seconds:8.1f} {result.megabytes:4}  {'BROKEN' if result.violation else 'kept'} "
-            f"(ballots {case.name_order(order)}{case.bound})",
+            f"{result.seconds:8.1f} {result.megabytes:4}  {'BROKEN' if result.violation else 'kept'}{remark}",
             flush=True,
         )
         if result.violation:

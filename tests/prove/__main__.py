@@ -11,17 +11,21 @@ import os
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
+from types import ModuleType
 from typing import NamedTuple
 
 import pytest
 
+from tests.model.beats import cases as beat_cases
+from tests.model.beats.space import check as check_beats
 from tests.model.parallel import CI, FLOORS, FULL, explore_all
 from tests.model.retries import cases as retry_cases
 from tests.model.retries.space import check as check_retries
-from tests.model.takeover.cases import BUGS, LARGE, SMALL
-from tests.model.takeover.space import check
+from tests.model.search import Result
+from tests.model.takeover import cases as takeover_cases
+from tests.model.takeover.space import check as check_takeover
 from tests.planted_bugs.checks import Finding, RandomRuns, RandomScripts
 from tests.planted_bugs.registry import all_bugs
 from tests.simulation.campaign import CHANGES, campaign, explain
@@ -63,8 +67,9 @@ def main() -> int:
     rows: list[Row] = []
     for part in (
         explorations(full=args.full, jobs=args.jobs),
-        take_overs(with_bugs=not args.without_bugs, jobs=args.jobs, brief=args.brief),
         retries(args.retries, with_bugs=not args.without_bugs, jobs=args.jobs),
+        timed("T1-T4", "take-over", takeover_cases, check_takeover, args),
+        timed("B1, B2", "beats", beat_cases, check_beats, args),
         iter(()) if args.without_bugs else bugs(jobs=args.jobs, brief=args.brief),
         schedules("S1-S3, L1: random schedules", args.schedules, jobs=args.jobs),
         schedules("S1-S3, S5, L1: random reconfigurations", args.changes, jobs=args.jobs, shape=CHANGES),
@@ -100,24 +105,31 @@ def explorations(*, full: bool, jobs: int) -> Iterator[Row]:
         yield Row(f"explored: {', '.join(few)}", "fewer states than there are", "INCOMPLETE", False)
 
 
-def take_overs(*, with_bugs: bool, jobs: int, brief: bool) -> Iterator[Row]:
-    """Every state of the take-over's model, and the bugs that are planted in that model."""
-    states = LARGE | SMALL
-    cases = [*states, *(BUGS if with_bugs else ())]
-    with multiprocessing.get_context("fork").Pool(jobs, maxtasksperchild=1) as pool:
+def timed(
+    promises: str, name: str, model: ModuleType, check: Callable[..., Result], args: argparse.Namespace
+) -> Iterator[Row]:
+    """Every state of a timed model's cases, and the bugs that are planted in that model."""
+    states = model.LARGE | model.SMALL
+    cases = [*states, *(() if args.without_bugs else model.BUGS)]
+    with multiprocessing.get_context("fork").Pool(args.jobs, maxtasksperchild=1) as pool:
         for case, found in zip(cases, pool.imap(check, cases, chunksize=1), strict=True):
-            if found.violation and not (case.bug and brief):
+            if found.violation and not (case.bug and args.brief):
                 print(f"\n{case.name}: {found.violation}", *(f"    {line}" for line in found.trace), sep="\n")
             extent = f"{found.states:,} states"
             if case.bug:
-                is_found = found.violation.startswith(BUGS[case])
-                result = "found by the take-over's model" if is_found else "NOT FOUND"
+                is_found = found.violation.startswith(model.BUGS[case])
+                result = f"found by the timed model ({name})" if is_found else "NOT FOUND"
                 yield Row(f"bug: {case.name}", extent, result, is_found)
             else:
                 result = (
                     "BROKEN" if found.violation else "INCOMPLETE" if found.states < states[case] else "kept"
                 )
-                yield Row(f"T1-T4, take-over: {case.name}", extent, result, result == "kept")
+                yield Row(
+                    f"{promises}, {name}: {case.name.removeprefix(f'{name}/')}",
+                    extent,
+                    result,
+                    result == "kept",
+                )
 
 
 def schedules(what: str, count: int, *, jobs: int, shape: str | None = None) -> Iterator[Row]:

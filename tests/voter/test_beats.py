@@ -253,7 +253,7 @@ def test_no_beat_is_kept_while_its_note_is_being_deleted(agent, machine, monkeyp
     assert during == [False]
 
 
-def test_a_beat_during_a_slow_commit_is_not_forgotten(agent, machine, monkeypatch):
+def test_a_beat_during_a_slow_commit_counts_from_its_own_time(agent, machine, monkeypatch):
     agent.keep(JOB)
     change_notes = agent.writer.change_notes
 
@@ -264,7 +264,8 @@ def test_a_beat_during_a_slow_commit_is_not_forgotten(agent, machine, monkeypatc
         return change_notes(change)
 
     monkeypatch.setattr(agent.writer, "change_notes", slowly)
-    agent.beat(OTHER)
+    machine.now_s += 30  # the bound is due
+    agent.beat(JOB)
     agent.tend()
     assert agent.ledger.lease("job").left_s == 7
 
@@ -350,6 +351,13 @@ def test_a_new_voter_waits_for_the_bound_and_inherits_no_term(agent, hook, machi
     machine.now_s += 10
     agent.tend()
     assert agent.ledger.lease("job") == (None, 0, 0, BOUND_S - 10)
+
+
+def test_a_lease_whose_note_another_process_has_deleted_is_not_kept(agent, hook):
+    agent.keep(JOB)
+    with hook.transaction(ELECTORATE) as transaction:
+        transaction.become(transaction.me._replace(voter=b"voter--2"), b"", {})
+    assert agent.beat(JOB) == [False]
 
 
 # The thread

@@ -1,0 +1,29 @@
+"""Beats keep their promises in every state of the small cases, and each planted bug breaks one."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.model.beats.cases import BUGS, SMALL
+from tests.model.beats.rules import Bug, Case
+from tests.model.beats.space import check
+
+
+def marked(cases):
+    return [pytest.param(it, id=it.name, marks=[pytest.mark.slow] * (len(it.rolls) > 1)) for it in cases]
+
+
+@pytest.mark.parametrize("case", marked(SMALL))
+def test_every_state_keeps_the_promises(case: Case) -> None:
+    result = check(case)
+    assert not result.violation, "\n".join(result.trace)
+    assert result.states == SMALL[case]
+
+
+@pytest.mark.parametrize("case", marked(BUGS))
+def test_a_planted_bug_is_found(case: Case) -> None:
+    assert check(case).violation.startswith(f"{BUGS[case]}: ")
+
+
+def test_every_bug_has_a_case() -> None:
+    assert [case.bug for case in BUGS] == list(Bug)
