@@ -4,6 +4,7 @@ from collections import defaultdict
 from contextlib import ExitStack
 from functools import partial
 
+from polity_cli.consensus.tenure import MAX_TERM
 from tests.simulation.runs.process import current
 from tests.simulator.dialer import NoNews
 
@@ -28,6 +29,7 @@ class SimNews(NoNews):
     def wait(self, subscription, timeout_s, stop):
         net, process = self._environment.net, current()
         if not net.agent(self._node) or net.hosts[self._node].agent_version == "290e780":
+            subscription.changed |= dict.fromkeys(subscription.served, MAX_TERM)  # the end of the agent
             self.cancel(subscription)
         elif not self._is_in_container:
             subscribers = self._environment.machines.subscribers[self._node]
