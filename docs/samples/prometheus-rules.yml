@@ -1,4 +1,4 @@
-# Alerts on polity for Prometheus. What to change: the names of roles, in the last three alerts.
+# Alerts on polity for Prometheus. They need no names of roles.
 # prometheus.yml needs this to read the metrics of the agents:
 #
 #   scrape_configs:
@@ -30,25 +30,17 @@ groups:
         for: 5m
         annotations:
           summary: "The voter of {{ $labels.voter }} does not answer; run `polity doctor` there"
-      - alert: PolityNoVoterMayFail
-        expr: max(polity_voters_may_fail) == 0
-        for: 5m
-        annotations:
-          summary: "If one more voter fails, no role can change hands"
-      - alert: PolityHolderGone
-        expr: max by (role, holder) (polity_role_holder_gone) == 1
+      - alert: PolityWorkNotDone
+        # The delay leaves time for a take-over, and for one retry of a job.
+        expr: max by (role) (polity_problem{level="error"})
         for: 2m
         annotations:
-          summary: "{{ $labels.holder }} holds {{ $labels.role }}, and is gone"
-      - alert: PolityRoleIdle
-        expr: max by (role, holder) (polity_role_idle) == 1
-        for: 1m
+          summary: "The work of {{ $labels.role }} is not being done; see `polity status`"
+      - alert: PolityWorkAtRisk
+        expr: max by (kind, role) (polity_problem{level="warning"})
+        for: 10m
         annotations:
-          summary: "{{ $labels.holder }} holds {{ $labels.role }}, but no run works there; see `polity doctor`"
-      - alert: PolitySlotFailed
-        expr: max by (role, outcome) (polity_slot_begun_timestamp_seconds{outcome=~"failed|cut_off"}) > 0
-        annotations:
-          summary: "The latest run of {{ $labels.role }} ended badly; see `polity slots`"
+          summary: "{{ or $labels.role \"The cluster\" }} has the warning {{ $labels.kind }}; see `polity status`"
       - alert: PolityDeliveriesWait
         expr: polity_watch_pending > 0
         for: 15m
@@ -58,22 +50,3 @@ groups:
         expr: polity_ledger_healthy == 0
         annotations:
           summary: "The ledger of {{ $labels.instance }} is damaged; run `polity doctor` there"
-      - alert: PolityRoleVacant
-        # A role with slots is vacant between its runs. After role!~, name your other roles that may be vacant:
-        # locks, and jobs without slots. `polity forget` removes a role that is no longer used.
-        expr: >-
-          max by (role) (polity_role_term{holder="", role!~"backup|deploy"})
-          unless on (role) polity_slot_begun_timestamp_seconds
-        for: 5m
-        annotations:
-          summary: "No node holds {{ $labels.role }}; see `polity log`"
-      - alert: BackupIsLate
-        expr: time() - max(polity_slot_begun_timestamp_seconds{role="backup"}) > 25 * 3600
-        annotations:
-          summary: "No backup has begun for 25 hours"
-      - alert: BackupNeverBegan
-        # A job has no metric before its first slot. A restart of Prometheus may start the 25 hours again.
-        expr: absent(polity_slot_begun_timestamp_seconds{role="backup"})
-        for: 25h
-        annotations:
-          summary: "No backup is known to have begun; check its cron line, and see `polity slots backup`"

@@ -16,6 +16,7 @@ from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.errors import BadConfiguration, LedgerError
 from polity_cli.http.durations import Durations
+from polity_cli.status.work import Level
 from polity_cli.version import __version__
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.watch.outbox import pending_changes
@@ -111,6 +112,19 @@ def _cluster(status: dict[str, Any]) -> Iterator[Metric]:
     if has_roles:
         yield from _roles(status["roles"])
         yield _slots(status["slots"])
+        yield from _work(status["work"])
+
+
+def _work(work: dict[str, Any]) -> Iterator[Metric]:
+    counts = _gauge("problems", "The problems that `polity status` shows, by level.", labels=("level",))
+    for level in Level:
+        counts.add_metric([level], sum(problem["level"] == level for problem in work["problems"]))
+    yield counts
+    problems = _gauge("problem", "A problem that `polity status` shows.", labels=("level", "kind", "role"))
+    labels = dict.fromkeys((it["level"], it["kind"], it["role"] or "") for it in work["problems"])
+    for values in list(labels)[:_MAX_ROLES]:
+        problems.add_metric(values, 1)
+    yield problems
 
 
 def _voters(electorate: dict[str, Any]) -> Iterator[Metric]:

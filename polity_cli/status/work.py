@@ -106,9 +106,9 @@ class Work(NamedTuple):
     def data(self) -> dict[str, object]:
         """For JSON."""
         return {
-            "level": self.level or "ok",
+            "level": str(self.level or "ok"),
             "headline": self.headline,
-            "problems": [problem._asdict() for problem in self.problems],
+            "problems": [problem._asdict() | {"level": str(problem.level)} for problem in self.problems],
             "services": [service._asdict() for service in self.services],
             "jobs": [job._asdict() | {"last": job.last and job.last.data()} for job in self.jobs],
             "held": [held._asdict() for held in self.held],

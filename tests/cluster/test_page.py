@@ -102,7 +102,7 @@ def test_page(nodes, url, tmp_path):
     rows = "document.querySelectorAll('#roles tr').length"
     with Browser(tmp_path / "profile") as browser:
         browser.open(url)
-        browser.wait_for("document.querySelector('#headline').innerText == 'All 3 voters answer.'")
+        browser.wait_for("document.querySelector('#headline').innerText == 'Work is not being done: backup.'")
         text = browser.run("document.body.innerText")
         assert HOSTILE in text
         assert "why not" in text
@@ -155,6 +155,7 @@ def test_the_page_says_what_is_and_what_to_do(cluster, tmp_path):
 
         with at_work(nodes), ExitStack() as runs:
             look_when(f"{cells('web')}.waiting?.length == 8 && {cells('backup')}.why", "healthy")
+            assert browser.run(text_of("#headline")) == "All work is being done: 1 service and 1 job."
             row = browser.run(cells("web"))
             assert (row["holder"], row["term"]) == (f"db1 {host_of(db1)}", "1")
             assert sorted(row["waiting"].split(", ")) == ["db2", "db3"]
@@ -171,6 +172,13 @@ def test_the_page_says_what_is_and_what_to_do(cluster, tmp_path):
             changes = browser.run(text_of("#changes"))
             assert "import went to db2 again" in changes
             assert "term 3 · the previous command ended with 1" in changes
+
+            for node in nodes:
+                node.polity("run", "api", "--wait", "--lease", "10", "--", "false")
+            look_when(f"{cells('api')}.holder == 'fails again and again'", "bad-deploy")
+            assert browser.run(text_of("#headline")) == "Work is not being done: api."
+            assert "on db1, db2, db3: the command ended with 1" in browser.run(text_of("#problems"))
+            polity(db1, "forget", "api")
 
             polity(db3, "elect", "--", UNRULY)
             runs.enter_context(db3.popen("run", "sync", "--slot-id", "1", *FOREVER))
@@ -192,7 +200,7 @@ def test_the_page_says_what_is_and_what_to_do(cluster, tmp_path):
             ]
             for role in (UNRULY, "sync"):
                 polity(db2, *shlex.split(browser.run(cells(role))["help"].splitlines()[-1])[1:])
-            look_when(f"{cells('sync')}.holder == 'vacant'", "slots")
+            look_when(f"{cells('sync')}.holder == 'cut off'", "slots")
             assert browser.run(cells(UNRULY))["holder"] == "vacant"
             marks = browser.run("[...document.querySelectorAll('#slots .mark')].map((it) => it.classList[1])")
             assert sorted(marks) == ["cut_off", "done", "done", "failed", "running", "running"]

@@ -197,7 +197,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         _SINCE,
         Key("reason", "text", "why this tenure began"),
         _WAITING,
-        _more("idle", "lease_over|no_run?", "why [no run works](http.md#idle-roles) on the holder"),
+        _more("idle", "lease_over|no_run?", "why [no run works](status.md#problems) on the holder"),
         _more("recall", "text?", "the command that frees the role from a gone or idle holder"),
     ),
     "change": (

@@ -14,6 +14,7 @@ from polity_cli.config.paths import file_of
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.http.durations import Durations
 from polity_cli.http.metrics import Metrics
+from polity_cli.status.work import Level, Problem, Work
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.watch.outbox import Outbox
 from tests.status.statuses import AT, STATUS
@@ -128,6 +129,18 @@ def test_idle_roles_and_waiters_have_samples(metrics):
     }
 
 
+def test_each_problem_has_one_sample(metrics):
+    unfit = Problem(Level.WARNING, "unfit", "web", "", "")
+    work = Work([Problem(Level.ERROR, "down", "web", "", ""), unfit, unfit]).data()
+    lines = metrics.text(STATUS | {"work": work}).decode().splitlines()
+    assert [line for line in lines if line.startswith("polity_problem")] == [
+        'polity_problems{level="error"} 1.0',
+        'polity_problems{level="warning"} 2.0',
+        'polity_problem{kind="down",level="error",role="web"} 1.0',
+        'polity_problem{kind="unfit",level="warning",role="web"} 1.0',
+    ]
+
+
 def test_a_node_has_one_sample_while_its_ledger_is_replaced(metrics):
     new, *others = STATUS["electorate"]["voters"]
     electorate = STATUS["electorate"] | {"voters": [new, new | {"answers": False}, *others]}
@@ -184,7 +197,6 @@ def test_a_node_that_is_cut_off_raises_the_right_alarms(tmp_path):
         "PolityVoterSilent": [
             ({"voter": "n3"}, "The voter of n3 does not answer; run `polity doctor` there"),
         ],
-        "PolityNoVoterMayFail": [],
     }
     alerts = [
         {
@@ -218,22 +230,20 @@ def promtool_expects(folder, series, query, at, expected):
 
 
 UP = {'up{job="polity"}': "1x1600", "polity_has_quorum": "1x1600"}
-BACKUP = {'polity_slot_begun_timestamp_seconds{role="backup", outcome="done"}': "0+60x1600"}
-REPORT = {'polity_slot_begun_timestamp_seconds{role="report", outcome="done"}': "0x1600"}
+DOWN = {'polity_problem{level="error", kind="down", role="web"}': "1x20"}
+NO_SPARE = {'polity_problem{level="warning", kind="no_spare", role=""}': "1x20"}
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("series", "at", "alerts"),
     [
-        (UP | BACKUP, "26h", []),
+        (UP, "26h", []),
         ({'up{job="polity"}': "0x10"}, "10m", ["PolityAgentDown", "PolityNoMetrics"]),
-        (UP | {'polity_role_term{role="backup"}': "2x1600"}, "24h", []),
-        (UP | {'polity_role_term{role="backup"}': "2x1600"}, "26h", ["BackupNeverBegan"]),
-        (UP | {'polity_role_term{role="web"}': "2x10"}, "10m", ["PolityRoleVacant"]),
-        (UP | {'polity_role_term{role="web", holder="n1"}': "1x10"}, "10m", []),
-        (UP | REPORT | {'polity_role_term{role="report"}': "2x10"}, "10m", []),
-        (UP | {'polity_role_idle{role="web", holder="n1"}': "1x10"}, "2m", ["PolityRoleIdle"]),
+        (UP | DOWN, "1m", []),
+        (UP | DOWN, "3m", ["PolityWorkNotDone"]),
+        (UP | NO_SPARE, "5m", []),
+        (UP | NO_SPARE, "11m", ["PolityWorkAtRisk"]),
     ],
 )
 def test_an_alert_fires_whenever_the_work_is_not_done(tmp_path, series, at, alerts):

@@ -7,6 +7,7 @@ import pytest
 
 from polity_cli.http.server import HttpResponse
 from polity_cli.http.web import file_routes
+from polity_cli.status.work import Level, Problem, Service, Work
 from tests.docs.json_reference import HTTP
 from tests.http.servers import blocking_route, serving
 from tests.status.statuses import AT, STATUS
@@ -85,9 +86,12 @@ def test_the_page_shows_idle_roles_and_waiters(show):
         ROW | {"role": "deploy", "waiting": ["<b>n3</b>", *(f"n{number}" for number in range(4, 10))]},
         ROW | {"idle": "no_run", "waiting": ["n1"], "recall": "polity recall '<i>  `a`'"},
     ]
-    browser = show(roles=roles, electorate=STATUS["electorate"] | {"voters": VOTERS[:2]})
+    problem = Problem(Level.ERROR, "idle", "web", "<i>web</i> is idle", "see `polity log web`")
+    work = Work([problem], [Service("web", "idle", ["n2"], 1, AT, [], {})]).data()
+    browser = show(roles=roles, work=work, electorate=STATUS["electorate"] | {"voters": VOTERS[:2]})
     assert browser.run("document.querySelector('#state').className") == "trouble"
-    assert browser.run("document.title") == "web is held by a node where no run works · polity"
+    assert browser.run("document.title") == "Work is not being done: web · polity"
+    assert texts(browser, "#problems li") == ["<i>web</i> is idle\nsee polity log web"]
     assert texts(browser, ".holder") == ["n2 10.0.0.2\nno run works there", "n2 10.0.0.2"]
     assert texts(browser, ".waiting") == ["n1", "<b>n3</b>, n4, n5, n6, n7 and 2 more"]
     assert texts(browser, ".help") == [

@@ -5,6 +5,8 @@ const EVERY_MS = 3000;
 const TIMEOUT_MS = 20000;
 const FIRST_ROLES = 24; // how many roles are listed before "Show all" is clicked
 const FIRST_WAITERS = 5;
+const FIRST_PROBLEMS = 8;
+const STATES = { crashing: "fails again and again", cut_off: "cut off", overrun: "still runs at its next time" };
 
 const $ = (id) => document.getElementById(id);
 const HEADINGS = [...document.querySelectorAll("thead th")].map((heading) => heading.textContent);
@@ -37,6 +39,7 @@ function dayOf(date) {
   const days = Math.round((new Date().setHours(0, 0, 0, 0) - new Date(date).setHours(0, 0, 0, 0)) / 86400000);
   if (days === 0) return "";
   if (days === 1) return "yesterday";
+  if (days === -1) return "tomorrow";
   if (days > 1 && days < 7) return date.toLocaleDateString("en-GB", { weekday: "short" });
   const year = date.getFullYear() === new Date().getFullYear() ? undefined : "numeric";
   return date.toLocaleDateString("en-GB", { day: "numeric", month: "short", year });
@@ -68,6 +71,9 @@ const isGone = (row) => row.holder !== null && !["alive", "leaving"].includes(ro
 const isIdle = (row) => Boolean(row.idle);
 // A node without a quorum blames no holder, because it may itself be the node that is gone.
 const needsHelp = (row) => state.outcome === "told" && (isGone(row) || isIdle(row));
+const workOf = (role) => [...(state.work?.services ?? []), ...(state.work?.jobs ?? [])].find((one) => one.role === role);
+const hasError = (row) => (state.work?.problems ?? []).some((one) => one.role === row.role && one.level === "error");
+const isUrgent = (row) => needsHelp(row) || hasError(row);
 const isCurrent = () => !isUnreachable && state.outcome === "told";
 // A node may be named "constructor". A page that stays open may meet an agent that sends no addresses.
 const addressOf = (node) => (node !== null && Object.hasOwn(state.addresses ?? {}, node) ? state.addresses[node] : "");
@@ -130,16 +136,17 @@ function verdict() {
   const rest = spare
     ? `Even if ${spare}${more} ${spare === 1 ? "voter fails" : "voters fail"}, roles can change hands.`
     : `If 1${more} voter fails, no role can change hands.`;
-  const heldBy = (rows, holder) =>
-    rows.length ? `${listed(rows.map((row) => row.role))} ${rows.length === 1 ? "is" : "are"} held by ${holder}.` : "";
-  const idle = state.roles.filter((row) => isIdle(row) && !isGone(row));
-  const held = `${heldBy(state.roles.filter(isGone), "a node that is gone")} ${heldBy(idle, "a node where no run works")}`.trim();
-  if (silent.length) {
-    const headline = `${listed(silent)} ${silent.length === 1 ? "does" : "do"} not answer.`;
-    return [headline, `${held} ${rest}`, electorate.hint];
-  }
-  if (held) return [held, rest, electorate.hint];
-  return [enrolled.length === 1 ? "The only voter answers." : `All ${enrolled.length} voters answer.`, rest, electorate.hint];
+  const voters = silent.length
+    ? `${listed(silent)} ${silent.length === 1 ? "does" : "do"} not answer.`
+    : enrolled.length === 1 ? "The only voter answers." : `All ${enrolled.length} voters answer.`;
+  // A page that stays open may meet an agent of an earlier version, which judges no work.
+  return state.work ? [`${state.work.headline}.`, `${voters} ${rest}`, electorate.hint] : [voters, rest, electorate.hint];
+}
+
+// A backtick in a role's name must not end the code in a hint.
+function problemItem({ level, role, text, hint }) {
+  const advice = role?.includes("`") ? [hint] : withCommands(hint);
+  return make("li", level, make("b", "", named(text)), make("span", "soft", ...advice));
 }
 
 function sentence(text) {
@@ -183,6 +190,11 @@ function help(row) {
   return [...text, make("code", "command", row.recall)];
 }
 
+function vacancyText(work) {
+  if (work?.next) return ["next run ", time(work.next)];
+  return [["starting", "finished"].includes(work?.state) ? work.state : "vacant"];
+}
+
 function roleRow(row) {
   const element = (tag, role, className, ...children) => {
     const made = make(tag, className, ...children.filter((child) => child !== ""));
@@ -192,10 +204,12 @@ function roleRow(row) {
   const cell = (className, ...children) => element("td", "cell", className, ...children);
   const head = element("th", "rowheader", "", named(row.role));
   head.scope = "row";
-  const holder = row.holder === null ? [make("span", "soft", "vacant")] : [named(row.holder), ...address(row.address)];
+  const vacancy = row.hasError ? [] : [make("span", "soft", ...vacancyText(row.work))];
+  const holder = row.holder === null ? vacancy : [named(row.holder), ...address(row.address)];
+  const problem = row.needsHelp ? trouble(row) : row.hasError ? STATES[row.work.state] ?? row.work.state : "";
   const slot = row.slot ? ["for the slot ", make("bdi", "slot", row.slot), row.reason && "; "] : [];
   const cells = [
-    cell("holder", ...holder, row.needsHelp ? make("span", "accent", trouble(row)) : ""),
+    cell("holder", ...holder, problem && make("span", "accent", problem)),
     cell("waiting", ...queue(row.waiting ?? [])),
     cell("term", `${row.term}`),
     cell("since soft", time(row.since)),
@@ -214,6 +228,8 @@ function withDetails(row) {
     address: addressOf(row.holder),
     slot: run?.slot,
     needsHelp: needsHelp(row),
+    hasError: hasError(row),
+    work: workOf(row.role),
     recall: isCurrent() ? row.recall : null,
   };
 }
@@ -269,7 +285,7 @@ function show(id, data, makeItem) {
 function showRoles() {
   const wanted = $("filter").value.trim().toLowerCase();
   const matches = (row) => [row.role, row.holder ?? "vacant", ...(row.waiting ?? [])].join("\n").toLowerCase().includes(wanted);
-  const rows = state.roles.filter(matches).sort((a, b) => needsHelp(b) - needsHelp(a) || byName(a.role, b.role));
+  const rows = state.roles.filter(matches).sort((a, b) => isUrgent(b) - isUrgent(a) || byName(a.role, b.role));
   const total = state.roles.length;
   const isLong = rows.length > FIRST_ROLES && !showsAll;
   show("roles", (isLong ? rows.slice(0, FIRST_ROLES) : rows).map(withDetails), roleRow);
@@ -290,7 +306,11 @@ function render() {
   if (!state) return;
   const isOld = !isCurrent();
   const voters = state.electorate?.voters ?? [];
-  $("state").classList.toggle("trouble", isOld || voters.some((v) => !v.answers) || state.roles.some(needsHelp));
+  const problems = isOld ? [] : state.work?.problems ?? [];
+  const more = problems.length - FIRST_PROBLEMS;
+  const rest = { level: "warning", text: `and ${more} more`, hint: "`polity status --all` lists them" };
+  show("problems", [...problems.slice(0, FIRST_PROBLEMS), ...(more > 0 ? [rest] : [])], problemItem);
+  $("state").classList.toggle("trouble", isOld || state.work?.level === "error");
   $("electorate").classList.toggle("old", isUnreachable);
   $("data").classList.toggle("old", isOld);
   $("seen").textContent = `${state.node ? `seen by ${state.node} at ` : ""}${answeredAt.toLocaleTimeString("en-GB")}`;
