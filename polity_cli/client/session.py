@@ -13,13 +13,11 @@ from functools import partial
 from polity_cli.client import addresses, queries
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.connections import Connections, HolderTerms
-from polity_cli.client.explain import error_of
 from polity_cli.client.operations import run_operation
 from polity_cli.client.records import ElectorateRecords
 from polity_cli.client.role_names import RoleNames, answered
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.paths import file_of
-from polity_cli.consensus import uses
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import NO_POLITY, Lease, Register
@@ -314,13 +312,6 @@ class Session:
         claim = forgetting_claim(self.voters.rng.id())
         order = Order(Purpose.FORGET, role, self.node, claim, retry=retry, reason=reason or "forgotten")
         return self._run(order, deadline)
-
-    def set_record(self, name: str, *, is_in_force: bool, deadline: Deadline) -> None:
-        """Decide a record of a role's use (`consensus/uses.py`). Raises the errors of an operation."""
-        claim = uses.claim_of(self.voters.rng.id(), is_in_force=is_in_force)
-        outcome = self._run_exactly(Order(Purpose.FORGET, name, self.node, claim, anew=True), deadline)
-        if error := error_of((Purpose.FORGET, name), outcome, self.electorate()):
-            raise error
 
     def who(self, role: str, *, deadline: Deadline | None = None, retry: bool = False) -> Outcome:
         """Find out the tenure of `role` from a quorum. The verdict is ANSWER or NO_QUORUM."""

@@ -1,5 +1,6 @@
 """Writes and retires the record of what a role is for (`consensus/uses.py`)."""
 
+from collections.abc import Mapping
 from contextlib import suppress
 
 from polity_cli.client import own_voter, queries
@@ -7,9 +8,9 @@ from polity_cli.client.session import Session
 from polity_cli.client.waiters import has_voting_ledger
 from polity_cli.consensus import uses
 from polity_cli.consensus.operation import Outcome, Verdict
-from polity_cli.consensus.tenure import FORGOTTEN, Tenure
+from polity_cli.consensus.tenure import FORGOTTEN, VACANT, Tenure
 from polity_cli.consensus.uses import Kind, RoleUse
-from polity_cli.errors import PolityError
+from polity_cli.errors import NoQuorum, PolityError
 from polity_cli.system.clock import Deadline
 
 
@@ -24,15 +25,14 @@ def record(session: Session, role: str, use: RoleUse, won: Tenure, deadline: Dea
     if not is_new and uses.is_in_force(own_voter.confirmed(session, name)):
         return
     is_first = won.term == 1 and use.seats == 1
-    if not is_first and uses.is_in_force(session.tenure_of(name, deadline=deadline)):
+    own = VACANT if is_first else session.tenure_of(name, deadline=deadline)
+    if uses.is_in_force(own):
         return
-    others = [] if is_first else _in_force(session, role, deadline)
+    others = {} if is_first else _in_force(session, role, deadline)
     if use.kind is Kind.LOCK and any(not it.startswith(f"{uses.stem_of(role)}{Kind.LOCK}") for it in others):
         return
     # In this order, a run that is cut off leaves no record, and the next run starts over.
-    for other in others:
-        session.set_record(other, is_in_force=False, deadline=deadline)
-    session.set_record(name, is_in_force=True, deadline=deadline)
+    _toggle(session, others | {name: own}, deadline)
 
 
 def forget(session: Session, role: str, *, deadline: Deadline, retry: bool, reason: str) -> Outcome:
@@ -42,9 +42,16 @@ def forget(session: Session, role: str, *, deadline: Deadline, retry: bool, reas
         with suppress(PolityError):  # a record of a forgotten role counts for nothing
             role = session.name_of(role, deadline=deadline)
             if _may_have_record(session, role, deadline):
-                for name in _in_force(session, role, deadline):
-                    session.set_record(name, is_in_force=False, deadline=deadline)
+                _toggle(session, _in_force(session, role, deadline), deadline)
     return outcome
+
+
+def _toggle(session: Session, records: Mapping[str, Tenure], deadline: Deadline) -> None:
+    """Put each record in force or retire it, unless another node has just done so."""
+    for name, tenure in records.items():
+        outcome = session.use_slot(name, tenure, uses.next_slot(tenure), deadline=deadline)
+        if outcome.tenure is None:
+            raise NoQuorum(f"no answer from {', '.join(outcome.silent) or 'a quorum'}")
 
 
 def _may_have_record(session: Session, role: str, deadline: Deadline) -> bool:
@@ -55,7 +62,7 @@ def _may_have_record(session: Session, role: str, deadline: Deadline) -> bool:
     return any(name.startswith(stem) for name in session.ledger.roles(stem, limit=1))
 
 
-def _in_force(session: Session, role: str, deadline: Deadline) -> list[str]:
+def _in_force(session: Session, role: str, deadline: Deadline) -> dict[str, Tenure]:
     stem, electorate = uses.stem_of(role), session.electorate(deadline=deadline)
     listed = queries.list_holders(
         session.voters, electorate, deadline=deadline, after=stem.rstrip(), until=f"{stem}~"
@@ -63,4 +70,4 @@ def _in_force(session: Session, role: str, deadline: Deadline) -> list[str]:
     session.records.follow(electorate)
     tenures, unsettled = listed or ({}, session.roles(deadline=deadline))
     tenures |= {it: session.tenure_of(it, deadline=deadline) for it in unsettled if it.startswith(stem)}
-    return [name for name, tenure in tenures.items() if name.startswith(stem) and uses.is_in_force(tenure)]
+    return {name: it for name, it in tenures.items() if name.startswith(stem) and uses.is_in_force(it)}

@@ -96,7 +96,7 @@ class Order(NamedTuple):
     - `at_least` demands more votes than the electorate's rule does.
     - With `retry`, the operation keeps trying while Serf shows too few voters alive.
     - `to` is the new holder in a transfer. With `anew`, a new term starts even if `to` already holds the
-      role. A role is then also forgotten if it is unused, which gives its tombstone a new claim.
+      role.
     - `released` means that the holder itself recalls, and that none of its commands for the role still run.
     - A `final` recall supersedes all earlier operations of its node, so that none can take effect later.
     - `reason` is a comment for people, stored with the tenure.

@@ -33,14 +33,14 @@ nevertheless, so that they stay comparable.
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from polity_cli.consensus import horizon
+from polity_cli.consensus import horizon, uses
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.electorate import Electorate, Enrolled, first_record
 from polity_cli.consensus.machine import Codec, Randomness
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.quorum import QuorumPercentage
-from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.consensus.tenure import ELECTORATE, Tenure, forgetting_claim
 
 TERM_JUMP = 1_000_000
 """A role that changes hands every minute needs almost a year for this many terms."""
@@ -95,7 +95,9 @@ def rescue(
     roles = {role: horizon.applied(None, known, known) for role in also} | {
         role: register for role, register in registers.items() if role != ELECTORATE
     }
-    decided = {role: _decided(register, ballot, claim, jump) for role, register in sorted(roles.items())}
+    decided = {
+        role: _decided(role, register, ballot, claim, jump) for role, register in sorted(roles.items())
+    }
     # The same register as after a normal founding.
     founded = Register(ballot, ballot, Tenure(electorate.epoch, digest.hex(), claim))
     if known != ZERO:  # the terms of forgotten roles jump too
@@ -105,15 +107,17 @@ def rescue(
     return Rescue(me, electorate, data, ((ELECTORATE, founded), *decided.items()))
 
 
-def _decided(register: Register, ballot: Ballot, claim: bytes, jump: int) -> Register:
+def _decided(role: str, register: Register, ballot: Ballot, claim: bytes, jump: int) -> Register:
     """The register with the newest known tenure decided at `ballot`, in a term higher by at least `jump`."""
     tenure, _ = newest(register)
+    if role.startswith(uses.PREFIX):  # a higher term would make the record a role
+        return Register(ballot, ballot, tenure, ballot, tenure)
     term = max(register.tenure.term, register.confirmed.term) + jump
     # Terms are even for vacancies, and odd for holders.
     term += term % 2 if tenure.is_vacant else 1 - term % 2
     after = b"" if tenure.is_vacant else claim
     if tenure.is_forgotten:
-        claim = tenure.claim  # it may be a record of a role's use (`uses.py`)
+        claim = forgetting_claim(claim)
     # There may have been a later holder, so it is not known whether the last holder released the role.
     again = tenure._replace(term=term, claim=claim, after=after, released=False)
     return Register(ballot, ballot, again, ballot, again)

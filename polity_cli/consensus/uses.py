@@ -1,9 +1,11 @@
 """What a role is for, as its runs have recorded it: a service, a job or a lock.
 
-A record is the *name* of a register, which has the role's hash and the description. The register is a
-tombstone (`Tenure.forgotten`), whose claim says whether the record is in force. So changes of the electorate
-carry a record over like any role, and earlier versions leave it out of their lists. No decision about a role
-depends on a record.
+A record is the *name* of a register, which has the role's hash and the description. No node ever holds that
+register, so all versions leave it out of their lists, and changes of the electorate carry it over like any
+role. Its vacancy uses the slots 1, 2, 3 and so on, and the record is in force while that number is odd. No
+decision about a role depends on a record.
+
+A tombstone would be hidden too, but would make coordinators of commit 290e780 raise a horizon.
 """
 
 import hashlib
@@ -11,11 +13,10 @@ from collections.abc import Mapping
 from enum import StrEnum
 from typing import NamedTuple
 
-from polity_cli.consensus.tenure import FORGOTTEN, MAX_ROLE_BYTES, Tenure
+from polity_cli.consensus.tenure import MAX_ROLE_BYTES, Tenure
 
 PREFIX = "polity:use:"
 _HASH_LENGTH = 12
-_IN_FORCE, _RETIRED = FORGOTTEN + b"on", FORGOTTEN + b"no"
 _NO_ZONE = "-"
 
 
@@ -46,13 +47,17 @@ def stem_of(role: str) -> str:
     return f"{PREFIX}{hashlib.sha256(role.encode()).hexdigest()[:_HASH_LENGTH]} "
 
 
-def claim_of(random_id: bytes, *, is_in_force: bool) -> bytes:
-    start = _IN_FORCE if is_in_force else _RETIRED
-    return start + random_id[len(start) :]
-
-
 def is_in_force(record: Tenure) -> bool:
-    return record.is_vacant and record.claim.startswith(_IN_FORCE)
+    return _changes(record) % 2 == 1
+
+
+def next_slot(record: Tenure) -> str:
+    """The slot that puts a record in force, or retires a record that is in force."""
+    return str(_changes(record) + 1)
+
+
+def _changes(record: Tenure) -> int:
+    return int(record.slot) if record.slot.isdecimal() else 0
 
 
 def uses_in(tenures: Mapping[str, Tenure]) -> dict[str, RoleUse]:

@@ -77,7 +77,7 @@ def verdict(op: Proposer, current: Tenure) -> Verdict | None:
         return Verdict.TAKEN if current.has_had(order.slot) else None
     if order.purpose is Purpose.FORGET:
         if current.is_vacant:
-            return Verdict.VACANT if current.is_unused and not order.anew else None
+            return Verdict.VACANT if current.is_unused else None
         return Verdict.GUARD
     if current.is_vacant:
         return Verdict.VACANT

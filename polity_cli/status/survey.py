@@ -33,7 +33,7 @@ class Survey:
         self.waiting: Mapping[str, list[str]] = {}
 
     def update(self, session: Session, listed: Mapping[str, Tenure], *, may_ask: bool) -> list[RoleFacts]:
-        """`listed` are all registers, with the tombstones. Without `may_ask`, only the ledger is read."""
+        """`listed` includes the records of uses. Without `may_ask`, only the ledger is read."""
         uses = uses_in(listed)
         tenures = {name: tenure for name, tenure in listed.items() if not tenure.is_unused}
         role_of = {name: base if (base := split_seat(name)[0]) in uses else name for name in tenures}

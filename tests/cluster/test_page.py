@@ -173,7 +173,7 @@ def test_the_page_says_what_is_and_what_to_do(cluster, tmp_path):
             assert "import went to db2 again" in changes
             assert "term 3 · the previous command ended with 1" in changes
 
-            for node in nodes:
+            for node in nodes.nodes:
                 node.polity("run", "api", "--wait", "--lease", "10", "--", "false")
             look_when(f"{cells('api')}.holder == 'fails again and again'", "bad-deploy")
             assert browser.run(text_of("#headline")) == "Work is not being done: api."

@@ -34,7 +34,7 @@ def test_of_many_roles_the_page_shows_some_and_finds_the_others(url, tmp_path):
     assert differences(STATUS, HTTP["GET /status"]) == []
     with Browser(tmp_path / "profile") as browser:
         browser.open(url, width=390, height=844)
-        browser.wait_for("document.querySelector('#headline').innerText == 'n3 does not answer.'")
+        browser.wait_for("document.querySelector('#headline').innerText.startsWith('No service')")
         rows = "document.querySelectorAll('#roles tr').length"
         first = browser.run(
             "[...document.querySelectorAll('#roles tr')].slice(0, 3).map((row) => row.innerText)"

@@ -29,7 +29,7 @@ def run(cluster, job, node="n1"):
     record_use(session, job.role, job, session.elect(job.role).tenure, 10)
     session.recall(job.role)
     cluster.sleep(1)
-    return sum(done.order.purpose is Purpose.FORGET for done in cluster.done[before:])
+    return sum(done.order.purpose is Purpose.USE for done in cluster.done[before:])
 
 
 def recorded(cluster, node="n2"):
@@ -81,9 +81,10 @@ def test_forgetting_frees_the_name_for_another_use(cluster, node):
     assert recorded(cluster).kind == Kind.SERVICE
 
 
-def test_a_record_is_no_role(cluster):
+def test_a_record_is_no_role_and_no_tombstone(cluster):
+    """A tombstone would make coordinators of 290e780 raise a horizon."""
     run(cluster, SERVICE)
-    assert [role for role, it in cluster.session("n2").holders().items() if not it.is_unused] == ["web"]
+    assert [role for role, it in cluster.session("n2").holders().items() if it.term] == ["web"]
 
 
 def test_a_record_outlasts_all_its_voters(simulated):

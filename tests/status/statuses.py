@@ -1,6 +1,6 @@
 """An answer of `/status`, from which tests make pages and metrics."""
 
-from polity_cli.status.work import Work
+from polity_cli.status.work import Level, Problem, Work
 
 AT = "2026-12-01T12:00:00Z"
 VOTER = {"voter": "00", "enrolled": True, "joins": False, "leaves": False, "set_back": False}
@@ -28,7 +28,7 @@ STATUS = {
         ],
         "hint": "Run `polity doctor` there.",
     },
-    "work": Work().data(),
+    "work": Work([Problem(Level.WARNING, "no_spare", None, "nothing to spare", "")]).data(),
     "nodes": [],
     "addresses": {"n1": "10.0.0.1", "n2": "10.0.0.2", "n3": "2001:db8:1234:5678:9abc:def0:1234:3"},
     "roles": [
