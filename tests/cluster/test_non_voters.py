@@ -13,6 +13,7 @@ from polity_cli.voter.ledger import ledger_path
 from polity_cli.wire import codec
 from tests.cluster.commands import ask, founded
 from tests.support.clusters import wait_until_voting
+from tests.support.releases import BEFORE_BEATS, exported, install
 
 pytestmark = pytest.mark.slow
 VOTERS = {"n1", "n2", "n3"}
@@ -23,7 +24,7 @@ def known_voters(node):
 
 
 def with_non_voters(cluster, count):
-    nodes = founded(cluster(3, voters="agent"))
+    nodes = founded(cluster(3, voters="agent"), "--min-votes", "2")
     others = [nodes.add_node(voters="non-voter") for _ in range(count)]
     nodes.wait_converged()
     wait_until_voting(others)
@@ -71,3 +72,17 @@ def test_a_non_voter_follows_changes_and_can_become_a_voter(cluster):
     for node in nodes.nodes[:2]:
         node.kill()
     assert ask(nodes["n3"], "elect", "leader", "--timeout", "30").code == 0
+
+
+def test_new_and_earlier_agents_serve_each_other(cluster, tmp_path):
+    nodes, (old, new) = with_non_voters(cluster, 2)
+    source = exported(BEFORE_BEATS, tmp_path)
+    for node in (nodes["n1"], nodes["n2"], old):
+        install(node, source)
+    for node in (new, old, nodes["n1"], new):
+        run = node.polity("run", "job", "--wait", "--", "true")
+        assert run.returncode == 0, run.stderr
+    assert {row["node"] for row in ask(new, "voters").data["voters"]} == VOTERS
+    assert ask(nodes["n1"], "voters", "remove", "n3").code == 0
+    assert ask(nodes["n1"], "elect", "leader").code == 0
+    wait_for(lambda: known_voters(new) == {"n1", "n2"}, 60, "the announcement to reveal the change")
