@@ -41,7 +41,7 @@ class Link:
         self._pending: dict[int, Callable[[bytes | None], None]] = {}
         """The callback of each unanswered request, by number."""
         self._number = 0
-        self._last_used_s = 0.0
+        self._last_used_s = self._opened_s = 0.0
         self._silent_since_s = inf
         """The time of the last answer, or of the first request after it. Infinity if no answer is due."""
         self._retry_at_s = 0.0
@@ -64,10 +64,15 @@ class Link:
         """Whether all answers are lost, as behind a firewall that drops packets. TCP is slower to notice."""
         return monotonic() - self._silent_since_s >= _LOST_AFTER_S
 
+    def is_opening(self, within_s: float) -> bool:
+        """Whether a handshake has begun within this time, and follows no failure."""
+        is_pending = self._task is not None and self._connection is None and not self.has_failed
+        return is_pending and monotonic() < self._opened_s + within_s
+
     def open(self) -> None:
         """Start to connect, unless there is a connection, or an attempt has just failed."""
         if self._task is None and monotonic() >= self._retry_at_s:
-            self._task = self._tasks.create_task(self._run())
+            self._task, self._opened_s = self._tasks.create_task(self._run()), monotonic()
 
     def close(self) -> None:
         if self._task is not None:

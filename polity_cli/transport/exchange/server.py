@@ -64,6 +64,9 @@ _TO_NON_VOTER_IDLE_S = 2.0
 """A link to a non-voter is closed soon after its use, because a TLS connection takes 300 KB in asyncio."""
 _FROM_NON_VOTER_IDLE_S = 70.0
 """A non-voter keeps its links to the voters this long, so that a job of each minute needs no handshake."""
+_HANDSHAKE_S = 0.01
+"""Ample for a voter's part of a handshake. A cron line makes all non-voters connect in the same moment, and a
+query from each of them would overload Serf."""
 _FEW_NON_VOTERS = 16
 """Up to this many non-voters get a voter's announcements directly, and so a gossip tick sooner."""
 _UNLISTED_KEPT_S = 300.0
@@ -276,7 +279,9 @@ class Exchange:
     def _is_overdue(self, node: str) -> bool:
         if node == self._node:
             return self._own_silence.is_overdue
-        return node in self._links and self._links[node].is_overdue
+        link = self._links.get(node)
+        handshakes_s = len(self._non_voters) * _HANDSHAKE_S
+        return link is not None and link.is_overdue and not link.is_opening(handshakes_s)
 
     def _keeps_unlisted(self, node: str) -> bool:
         """Whether to keep the link to an agent that Serf no longer lists.

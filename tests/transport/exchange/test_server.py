@@ -6,6 +6,7 @@ import threading
 from contextlib import ExitStack, suppress
 from functools import partial
 from queue import SimpleQueue
+from time import monotonic
 
 import pytest
 
@@ -13,7 +14,7 @@ from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.messages import Announce, ListBallots
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.devcluster import wait_for
-from polity_cli.transport.direct import AgentLink, is_served
+from polity_cli.transport.direct import NOTICE, AgentLink, is_served
 from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.exchange.connection import preamble
 from polity_cli.transport.exchange.directory import ASK_STATUS, ClusterView
@@ -148,6 +149,18 @@ def test_only_a_voter_announces_directly_to_a_few_non_voters(
         wait_for(lambda: serf.events, 20, "the gossip")
         answers(link, 1, link.ask(b"last", ["n2"]))
     assert (("n2", NEWS) in heard) == is_direct
+
+
+def test_a_voter_has_time_for_the_handshakes_of_all_non_voters(fast, tmp_path):
+    with socket.create_server(("127.0.0.1", 0)) as busy:
+        serf = FakeSerf("n2")
+        serf.tags_of["n2"][TAG] = f"{busy.getsockname()[1]}:token:print"
+        serf.tags_of |= {"n1": {}} | {f"m{i}": {TAG: "1:token:print"} for i in range(50)}
+        with agents(serf, tmp_path, "n1"):
+            link, asked_s = AgentLink(str(tmp_path / "n1" / "socket")), monotonic()
+            link.ask(b"hello", ["n2"])
+            wait_for(lambda: link.next() == (NOTICE, "n2", None), 20, "word that n2 is overdue")
+            assert monotonic() - asked_s > 0.5
 
 
 def test_a_process_asks_all_voters_through_its_agent(fast, tmp_path):
