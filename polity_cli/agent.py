@@ -68,7 +68,9 @@ _READY_TIMEOUT_S = 10.0
 """systemd waits this long at most for the voter to be ready, so that a machine also boots without Serf."""
 _SWITCH_INTERVAL_S = 0.00005
 """While one thread computes (say, carries 10,000 roles over), the others wait this long for the interpreter
-lock after each system call. Python's default of 5 ms is as long as a whole election."""
+lock after each system call. Python's default of 5 ms is as long as a whole election. A non-voter keeps
+the default: on an overloaded machine, threads that wake this often for the lock keep it overloaded."""
+_DEFAULT_SWITCH_INTERVAL_S = sys.getswitchinterval()
 _EXCHANGE_BUSY_TIMEOUT_S = 1.0
 """The exchange waits this long at most for a locked ledger, because it answers no reads meanwhile."""
 _JOIN_TIMEOUT_S = 1.0
@@ -235,7 +237,7 @@ class Agent:
             self._beats_thread = start_thread("beats", self._beats.run, path, node, self._stopping)
         assert self._voter is not None
         self._tag = OwnTag(self._settings.namespace, node)
-        self._votes = self._voter.votes(partial(self._tag.is_set, client))
+        self._set_votes(self._voter.votes(partial(self._tag.is_set, client)))
         if self._exchange_thread is None:
             self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
             start_thread("orphans", self._give_back_orphans, node)
@@ -252,6 +254,10 @@ class Agent:
             self._watcher.wake_up.wake_for_all()  # events may have been missed
         if self._http is not None:
             self._http.start_answering(node, self._ledger.path)
+
+    def _set_votes(self, votes: bool) -> None:
+        self._votes = votes
+        sys.setswitchinterval(_SWITCH_INTERVAL_S if votes else _DEFAULT_SWITCH_INTERVAL_S)
 
     def _exchange_messages(self, node: str) -> None:
         """Answer the agents of other voters directly, and let this node's processes reach them."""
@@ -347,7 +353,7 @@ class Agent:
                     lock = lock or take_charge(session, self._settings.state_dir)
                     # A new host name now and a new card at the next boot must not add up to a copy.
                     Identity(self._settings.state_dir, self._settings.namespace, session.node).follow()
-                    self._votes = is_voter(session)
+                    self._set_votes(is_voter(session))
                     if not self._votes:
                         continue
                     try:
@@ -408,7 +414,6 @@ def serve(load_settings: Callable[[], Settings]) -> None:
     log_to_stderr("polity agent")
     end_on_shortage()
     leave_no_lock_file()
-    sys.setswitchinterval(_SWITCH_INTERVAL_S)
     agent = Agent(settings, load_settings)
     agent.run()
     if not agent.is_terminated:

@@ -17,6 +17,8 @@ _SIZES = (FEWEST_NODES, 50, 100)
 _LEASE_S = 3
 _STARTS_AT_ONCE = 4
 """More would starve the holder, which on a machine of its own would not notice them."""
+_FULL_EXCHANGE_S = 120
+"""Serf repairs lost gossip only by an exchange of its whole state: this often at 200 nodes."""
 _SEATS, _JOB_S = 5, 0.5
 _SERVICE = (
     "exec 9>service.lock; flock -n 9 && fits=alone || fits=beside; "
@@ -128,11 +130,11 @@ def _measure_start(report, nodes):
         node.wait_ready(timeout_s=60)
     election = nodes.nodes[-1].polity("elect", "first", "--wait", "--timeout", "120", timeout_s=150)
     elected_s = time.monotonic() - started_s
-    nodes.wait_for_ports()
-    found_s = time.monotonic() - started_s
     what = f"{len(nodes.nodes)} nodes start at once"
     report.at_most(f"{what}: first election", elected_s, _start_s(nodes), "s", election.stderr.strip())
-    report.at_most(f"{what}: all know the voters' ports", found_s, 2 * _start_s(nodes), "s")
+    nodes.wait_for_ports()
+    found_s = time.monotonic() - started_s
+    report.at_most(f"{what}: all know the voters' ports", found_s, _start_s(nodes) + _FULL_EXCHANGE_S, "s")
     problems = [line for line in nodes.new_lines("voter.log") if " INFO " not in line]
     problems = [line for line in problems if "trying again" not in line]  # Serf was not up yet
     failures = sum(node.voter_pid is None for node in nodes.nodes) + (election.returncode != 0)
@@ -147,8 +149,7 @@ def _measure_cron(report, nodes, rounds):
         at = time.localtime(now_s - 60 * (rounds - 1 - number))
         options = "--slot", f"{at.tm_min} {at.tm_hour} * * *", "--conflict-exit-code", "0"
         started_s = time.monotonic()
-        for node in nodes.nodes:
-            nodes.run(node, "nightly", *options, script=f"echo {number} >>slots; sleep {_JOB_S}")
+        nodes.run_everywhere("nightly", *options, script=f"echo {number} >>slots; sleep {_JOB_S}")
         failures += nodes.wait_for_runs()
         times_s.append(time.monotonic() - started_s)
     what = f"{len(nodes.nodes)} nodes, one cron line"
@@ -162,8 +163,7 @@ def _measure_cron(report, nodes, rounds):
 def _measure_seats(report, nodes):
     script = f"echo 1 $POLITY_NODE >>seats; sleep {_JOB_S}; echo -1 $POLITY_NODE >>seats"
     started_s, queries = time.monotonic(), nodes.queries()
-    for node in nodes.nodes:
-        nodes.run(node, "restart", "--max", str(_SEATS), "--wait", script=script)
+    nodes.run_everywhere("restart", "--max", str(_SEATS), "--wait", script=script)
     failures = nodes.wait_for_runs()
     took_s, lines = time.monotonic() - started_s, nodes.lines("seats")
     what, work_s = f"{len(nodes.nodes)} nodes, --max {_SEATS}", len(nodes.nodes) * _JOB_S / _SEATS

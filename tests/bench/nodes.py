@@ -23,6 +23,7 @@ VOTERS = 5
 LIMIT_S = 180
 """For each wait. All nodes share one machine, so only a cluster that is stuck should reach this."""
 _POLITY = str(Path(sys.executable).parent / "polity")
+_LOWEST_PRIORITY = '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec nice -n 19 "$@"'
 _CONNECTION = re.compile(r"(\S+\s+\S+)\s+users:\(\(\S+?,pid=(\d+),.*\n(.*)")
 
 
@@ -73,11 +74,16 @@ class Fleet:
         for node in self.nodes:
             wait(lambda node=node: _ports(node) == ports, f"{node.name} to see the voters' ports")
 
-    def run(self, node, *options, script):
+    def run(self, node, *options, script, wrapper=()):
         """Starts `polity run`. The script's folder is the cluster's."""
         argv = [_POLITY, "run", *options, "--", "sh", "-c", f'cd "$0"; {script}', str(self.cluster.folder)]
         with (node.folder / "run.log").open("a") as log:
-            self.runs[node] = self._children.spawn(argv, env=node.env, stdout=log, stderr=log)
+            self.runs[node] = self._children.spawn([*wrapper, *argv], env=node.env, stdout=log, stderr=log)
+
+    def run_everywhere(self, *options, script):
+        """The runs get the lowest priority. On machines of their own, their start would starve no voter."""
+        for node in self.nodes:
+            self.run(node, *options, script=script, wrapper=("sh", "-c", _LOWEST_PRIORITY, "sh"))
 
     def wait_for_runs(self):
         """Returns how many runs have failed or are stuck."""

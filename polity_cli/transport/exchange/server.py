@@ -237,8 +237,10 @@ class Exchange:
                 self._update_links(view)
                 if await port.follow(view.address, view.bound):
                     continue  # the next poll publishes the endpoint
+            # A poll reads all members, so a non-voter among many polls less often, at a constant cost.
+            many = len(self._non_voters) / _FEW_NON_VOTERS if self._node in self._non_voters else 1
             with suppress(TimeoutError):
-                async with asyncio.timeout(_POLL_EVERY_S):
+                async with asyncio.timeout(_POLL_EVERY_S * max(1, many)):
                     await asyncio.sleep(_POLL_PAUSE_S)
                     await self._poll_now.wait()
 
