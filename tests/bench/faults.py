@@ -64,7 +64,8 @@ def _clusters(stack):
 
 def _election_s(cluster, candidates, role, after_s):
     """Seconds until all candidates know the outcome."""
-    with ExitStack() as stack, ThreadPoolExecutor(len(candidates)) as pool:
+    # Sessions connect at any time, and new threads inherit the namespace.
+    with cluster.outside(), ExitStack() as stack, ThreadPoolExecutor(len(candidates)) as pool:
         sessions = [stack.enter_context(session_on(cluster[name])) for name in candidates]
         wait_for_moment(cluster["n1"], after_s)
         started_s = time.perf_counter()
