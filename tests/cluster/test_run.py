@@ -390,7 +390,8 @@ def test_a_dead_holder_is_reported_despite_conflict_exit_code_0(
     assert ask(n1, "elect", "job").code == OK
     line = ("job", "--slot", "* * * * *", "--conflict-exit-code", "0", "--", "true")
     with running(n2, *line) as run:
-        assert end(run) == (0, "", "")
+        code, _, err = end(run)
+    assert (code, err.splitlines()[0].endswith("of job: n1 holds job (term 1)")) == (0, True), err
     n1.kill()
     wait_for(lambda: n2.members()["n1"] == "failed", 30, "Serf to miss the holder")
     with running(n2, *line) as run:
