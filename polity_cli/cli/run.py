@@ -261,6 +261,9 @@ def run(
     only after the command there must have ended. Processes of other users, such as those that CMD starts by
     sudo, may run longer: polity is not allowed to kill them, and names them on stderr.
 
+    polity stops CMD in the same way after --max-runtime, or when --health-cmd keeps failing. ROLE then goes
+    to the next waiter. Waiters pause for up to a minute if the service is unhealthy again and again.
+
     With --max N, up to N commands run at once, each on a seat with its own terms. POLITY_ROLE is then the
     seat's name, and POLITY_SEAT its number.
     """

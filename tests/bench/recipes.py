@@ -35,6 +35,7 @@ def measure_recipes(report, rounds):
 
         for host in site.hosts:
             host.install("/usr/local/bin/run-web", "#!/bin/sh\nexec sleep infinity\n", mode=0o755)
+            host.install("/usr/local/bin/check-web", "#!/bin/sh\n", mode=0o755)
             host.install("/etc/systemd/system/web.service", _WEB)
             host.install("/etc/systemd/system/web.service.d/role.conf", (SAMPLES / "role.conf").read_text())
         on_all(site, "systemctl enable --now web")

@@ -135,13 +135,18 @@ def test_a_stopped_polity(site: Site, witness: Witness) -> None:
         holder.do(f"{PROCESSES}kill -STOP $polity")
 
 
-def test_the_address_follows_a_server_that_it_is_bound_to(site: Site, witness: Witness) -> None:
-    *unit, install = re.findall(r"`(\w+=nginx.service)`", text(PAGE))
-    lines = "\n".join(["[Unit]", *unit, "[Install]", install]).replace("nginx", "name")
-    on_all(site, f"echo '{lines}' >>/etc/systemd/system/address.service; systemctl reenable address")
+def test_the_address_leaves_a_server_that_hangs(site: Site, witness: Witness) -> None:
+    (check,) = re.findall(r"`(&& curl .*)`", text(PAGE))
+    unit = "/etc/systemd/system/address.service"
+    for host in site.hosts:
+        # The hosts' server speaks no HTTP.
+        host.install("/usr/local/bin/curl", "#!/bin/sh\nsocat -uT2 TCP:$3:80 - | grep .\n", mode=0o755)
+        host.install(unit, host.read(unit).replace("/carrier", f"/carrier {check}"))
+    on_all(site, "systemctl daemon-reload; systemctl restart address")
     with fault(site, witness) as holder:
-        holder.do("systemctl kill --signal=KILL name")
-    holder.do("systemctl start name")
+        holder.do("systemctl kill --signal=STOP name")
+    holder.do("systemctl kill --signal=CONT name")
+    assert "unhealthy: the check ended with 1" in holder.do("polity log address")
 
 
 def test_the_witness_sees_the_shortest_overlap(site: Site, witness: Witness) -> None:

@@ -461,3 +461,12 @@ def test_the_earlier_script_is_replaced_node_by_node(site: Site) -> None:
     assert write(site, "later") == db2.address
     assert "earlier" in items(site)
     assert OTHER_DATA in verdict(db1)
+
+
+def test_the_standby_replaces_a_primary_that_hangs(site: Site) -> None:
+    db1, db2 = site["db1"], site["db2"]
+    follow(db1)
+    wait_until_standing_by(site, "db1")
+    db2.do(f"kill -STOP {db2.read(f'{DATA}/postmaster.pid').split()[0]}")
+    assert write(site, "unstuck") == db1.address
+    assert "no response" in db1.do("polity log postgresql")

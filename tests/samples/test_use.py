@@ -170,6 +170,7 @@ def test_one_node_handles_an_event(agents: Site) -> None:
 def test_a_unit_tied_to_a_role_runs_on_one_node_and_moves_when_stopped(agents: Site) -> None:
     for host in agents.hosts:
         host.install("/usr/local/bin/run-web", WEB, mode=0o755)
+        host.install("/usr/local/bin/check-web", "#!/bin/sh\necho $POLITY_TERM >/run/checked\n", mode=0o755)
         host.install(
             "/etc/systemd/system/web.service",
             "[Service]\nExecStart=/usr/local/bin/run-web\n[Install]\nWantedBy=multi-user.target\n",
@@ -197,11 +198,14 @@ def test_a_unit_tied_to_a_role_runs_on_one_node_and_moves_when_stopped(agents: S
     wait_for(moved, 30, "one node to run it", seen=seen)
     assert all(host.property("web", "ActiveState") == "active" for host in agents.hosts)
     first = holders[-1]
+    wait_for(lambda: first.read("/run/checked"), 30, "a health check", seen=seen)
+    assert [host for host in agents.hosts if host.read("/run/checked")] == [first]
     began = time.monotonic()
     first.do("systemctl stop web")
     assert time.monotonic() - began < 15
     assert (first.property("web", "ActiveState"), first.property("web", "Result")) == ("inactive", "success")
     wait_for(moved, 20, "another node to run it", seen=seen)
+    assert "stopped by SIGTERM" in first.do("polity log web")
     # A shutdown respects the order of units, so the role is given back before Serf stops.
     first.do("systemctl start web")
     second = holders[-1]
