@@ -119,7 +119,7 @@ def test_a_command_does_not_run_on_unchecked(tmp_path: Path) -> None:
 @pytest.mark.parametrize("trap", ["exit 0", ""], ids=["it ends well", "it needs KILL"])
 def test_a_command_that_reaches_its_time_limit_ends_with_124(tmp_path: Path, trap: str) -> None:
     command = shell(f"trap '{trap}' TERM; sleep 60")
-    ended = run(make_runner(tmp_path, *command, bounds=Bounds(kill_grace_s=0.2), max_runtime_s=0.3))
+    ended = run(make_runner(tmp_path, *command, bounds=Bounds(600, 1200, 0.2), max_runtime_s=0.3))
     assert ended == Ended(124, timed_out_s=0.3)
 
 

@@ -21,7 +21,7 @@ PAGE = "floating-address"
 BOOT_ID = "/proc/sys/kernel/random/boot_id"
 PROCESSES = """
 polity=$(systemctl show --property=MainPID --value address)
-watchdog=$(pgrep -P $polity)
+watchdog=$(pgrep --oldest -P $polity)
 command=$(pgrep -P $watchdog)
 """
 

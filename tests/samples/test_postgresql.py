@@ -464,9 +464,10 @@ def test_the_earlier_script_is_replaced_node_by_node(site: Site) -> None:
 
 
 def test_the_standby_replaces_a_primary_that_hangs(site: Site) -> None:
-    db1, db2 = site["db1"], site["db2"]
-    follow(db1)
-    wait_until_standing_by(site, "db1")
-    db2.do(f"kill -STOP {db2.read(f'{DATA}/postmaster.pid').split()[0]}")
-    assert write(site, "unstuck") == db1.address
-    assert "no response" in db1.do("polity log postgresql")
+    address = write(site, "stuck")
+    standby, primary = sorted(site.hosts[:2], key=lambda host: host.address == address)
+    follow(standby)
+    wait_until_standing_by(site, standby.name)
+    primary.do(f"kill -STOP {primary.read(f'{DATA}/postmaster.pid').split()[0]}")
+    wait_for(lambda: "no response" in standby.do("polity log postgresql"), 90, "the checks to fail")
+    assert write(site, "unstuck") == standby.address
