@@ -46,7 +46,7 @@ def measure_links(report, rounds):
 
 @contextmanager
 def _cluster():
-    with NetCluster(3) as cluster:
+    with NetCluster(3) as cluster, cluster.outside():  # sessions connect from the caller's namespace
         assert cluster["n1"].polity("found", "--expect", "3", "--min-votes", "2", "--wait").returncode == 0
         reached = "n1, n2, n3 can be reached"
         wait_for(lambda: all(reached in it.polity("doctor").stdout for it in cluster.nodes), 30, reached)
