@@ -68,7 +68,10 @@ class Validity:
             self.over.set()
             callbacks, self._callbacks = self._callbacks, []
         # A thread of its own: a slow callback or log must not delay the deadlines of other holds.
-        start_thread("polity loss", self._report_loss, held, callbacks)
+        try:
+            start_thread("polity loss", self._report_loss, held, callbacks)
+        except RuntimeError:  # an error would end the caller, a thread that serves the other holds too
+            self._report_loss(held, callbacks)
 
     def on_loss(self, callback: Callable[[], object]) -> None:
         with self._lock:
