@@ -153,7 +153,8 @@ def test_a_command_that_shuts_down_is_stopped_and_not_unhealthy(tmp_path: Path, 
 
 def test_a_signal_counts_although_the_command_is_being_stopped_already(tmp_path: Path) -> None:
     """Otherwise a job with --retries would start again."""
-    command = shell(f"trap 'trap \"\" TERM; kill {os.getpid()}; exit' TERM; echo >{tmp_path}/up; sleep 60")
+    trap = f'trap "" TERM; kill {os.getpid()}; exit'
+    command = shell(f"trap '{trap}' TERM; echo >{tmp_path}/up; while :; do sleep 0.02; done")
     check = quick(f"test ! -e {tmp_path}/up", retries=1)
     ended = run(make_runner(tmp_path, *command, health=check))
     assert (ended.stopped_by, ended.reason) == (signal.SIGTERM, "unhealthy: the check ended with 1")
