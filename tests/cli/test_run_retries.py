@@ -76,7 +76,7 @@ def test_a_rerun_leaves_a_running_attempt_and_a_later_slot_alone(nodes: DevClust
 @pytest.mark.slow
 def test_a_second_attempt_of_one_process_gets_the_signals_of_the_first(nodes: DevCluster) -> None:
     """The first attempt reaches its time limit, which is a failure."""
-    work = "grep -E '^Sig(Ign|Blk)' /proc/$$/status; [ $POLITY_ATTEMPT = 2 ] || exec sleep 100"
+    work = "grep -E '^Sig(Ign|Blk)' /proc/self/status; [ $POLITY_ATTEMPT = 2 ] || exec sleep 100"
     line = ("run", "alone", "--slot-id", "1", *RETRY, "--max-runtime", "2")
     masks = run(nodes["n1"], *line, "--", "sh", "-c", work, code=0)[0].splitlines()
     assert len(masks) == 4
