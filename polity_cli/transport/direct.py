@@ -48,6 +48,8 @@ _MANY_QUERY_AFTER_S = 2.0
 """The delay for messages about many roles, which take longer to answer. An answer by Serf has room for only a
 few roles, so one Serf query would lead to hundreds more."""
 _MANY = (ListBallots, ListRegisters, ListLeases, PrepareMany, AcceptMany, RenewMany)
+_FEW_NODES, _STAGGER_PER_NODE_S = 10, 0.05
+"""Slow voters are slow for all nodes at once, and Serf carries 20 queries a second for the whole cluster."""
 _SEND_TIMEOUT_S = 1.0
 """An agent that leaves a full socket unread for this long hangs."""
 _PROOF_TIMEOUT_S = 2.0
@@ -227,6 +229,8 @@ class _Request:
         self.query_at_s = now_s + self.wait_s
         self.needs_query = False
         self.is_queried = False
+        self.may_be_staggered = True
+        """False once the query has been delayed, or the agent has failed to reach a node."""
 
     def give_up(self) -> None:
         """Stop relying on direct answers. They still count if they arrive."""
@@ -395,11 +399,19 @@ class DirectNetwork:
             request.needs_query = True
             if self.spares_serf:
                 request.is_queried = True
+            elif stagger_s := self._stagger_s(request):
+                request.query_at_s, request.may_be_staggered = now_s + stagger_s, False
             elif self._by_serf.is_for_holder or self._may_query():
                 request.is_queried = True
                 self._ask_by_serf(request.message, request.again)
             else:  # the node has no budget left
                 request.query_at_s = now_s + random.uniform(GOSSIP_TICK_S / 2, GOSSIP_TICK_S)
+
+    def _stagger_s(self, request: _Request) -> float:
+        """In a large cluster, a query that only slow answers have caused waits for a random time."""
+        more = len(self.last_members) - _FEW_NODES
+        is_hurried = self._by_serf.is_for_holder or not (request.may_be_staggered and self._link.is_open)
+        return 0.0 if is_hurried or more <= 0 else random.uniform(0, more * _STAGGER_PER_NODE_S)
 
     def _wait(self, until_s: float) -> None:
         """Wait until the agent or Serf has an answer, but no longer than `until_s`."""
@@ -420,6 +432,7 @@ class DirectNetwork:
             request = self._requests.get(number)
             if request is not None:
                 request.record(node, bool(answer))
+                request.may_be_staggered &= answer is not None
                 if not request.silent:
                     del self._requests[number]
             if not answer:

@@ -288,3 +288,21 @@ def test_an_agent_that_hangs_does_not_stop_commands(tmp_path):
         for network in networks:
             earlier.callback(network.close)
         assert {network.has_agent for network in networks} == {True, False}
+
+
+@pytest.mark.parametrize(
+    ("is_holder", "is_unreachable", "queries"), [(False, False, 0), (True, False, 1), (False, True, 1)]
+)
+def test_in_a_large_cluster_slow_answers_bring_the_query_later(
+    network, link, serf, monkeypatch, is_holder, is_unreachable, queries
+):
+    monkeypatch.setattr(direct.random, "uniform", max)
+    serf.last_members += tuple(Node(f"other{number}", "alive", False) for number in range(97))
+    serf.is_for_holder = is_holder
+    network.ask(READ, again=False)
+    if is_unreachable:
+        link.answers += [(1, "n2", None), (1, "n3", None)]
+    network.listen(4)
+    assert len(serf.asked) == queries
+    network.listen(1)
+    assert len(serf.asked) == 1
