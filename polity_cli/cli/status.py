@@ -56,7 +56,8 @@ def status(strict: bool, shows_all: bool, watch: bool, as_json: bool, location: 
         error, work = view.error, view.work
         if error is None and work is not None and work.level in (Level.ERROR, *[Level.WARNING] * strict):
             error = WorkNotDone(work.headline[0].lower() + work.headline[1:])
-        answer = Answer(_data(view), "\n".join(screen(view, shows_all=shows_all)), error)
+        data = {"outcome": "error"} if view.data["outcome"] == "error" else _data(view)
+        answer = Answer(data, "\n".join(screen(view, shows_all=shows_all)), error)
         return invocation.report(answer, is_error_shown=isinstance(error, WorkNotDone))
 
 

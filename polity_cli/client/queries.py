@@ -18,7 +18,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Received
 from polity_cli.wire import codec, electorate_codec
 
-R = TypeVar("R", m.RoleList, m.RegisterList, m.TenureList, m.Lease, m.State)
+R = TypeVar("R", m.RoleList, m.RegisterList, m.TenureList, m.Lease, m.LeaseList, m.State)
 
 NOBODY_ANSWERED = "no voter of this cluster answered"
 _MOST_ASKS = 6
@@ -255,6 +255,13 @@ def renew(
 def leases(voters: Broadcaster, electorate: Electorate, role: str, *, deadline: Deadline) -> list[m.Lease]:
     """Return the latest lease of a role that each voter of a quorum knows. Raises NoQuorum."""
     return _leases(voters, electorate, lambda head: m.AskLease(*head, role), deadline)
+
+
+def list_leases(voters: Broadcaster, electorate: Electorate, *, deadline: Deadline) -> list[m.LeaseList]:
+    """Return the running leases and places that each voter of a quorum knows. Raises NoQuorum."""
+    voters.start()
+    voters.electorate = electorate
+    return _of_quorum(voters, lambda head: m.ListLeases(*head), m.LeaseList, deadline, "try again")
 
 
 def _leases(

@@ -20,7 +20,7 @@ from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.paths import file_of
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry
-from polity_cli.consensus.messages import NO_POLITY, Lease, Register
+from polity_cli.consensus.messages import NO_POLITY, Lease, Register, RunningLease
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict
 from polity_cli.consensus.places import Place
@@ -456,6 +456,11 @@ class Session:
         role = self.names.name_of(role, deadline=deadline)
         with self._following(deadline) as electorate:
             return queries.leases(self.voters, electorate, role, deadline=deadline)
+
+    def list_leases(self, deadline: Deadline) -> list[tuple[RunningLease, ...]]:
+        """See `queries.list_leases`."""
+        with self._following(deadline) as electorate:
+            return [it.leases for it in queries.list_leases(self.voters, electorate, deadline=deadline)]
 
     @contextmanager
     def _following(self, deadline: Deadline) -> Iterator[Electorate]:

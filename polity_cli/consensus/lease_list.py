@@ -5,15 +5,15 @@ term, or a lease of ELECTORATE for at least as long. A later term is enough, bec
 lease only after all earlier commands have ended (`run/handover.py`). The lease of ELECTORATE delays the
 take-overs of all roles, so a list uses it only for the leases that do not fit into a message.
 
-Each function here returns a list that covers all leases that it was given. Places of waiters (`places.py`)
+Each list that is made here covers all leases that it was made from. Places of waiters (`places.py`)
 need no cover: they come along if there is room.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from polity_cli.consensus.messages import RunningLease
 from polity_cli.consensus.places import is_place
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import ELECTORATE, MAX_NODE_BYTES, MAX_ROLE_BYTES
 
 _MOST_LEASES = 500
 """The decoder refuses arrays of more than 512 short entries."""
@@ -35,10 +35,20 @@ def fitting(leases: Iterable[RunningLease], message_bytes: int) -> tuple[Running
     named: list[RunningLease] = []
     room, rest_ms = message_bytes - _RESERVED_BYTES, 0
     for lease in sorted(leases, key=lambda lease: (is_place(lease.role), -lease.left_ms)):
-        size = _LEASE_BYTES + len(lease.role.encode()) + len(lease.node.encode())
+        size = _size(lease)
         if lease.role != ELECTORATE and size <= room and len(named) < _MOST_LEASES:
             named.append(lease)
             room -= size
         elif not is_place(lease.role):
             rest_ms = max(rest_ms, lease.left_ms)
     return (*named, RunningLease(ELECTORATE, _ANY_NODE, 0, rest_ms)) if rest_ms else tuple(named)
+
+
+def may_be_cut(leases: Collection[RunningLease], message_bytes: int) -> bool:
+    """Whether `fitting` may have left places out, for a message of this size or of ample size."""
+    room = message_bytes - _RESERVED_BYTES - sum(_size(it) for it in leases if it.role != ELECTORATE)
+    return len(leases) >= _MOST_LEASES or 0 <= room < _LEASE_BYTES + MAX_ROLE_BYTES + MAX_NODE_BYTES
+
+
+def _size(lease: RunningLease) -> int:
+    return _LEASE_BYTES + len(lease.role.encode()) + len(lease.node.encode())

@@ -110,8 +110,12 @@ class RecentChanges:
         *,
         may_ask: bool = True,
         services: Collection[str] = (),
+        running: Collection[str] = (),
     ) -> None:
-        """Read the logs of the roles whose tenure has changed. With `may_ask`, also ask the voters."""
+        """Read the logs of the roles whose tenure has changed. With `may_ask`, also ask the voters.
+
+        The leases of the `running` roles are known to run.
+        """
         before, self._services = self._services, services
         for role in self._tenures.keys() - tenures.keys():
             self._forget(role)
@@ -120,7 +124,7 @@ class RecentChanges:
                 self._read_ledger(session, role, tenure)
         if may_ask:
             self._ask_voters(session)
-            self._check_leases(session)
+            self._check_leases(session, running)
         self._changes = {(change.role, change.term): change for change in self.newest()}
 
     def _read_ledger(self, session: Session, role: str, tenure: Tenure) -> None:
@@ -166,14 +170,14 @@ class RecentChanges:
                 with suppress(NoQuorum):  # a long log may take hooks too long, now as in the next update
                     self._store(role, tenure, read_log(session, role, tenure, 1, deadline=self._answer_by()))
 
-    def _check_leases(self, session: Session) -> None:
+    def _check_leases(self, session: Session, running: Collection[str]) -> None:
         """Find the commands whose nodes have died, which changes no tenure."""
         deadline = self._answer_by()
         with suppress(NoQuorum):  # the next update asks again
             for role, runs in self._slots.items():
-                self._slots[role] = judged_by_lease(
-                    session, role, self._tenures[role], runs, deadline=deadline
-                )
+                if role not in running:
+                    tenure = self._tenures[role]
+                    self._slots[role] = judged_by_lease(session, role, tenure, runs, deadline=deadline)
 
     def _answer_by(self) -> Deadline:
         return Deadline(_ASK_ONCE_FOR_S if self._is_once else ANSWER_S)

@@ -44,6 +44,7 @@ class IdleRoles:
     def __init__(self) -> None:
         self._idle: dict[tuple[str, Tenure], str] = {}
         self._services: Collection[str] = ()
+        self._running: Collection[str] = ()
         self._origins: dict[tuple[str, Tenure], _Origin] = {}
         self._queue: dict[tuple[str, Tenure], None] = {}
         """The tenures to check, the one that has waited longest first."""
@@ -55,19 +56,28 @@ class IdleRoles:
         timeout_s: float,
         *,
         services: Collection[str] = (),
+        running: Collection[str] = (),
+        unattended: Collection[str] = (),
     ) -> dict[str, str]:
         """Return the idle roles, each with LEASE_OVER or NO_RUN.
 
-        A role that seems newly idle is checked twice, with a pause. Each pass may take `timeout_s`. The roles
-        that a pass does not reach keep their state, and come first in the next call.
+        The leases of the `running` roles are known to run, and no run stands by for the `unattended` ones.
+
+        A role that seems newly idle is checked twice, with a pause if a run may just be taking it. Each pass
+        may take `timeout_s`. The roles that a pass does not reach keep their state, and come first next time.
         """
-        self._services = services
+        self._services, self._running = services, running
         current = dict.fromkeys(item for item in tenures.items() if self._may_be_idle(*item))
         self._queue = {key: None for key in self._queue if key in current} | current
         self._origins = {key: origin for key, origin in self._origins.items() if key in current}
         self._idle = {key: why for key, why in self._idle.items() if key in current}
         if suspects := self._first_pass(session, Deadline(timeout_s)):
-            sleep(_SETTLE_S)
+            # A run that has marked its tenure but has no lease yet has left the queue.
+            if any(
+                role not in unattended or (tenure.is_leased and why == NO_RUN)
+                for (role, tenure), why in suspects.items()
+            ):
+                sleep(_SETTLE_S)
             self._second_pass(session, suspects, Deadline(timeout_s))
         return {role: why for (role, _), why in self._idle.items()}
 
@@ -75,22 +85,22 @@ class IdleRoles:
         needs_run = role in self._services or tenure.is_of_a_run or _entry(tenure).is_transfer
         return needs_run and not tenure.is_vacant
 
-    def _first_pass(self, session: Session, deadline: Deadline) -> list[tuple[str, Tenure]]:
+    def _first_pass(self, session: Session, deadline: Deadline) -> dict[tuple[str, Tenure], str]:
         """Drop the roles that work again, and return the roles that seem newly idle."""
-        suspects = []
+        suspects = {}
         with suppress(NoQuorum):
             for key in list(self._queue):
                 if not deadline.left_s():
                     break
                 self._queue[key] = self._queue.pop(key)
-                if self._why_idle(session, *key, deadline) is None:
+                if (why := self._why_idle(session, *key, deadline)) is None:
                     self._idle.pop(key, None)
                 elif key not in self._idle:
-                    suspects.append(key)
+                    suspects[key] = why
         return suspects
 
     def _second_pass(
-        self, session: Session, suspects: Sequence[tuple[str, Tenure]], deadline: Deadline
+        self, session: Session, suspects: Collection[tuple[str, Tenure]], deadline: Deadline
     ) -> None:
         with suppress(NoQuorum):
             for role, tenure in suspects:
@@ -99,19 +109,24 @@ class IdleRoles:
                     self._idle[role, tenure] = why
 
     def _why_idle(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> str | None:
+        if role in self._running:
+            return None
         own = own_voter.running_lease(session, role)
         if own and own.term == tenure.term:
             return None
         if not tenure.is_of_a_run and not self._origin(session, role, tenure, deadline).is_from_run:
             return None
         leases = session.leases(role, deadline=deadline)
+        may_run = any(lease.left_s or lease.older_s for lease in leases)
         if any(lease.term >= tenure.term for lease in leases):
-            return LEASE_OVER if lease_is_over(tenure, leases) else None
+            # Neither --keep nor a run of an earlier version marks its tenure, but a service needs a run.
+            is_over = lease_is_over(tenure, leases) or (role in self._services and not may_run)
+            return LEASE_OVER if is_over else None
         origin = self._origin(session, role, tenure, deadline)
         if time() < origin.at + _START_S:
             return None
         if tenure.is_leased:
-            return None if any(lease.left_s or lease.older_s for lease in leases) else NO_RUN
+            return None if may_run else NO_RUN
         if not origin.is_from_run:  # the library's `elect(slot=)` takes no lease
             return None
         return (

@@ -10,8 +10,9 @@ from typing import NamedTuple
 from polity_cli.client.explain import recall_words
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.slot import NO_SLOT
+from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind
-from polity_cli.run.reasons import Cause, ending_of
+from polity_cli.run.reasons import Cause, ended_with, ending_of
 from polity_cli.run.slots.slot_user import split_note
 from polity_cli.status.idle import LEASE_OVER
 from polity_cli.status.judge_jobs import judge_job
@@ -56,13 +57,9 @@ def judge(roles: Iterable[RoleFacts], now_s: float, voters: Voters | None = None
             vacant.append(facts.role)
         problems += found
     if voters is not None and voters.spare == 0:
-        text = f"the quorum has nothing to spare: if one more of the {voters.population} voters fails"
-        text = text if voters.population > 1 else "the quorum has nothing to spare: if the only voter fails"
-        problems.append(
-            Problem(
-                Level.WARNING, "no_spare", None, f"{text}, all work stops", voters.advice or "`polity voters`"
-            )
-        )
+        voter = "one more voter" if voters.population > 1 else "the only voter"
+        text = f"the quorum has nothing to spare: if {voter} fails, all work stops"
+        problems.append(Problem(Level.WARNING, "no_spare", None, text, voters.advice or "`polity voters`"))
     return Work(sorted(problems, key=lambda it: it.level is not Level.ERROR), services, jobs, held, vacant)
 
 
@@ -104,7 +101,7 @@ def _judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Proble
 def _down(facts: RoleFacts, seat: SeatFacts) -> Problem:
     role = facts.role
     last = next((entry.holder for entry in seat.log[1:2]), None)
-    reason = _reason(seat, 0) or (f"its command ended with {code}" if (code := seat.tenure.exit_code) else "")
+    reason = _reason(seat, 0)
     cause = f": {f'on {last}, ' if last else ''}{reason}" if reason else ""
     if facts.waiting:
         hint = f"{', '.join(facts.waiting)} stand by, but start nothing: see the output of their runs"
@@ -122,9 +119,10 @@ def _crashes(seat: SeatFacts, now_s: float) -> list[tuple[str, str]]:
     for index, (after, entry) in enumerate(zip(seat.log, seat.log[1:], strict=False)):
         if entry.holder is None:
             continue
-        if not _is_failure(after.reason) or after.at - entry.at > _BRIEF_S:
+        reason = _reason(seat, index)
+        if not _is_failure(reason) or after.at - entry.at > _BRIEF_S:
             break
-        crashes.append((entry.holder, _reason(seat, index)))
+        crashes.append((entry.holder, reason))
         longest_s = max(longest_s, after.at - entry.at)
     is_steady = not seat.tenure.is_vacant and _age_s(seat, now_s) > max(_STEADY_S, 2 * longest_s)
     return crashes if len(crashes) >= _CRASHES and not is_steady else []
@@ -164,4 +162,9 @@ def _age_s(seat: SeatFacts, now_s: float) -> float:
 
 
 def _reason(seat: SeatFacts, index: int) -> str:
-    return split_note(seat.log[index].reason)[0] if index < len(seat.log) else ""
+    """The voters that were asked may lack the reason of a vacancy, but not its exit code."""
+    if index >= len(seat.log):
+        return "" if seat.tenure.exit_code is None else ended_with(seat.tenure.exit_code)
+    entry = seat.log[index]
+    code = Tenure(entry.term, entry.holder, entry.claim).exit_code
+    return split_note(entry.reason)[0] or ("" if code is None else ended_with(code))

@@ -31,8 +31,10 @@ def judge_job(facts: RoleFacts, now_s: float) -> tuple[ScheduledJob, list[Proble
     state, text = _state_of(last, is_recorded=use is not None), ""
     hint = f"`polity slots {shell_word(role)}` lists its latest runs"
     if last is not None and state in ("failed", "cut_off"):
-        text = f"{role} {last.how_it_ended}{f' on {last.node}' if last.node else ''}, in the slot {last.slot}"
-        hint += ". To make up for this one, run its line by hand with --rerun" * (use is not None)
+        text = (
+            f"{role}, in the slot {last.slot}{f' on {last.node}' if last.node else ''}, {last.how_it_ended}"
+        )
+        hint += ". To repeat this one, run its line with --rerun" * (use is not None)
     if last is not None and state == "running" and times and is_after(times.latest, last.slot):
         state = "overrun"
         text = f"{role} still runs on {last.node} for the slot {last.slot}, and {times.latest} is due"
@@ -44,7 +46,7 @@ def judge_job(facts: RoleFacts, now_s: float) -> tuple[ScheduledJob, list[Proble
         state = "missed"
         before = f"; the last was {seat.tenure.slot}" if seat.tenure.slot else ""
         text = f"{role} has missed the slot {times.due} of '{line}'{before}"
-        hint = "check that cron runs its line on some node, and cron's mail. `polity forget` retires a role"
+        hint = "check the crontabs and cron's mail. `polity forget` retires a role"
         if not seat.tenure.is_vacant:
             hint = f"{seat.tenure.holder} holds the role. If no command runs there: "
             hint += f"`{recall_words(seat.name, seat.tenure)}`"

@@ -11,6 +11,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind, uses_in
 from polity_cli.status.changes import RecentChanges
 from polity_cli.status.idle import IdleRoles
+from polity_cli.status.leases import Leases, read_leases
 from polity_cli.status.work import RoleFacts, SeatFacts
 from polity_cli.system.clock import Deadline
 
@@ -40,12 +41,17 @@ class Survey:
         services = {
             name for name, role in role_of.items() if role in uses and uses[role].kind is Kind.SERVICE
         }
-        self.changes.update(session, tenures, may_ask=may_ask, services=services)
+        running, waiting = read_leases(session, tenures) if may_ask else Leases()
+        self.changes.update(session, tenures, may_ask=may_ask, services=services, running=running)
         idle: Mapping[str, str] = {}
         if may_ask:
             deadline = Deadline(_ONCE_S if self._is_once else _QUEUES_S)
-            self.waiting = waiting_by_role(session, tenures, deadline, also=services)
-            idle = self._idle.find(session, tenures, _ONCE_S if self._is_once else _IDLE_S, services=services)
+            self.waiting = waiting or waiting_by_role(session, tenures, deadline, also=services)
+            unattended = {name for name, role in role_of.items() if self.waiting.get(role) == []}
+            idle_s = _ONCE_S if self._is_once else _IDLE_S
+            idle = self._idle.find(
+                session, tenures, idle_s, services=services, running=running, unattended=unattended
+            )
         members = session.last_members or session.members()
         seats = defaultdict(list)
         for name, tenure in tenures.items():

@@ -45,6 +45,7 @@ from tests.bench.load import measure_load
 from tests.bench.queue import measure_queue
 from tests.bench.recipes import measure_recipes
 from tests.bench.soak import measure_long_life
+from tests.bench.status import measure_status
 from tests.bench.takeover import measure_busy_machine, measure_packet_loss, measure_take_overs
 from tests.bench.ticks import moments, wait_for_moment
 from tests.netns.outages import LEASE_S
@@ -77,6 +78,7 @@ def main() -> None:
             "jobs",
             "recipes",
             "fleet",
+            "status",
         ),
         default="elections",
         help="elections; how long a role has no living holder (needs root); many roles and voters; "
@@ -91,6 +93,7 @@ def main() -> None:
         "many cron jobs at the same second; "
         "how soon the samples are back after a pulled plug (needs root); "
         "five voters among 100 nodes; "
+        "`polity status` for 500 roles; "
         "or whether 100,000 elections in one process leave memory and open files where they were",
     )
     parser.add_argument("--quick", action="store_true", help="a quarter of the rounds, or a tenth")
@@ -105,7 +108,7 @@ def main() -> None:
     parser.add_argument(
         "--only-writer", action="store_true", help="of busy: load the disk, but not the cores"
     )
-    parser.add_argument("--nodes", type=int, default=100, metavar="N", help="of fleet: its size [100]")
+    parser.add_argument("--nodes", type=int, default=100, metavar="N", help="of fleet and status [100]")
     parser.add_argument("--part", action="append", choices=PARTS, help="of fleet: only this part")
     options = parser.parse_args()
     if not FEWEST_NODES <= options.nodes <= MAX_NODES:
@@ -119,6 +122,8 @@ def main() -> None:
         measure_recipes(report, 2 if options.quick else 10)
     elif options.what == "fleet":
         measure_fleet(report, options.nodes, options.part or PARTS, options.quick)
+    elif options.what == "status":
+        measure_status(report, options.nodes, 3 if options.quick else 9)
     elif options.what == "busy":
         measure_busy_machine(report, 30 if options.quick else 600, options.lease, options.only_writer)
     elif options.what == "idle":

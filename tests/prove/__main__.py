@@ -29,7 +29,7 @@ from tests.model.takeover.space import check as check_takeover
 from tests.planted_bugs.checks import Finding, RandomRuns, RandomScripts
 from tests.planted_bugs.registry import all_bugs
 from tests.simulation.campaign import CHANGES, campaign, explain
-from tests.simulation.runs import retry_bugs
+from tests.simulation.runs import retry_bugs, status, status_bugs
 from tests.simulation.runs.beats import DRAWS
 from tests.simulation.runs.retries import failure_of
 
@@ -57,6 +57,7 @@ def main() -> int:
     )
     parser.add_argument("--full", action="store_true", help="also explore the cases that take minutes")
     parser.add_argument("--retries", type=int, default=100, help="random retries (default %(default)s)")
+    parser.add_argument("--status", type=int, default=30, help="random outages (default %(default)s)")
     parser.add_argument("--brief", action="store_true", help="do not print how each bug shows itself")
     parser.add_argument("--without-bugs", action="store_true", help="plant no bugs; the test suite does")
     parser.add_argument(
@@ -75,6 +76,7 @@ def main() -> int:
         schedules("S1-S3, S5, L1: random reconfigurations", args.changes, jobs=args.jobs, shape=CHANGES),
         scripts(args.scripts),
         beats(args.beats, jobs=args.jobs),
+        outages(args.status, with_bugs=not args.without_bugs, jobs=args.jobs),
     ):
         for row in part:
             print(f"[{time.monotonic() - began:5.0f} s] {row.what}: {row.extent}: {row.result}", flush=True)
@@ -204,6 +206,20 @@ def retries(count: int, *, with_bugs: bool, jobs: int) -> Iterator[Row]:
     yield Row(
         "A1-A4, L: random retries", f"{count:,} schedules", "BROKEN" if failure else "kept", not failure
     )
+
+
+def outages(count: int, *, with_bugs: bool, jobs: int) -> Iterator[Row]:
+    """`polity status` beside what really runs: each fault by itself, random faults, and planted bugs."""
+    scripts = [*(status.Script(((fault,),)) for fault in status.Fault), *range(count)]
+    names = list(status_bugs.BUGS) * with_bugs
+    with multiprocessing.get_context("fork").Pool(jobs) as pool:
+        for name, is_found in zip(names, pool.imap(status_bugs.is_found, names), strict=True):
+            yield Row(f"bug: {name}", "1 schedule", "found" if is_found else "NOT FOUND", is_found)
+        failure = next(filter(None, pool.imap(status.failure_of, scripts)), "")
+    if failure:
+        print(failure)
+    result = "BROKEN" if failure else "kept"
+    yield Row("W1-W3: the status under faults", f"{len(scripts):,} schedules", result, not failure)
 
 
 def _find(planted: tuple[str, int], *, with_trace: bool) -> Finding:

@@ -92,6 +92,22 @@ def test_a_take_over_that_is_just_happening_does_not_count(cluster, monkeypatch)
     assert after(cluster, 6) is None
 
 
+def test_a_service_is_idle_once_a_command_with_keep_has_ended(cluster):
+    run(cluster, leased=False)
+    session = cluster.session("n2")
+    assert IdleRoles().find(session, session.holders(), 5, services={"web"}) == {}
+    cluster.sleep(6)
+    assert IdleRoles().find(session, session.holders(), 5, services={"web"}) == {"web": LEASE_OVER}
+
+
+def test_no_take_over_is_awaited_if_nobody_stands_by(cluster, monkeypatch):
+    run(cluster)
+    cluster.sleep(6)
+    monkeypatch.delattr(idle, "sleep")
+    session = cluster.session("n2")
+    assert IdleRoles().find(session, session.holders(), 5, unattended={"web"}) == {"web": LEASE_OVER}
+
+
 def test_a_role_stays_idle_while_no_quorum_answers(cluster):
     run(cluster)
     roles, session = IdleRoles(), cluster.session("n2")

@@ -5,8 +5,9 @@ from itertools import count
 
 import pytest
 
+from polity_cli.client.session import Session
 from polity_cli.consensus.places import Place
-from polity_cli.status import idle, status
+from polity_cli.status import idle, leases, status, survey
 from polity_cli.system.clock import Deadline
 from tests.status.histories import History
 
@@ -71,3 +72,29 @@ def test_a_costly_read_is_cached_for_longer(cluster, monkeypatch, takes_s, pause
     assert reader.read() is view
     cluster.sleep(0.2)
     assert reader.read() is not view
+
+
+@pytest.mark.parametrize("is_cut", [False, True], ids=["a whole list", "a list that is cut"])
+def test_a_non_voter_reads_leases_and_queues_from_one_list(cluster, monkeypatch, is_cut):
+    """The simulated voters answer with as little room as by Serf."""
+    monkeypatch.setattr(Session, "has_agent", True)
+    monkeypatch.setattr(leases, "_FEW_ROLES", 0)
+    session, roles = cluster.session("n1"), [f"r{number}" for number in range(9 if is_cut else 2)]
+    for role in ("dead", *roles):
+        session.elect(role, leased=True)
+        session.renew(role, 1, 1 if role == "dead" else 600, deadline=Deadline(5))
+    for role in roles:
+        session.renew_place(role, Place("n2", 0, 2, 0), 600, deadline=Deadline(5))
+    cluster.sleep(10)
+    asked, shipped = [], Session.leases
+    monkeypatch.setattr(
+        Session, "leases", lambda it, role, **options: asked.append(role) or shipped(it, role, **options)
+    )
+    if not is_cut:
+        monkeypatch.delattr(survey, "waiting_by_role")
+    rows = status.Status(cluster.settings("n4")).read().data["roles"]
+    assert [(row["waiting"], row["idle"]) for row in rows] == [
+        ([], "lease_over"),
+        *[(["n2"], None)] * len(roles),
+    ]
+    assert set(asked) == {"dead"}

@@ -1,0 +1,156 @@
+"""The screen of `polity status`, its options and its exit codes."""
+
+import json
+import time
+from math import ceil
+
+import pytest
+from click.testing import CliRunner
+
+from polity_cli.cli import status as command
+from polity_cli.cli.interruption import Interruption
+from polity_cli.cli.status_text import screen
+from polity_cli.errors import NoQuorum
+from polity_cli.run.slots.runs import Fate
+from polity_cli.status.idle import LEASE_OVER
+from polity_cli.status.judge import Voters, judge
+from polity_cli.status.status import View
+from tests.status.facts import NOW, YESTERDAY, crashes, ended, held, job, service
+from tests.status.statuses import STATUS
+from tests.support.commands import answer_of, environment, polity
+
+WELL = [service(held("db1")), service(held("db1"), role="address"), job()]
+ALONE = [service(held("db1"), waiting=[])]
+DOWN = [service(held("db1"), ended(1, 99), role=role, waiting=[]) for role in ("web", "address")]
+DEAD = [
+    service(held("db1"), role=role, idle=LEASE_OVER, gone=", and is failed in Serf")
+    for role in ("web", "address")
+]
+
+
+def view_of(roles, spare=1):
+    work = judge(roles, NOW, Voters(3, spare, ""))
+    nodes = [
+        {"node": it["node"], "status": it["status"], "is_voter": True}
+        for it in STATUS["electorate"]["voters"]
+    ]
+    return View(STATUS | {"work": work.data(), "nodes": nodes}, b"", work)
+
+
+def test_the_screen_when_all_is_well(monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setenv("TZ", "UTC")
+        time.tzset()
+        lines = screen(
+            view_of([*WELL, service(held("db1"), ended(0, 5), role="hello", use=None)]), shows_all=False
+        )
+    time.tzset()
+    assert lines == [
+        "All work is being done: 2 services and 1 job",
+        "",
+        "SERVICE  STATE    HOLDER  SINCE             STANDBYS",
+        "web      running  db1     2026-11-24 01:30  db2, db3",
+        "address  running  db1     2026-11-24 01:30  db2, db3",
+        "",
+        "JOB     STATE  LAST                     NEXT",
+        "backup  done   2026-11-24 03:00 on db2  2026-11-25 03:00",
+        "",
+        "Vacant locks and other roles: hello",
+        "",
+        "2 of 3 voters answer; 0 may fail",
+        "  voters, alive: n1, n2",
+        "  voters, failed: n3",
+    ]
+
+
+@pytest.mark.parametrize("columns", [80, 100])
+@pytest.mark.parametrize(
+    "roles",
+    [WELL, [service(*crashes(3)), *WELL[1:]], [*DOWN, job(slot=YESTERDAY)], [*DEAD, job(Fate.CUT_OFF)]],
+    ids=["well", "a bad deploy", "all stopped", "a dead holder"],
+)
+def test_the_three_recipes_fit_one_screen(roles, columns):
+    lines = screen(view_of(roles, spare=0), shows_all=False)
+    assert sum(ceil(len(line) / columns) or 1 for line in lines) <= 24, "\n".join(lines)
+
+
+def test_hostile_names_stay_text():
+    name = "x\x1b[2J\nFAIL\u202e"
+    roles = [
+        service(held(name), role=name, waiting=[name], unfit={name: name}),
+        service(held(name), ended(1, 99, name), role=f"{name}1"),
+        service(held(name), role=f"{name}2", use=None, idle=LEASE_OVER),
+        service(held(name), ended(0, 1), role=f"{name}3", use=None),
+        job(Fate.CUT_OFF, role=f"{name}4", reason=name),
+    ]
+    view = view_of(roles)
+    view.data["nodes"].append({"node": name, "status": "alive"})
+    assert all(line.isprintable() for line in screen(view, shows_all=True))
+
+
+@pytest.fixture
+def status(monkeypatch):
+    """Runs the command on these views in turn. Its last read is interrupted if it watches."""
+    monkeypatch.setattr(Interruption, "listen", lambda *_, **__: None)
+    monkeypatch.setattr(command, "sleep", lambda _: None)
+
+    def run(views, *words):
+        def read(_):
+            if not views:
+                raise KeyboardInterrupt
+            return views.pop(0)
+
+        monkeypatch.setattr(command.Status, "read", read)
+        return (
+            CliRunner().invoke(command.status, words, env=environment(), standalone_mode=False).return_value
+        )
+
+    return run
+
+
+@pytest.mark.parametrize(("roles", "codes"), [(WELL, [0, 0]), (ALONE, [0, 3]), (DOWN, [3, 3])])
+def test_exit_codes_without_and_with_strict(status, roles, codes):
+    assert [status([view_of(roles)], *words) for words in ([], ["--strict"])] == codes
+
+
+def test_a_role_that_is_not_well_is_never_cut_off_and_all_lists_the_rest(status, said):
+    roles = [*(job(role=f"job-{number}") for number in range(50)), job(code=7, role="last")]
+    status([view_of(roles)])
+    short = said.pop()
+    status([view_of(roles)], "--all")
+    assert "\nlast  " in short
+    assert "and 43 more; --all lists them" in short
+    assert (short.count("job-"), said.pop().count("job-")) == (7, 50)
+
+
+def test_json_has_the_problems(status, said):
+    assert status([view_of(DOWN)], "--json") == 3
+    answer = json.loads(said.pop())
+    assert (answer["exit_code"], answer["work"]["level"]) == (3, "error")
+    assert [(it["role"], it["kind"]) for it in answer["work"]["problems"]] == [
+        ("web", "down"),
+        ("address", "down"),
+    ]
+
+
+def test_watch_shows_each_change_once_and_outlasts_a_lost_quorum(status, said):
+    lost = View(STATUS | {"work": None, "outcome": "no_quorum"}, b"", None, NoQuorum("nobody answers"))
+    status([view_of(WELL), view_of(WELL), lost, view_of(DOWN)], "--watch")
+    assert [text.partition(":")[0] for text in said] == [
+        "All work is being done",
+        "Unknown",
+        "Work is not being done",
+    ]
+
+
+@pytest.fixture
+def said(monkeypatch):
+    said = []
+    for name in ("polity_cli.cli.terminal.write_answer", "polity_cli.cli.status.write_answer"):
+        monkeypatch.setattr(name, lambda text: said.append(text) or True)
+    return said
+
+
+def test_without_serf_nothing_is_green(tmp_path):
+    done = polity("status", "--json", POLITY_STATE_DIR=str(tmp_path))
+    assert (done.returncode, answer_of(done)["outcome"]) == (7, "error")

@@ -1,0 +1,45 @@
+"""Bugs in the judge of the work, each with a fault under which `status.py` must find it."""
+
+from math import inf
+from typing import NamedTuple
+
+import pytest
+
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.status import changes, idle, judge, judge_jobs
+from tests.simulation.runs.status import Fault, Script, failure_of
+
+
+class Bug(NamedTuple):
+    """`value` replaces the attribute `name` of `owner`, which breaks the `promise`."""
+
+    promise: str
+    fault: Fault
+    owner: object
+    name: str
+    value: object
+
+
+BUGS = {
+    "a holder counts as work": Bug("W1", Fault.KILLED, idle.IdleRoles, "find", lambda *_, **__: {}),
+    "an elected node may start for ever": Bug("W1", Fault.ELECTED, idle, "_START_S", inf),
+    "a stopped service has finished": Bug("W1", Fault.STOPPED, Tenure, "exit_code", 0),
+    "a finished service is down": Bug("W2", Fault.FINISHED, Tenure, "exit_code", None),
+    "crashes are not counted": Bug("W1", Fault.CRASHING, judge, "_CRASHES", inf),
+    "a service never recovers": Bug("W2", Fault.CRASHING, judge, "_STEADY_S", inf),
+    "a job that has ended is done": Bug(
+        "W1", Fault.JOB_FAILS, judge_jobs, "_state_of", lambda *_, **__: "done"
+    ),
+    "a job on a dead node runs": Bug(
+        "W1", Fault.JOB_DIES, changes.RecentChanges, "_check_leases", lambda *_: None
+    ),
+    "a job may run for ever": Bug("W1", Fault.JOB_HANGS, judge_jobs, "is_after", lambda *_: False),
+    "no slot is ever due": Bug("W1", Fault.NO_CRON, judge_jobs, "is_after", lambda *_: False),
+}
+
+
+def is_found(name: str) -> bool:
+    bug = BUGS[name]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(bug.owner, bug.name, bug.value)
+        return failure_of(Script(((bug.fault,),))).rpartition("\n")[2].startswith(bug.promise)

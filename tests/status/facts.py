@@ -1,0 +1,56 @@
+"""Facts about roles, written by hand, for the judge and the screen."""
+
+from polity_cli.consensus.history import entry_of
+from polity_cli.consensus.tenure import EXITED, Tenure
+from polity_cli.consensus.uses import Kind, RoleUse
+from polity_cli.run.reasons import ended_with
+from polity_cli.run.slots.runs import Fate, SlotRun
+from polity_cli.status.work import RoleFacts, SeatFacts
+
+TODAY, YESTERDAY = "2026-11-24T03:00Z", "2026-11-23T03:00Z"
+SLOT_AT = 1_795_489_200
+"""The time of TODAY."""
+NOW = SLOT_AT + 3600
+SERVICE, NIGHTLY = RoleUse(Kind.SERVICE), RoleUse(Kind.JOB, line="0 3 * * *", zone="UTC")
+
+
+def held(node, ago_s=9000):
+    return node, ago_s, "", None
+
+
+def ended(code, ago_s, reason=None):
+    return None, ago_s, ended_with(code) if reason is None else reason, code
+
+
+def vacated(reason, ago_s):
+    return None, ago_s, reason, None
+
+
+def crashes(count, ago_s=5, each_s=2, reason=None):
+    """Tenures of db1, db2, ... that have ended with 1, the latest `ago_s` ago."""
+    ends_s = [ago_s + each_s * number for number in reversed(range(count))]
+    pairs = [(held(f"db{n}", end_s + each_s), ended(1, end_s, reason)) for n, end_s in enumerate(ends_s, 1)]
+    return [step for pair in pairs for step in pair]
+
+
+def seat(*steps, name="web", **fields):
+    """`steps` are the tenures, oldest first."""
+    log = []
+    for term, (holder, ago_s, reason, code) in enumerate(steps, 1):
+        tenure = Tenure(term, holder, b"claim" if code is None else EXITED + bytes([code]))
+        log.insert(0, entry_of(tenure, NOW - ago_s, is_chosen=True, reason=reason))
+    return SeatFacts(name, tenure, log=log)._replace(**fields)
+
+
+def service(*steps, role="web", use=SERVICE, waiting=("db2", "db3"), unfit=None, **fields):
+    return RoleFacts(role, use, [seat(*steps, name=role, **fields)], waiting, unfit or {})
+
+
+def job(fate=Fate.ENDED, code=0, slot=TODAY, *, role="backup", use=NIGHTLY, reason="", **fields):
+    is_running = fate is Fate.RUNNING
+    end = (None, None) if is_running else (SLOT_AT + 60, code if fate is Fate.ENDED else None)
+    run = SlotRun(slot, fate, "db2", 1, SLOT_AT, *end, reason)
+    tenure = (
+        Tenure(1, "db2", b"claim", slot=slot) if is_running else Tenure(2, None, b"claim", b"", slot, slot)
+    )
+    return RoleFacts(role, use, [SeatFacts(role, tenure, runs=[run], **fields)], [])

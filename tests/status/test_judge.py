@@ -1,0 +1,173 @@
+"""Each state and each warning of the judge."""
+
+import pytest
+
+from polity_cli.consensus.uses import Kind, RoleUse
+from polity_cli.run import reasons
+from polity_cli.run.slots.runs import Fate
+from polity_cli.status.idle import LEASE_OVER, NO_RUN
+from polity_cli.status.judge import Voters, judge
+from polity_cli.status.work import Level, RoleFacts
+from tests.status.facts import (
+    NIGHTLY,
+    NOW,
+    SLOT_AT,
+    YESTERDAY,
+    crashes,
+    ended,
+    held,
+    job,
+    seat,
+    service,
+    vacated,
+)
+
+STOPPED, SICK = reasons.stopped(15, 0), reasons.unhealthy("no answer")
+
+
+def kinds(work, level):
+    return [problem.kind for problem in work.problems if problem.level is level]
+
+
+SERVICES = {
+    "held": ("running", service(held("db1"))),
+    "just vacant": ("starting", service(held("db1"), vacated(STOPPED, 9))),
+    "vacant beside standbys": ("down", service(held("db1"), vacated(STOPPED, 10))),
+    "just vacant without a standby": ("down", service(held("db1"), vacated(STOPPED, 1), waiting=[])),
+    "vacant without a log": ("down", service(held("db1"), ended(1, 1), log=[])),
+    "ended with 0": ("finished", service(held("db1"), ended(0, 500), waiting=[])),
+    "a command by hand ended with 0": ("down", service(held("db1"), vacated(reasons.ended_with(0), 500))),
+    "lease over": ("idle", service(held("db1"), idle=LEASE_OVER)),
+    "elected": ("idle", service(held("db1"), idle=NO_RUN)),
+    "two crashes": ("running", service(*crashes(2), held("db1", 5))),
+    "three crashes": ("crashing", service(*crashes(3), held("db1", 5))),
+    "between crashes": ("crashing", service(*crashes(3), waiting=[])),
+    "crashes whose reasons are lost": ("crashing", service(*crashes(3, reason=""), held("db1", 5))),
+    "unhealthy": ("crashing", service(*[held("db1", 9), vacated(SICK, 8)] * 3, held("db1", 5))),
+    "restarted by hand": ("running", service(*[held("db1", 9), vacated(STOPPED, 8)] * 3, held("db1", 5))),
+    "given up after crashes": ("down", service(*crashes(3, 61), waiting=[])),
+    "recovered": ("running", service(*crashes(3, 61), held("db1", 61))),
+    "slow crashes": ("crashing", service(*crashes(3, 500, 300), held("db1", 500))),
+    "rare crashes": ("running", service(*crashes(3, 5, 601), held("db1", 5))),
+}
+
+
+@pytest.mark.parametrize(("state", "facts"), SERVICES.values(), ids=SERVICES)
+def test_the_state_of_a_service(state, facts):
+    work = judge([facts], NOW)
+    assert work.services[0].state == state
+    assert kinds(work, Level.ERROR) == [state] * (state in ("down", "idle", "crashing"))
+    assert kinds(work, Level.WARNING) == []
+
+
+JOBS = {
+    "ended with 0": ("done", job(), NOW),
+    "running": ("running", job(Fate.RUNNING), NOW),
+    "forgotten end": ("unknown", job(Fate.UNKNOWN), NOW),
+    "ended with 7": ("failed", job(code=7), NOW),
+    "recalled": ("cut_off", job(Fate.CUT_OFF), NOW),
+    "a little late": ("done", job(slot=YESTERDAY), SLOT_AT + 299),
+    "five minutes late": ("missed", job(slot=YESTERDAY), SLOT_AT + 300),
+    "still running": ("running", job(Fate.RUNNING, slot=YESTERDAY), SLOT_AT - 1),
+    "running at its next time": ("overrun", job(Fate.RUNNING, slot=YESTERDAY), SLOT_AT),
+    "not yet due in its zone": (
+        "done",
+        job(slot=YESTERDAY, use=NIGHTLY._replace(line="0 12 * * *", zone="Asia/Tokyo")),
+        SLOT_AT - 1,
+    ),
+    "due in its zone": (
+        "missed",
+        job(slot=YESTERDAY, use=NIGHTLY._replace(line="0 12 * * *", zone="Asia/Tokyo")),
+        NOW,
+    ),
+    "an unknown zone": ("done", job(slot=YESTERDAY, use=NIGHTLY._replace(zone="Mars/Olympus")), NOW),
+    "an unreadable line": ("done", job(slot=YESTERDAY, use=NIGHTLY._replace(line="often")), NOW),
+    "slots that are no times": ("done", job(slot="v7", use=RoleUse(Kind.JOB)), NOW),
+    "no record, long ago": ("done", job(slot=YESTERDAY, use=None), NOW),
+    "no record, recalled": ("unknown", job(Fate.CUT_OFF, use=None), NOW),
+    "no record, killed": ("cut_off", job(Fate.CUT_OFF, use=None, reason=reasons.KILLED), NOW),
+    "no record, ended with 7": ("failed", job(code=7, use=None), NOW),
+}
+
+
+@pytest.mark.parametrize(("state", "facts", "now_s"), JOBS.values(), ids=JOBS)
+def test_the_state_of_a_job(state, facts, now_s):
+    work = judge([facts], now_s)
+    assert work.jobs[0].state == state
+    assert kinds(work, Level.ERROR) == [state] * (state not in ("done", "running", "unknown"))
+    assert kinds(work, Level.WARNING) == []
+
+
+WARNINGS = {
+    "no standby": (["no_standby"], service(held("db1"), waiting=[])),
+    "an unknown queue": ([], service(held("db1"), waiting=None)),
+    "an unfit standby": (["unfit"], service(held("db1"), unfit={"db2": "it lags"})),
+    "a holder that Serf lost": (["holder_gone"], service(held("db1"), gone=", and is failed in Serf")),
+    "a job's holder that Serf lost": (["holder_gone"], job(Fate.RUNNING, gone=", and is failed in Serf")),
+    "an idle lock": (["idle"], service(held("db1"), use=None, idle=LEASE_OVER)),
+    "a held lock": ([], service(held("db1"), use=None, waiting=[])),
+    "a lock that failed": ([], service(*crashes(3), use=None, waiting=[])),
+}
+
+
+@pytest.mark.parametrize(("warnings", "facts"), WARNINGS.values(), ids=WARNINGS)
+def test_warnings(warnings, facts):
+    work = judge([facts], NOW)
+    assert (kinds(work, Level.ERROR), kinds(work, Level.WARNING)) == ([], warnings)
+
+
+@pytest.mark.parametrize(("voters", "spare"), [(1, 0), (3, 0), (3, 1)])
+def test_a_quorum_with_nothing_to_spare_is_a_warning(voters, spare):
+    assert kinds(judge([], NOW, Voters(voters, spare, "")), Level.WARNING) == ["no_spare"] * (not spare)
+
+
+def test_a_service_works_while_one_of_its_seats_does():
+    seats = [seat(held("db1")), seat(held("db2"), ended(1, 500))]
+    work = judge([RoleFacts("web", RoleUse(Kind.SERVICE, 3), seats, [])], NOW)
+    assert [problem.text for problem in work.problems] == ["web has no standby; 1 of its 3 seats work"]
+
+
+@pytest.mark.parametrize(
+    ("facts", "text", "hint"),
+    [
+        (
+            service(held("db1"), ended(7, 99), waiting=[]),
+            "web is down: on db1, the command ended with 7",
+            "on db1",
+        ),
+        (
+            service(held("db1"), ended(7, 99), log=[]),
+            "web is down: the command ended with 7",
+            "db2, db3 stand by",
+        ),
+        (
+            service(*crashes(3)),
+            "web fails again and again, on db1, db2, db3: the command ended with 1",
+            "log web",
+        ),
+        (
+            service(held("db1"), idle=NO_RUN),
+            "db1 holds web (term 1), but no command runs",
+            "--holder db1 --term 1",
+        ),
+        (job(code=7), "backup, in the slot 2026-11-24T03:00Z on db2, ended with 7 after 60 s", "--rerun"),
+        (job(slot=YESTERDAY), "backup has missed the slot 2026-11-24T03:00Z of '0 3 * * *'", "cron"),
+        (job(code=7, role="a; reboot"), "a; reboot, in the slot", "`polity slots 'a; reboot'`"),
+    ],
+)
+def test_an_error_names_its_cause_and_what_helps(facts, text, hint):
+    (problem,) = judge([facts], NOW).problems
+    assert problem.text.startswith(text)
+    assert hint in problem.hint
+    assert "polity elect" not in problem.hint
+
+
+def test_errors_come_first_and_make_the_headline():
+    alone, broken = service(held("db1"), waiting=[]), [job(code=1, role=f"j{n}") for n in range(5)]
+    work = judge([alone, *broken], NOW)
+    assert (work.level, work.problems[-1].level) == (Level.ERROR, Level.WARNING)
+    assert work.headline == "Work is not being done: j0, j1, j2 and 2 more"
+    assert (
+        judge([alone, job()], NOW).headline == "All work is being done: 1 service and 1 job, with 1 warning"
+    )
+    assert judge([], NOW).headline == "No service or job is known"
