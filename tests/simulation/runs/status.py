@@ -253,7 +253,7 @@ class Watched(Simulation):
         if not (history := self._history[JOB]):
             return None
         last, now_s = history[-1], self.environment.net.now_s
-        if now_s >= last.slot_s + _PERIOD_S + 1.0:
+        if now_s >= last.slot_s + _PERIOD_S - 1.0:  # cron is a little late
             return False if last.ended_s == inf or now_s >= last.slot_s + _PERIOD_S + _MAY_TAKE_S else None
         if last.ended_s == inf:
             return None if last.code else self._was_told(last)

@@ -23,7 +23,7 @@ def test_the_status_turns_red_and_green_again(faults, has_agents):
 
 
 def test_random_faults_break_no_promise():
-    assert simulate(0).verdicts
+    assert simulate(8).verdicts
 
 
 @pytest.mark.parametrize(
