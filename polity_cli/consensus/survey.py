@@ -11,7 +11,7 @@ from polity_cli.consensus.operation import Pace
 
 Head = tuple[bytes, bytes, int]
 """The first fields of a request: attempt, polity and epoch."""
-Answer = m.RoleList | m.RegisterList | m.TenureList | m.Lease | m.State
+Answer = m.RoleList | m.RegisterList | m.TenureList | m.Lease | m.LeaseList | m.State
 
 QUICK_ASKS = 4
 """This many quick requests make up for lost packets.

@@ -114,18 +114,25 @@ def _down(facts: RoleFacts, seat: SeatFacts) -> Problem:
 
 
 def _crashes(seat: SeatFacts, now_s: float) -> list[tuple[str, str]]:
-    """Node and reason of the latest tenures, if enough of them in a row have failed, and none lasted long."""
-    crashes, longest_s = [], 0
-    for index, (after, entry) in enumerate(zip(seat.log, seat.log[1:], strict=False)):
+    """Node and reason of the failures since the service last recovered, newest first, if they are enough."""
+    crashes, longest_s = list[tuple[str, str]](), 0
+    for index in reversed(range(len(seat.log) - 1)):
+        after, entry, reason = seat.log[index], seat.log[index + 1], _reason(seat, index)
         if entry.holder is None:
             continue
-        reason = _reason(seat, index)
-        if not _is_failure(reason) or after.at - entry.at > _BRIEF_S:
-            break
-        crashes.append((entry.holder, reason))
-        longest_s = max(longest_s, after.at - entry.at)
-    is_steady = not seat.tenure.is_vacant and _age_s(seat, now_s) > max(_STEADY_S, 2 * longest_s)
+        lasted_s = after.at - entry.at
+        is_crash = _is_failure(reason) and lasted_s <= _BRIEF_S
+        if not is_crash or _has_recovered(lasted_s, longest_s):
+            crashes, longest_s = [], 0
+        if is_crash:
+            crashes.insert(0, (entry.holder, reason))
+            longest_s = max(longest_s, lasted_s)
+    is_steady = not seat.tenure.is_vacant and _has_recovered(_age_s(seat, now_s), longest_s)
     return crashes if len(crashes) >= _CRASHES and not is_steady else []
+
+
+def _has_recovered(ran_s: float, longest_failure_s: float) -> bool:
+    return ran_s > max(_STEADY_S, 2 * longest_failure_s)
 
 
 def _is_failure(reason: str) -> bool:

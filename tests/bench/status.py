@@ -18,7 +18,7 @@ from polity_cli.run.reasons import ended_with
 from polity_cli.run.slots.cron import latest_slots
 from polity_cli.status.status import Status
 from polity_cli.system.clock import Deadline
-from tests.bench.nodes import LIMIT_S, fleet
+from tests.bench.nodes import LIMIT_S, fleet, wait
 from tests.support.sessions import session_on
 
 _SERVICES, _JOBS, _LOCKS = 100, 200, 200
@@ -34,9 +34,9 @@ def measure_status(report, size, rounds):
         nodes.grow(size)
         askers = {"a voter": voter, "a non-voter": nodes.nodes[-1]}
 
-        def measure(case, code):
+        def measure(case, code, bar_s=1):
             for kind, node in askers.items():
-                _measure(report, f"status of {size} nodes on {kind}{case}", node, rounds, code)
+                _measure(report, f"status of {size} nodes on {kind}{case}", node, rounds, code, bar_s)
 
         measure("", 0)
         with session_on(voter) as session:
@@ -44,7 +44,10 @@ def measure_status(report, size, rounds):
         time.sleep(2)
         measure(", an idle service", 3)
         victim.kill()
-        measure(", and a voter just died", 3)
+        measure(", and a voter just died", 3, bar_s=3)  # a voter that Serf shows alive may only be slow
+        for node in askers.values():
+            wait(lambda node=node: node.members()[victim.name] == "failed", "Serf to notice the death")
+        measure(", and a failed voter", 3)
 
 
 def _start_service(session, role, lease_s):
@@ -69,7 +72,7 @@ def _fill(session, standbys):
         session.recall(role, reason=ended_with(0), deadline=deadline)
 
 
-def _measure(report, what, node, rounds, code):
+def _measure(report, what, node, rounds, code, bar_s):
     times_s, before_s = [], _children_s()
     for _ in range(rounds):
         started_s = time.monotonic()
@@ -79,7 +82,7 @@ def _measure(report, what, node, rounds, code):
         assert len(json.loads(done.stdout)["work"]["jobs"]) == _JOBS
     processor_s = (_children_s() - before_s) / rounds
     report.at_most(
-        what, median(times_s), 1, "s", f"{processor_s:.2f} s of processor, {_queries(node)} queries"
+        what, median(times_s), bar_s, "s", f"{processor_s:.2f} s of processor, {_queries(node)} queries"
     )
 
 

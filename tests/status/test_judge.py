@@ -47,6 +47,10 @@ SERVICES = {
     "restarted by hand": ("running", service(*[held("db1", 9), vacated(STOPPED, 8)] * 3, held("db1", 5))),
     "given up after crashes": ("down", service(*crashes(3, 61), waiting=[])),
     "recovered": ("running", service(*crashes(3, 61), held("db1", 61))),
+    "one crash after it recovered": (
+        "running",
+        service(*crashes(3, 400), held("db1", 400), ended(1, 5), held("db2", 5)),
+    ),
     "slow crashes": ("crashing", service(*crashes(3, 500, 300), held("db1", 500))),
     "rare crashes": ("running", service(*crashes(3, 5, 601), held("db1", 5))),
 }
