@@ -337,7 +337,7 @@ class Polity:
         `reason`.
         """
         with self._session() as session:
-            return session.tenures(role, limit=limit, deadline=Deadline(timeout_s))
+            return session.tenures(role, limit=limit, fills_gaps=True, deadline=Deadline(timeout_s))
 
     def query_role(self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> str | None:
         """The name of the node that holds `role`, decided by a quorum; None if the role is vacant."""

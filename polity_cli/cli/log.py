@@ -1,5 +1,6 @@
 """`polity log ROLE`."""
 
+import re
 from collections.abc import Sequence
 
 import click
@@ -11,9 +12,17 @@ from polity_cli.cli.results import FROM_LEDGER, local_time
 from polity_cli.cli.terminal import printable
 from polity_cli.client.explain import never_held
 from polity_cli.client.local import known_history
-from polity_cli.consensus.history import HistoryEntry, missing
-from polity_cli.consensus.tenure import check_role
-from polity_cli.system.clock import utc
+from polity_cli.client.session import Session
+from polity_cli.consensus.history import HOLDER_GONE, HistoryEntry, lacks_start, missing
+from polity_cli.consensus.tenure import LEASED, check_role
+from polity_cli.run.reasons import RUN_STARTS, lease_over
+from polity_cli.run.slots.slot_user import split_note
+from polity_cli.system.clock import Deadline, utc
+
+_TAKE_OVER = "by a take-over"
+_TAKE_OVER_REASON = re.compile(f"{lease_over('.+')}|{HOLDER_GONE} for .+ s")
+_FORMER_RUN_STARTS = "polity run begins a term of its own"
+"""What earlier versions write for RUN_STARTS."""
 
 
 @click.command(
@@ -43,30 +52,45 @@ def log(role: str, limit: int, cached: bool, options: Options) -> int:
     """
     check_role(role)
     with open_invocation("log", options) as invocation:
-        note = ""
+        note, term = "", 0
         if cached:
             node, ledger = invocation.open_ledger()
             entries = known_history(ledger, role, limit=limit)
             note = f"from the ledger of {node}, which may lack some tenures"
         else:
             session = invocation.connect()
-            entries = invocation.with_retries(
-                lambda: session.tenures(role, limit=limit, deadline=invocation.deadline)
-            )
+            term, entries = invocation.with_retries(lambda: _ask(session, role, limit, invocation.deadline))
+        lacks_early = lacks_start(entries, limit) or (term > 0 and not entries)
         data = {
             "role": role,
-            "outcome": "told" if entries else "vacant",
-            "tenures": [_row(entry) for entry in reversed(entries)],
+            "outcome": "told" if entries or term else "vacant",
+            "tenures": [_row(entries, index) for index in reversed(range(len(entries)))],
             "missing": missing(entries)[::-1],
+            "lacks_early_terms": lacks_early,
             "source": "ledger" if cached else "quorum",
             "seconds": invocation.seconds(),
         }
-        if not entries:
+        if not entries and not term:
             return invocation.report(Answer(data, error=never_held(role, FROM_LEDGER if cached else "")))
-        return invocation.report(Answer(data, "\n".join(_lines(entries)), note=note))
+        lines = _lines(entries) if entries else []
+        if lacks_early:
+            who = "this ledger lacks" if cached else "no answering voter knows"
+            lines.insert(0, f"...  earlier terms that {who}")
+        if term > (entries[0].term if entries else 0):
+            lines.append(f"...  the role is in term {term} now")
+        return invocation.report(Answer(data, "\n".join(lines), note=note))
 
 
-def _row(entry: HistoryEntry) -> dict[str, object]:
+def _ask(session: Session, role: str, limit: int, deadline: Deadline) -> tuple[int, list[HistoryEntry]]:
+    """Return the current term, or 0 if it is unknown or the role is unused, and the log."""
+    name, outcome = session.who_is_meant(role, deadline=deadline)
+    current = outcome.tenure
+    entries = session.tenures(name, current=current, limit=limit, fills_gaps=True, deadline=deadline)
+    return 0 if current is None or current.is_unused else current.term, entries
+
+
+def _row(entries: Sequence[HistoryEntry], index: int) -> dict[str, object]:
+    entry = entries[index]
     return {
         "term": entry.term,
         "holder": entry.holder,
@@ -74,7 +98,20 @@ def _row(entry: HistoryEntry) -> dict[str, object]:
         "reason": entry.reason,
         "slot": entry.slot or None,
         "transferred": entry.is_transfer,
+        "taken_over": _how(entries, index) == _TAKE_OVER,
     }
+
+
+def _how(entries: Sequence[HistoryEntry], index: int) -> str:
+    """How a role got its holder without a vacancy. For the voters, each of these ways is a transfer."""
+    entry, reason = entries[index], split_note(entries[index].reason)[0]
+    before = next((it.holder for it in entries[index + 1 : index + 2] if it.term == entry.term - 2), None)
+    is_by_run = entry.claim.startswith(LEASED)
+    if not entry.is_transfer or before == entry.holder or reason in (RUN_STARTS, _FORMER_RUN_STARTS):
+        return ""
+    if _TAKE_OVER_REASON.fullmatch(reason) or (is_by_run and before):
+        return _TAKE_OVER
+    return "" if is_by_run else "by a transfer"
 
 
 def _lines(entries: Sequence[HistoryEntry]) -> list[str]:
@@ -85,9 +122,9 @@ def _lines(entries: Sequence[HistoryEntry]) -> list[str]:
     for index, (entry, name) in reversed(list(enumerate(zip(entries, names, strict=True)))):
         if missing(entries[index : index + 2]):
             lines.append(f"{'...':>{digits}}  terms that no answering voter knows")
-        details = [printable(entry.reason)] if entry.reason else []
+        details = [printable(entry.reason.replace(_FORMER_RUN_STARTS, RUN_STARTS))] if entry.reason else []
         details += [f"for the slot {entry.slot}"] if entry.slot else []
-        details += ["by a transfer"] if entry.is_transfer else []
+        details += [how] if (how := _how(entries, index)) else []
         lines.append(
             f"{entry.term:>{digits}}  {local_time(entry.at)}  {name:<{width}}  {'; '.join(details)}".rstrip()
         )

@@ -10,13 +10,16 @@ from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, holder_option, reason_option, term_option, with_options
 from polity_cli.cli.results import holder_and_term
 from polity_cli.client.explain import shell_word
+from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
+from polity_cli.client.waiters import unfit_by_role
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name, check_role
 from polity_cli.errors import BadInput, NoQuorum
 from polity_cli.run.transfer_target import WaiterPresence, standby_on
 from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import ANSWER_S
 
 
 @click.command(
@@ -88,6 +91,12 @@ def _check_target(
     standby = standby_on(session, name, tenure, to, deadline)
     start = f"start `polity run --wait {shell_word(role)}` on {to}"
     if standby is WaiterPresence.ABSENT:
+        base = split_seat(name)[0]
+        if why := unfit_by_role(session, [base], Deadline(ANSWER_S)).get(base, {}).get(to):
+            raise BadInput(
+                f"{to} is not fit for {role}, so nothing was transferred: {why}",
+                hint=f"mend that on {to}, or choose a standby that `polity status` shows",
+            )
         raise BadInput(
             f"no run stands by for {role} on {to}, so a transfer would stop the command on {tenure.holder} "
             "and start none",

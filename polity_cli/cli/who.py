@@ -15,7 +15,7 @@ from polity_cli.cli.seats import as_json
 from polity_cli.cli.terminal import printable
 from polity_cli.client.addresses import contacts, no_contact
 from polity_cli.client.connect import connect_to_serf
-from polity_cli.client.explain import how_to_fill, never_held
+from polity_cli.client.explain import never_held, why_vacant
 from polity_cli.client.gate import Caller
 from polity_cli.client.local import known_tenure, stored_name
 from polity_cli.client.seats import Seat, Seating, check_seats, read_seats, seat_name, seat_names
@@ -201,4 +201,4 @@ def _describe(role: str, tenure: Tenure, members: Sequence[Node], *, quiet: bool
         return Answer(data, tenure.holder if quiet else f"{sentence(role, tenure, members)}{caveat}")
     if tenure.is_unused:
         return Answer(data, error=never_held(role, caveat, is_forgotten=tenure.is_forgotten))
-    return Answer(data, error=RoleUnfilled(f"{sentence(role, tenure)}{caveat}", hint=how_to_fill(role)))
+    return Answer(data, error=RoleUnfilled(f"{sentence(role, tenure)}{caveat}", hint=why_vacant(role)))

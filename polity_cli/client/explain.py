@@ -66,8 +66,7 @@ def error_of(
                 if purpose is Purpose.FORGET:
                     error.hint = "there is nothing to forget; `polity roles` lists all roles"
                 return error
-            where = " on the node that should hold it" if purpose is Purpose.TRANSFER else ""
-            return RoleUnfilled(f"nobody holds {role}", hint=how_to_fill(role, where))
+            return RoleUnfilled(f"nobody holds {role}", hint=why_vacant(role))
         case Verdict.NO_QUORUM:
             lack = f"{outcome.required} of {outcome.population} voters are needed"
             lack += f"; no answer from {silent}" if silent else ""
@@ -105,14 +104,17 @@ def never_held(role: str, known: str = "", *, is_forgotten: bool = False) -> Rol
     """The error for a role that was never held, perhaps a mistyped name. `known` ends the sentence."""
     return RoleUnfilled(
         f"nobody ever held {role}{', or it was forgotten' if is_forgotten else ''}{known}",
-        hint=f"`polity roles` lists the existing roles; {how_to_fill(role)}",
+        hint="`polity roles` lists the existing roles",
     )
 
 
-def how_to_fill(role: str, where: str = "") -> str:
-    """The hint for a vacant role. A job's role is vacant between runs, and needs no `elect`."""
-    elect = f"`polity elect {shell_word(role)}`{where}"
-    return f"a job or a service fills it while it runs; {elect} fills it until a recall"
+def why_vacant(role: str) -> str:
+    """The hint for a vacant role. It never advises an election, which would lock a job or a service out.
+
+    No record can rule that out: runs of earlier versions leave none, nor do runs that have yet to start.
+    """
+    log = f"`polity log {shell_word(role)}`"
+    return f"a job or a service fills it while it runs; {log} shows why it is vacant"
 
 
 def slot_taken(role: str, tenure: Tenure) -> SlotTaken:

@@ -15,7 +15,7 @@ from polity_cli.consensus.survey import Head
 from polity_cli.consensus.tenure import ELECTORATE, MAX_TERM, Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.system.clock import Deadline
-from polity_cli.transport.port import Received
+from polity_cli.transport.port import ANSWER_S, Received
 from polity_cli.wire import codec, electorate_codec
 
 R = TypeVar("R", m.RoleList, m.RegisterList, m.TenureList, m.Lease, m.LeaseList, m.State)
@@ -161,7 +161,7 @@ def _listing(voters: Broadcaster, answers: list[m.RegisterList], deadline: Deadl
     assert electorate is not None
     page = listing.read(answers, electorate, most_unsettled=_FEW_UNSETTLED)
     if page is None:
-        answers = _with_late(voters, answers, electorate, deadline)
+        answers = _with_late(voters, answers, electorate, deadline, voters.ask_again_s())
         page = listing.read(answers, electorate)
     if page is not None and len(page.unsettled) > _FEW_UNSETTLED and electorate.epoch > 1:
         # Horizons only rise: a voter that shows none now had none when it made its list.
@@ -171,22 +171,23 @@ def _listing(voters: Broadcaster, answers: list[m.RegisterList], deadline: Deadl
 
 
 def _with_late(
-    voters: Broadcaster, answers: list[m.RegisterList], electorate: Electorate, deadline: Deadline
-) -> list[m.RegisterList]:
-    """Return the answers of a quorum, plus the answers of other voters that arrive shortly afterwards."""
+    voters: Broadcaster, answers: list[R], electorate: Electorate, deadline: Deadline, wait_s: float
+) -> list[R]:
+    """Return the answers of a quorum, plus the answers of other voters that arrive within `wait_s`."""
+    answers = list(answers)
     silent = voters.alive(electorate.voters) - {answer.voter for answer in answers}
-    until_s = min(deadline.at_s, voters.clock() + voters.ask_again_s())
+    until_s = min(deadline.at_s, voters.clock() + wait_s)
     while silent and voters.clock() < until_s and not voters.stop.is_set():
         node, reply = voters.listen(until_s) or ("", None)
         if (
-            isinstance(reply, m.RegisterList)
+            isinstance(reply, type(answers[0]))
             and reply.attempt == answers[0].attempt
             and reply.voter in silent
             and electorate.node_of(reply.voter) == node
         ):
             voters.watch(Replied(node, reply, True))
             silent -= {reply.voter}
-            answers = [*answers, reply]
+            answers.append(reply)
     return answers
 
 
@@ -197,11 +198,13 @@ def list_tenures(
     *,
     current: Tenure | None,
     limit: int,
+    fills_gaps: bool = False,
     deadline: Deadline,
 ) -> list[HistoryEntry]:
     """Return the latest tenures of a role, newest first, that a quorum knows to be chosen.
 
-    The `current` tenure is included even if no voter has learned yet that it is chosen. Raises NoQuorum.
+    The `current` tenure is included even if no voter has learned yet that it is chosen. New voters lack the
+    early tenures, and may be a quorum: with `fills_gaps`, the other voters are then awaited. Raises NoQuorum.
     """
     voters.start()
     voters.electorate = electorate
@@ -215,6 +218,8 @@ def list_tenures(
             deadline,
             "`polity log --cached ROLE` shows what this node remembers",
         )
+        if fills_gaps and voters.electorate.epoch > 1 and _has_gaps(pages, answers, current, limit):
+            answers = _with_late(voters, answers, voters.electorate, deadline, ANSWER_S)
         before = history.cut_of((answer.seen, answer.more) for answer in answers)
         # Some voters list tenures of lower terms already. The next question asks all voters for those.
         pages += [tuple(seen for seen in answer.seen if seen.term >= before) for answer in answers]
@@ -222,6 +227,16 @@ def list_tenures(
         if not before or len(found) > limit:
             voters.check_polities(electorate.polity)
             return found[:limit]
+
+
+def _has_gaps(
+    pages: list[tuple[HistoryEntry, ...]], answers: list[m.TenureList], current: Tenure | None, limit: int
+) -> bool:
+    found = history.merged([*pages, *(answer.seen for answer in answers)], current)[:limit]
+    if current is not None and current.term > (found[0].term if found else 0):
+        return True
+    is_last_page = not any(answer.more for answer in answers)
+    return bool(history.missing(found)) or (is_last_page and history.lacks_start(found, limit))
 
 
 def ask_end(voters: Broadcaster, role: str, node: str, *, polity: bytes, deadline: Deadline) -> int | None:

@@ -88,7 +88,7 @@ class ElectorateRecords:
             )
         return NotFounded(
             "nobody has founded a polity here",
-            hint="found it with `polity found`; the first `polity elect ROLE` does so too",
+            hint="found it with `polity found`; the first election or run does so too",
         )
 
     def reread(self, known: Electorate) -> Electorate:

@@ -23,7 +23,7 @@ from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import NO_POLITY, Lease, Register, RunningLease
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict
-from polity_cli.consensus.places import Place
+from polity_cli.consensus.places import Place, UnfitNote
 from polity_cli.consensus.rollback import NO_CHECK
 from polity_cli.consensus.slot import NO_SLOT, check_slot
 from polity_cli.consensus.tenure import (
@@ -406,6 +406,7 @@ class Session:
         *,
         current: Tenure | None = None,
         limit: int = TENURES,
+        fills_gaps: bool = False,
         deadline: Deadline | None = None,
     ) -> list[HistoryEntry]:
         """Return the latest tenures of `role` that a quorum knows to be chosen, newest first.
@@ -414,7 +415,7 @@ class Session:
         `role` must be the name that the voters know.
 
         Tenures may be missing if voters have forgotten them or were enrolled later; see
-        `consensus/history.py`.
+        `consensus/history.py`. With `fills_gaps`, the other voters then get some time to answer too.
         """
         deadline = deadline or Deadline(DEFAULT_TIMEOUT_S)
         name = role
@@ -423,7 +424,13 @@ class Session:
             current = outcome.tenure
         with self._following(deadline) as electorate:
             return queries.list_tenures(
-                self.voters, electorate, name, current=current, limit=limit, deadline=deadline
+                self.voters,
+                electorate,
+                name,
+                current=current,
+                limit=limit,
+                fills_gaps=fills_gaps,
+                deadline=deadline,
             )
 
     def ended(self, role: str, node: str, *, deadline: Deadline) -> int | None:
@@ -441,7 +448,7 @@ class Session:
         with self._following(deadline) as electorate:
             queries.renew(self.voters, electorate, role, self.node, term, lasts_s, deadline=deadline)
 
-    def renew_place(self, role: str, place: Place, lasts_s: int, *, deadline: Deadline) -> None:
+    def renew_place(self, role: str, place: Place | UnfitNote, lasts_s: int, *, deadline: Deadline) -> None:
         """Have a quorum record a place in the queue for `lasts_s`. With 0 seconds, the waiter leaves.
 
         `role` is spelt as the voters know it.
@@ -449,7 +456,7 @@ class Session:
         name = place.name(role)
         term = place.ticket if lasts_s else place.ticket + 1
         with self._following(deadline) as electorate:
-            queries.renew(self.voters, electorate, name, place.node, term, lasts_s, deadline=deadline)
+            queries.renew(self.voters, electorate, name, place.holder, term, lasts_s, deadline=deadline)
 
     def leases(self, role: str, *, deadline: Deadline) -> list[Lease]:
         """Return the latest lease of `role` that each voter of a quorum knows."""

@@ -15,7 +15,7 @@ from polity_cli.system.clock import Deadline
 
 
 def record(session: Session, role: str, use: RoleUse, won: Tenure, deadline: Deadline) -> None:
-    """Record the use of a role of which this node has `won` a seat, if that is new. Raises PolityError.
+    """Record the use of a role of which a node has `won` a seat, if that is new. Raises PolityError.
 
     A lock replaces no other use, because people also run a job or a service by hand.
     """
@@ -33,6 +33,13 @@ def record(session: Session, role: str, use: RoleUse, won: Tenure, deadline: Dea
         return
     # In this order, a run that is cut off leaves no record, and the next run starts over.
     _toggle(session, others | {name: own}, deadline)
+
+
+def needs_runs(session: Session, role: str, deadline: Deadline) -> bool:
+    """Whether a role is recorded as a job or a service. Raises PolityError."""
+    records = _in_force(session, role, deadline) if _may_have_record(session, role, deadline) else {}
+    use = uses.uses_in({role: VACANT, **records}).get(role)
+    return use is not None and use.kind is not Kind.LOCK
 
 
 def forget(session: Session, role: str, *, deadline: Deadline, retry: bool, reason: str) -> Outcome:

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from polity_cli.client.session import Session
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.places import Place, RoleQueue, key_of
+from polity_cli.consensus.places import Place, RoleQueue, UnfitNote, key_of, unfit_queue
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
@@ -87,6 +87,29 @@ def waiting_by_role(
             break
         waiting[role] = waiting_nodes(queue.places, members)
     return waiting
+
+
+def unfit_by_role(session: Session, roles: Collection[str], deadline: Deadline) -> dict[str, dict[str, str]]:
+    """Return for each role why `only_if` fails on its standbys. Without a ledger, each role costs a query."""
+    ledger = _voting_ledger(session, deadline) if roles else None
+    stored = ledger.waiters() if ledger else {}
+    unfit = {}
+    for role in roles:
+        if ledger:
+            places = stored.get(key_of(unfit_queue(role)), ())
+        elif queue := queue_of(session, unfit_queue(role), deadline=deadline):
+            places = queue.places
+        else:
+            break
+        unfit[role] = unfit_nodes(places, session.last_members)
+    return unfit
+
+
+def unfit_nodes(places: Iterable[Place], members: Collection[Node]) -> dict[str, str]:
+    """The notes in these places of an `unfit_queue`, of the nodes that Serf shows alive."""
+    notes = dict(sorted(note[:2] for note in map(UnfitNote.of, places)))
+    alive = {node.name for node in members if node.status == "alive"} if notes else set()
+    return {node: why for node, why in notes.items() if node in alive}
 
 
 def has_local_queues(session: Session, deadline: Deadline) -> bool:

@@ -23,10 +23,14 @@ _KEYS = {
 }
 _DURATIONS = {"takeover_delay": 0, "only_if_timeout": 1e-3}
 """The minimum of each duration, in seconds."""
+_KEYS_OF_RUNS = {"only_if", "only_if_timeout", "priority"}
 
 
 class FailoverPolicy(NamedTuple):
-    """One table [roles.ROLE]. The names of the other fields are its keys."""
+    """One table [roles.ROLE]. The names of the fields between the first and the last are its keys.
+
+    `may_be_for_runs` says that the table has only keys that runs obey, and so may not ask for a failover.
+    """
 
     role: str
     candidate: bool = True
@@ -35,6 +39,7 @@ class FailoverPolicy(NamedTuple):
     priority: int = 0
     only_if: tuple[str, ...] = ()
     only_if_timeout: float = 5.0
+    may_be_for_runs: bool = False
 
 
 def failover_policies(tables: dict[str, object], path: str) -> tuple[FailoverPolicy, ...]:
@@ -79,7 +84,8 @@ def _policy(role: str, table: object, path: str) -> FailoverPolicy:
         values["only_if"] = ("/bin/sh", "-c", command) if isinstance(command, str) else tuple(command)
     # A node that is not a candidate recalls a role only if its table says so.
     values.setdefault("recall", values.get("candidate", True))
-    return FailoverPolicy(composed(role))._replace(**values)
+    may_be_for_runs = bool(table) and table.keys() <= _KEYS_OF_RUNS
+    return FailoverPolicy(composed(role), may_be_for_runs=may_be_for_runs)._replace(**values)
 
 
 def _is_valid(key: str, value: object) -> bool:

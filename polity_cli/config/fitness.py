@@ -7,43 +7,52 @@ from contextlib import suppress
 from time import monotonic
 
 from polity_cli.config.failover import FailoverPolicy
+from polity_cli.system.output import KEPT_BYTES, PIPE_BYTES, last_line
 
 _KILL_WAIT_S = 0.5
 
 
 class FitnessCheck:
-    """One run of an `only_if` command, with its time limit. Only the exit code counts."""
+    """One run of an `only_if` command, with its time limit. Only the exit code decides."""
 
     def __init__(self, policy: FailoverPolicy, node: str) -> None:
         self._timeout_s = policy.only_if_timeout
         self._deadline = monotonic() + self._timeout_s
         self._process: subprocess.Popen[bytes] | None = None
         self._error = ""
+        self._output = b""
         self._is_killed = False
         try:
             self._process = subprocess.Popen(
                 policy.only_if,
                 env={**os.environ, "POLITY_ROLE": policy.role, "POLITY_NODE": node},
                 stdin=subprocess.DEVNULL,
-                stdout=subprocess.DEVNULL,
-                stderr=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
                 start_new_session=True,
             )
         except OSError as error:
             self._error = f"only_if cannot be started: {error.strerror}"
+        else:
+            assert self._process.stdout is not None
+            os.set_blocking(self._process.stdout.fileno(), False)
 
     def poll(self) -> str | None:
         """Return why this node is not fit, "" if it is fit, or None while the command runs."""
         if self._process is None or self._error:
             return self._error
-        code = self._process.poll()
-        if code is None:
-            if monotonic() < self._deadline:
-                return None
-            self.kill()
-            self._error = f"only_if did not end within {self._timeout_s:g} s"
-            return self._error
-        return f"only_if ended with {code}" if code else ""
+        code, pipe = self._process.poll(), self._process.stdout
+        if pipe is not None and not pipe.closed:
+            with suppress(BlockingIOError):
+                self._output = (self._output + os.read(pipe.fileno(), PIPE_BYTES))[-KEPT_BYTES:]
+        if code is None and monotonic() < self._deadline:
+            return None
+        self.kill()
+        if code != 0:
+            how = f"ended with {code}" if code else f"did not end within {self._timeout_s:g} s"
+            line = last_line(self._output)
+            self._error = f"only_if {how}{line and f': {line}'}"
+        return self._error
 
     @property
     def is_hanging(self) -> bool:
@@ -51,10 +60,17 @@ class FitnessCheck:
         return self._is_killed and self._process is not None and self._process.poll() is None
 
     def kill(self) -> None:
-        """Kill the command's process group, as far as this user may."""
+        """Kill the command's process group, as far as this user may, and read no more of its output."""
         if self._process is not None and not self._is_killed and self._process.poll() is None:
             self._is_killed = True
             with suppress(ProcessLookupError, PermissionError):
                 os.killpg(self._process.pid, signal.SIGKILL)
             with suppress(subprocess.TimeoutExpired):
                 self._process.wait(_KILL_WAIT_S)
+        if self._process is not None and self._process.stdout is not None:
+            self._process.stdout.close()
+
+
+def cause_of(problem: str) -> str:
+    """A result of `FitnessCheck.poll` without the command's output, which may differ each time."""
+    return problem.partition(": ")[0]

@@ -23,6 +23,8 @@ MAX_AT = 2**37
 """The latest time that can be saved, in the year 6325. A wrong clock may show anything."""
 UNHEALTHY = "unhealthy: "
 """The start of the reason of a run whose command has failed its health checks."""
+HOLDER_GONE = "the holder was gone"
+"""The start of the reason with which the failover takes or recalls a role."""
 _RECOVERED_S = 3600
 """A service that was not unhealthy for so long has recovered. Even slow checks fail sooner."""
 
@@ -122,6 +124,11 @@ def unhealthy_spell(entries: Sequence[HistoryEntry]) -> list[HistoryEntry]:
             unhealthy_at = entry.at
         later = entry
     return spell
+
+
+def lacks_start(entries: Sequence[HistoryEntry], limit: int) -> bool:
+    """Whether a log, newest first, ends before its `limit` although the role had earlier terms."""
+    return 0 < len(entries) < limit and entries[-1].term > 1
 
 
 def missing(entries: Sequence[HistoryEntry]) -> list[int]:

@@ -5,13 +5,15 @@ voters of earlier versions store places too. The term of the lease is the place'
 and a waiter leaves with the next odd term and no time.
 
 The queue only decides when a run stands for its role. A wrong queue costs time or order, never safety.
+
+A standby whose `only_if` fails has no place. It leaves a note in a second queue, which nobody serves.
 """
 
 import hashlib
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from polity_cli.consensus.tenure import VACANT, Tenure
+from polity_cli.consensus.tenure import MAX_NODE_BYTES, VACANT, Tenure
 
 PREFIX = "\x01"
 AFTER_ALL = "\x02"
@@ -35,6 +37,11 @@ class Place(NamedTuple):
         """The place with the lowest rank is served first."""
         return self.priority, self.ticket, self.node, self.number
 
+    @property
+    def holder(self) -> str:
+        """The node of the lease."""
+        return self.node
+
     def is_ahead_of(self, own: "Place") -> bool:
         """False also for the place that an earlier waiter has left under the name of `own`."""
         return self.rank < own.rank and self._replace(ticket=own.ticket) != own
@@ -42,6 +49,27 @@ class Place(NamedTuple):
     def name(self, role: str) -> str:
         """The name under which voters store the lease of this place."""
         return f"{key_of(role)}{_hash(self.node)} {self.priority} {self.number}"
+
+
+class UnfitNote(NamedTuple):
+    """Why the standbys on a node are unfit. Voters take it for a place in the queue of `unfit_queue`."""
+
+    node: str
+    why: str
+    ticket: int
+
+    @classmethod
+    def of(cls, place: Place) -> "UnfitNote":
+        node, _, why = place.node.partition("\n")
+        return cls(node, why, place.ticket)
+
+    @property
+    def holder(self) -> str:
+        """The node of the lease. It is the only text that all voters store and show, so it includes `why`."""
+        return f"{self.node}\n{self.why}".encode()[:MAX_NODE_BYTES].decode(errors="ignore")
+
+    def name(self, role: str) -> str:
+        return Place(self.node, 0, self.ticket, 0).name(unfit_queue(role))
 
 
 class RoleQueue(NamedTuple):
@@ -73,6 +101,11 @@ class RoleQueue(NamedTuple):
 def key_of(role: str) -> str:
     """The start of the names of all places for a role."""
     return PREFIX + _hash(role)
+
+
+def unfit_queue(role: str) -> str:
+    """A name that no role can have, whose queue has the notes of the unfit standbys of `role`."""
+    return f"{key_of(role)} unfit"
 
 
 def news_of(role: str, tenure: Tenure) -> str:

@@ -5,6 +5,9 @@ events would come later, because the agent batches them for a second or more. Th
 from this node's own ledger, at once after a change, and now and then from a quorum, in case the ledger has
 missed a change.
 
+A table that has only keys for runs makes no candidate for a job or a service: no run may wait on this node.
+If this node got such a role before any run had recorded what it is for, the manager gives the role back.
+
 The manager runs one operation at a time and observes every role again before the next one. Observations are
 kept in memory only, so a restarted manager waits for the whole delay again, which is safe. Time is measured
 with a clock that runs on while the machine is suspended, so that earlier observations count as old.
@@ -12,13 +15,15 @@ with a clock that runs on while the machine is suspended, so that earlier observ
 
 from collections.abc import Iterator
 from contextlib import closing, suppress
+from typing import NamedTuple
 
-from polity_cli.client import own_voter
+from polity_cli.client import own_voter, uses
 from polity_cli.client.client import Client
 from polity_cli.client.explain import error_of
 from polity_cli.client.session import Session
 from polity_cli.config.failover import FailoverPolicy
-from polity_cli.config.fitness import FitnessCheck
+from polity_cli.config.fitness import FitnessCheck, cause_of
+from polity_cli.consensus.history import HOLDER_GONE
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
@@ -45,6 +50,17 @@ _HISTORY_LIMIT = 10
 """A voter may have recorded several tenures for one term, of which one was chosen."""
 _SYNC_S = 30.0
 """A Serf agent exchanges its whole state with another one this often (memberlist's push/pull)."""
+_USE_S = 5.0
+"""No news tell the manager that a run has recorded the use of a role, and the run waits meanwhile."""
+_ELECTED = "succession"
+
+
+class _KnownUse(NamedTuple):
+    """Whether a role was a job or a service in this tenure, when the manager asked."""
+
+    tenure: Tenure
+    needs_runs: bool
+    asked_s: float
 
 
 class FailoverManager:
@@ -63,6 +79,7 @@ class FailoverManager:
         """The newest tenures that a quorum has confirmed to this process."""
         self._checks: dict[str, FitnessCheck] = {}
         self._unfit: dict[str, str] = {}
+        self._uses: dict[str, _KnownUse] = {}
         self.schedule = QuerySchedule(self._policies, settings.reconcile.tend_every_s)
         self._alive: frozenset[str] = frozenset()
         self._members_read_s = self._counted_s = float("-inf")
@@ -122,8 +139,15 @@ class FailoverManager:
             self._checks[role].kill()
             self._forget_check(role)
         for role, (action, due_s) in sorted(due.items(), key=lambda item: item[1][1]):
+            if now_s >= due_s and self._learn_use(session, role):
+                return 0.0
             if now_s >= due_s and self._is_fit(role, session.node):
                 self._perform(session, role, action)
+                return 0.0
+        for role, view in self._views.items():
+            is_own = view.tenure.holder == session.node and not view.tenure.is_of_a_run
+            if is_own and self._learn_use(session, role, again_after_s=_USE_S):
+                self._give_back_to_runs(session, role, view.tenure)
                 return 0.0
         # Skip the query if an action is due soon: the action reads the tenure too, and spares busy voters.
         soon = {role for role, (_, due_s) in due.items() if due_s < now_s + _SOON_S} - self._unfit.keys()
@@ -144,12 +168,46 @@ class FailoverManager:
             self._alive, self._members_read_s = self._read_members(session), now_s
         due = {}
         for role, view in views.items():
-            policy = self._policies[role]
+            policy = self._policy(role)
             stagger_s = rules.stagger_s(session.node, self._alive, role, policy.priority)
             action = rules.next_action(view, policy, stagger_s=stagger_s, quorum_since_s=self._quorum_since_s)
             if action is not None:
                 due[role] = action
         return due
+
+    def _policy(self, role: str) -> FailoverPolicy:
+        """Return the role's table, as it applies to the current tenure."""
+        policy, use = self._policies[role], self._uses.get(role)
+        needs_runs = use is not None and use.needs_runs and use.tenure == self._views[role].tenure
+        return policy._replace(candidate=False) if needs_runs else policy
+
+    def _learn_use(self, session: Session, role: str, again_after_s: float = float("inf")) -> bool:
+        """Find out whether the role is a job or a service. Returns False if there was no need to ask."""
+        tenure, known = self._views[role].tenure, self._uses.get(role)
+        if not self._policies[role].may_be_for_runs or tenure.is_unused:
+            return False
+        if known is not None and known.tenure == tenure and boottime_s() < known.asked_s + again_after_s:
+            return False
+        needs_runs = False
+        with suppress(NoQuorum):  # a role that this node takes by mistake is given back
+            needs_runs = uses.needs_runs(session, own_voter.name_of(session, role), Deadline(_OPERATION_S))
+        if needs_runs and not (known and known.needs_runs):
+            logger.info("%s: is a job or a service, so this node leaves it to the runs", role)
+        self._uses[role] = _KnownUse(tenure, needs_runs, boottime_s())
+        return True
+
+    def _give_back_to_runs(self, session: Session, role: str, tenure: Tenure) -> None:
+        """Give back a job's or a service's role that the manager has taken. An operator's choice stays."""
+        if not self._uses[role].needs_runs:
+            return
+        name, deadline = own_voter.name_of(session, role), Deadline(_OPERATION_S)
+        with suppress(NoQuorum):
+            log = session.tenures(name, current=tenure, limit=1, deadline=deadline)
+            if any(it.term == tenure.term and it.reason.startswith((_ELECTED, HOLDER_GONE)) for it in log):
+                outcome = session.recall(
+                    role, holder=session.node, term=tenure.term, deadline=deadline, reason="left to its runs"
+                )
+                self._decided[role] = outcome.tenure or tenure
 
     def _observe(self, session: Session) -> None:
         """Update the view of each role from its newest tenure and from Serf's status of its holder."""
@@ -225,7 +283,7 @@ class FailoverManager:
             if self._unfit.pop(role, None):
                 logger.info("%s: this node is fit to take it again", role)
             return True
-        if self._unfit.get(role) != problem:
+        if cause_of(self._unfit.get(role, "")) != cause_of(problem):
             logger.warning("%s: this node is not fit to take it: %s", role, problem)
         self._unfit[role] = problem
         self._views[role] = self._views[role]._replace(retry_s=boottime_s() + RETRY_S)
@@ -237,13 +295,13 @@ class FailoverManager:
             del self._checks[role]
 
     def _perform(self, session: Session, role: str, action: Action) -> None:
-        policy, view = self._policies[role], self._views[role]
+        policy, view = self._policy(role), self._views[role]
         # If the role changes hands now, its new view starts without this backoff.
         self._views[role] = rules.back_off(view, boottime_s() + _OPERATION_S)
         try:
             if action is Action.ELECT:
                 purpose = Purpose.ELECT
-                outcome = session.elect(role, deadline=Deadline(_OPERATION_S), reason="succession")
+                outcome = session.elect(role, deadline=Deadline(_OPERATION_S), reason=_ELECTED)
             else:
                 purpose = Purpose.TRANSFER if policy.candidate else Purpose.RECALL
                 outcome = self._replace_holder(session, policy, view.tenure)
@@ -266,7 +324,7 @@ class FailoverManager:
 
     def _replace_holder(self, session: Session, policy: FailoverPolicy, old: Tenure) -> Outcome:
         """Transfer the role to this node if it is a candidate; otherwise recall it for the candidates."""
-        reason = f"the holder was gone for {policy.takeover_delay:g} s"
+        reason = f"{HOLDER_GONE} for {policy.takeover_delay:g} s"
         if policy.candidate:
             return session.transfer(
                 policy.role,
@@ -311,7 +369,7 @@ class FailoverManager:
         The local voter may have missed a change, so a quorum has to confirm each role. After some tries
         without an answer this node gives up, and leaves the role to nodes that reach a quorum.
         """
-        for role, policy in self._policies.items():
+        for role in self._policies:
             view, decided = self._views.get(role), self._decided.get(role)
             if decided is None and not self.schedule.has_given_up(role):
                 return False
@@ -319,7 +377,7 @@ class FailoverManager:
                 continue
             if view is None or (decided is not None and view.tenure.term < decided.term):
                 return False  # the decision is newer than the last observation
-            if rules.next_action(view, policy, stagger_s=0.0, quorum_since_s=0.0) is not None:
+            if rules.next_action(view, self._policy(role), stagger_s=0.0, quorum_since_s=0.0) is not None:
                 return False
         return True
 

@@ -12,15 +12,12 @@ from polity_cli.membership.first_election import RETRY_S, elect_or_found
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import is_run_here
 from polity_cli.run.job import Job
-from polity_cli.run.reasons import lease_over
+from polity_cli.run.reasons import RUN_STARTS, lease_over
 from polity_cli.run.slots.runs import known_as_done, not_run
 from polity_cli.run.slots.slot_user import noted
 from polity_cli.run.takeover import Holder, HolderWatch
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.run_locks import RunLock
-
-_NEW_TERM = "polity run begins a term of its own"
-"""The reason in the role's log when a node transfers the role to itself, unless the user gives a reason."""
 
 
 class HolderInDoubt(LostElection):
@@ -108,7 +105,7 @@ class Candidacy:
             deadline=deadline,
             anew=True,
             leased=not job.keep,
-            reason=noted(job, job.reason or _NEW_TERM),
+            reason=noted(job, job.reason or RUN_STARTS),
         )
         if outcome.verdict in (Verdict.GUARD, Verdict.VACANT):
             leave_term(lock, job.role, session.node, outcome.tenure)

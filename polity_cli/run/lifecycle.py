@@ -35,6 +35,7 @@ from polity_cli.consensus.uses import Kind
 from polity_cli.errors import (
     BadInput,
     FoundingRefused,
+    LostElection,
     NoQuorum,
     NotFit,
     NotFounded,
@@ -48,17 +49,19 @@ from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import wait_for_runs
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
-from polity_cli.run.only_if import check_fit
+from polity_cli.run.only_if import CheckFailed, check_fit
 from polity_cli.run.queue import own_address
 from polity_cli.run.reasons import NOT_STARTED
 from polity_cli.run.reload import LastGoodSettings
 from polity_cli.run.slots.runs import is_too_old, not_run, refusal, too_old
 from polity_cli.run.takeover import first_lease_s
-from polity_cli.run.use import record_use, use_of
+from polity_cli.run.unfit import UnfitStandby
+from polity_cli.run.use import record_if_locked_out, record_use, use_of
 from polity_cli.run.waiter import Waiter
 from polity_cli.system.clock import Deadline, backoff_s, boottime_s
 from polity_cli.system.forks import no_fork
 from polity_cli.system.log import logger
+from polity_cli.transport.port import ANSWER_S
 from polity_cli.voter.run_locks import RunLock, has_runner, lock_run
 
 _POLL_S, _LONGEST_POLL_S = 0.02, 1.0
@@ -156,6 +159,7 @@ class Run:
         self._stop = frontend.stop
         self._candidacy = Candidacy(frontend)
         self._waiter = Waiter(job, client, frontend)
+        self._unfit = UnfitStandby(frontend)
         self._ended_up_to: Counter[str] = Counter()
         """For each seat: no command of this node runs in this term or in an earlier term."""
         self._earlier_until_s = 0.0
@@ -197,6 +201,9 @@ class Run:
             self._work.dismiss()
             if isinstance(error, PolityError | KeyboardInterrupt):
                 self._waiter.give_up()
+                if self._unfit.is_noted:
+                    with suppress(PolityError), self._client.session(limit_s=ANSWER_S) as session:
+                        self._unfit.withdraw(session)
             raise
         finally:
             self._waiter.close()
@@ -283,12 +290,15 @@ class Run:
         is_fit = partial(check_fit, policy, session.node, self._stop)
         try:
             seat = self._waiter.choose_seat(session, self.job, policy.priority if policy else 0, is_fit)
-        except NotFit:
+        except NotFit as error:
             self._waiter.leave_queue(session)
+            if isinstance(error, CheckFailed) and not self._stop.is_set():
+                self._unfit.on_unfit(session, self.job, error.why)
             # An unfit run never stands, so no election tells it that it waits for a used slot.
             if self.job.slot and self.job.wait and (used := self._refusal(session)):
                 raise used from None
             raise
+        self._unfit.withdraw(session)
         if seat:
             self.job = self.job._replace(role=seat_name(self._role, seat), seat=seat)
             if self._resolve_name(session) != self._role and seat == 1:
@@ -360,7 +370,12 @@ class Run:
         job = self.job._replace(timeout_s=self._waiter.limited(self.job.timeout_s))
         ended_up_to = left_over.clear(session, lock, Deadline(job.timeout_s))
         self._ended_up_to[job.role] = max(self._ended_up_to[job.role], ended_up_to)
-        tenure = self._candidacy.win(session, job, lock)
+        try:
+            tenure = self._candidacy.win(session, job, lock)
+        except LostElection:
+            if self._candidacy.lost_in is not None and not job.wait:  # a waiter does this itself
+                record_if_locked_out(session, job, self._candidacy.lost_in)
+            raise
         if tenure is None:
             return None
         self._resolve_name(session, holder=session.node)  # of two stored forms, the election chooses one

@@ -12,6 +12,12 @@ from polity_cli.system.processes import EXIT_POLL_S
 from polity_cli.system.stop import Stop
 
 
+class CheckFailed(NotFit):
+    """`why` is the result of `FitnessCheck.poll`."""
+
+    why = ""
+
+
 def check_fit(policy: FailoverPolicy | None, node: str, stop: Stop) -> None:
     """Run the table's `only_if`, if there is one. Raises NotFit unless the command succeeds."""
     if policy is None or not policy.only_if:
@@ -25,7 +31,9 @@ def check_fit(policy: FailoverPolicy | None, node: str, stop: Stop) -> None:
         while (why := check.poll()) is None and not stop.is_set():
             sleep(EXIT_POLL_S)
     if why != "":
-        raise NotFit(
+        error = CheckFailed(
             f"{node} is not fit for {policy.role}: {why or 'interrupted'}",
             hint=f"see only_if in the table [roles.{policy.role}] of this node's configuration",
         )
+        error.why = why or ""
+        raise error

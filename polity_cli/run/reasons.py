@@ -17,6 +17,8 @@ NOT_STARTED = "nothing was started"
 KILLED = "polity run was killed"
 LEFT_HELD = "left held by an earlier run"
 """The run was killed together with its watchdog, or its machine has gone down."""
+RUN_STARTS = "a run starts on the holder"
+"""A run has found that its node holds the role, and has started a new term."""
 
 
 def ended_with(code: int) -> str:

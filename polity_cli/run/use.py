@@ -7,7 +7,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.errors import PolityError
-from polity_cli.run.job import Job
+from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.slots.cron import zone_name
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
@@ -28,10 +28,18 @@ def use_of(job: Job) -> RoleUse | None:
     return RoleUse(Kind.LOCK, job.seats) if job.seats > 1 else None
 
 
-def record_use(session: Session, role: str, job: Job, won: Tenure, limit_s: float) -> None:
-    """The work matters more than its record, so a failure is left to the next run."""
+def record_if_locked_out(session: Session, job: Job, tenure: Tenure) -> bool:
+    """Record a job or a service whose role a node holds without a run, because no run may ever win it."""
+    is_locked_out = job.seats == 1 and not (job.keep or tenure.is_vacant or tenure.is_of_a_run)
+    return is_locked_out and record_use(session, job.role, job, tenure, QUERY_TIMEOUT_S)
+
+
+def record_use(session: Session, role: str, job: Job, won: Tenure, limit_s: float) -> bool:
+    """The work matters more than its record, so a failure is left to the next run, and returns False."""
     if use := use_of(job):
         try:
             uses.record(session, role, use, won, Deadline(limit_s))
         except PolityError as error:
             logger.debug("%s is not recorded as a %s: %s", role, use.kind, error)
+            return False
+    return True

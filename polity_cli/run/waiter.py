@@ -18,6 +18,7 @@ from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.role_names import answered
 from polity_cli.client.seats import all_held, note_on_quorum, seats_to_stand_for
 from polity_cli.client.session import Session
+from polity_cli.config.fitness import cause_of
 from polity_cli.consensus.places import RoleQueue
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import (
@@ -33,11 +34,13 @@ from polity_cli.errors import (
 from polity_cli.run.candidacy import HolderInDoubt, lost_to, run_under_way
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
+from polity_cli.run.only_if import CheckFailed
 from polity_cli.run.queue import OwnPlace
 from polity_cli.run.relapse import pause_before
 from polity_cli.run.seats import DOUBT_S, LONGEST_SLEEP_S, LOOK_S, Seats, SeatState
 from polity_cli.run.slots.runs import SHARED_ROLE_HINT
 from polity_cli.run.slots.slot_lock import SlotLock, slot_lock_of
+from polity_cli.run.use import record_if_locked_out
 from polity_cli.system.clock import Deadline, backoff_s
 
 _ASK_QUORUM_S = 5.0
@@ -80,6 +83,8 @@ class Waiter:
         """How often in a row no quorum has answered."""
         self._reachable: tuple[frozenset[str], bool] | None = None
         """While backing off: the voters that Serf shows alive, and whether this node has an agent."""
+        self._recorded_term = 0
+        """The latest term in which this run was locked out, and has made sure of its role's record."""
         self._last_topic: object = None
         self._notes: set[str] = set()
 
@@ -349,6 +354,8 @@ class Waiter:
         seats.all[0].note(tenure := answered(role, outcome, session.electorate()))
         if tenure.holder == session.node:
             return run_under_way(role, session.node)
+        if tenure.term != self._recorded_term and record_if_locked_out(session, self._job, tenure):
+            self._recorded_term = tenure.term
         return None if tenure.is_vacant else lost_to(session, self._job, outcome)
 
     def _ask_about_seats(self, session: Session, seats: Seats) -> PolityError | None:
@@ -375,8 +382,9 @@ class Waiter:
 
     def _report(self, why: PolityError) -> None:
         is_gone = isinstance(why, LostElection) and why.is_gone
+        topic = cause_of(why.why) if isinstance(why, CheckFailed) else str(why)
         self.report_once(
-            f"standing by for {self._job.role}: {why}", topic=str(why), hint=why.hint if is_gone else ""
+            f"standing by for {self._job.role}: {why}", topic=topic, hint=why.hint if is_gone else ""
         )
 
     def _exit_if_superseded(self, has_role: bool) -> None:

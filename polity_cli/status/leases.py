@@ -5,9 +5,9 @@ from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import has_voting_ledger, waiting_nodes
+from polity_cli.client.waiters import has_voting_ledger, unfit_nodes, waiting_nodes
 from polity_cli.consensus.lease_list import may_be_cut
-from polity_cli.consensus.places import KEY_LENGTH, in_serving_order, is_place, key_of
+from polity_cli.consensus.places import KEY_LENGTH, in_serving_order, is_place, key_of, unfit_queue
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.system.clock import Deadline
@@ -22,11 +22,13 @@ _LIST_S = 1.0
 class Leases(NamedTuple):
     """The roles whose holders have a running lease, and the nodes that stand by for each role.
 
-    A role that is not `running` may have a lease all the same. `waiting` is None unless it is complete.
+    A role that is not `running` may have a lease all the same. `waiting` is None unless it is complete,
+    and `unfit` with it.
     """
 
     running: Collection[str] = ()
     waiting: Mapping[str, list[str]] | None = None
+    unfit: Mapping[str, Mapping[str, str]] = {}
 
 
 def read_leases(session: Session, tenures: Mapping[str, Tenure]) -> Leases:
@@ -50,4 +52,9 @@ def read_leases(session: Session, tenures: Mapping[str, Tenure]) -> Leases:
     queues = {
         key: waiting_nodes(in_serving_order(found), session.last_members) for key, found in places.items()
     }
-    return Leases(running, {role: queues.get(key_of(role), []) for role in tenures})
+    unfit = {
+        role: unfit_nodes(in_serving_order(places[key]), session.last_members)
+        for role in tenures
+        if (key := key_of(unfit_queue(role))) in places
+    }
+    return Leases(running, {role: queues.get(key_of(role), []) for role in tenures}, unfit)

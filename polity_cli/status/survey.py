@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from polity_cli.client.explain import gone_word
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import waiting_by_role
+from polity_cli.client.waiters import unfit_by_role, waiting_by_role
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind, uses_in
 from polity_cli.status.changes import RecentChanges
@@ -41,12 +41,15 @@ class Survey:
         services = {
             name for name, role in role_of.items() if role in uses and uses[role].kind is Kind.SERVICE
         }
-        running, waiting = read_leases(session, tenures) if may_ask else Leases()
+        running, waiting, unfit = read_leases(session, tenures) if may_ask else Leases()
         self.changes.update(session, tenures, may_ask=may_ask, services=services, running=running)
         idle: Mapping[str, str] = {}
         if may_ask:
             deadline = Deadline(_ONCE_S if self._is_once else _QUEUES_S)
             self.waiting = waiting or waiting_by_role(session, tenures, deadline, also=services)
+            if waiting is None:
+                known = {role_of[name] for name in services & self.waiting.keys()}
+                unfit = unfit_by_role(session, known, deadline)
             unattended = {name for name, role in role_of.items() if self.waiting.get(role) == []}
             idle_s = _ONCE_S if self._is_once else _IDLE_S
             idle = self._idle.find(
@@ -60,5 +63,6 @@ class Survey:
                 SeatFacts(name, tenure, gone_word(tenure, members), idle.get(name), log, runs)
             )
         return [
-            RoleFacts(role, uses.get(role), found, self.waiting.get(role)) for role, found in seats.items()
+            RoleFacts(role, uses.get(role), found, self.waiting.get(role), unfit.get(role, {}))
+            for role, found in seats.items()
         ]

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from polity_cli.cli.log import _lines
 from polity_cli.consensus.history import entry_of
-from polity_cli.consensus.tenure import VACANT, Tenure
+from polity_cli.consensus.tenure import VACANT, Tenure, leased_claim
 
 ONE = VACANT.filled_by("n1", b"claim--1")
 THREE = ONE.emptied(b"claim--2").filled_by("n2", b"claim--3")
@@ -28,3 +30,23 @@ def test_each_slot_shows_when_it_started_and_how_it_ended() -> None:
     first, last = _lines([ended, entry_of(begun, 0, is_chosen=True)])
     assert first.endswith("n1      for the slot 2026-12-21")
     assert "the command ended with 4" in last
+
+
+@pytest.mark.parametrize(
+    ("node", "is_run", "reason", "details"),
+    [
+        ("n2", False, "", "by a transfer"),
+        ("n2", False, "the lease of the rack ends", "the lease of the rack ends; by a transfer"),
+        ("n2", True, "", "by a take-over"),
+        ("n2", False, "the lease of n1 was over", "the lease of n1 was over; by a take-over"),
+        ("n2", False, "the holder was gone for 60 s", "the holder was gone for 60 s; by a take-over"),
+        ("n1", True, "polity run begins a term of its own", "a run starts on the holder"),
+        ("n1", False, "nightly", "nightly"),
+    ],
+)
+def test_only_a_transfer_that_was_asked_for_is_called_one(
+    node: str, is_run: bool, reason: str, details: str
+) -> None:
+    tenure = ONE.transferred(node, leased_claim(b"claim--3") if is_run else b"claim--3")
+    log = [entry_of(tenure, 0, is_chosen=True, reason=reason), entry_of(ONE, 0, is_chosen=True)]
+    assert _lines(log)[-1].endswith(f"{node}  {details}")

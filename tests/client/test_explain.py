@@ -113,16 +113,14 @@ def test_a_guard_that_failed_says_who_holds_the_role_instead() -> None:
     assert str(guard) == "backup is held by n2 in term 7, so nothing was transferred"
 
 
-def test_a_vacant_role_says_how_to_fill_it() -> None:
+def test_no_hint_for_a_vacant_role_advises_an_election() -> None:
     vacant = error(Verdict.VACANT, EMPTY, purpose=Purpose.RECALL)
     assert isinstance(vacant, RoleUnfilled)
     assert (str(vacant), vacant.exit_code) == ("nobody holds backup", 4)
-    assert (
-        vacant.hint
-        == "a job or a service fills it while it runs; `polity elect backup` fills it until a recall"
-    )
-    elsewhere = error(Verdict.VACANT, EMPTY, purpose=Purpose.TRANSFER)
-    assert elsewhere.hint == vacant.hint.replace("backup` ", "backup` on the node that should hold it ")
+    assert vacant.hint.endswith("`polity log backup` shows why it is vacant")
+    for tenure in (EMPTY, Tenure(0, None, b"")):
+        for purpose in (Purpose.RECALL, Purpose.TRANSFER):
+            assert "elect" not in error(Verdict.VACANT, tenure, purpose=purpose).hint
 
 
 def test_no_quorum_names_the_silent_voters() -> None:
@@ -163,7 +161,7 @@ def test_a_command_in_a_hint_can_be_pasted_into_a_shell(role: str, verdict: Verd
     start = hint.index("`polity ") + 1
     words = {
         Verdict.LOST: ["recall", "--holder", "n2", "--term", "7"],
-        Verdict.VACANT: ["elect"],
+        Verdict.VACANT: ["log"],
         Verdict.UNKNOWN: ["who"],
     }[verdict]
     assert shlex.split(hint[start : hint.rindex("`")]) == ["polity", *words, role]
@@ -172,7 +170,7 @@ def test_a_command_in_a_hint_can_be_pasted_into_a_shell(role: str, verdict: Verd
 @pytest.mark.parametrize("role", ["-x", "--help", "-"])
 def test_a_role_that_looks_like_an_option_follows_a_double_dash(role: str) -> None:
     words = shlex.split(error(Verdict.VACANT, EMPTY, role=role).hint.split("`")[1])
-    assert words == ["polity", "elect", "--", role]
+    assert words == ["polity", "log", "--", role]
 
 
 def test_a_hint_names_an_invisible_character_so_that_a_shell_understands_it():

@@ -32,3 +32,28 @@ def test_a_transfer_to_a_node_without_a_run_is_refused_and_shows_if_forced(clust
             assert ask(n1, "transfer", "web", "--to", "n2").code == OK
             assert warnings() == []
             pid_in(tmp_path / "n2")
+
+
+@pytest.mark.slow
+def test_an_unfit_standby_says_why_and_strands_no_service(cluster, tmp_path):
+    n1, n2, n3 = founded(cluster(3, voters="agent")).nodes
+    config = tmp_path / "unfit.toml"
+    config.write_text('[roles.web]\nonly_if = "echo disk full; false"\n')
+    line = ("--wait", "--lease", "5", "--", "sh", "-c")
+
+    def standbys():
+        return [(it["standbys"], it["unfit"]) for it in ask(n3, "status").data["work"]["services"]]
+
+    with running(n1, "web", *line, f"echo $$ >{tmp_path}/n1; exec sleep 100"):
+        pid_in(tmp_path / "n1")
+        with (
+            running(n2, "web", "--config", str(config), *line, "exec sleep 100"),
+            running(n3, "web", *line, f"echo $$ >{tmp_path}/n3; exec sleep 100"),
+        ):
+            why = "only_if ended with 1: disk full"
+            wait_for(lambda: standbys() == [(["n3"], {"n2": why})], 30, "n2 to say why it is unfit")
+            refused = n1.polity("transfer", "web", "--to", "n2")
+            assert (refused.returncode, why in refused.stderr) == (2, True), refused
+            assert ask(n1, "transfer", "web", "--to", "n2", "--force").code == OK
+            wait_for((tmp_path / "n3").exists, 40, "n3 to get the service")
+            assert f"not fit: {why}" in n1.polity("log", "web").stdout

@@ -34,3 +34,9 @@ def test_a_command_that_hangs_counts_as_unfit_and_is_killed_with_its_children(tm
     assert problem_of(hanging) == "only_if did not end within 3 s"
     stat = Path(f"/proc/{int(started.read_text())}/stat")
     wait_for(lambda: not stat.exists() or ") Z " in stat.read_text(), 10, "its child to end")
+
+
+def test_a_failure_quotes_the_last_line_of_any_amount_of_output() -> None:
+    chatty = "seq 50000; printf 'disk\\033 full\\n\\n' >&2; exit "
+    assert problem_of(check("/bin/sh", "-c", f"{chatty}2")) == "only_if ended with 2: disk  full"
+    assert problem_of(check("/bin/sh", "-c", f"{chatty}0")) == ""

@@ -14,11 +14,14 @@ from polity_cli.config.failover import FailoverPolicy
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.places import Place
-from polity_cli.errors import Busy, LostElection, NoQuorum, NotFit, OutcomeUnknown, SlotTaken
-from polity_cli.run import candidacy, lifecycle, queue, seats, takeover, waiter
+from polity_cli.consensus.uses import Kind, uses_in
+from polity_cli.errors import Busy, LostElection, NoQuorum, NotFit, OutcomeUnknown, PolityError, SlotTaken
+from polity_cli.run import candidacy, lifecycle, queue, seats, takeover, unfit, waiter
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.lifecycle import Run
+from polity_cli.run.use import record_use
+from polity_cli.status.survey import Survey
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.run_locks import lock_number
 from tests.simulator.calls import Died, alter
@@ -32,7 +35,7 @@ WAITER = Job("job", ("true",), wait=True, wait_for_s=100)
 @pytest.fixture
 def cluster(simulated, monkeypatch):
     made = simulated(3, 4)
-    made.keep_time_of(candidacy, seats, lifecycle, queue, waiter, takeover)
+    made.keep_time_of(candidacy, seats, lifecycle, queue, waiter, takeover, unfit)
     monkeypatch.setattr(waiter, "random", Random(1))
     monkeypatch.setattr(queue, "time", made.clock)
     return made
@@ -295,6 +298,67 @@ def test_a_waiter_that_is_no_longer_fit_leaves_the_queue(cluster, tmp_path):
     with pytest.raises(NotFit):
         acquire(cluster, WAITER._replace(wait_for_s=9), only_if=("test", "-e", str(tmp_path / "fit")))
     assert (seen, elections(cluster)) == ([[]], [])
+
+
+def unfit_for(cluster, seconds, tmp_path, node="n1"):
+    """Runs a service that is fit for the first second, and again after `seconds`."""
+    sick = tmp_path / "sick"
+    cluster.at(1.0, sick.touch)
+    cluster.at(seconds, sick.unlink)
+    check = ("/bin/sh", "-c", f"echo disk full; test ! -e {sick}")
+    return acquire(cluster, SERVICE._replace(wait_for_s=float("inf")), node, only_if=check)
+
+
+@pytest.mark.parametrize(("node", "at_s"), [("n1", 2.0), ("n1", 13.0), ("n4", 13.0)])
+def test_an_unfit_standby_gives_back_a_role_that_is_transferred_to_it(cluster, tmp_path, node, at_s):
+    n2, seen = n2_holds(cluster, lease_s=20), []
+    cluster.at(at_s, n2.transfer, "job", node)
+    cluster.at(at_s + 12, lambda: seen.append(n2.who("job").tenure))
+    unfit_for(cluster, at_s + 13, tmp_path, node)
+    assert [(it.term, it.holder, it.released) for it in seen] == [(4, None, False)]
+
+
+def test_all_nodes_know_why_a_standby_is_unfit_until_it_is_fit(cluster, tmp_path):
+    n2, seen = n2_holds(cluster, lease_s=40), []
+    record_use(n2, "job", SERVICE._replace(wait_for_s=float("inf")), n2.who("job").tenure, 5)
+
+    def look():
+        for session in map(cluster.session, ("n3", "n4")):
+            (facts,) = Survey(is_once=True).update(session, session.holders(), may_ask=True)
+            seen.append((facts.waiting, facts.unfit))
+
+    cluster.at(15.0, look)
+    cluster.at(25.0, look)
+    unfit_for(cluster, 20.0, tmp_path)
+    assert seen == [([], {"n1": "only_if ended with 1: disk full"})] * 2 + [(["n1"], {})] * 2
+
+
+def test_an_unfit_standby_writes_rarely_and_withdraws_its_note_at_its_end(cluster):
+    asked, frontend = [], Frontend()
+    cluster.on_ask = asked.append
+    cluster.at(60.0, frontend.stop.set)
+    policy = FailoverPolicy("job", only_if=("/bin/sh", "-c", "echo $$; false"))
+    client = Client(cluster.settings("n1")._replace(roles=(policy,)))
+    frontend.report = Mock()
+    with pytest.raises(PolityError):
+        Run(SERVICE._replace(wait_for_s=float("inf")), Mock(), client, frontend).acquire()
+    assert [it.lasts_s for it in asked if isinstance(it, m.Renew)] == [90, 90, 0]
+    assert frontend.report.call_count == 1, "although the output differs each time"
+
+
+def test_a_service_that_an_elected_node_locks_out_is_recorded(cluster):
+    n2, seen = n2_holds(cluster, leased=False), []
+    cluster.at(5.0, lambda: seen.append(uses_in(n2.holders())["job"].kind))
+    cluster.at(6.0, n2.recall, "job")
+    acquire(cluster, SERVICE._replace(wait_for_s=float("inf")))
+    assert seen == [Kind.SERVICE]
+
+
+def test_a_job_that_an_elected_node_locks_out_is_recorded(cluster):
+    n2 = n2_holds(cluster, leased=False)
+    with pytest.raises(LostElection):
+        acquire(cluster, NIGHTLY)
+    assert uses_in(n2.holders())["job"].kind is Kind.JOB
 
 
 def test_waiters_of_one_node_have_places_of_their_own(cluster):

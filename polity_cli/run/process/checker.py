@@ -23,13 +23,8 @@ from polity_cli.run.process.launch import launch
 from polity_cli.run.process.watchdog import POLL_S
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
+from polity_cli.system.output import KEPT_BYTES, PIPE_BYTES, last_line
 from polity_cli.system.signals import STOP_SIGNALS
-
-_KEPT_BYTES = 4096
-"""How much of the end of a check's output is searched for its last line."""
-_LONGEST_LINE = 300
-"""In characters. The pipe then takes each line whole."""
-_PIPE_BYTES = 65_536
 
 
 class Checker:
@@ -47,7 +42,7 @@ class Checker:
 
     def read(self) -> list[str] | None:
         """Why each of the latest checks has failed, with "" for a success. None if the checker is dead."""
-        return os.read(self.results, _PIPE_BYTES).decode().splitlines() or None
+        return os.read(self.results, PIPE_BYTES).decode().splitlines() or None
 
     def close(self) -> None:
         """Have the checker kill its check and exit. A run does not wait for that."""
@@ -89,11 +84,11 @@ def _run(check: HealthCheck, results: int) -> str:
             _kill(command)
             code = exit_code_of(command.reap())
         with suppress(BlockingIOError):
-            text += os.read(output, _PIPE_BYTES)
+            text += os.read(output, PIPE_BYTES)
     if has_ended and not code:
         return ""
     how = f"ended with {code}" if has_ended else f"took over {check.timeout_s:g} s"
-    line = _last_line(text)
+    line = last_line(text)
     return f"the check {how}{line and f': {line}'}"
 
 
@@ -109,7 +104,7 @@ def _watch(command: RunningCommand, output: int, results: int, until_s: float) -
         if results in events:
             break
         if output in events:
-            text = (text + os.read(output, _PIPE_BYTES))[-_KEPT_BYTES:]
+            text = (text + os.read(output, PIPE_BYTES))[-KEPT_BYTES:]
     return text
 
 
@@ -118,11 +113,6 @@ def _kill(command: RunningCommand) -> None:
     while (running := command.running()) and boottime_s() < until_s:
         command.kill(running)
         sleep(processes.EXIT_POLL_S)
-
-
-def _last_line(output: bytes) -> str:
-    lines = output.decode(errors="replace").strip().splitlines() or [""]
-    return "".join(c if c.isprintable() else " " for c in lines[-1][:_LONGEST_LINE]).strip()
 
 
 def _redirect(source: int, *targets: int) -> None:

@@ -25,7 +25,7 @@ from polity_cli.client.explain import shell_word
 from polity_cli.client.follow import Follower
 from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.session import Session
-from polity_cli.consensus.history import HistoryEntry, entry_of, missing
+from polity_cli.consensus.history import HOLDER_GONE, HistoryEntry, entry_of, missing
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.slot import check_slot, is_after
 from polity_cli.consensus.tenure import VACANT, Tenure
@@ -61,7 +61,7 @@ _AGENTS_HANDICAP_S, _HOOKS_HANDICAP_S = 3.0, 15.0
 """For each attempt of its own, a node lets the others go first for so long: thrice an ample election."""
 _PASSING = NoQuorum, OutcomeUnknown, SerfError, NotFounded
 _FAILED = Cause.KILLED, Cause.LEASE_OVER, Cause.STOPPED, Cause.UNHEALTHY
-LOSSES = ("no quorum has confirmed it for ", "the watchdog of its command was killed", "the holder was gone ")
+LOSSES = ("no quorum has confirmed it for ", "the watchdog of its command was killed", f"{HOLDER_GONE} ")
 """The beginnings of the other reasons that prove a failure. A person's recall is no failure."""
 
 

@@ -1,0 +1,12 @@
+"""The last line of what a check has printed, which usually says why the check has failed."""
+
+KEPT_BYTES = 4096
+"""How much of the end of a check's output is searched for its last line."""
+PIPE_BYTES = 65_536
+_LONGEST_LINE = 300
+"""In characters. A pipe then takes the line whole."""
+
+
+def last_line(output: bytes) -> str:
+    lines = output.decode(errors="replace").strip().splitlines() or [""]
+    return "".join(c if c.isprintable() else " " for c in lines[-1][:_LONGEST_LINE]).strip()
