@@ -5,6 +5,7 @@ import pytest
 from polity_cli.consensus.history import lacks_start
 from tests.simulator.calls import alter
 from tests.simulator.cluster import roll
+from tests.simulator.faults import Slow
 
 
 @pytest.fixture
@@ -19,14 +20,14 @@ def cluster(simulated):
 
 
 @pytest.mark.parametrize("later", [0, 1])
-def test_the_early_terms_show_whichever_voters_answer_first(cluster, later):
+def test_the_early_terms_show_although_the_new_voters_answer_first(cluster, later):
     n3 = cluster.session("n3")
     if later:
         n3.elect("web")
-    for _ in range(10):
-        log = n3.tenures("web", limit=50, fills_gaps=True)
-        assert [entry.term for entry in log] == list(range(30 + later, 0, -1))
-        assert not lacks_start(log, 50)
+    cluster.faults = [Slow("n1", 0.2), Slow("n2", 0.2)]
+    log = n3.tenures("web", limit=50, fills_gaps=True)
+    assert [entry.term for entry in log] == list(range(30 + later, 0, -1))
+    assert not lacks_start(log, 50)
 
 
 def test_without_their_voters_the_early_terms_are_known_to_be_missing(cluster):
