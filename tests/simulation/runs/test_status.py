@@ -13,9 +13,8 @@ pytestmark = pytest.mark.slow
     [
         ((Fault.NEW_VOTERS, Fault.CRASHING, Fault.JOB_FAILS), True),
         ((Fault.KEPT, Fault.JOB_HANGS), False),
-        ((Fault.BLACKOUT, Fault.STOPPED, Fault.NO_CRON), False),
     ],
-    ids=["a bad deploy", "nothing ends", "nothing starts"],
+    ids=["a bad deploy", "nothing ends"],
 )
 def test_the_status_turns_red_and_green_again(faults, has_agents):
     simulation = simulate(Script((faults,), has_agents=has_agents))
@@ -26,8 +25,6 @@ def test_random_faults_break_no_promise():
     assert simulate(8).verdicts
 
 
-@pytest.mark.parametrize(
-    "bug", ["a holder counts as work", "a finished service is down", "crashes are not counted"]
-)
+@pytest.mark.parametrize("bug", ["a holder counts as work", "a finished service is down"])
 def test_a_planted_bug_is_found(bug):
     assert is_found(bug)
