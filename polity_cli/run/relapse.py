@@ -14,7 +14,7 @@ from polity_cli.run.job import Job
 from polity_cli.system.clock import Deadline, backoff_s
 
 _FIRST_S, _LONGEST_S = 5.0, 60.0
-"""From one start to the next. The first outlasts a restart by systemd, and a service that has been mended is
+"""From one start to the next. The first outlasts a restart by systemd, and a repaired service is
 back after the longest."""
 _EVERYWHERE = 6
 """After so many unhealthy runs, a node that has not tried yet waits too, or a large cluster would race."""

@@ -7,7 +7,7 @@ from time import monotonic
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import places
-from polity_cli.errors import LedgerError, SerfRequestError, SerfTimeout
+from polity_cli.errors import LedgerError, SerfError, SerfRequestError, SerfTimeout
 from polity_cli.serf.types import Event, QueryEvent, UserEvent
 from polity_cli.system import log
 from polity_cli.voter import handler, non_voter
@@ -80,7 +80,8 @@ class Voter:
 
     def votes(self, has_tag: Callable[[], bool]) -> bool:
         """Whether this node is enrolled or has the voters' tag."""
-        with suppress(LedgerError, codec.Garbled):  # `answer` reports the error
+        # An answer too many does no harm, and `answer` and `respond` report these errors.
+        with suppress(LedgerError, codec.Garbled, SerfError):
             return non_voter.is_enrolled(self._ledger) or has_tag()
         return True
 
