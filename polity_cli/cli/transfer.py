@@ -95,7 +95,7 @@ def _check_target(
         if why := unfit_by_role(session, [base], Deadline(ANSWER_S)).get(base, {}).get(to):
             raise BadInput(
                 f"{to} is not fit for {role}, so nothing was transferred: {why}",
-                hint=f"mend that on {to}, or choose a standby that `polity status` shows",
+                hint=f"fix that on {to}, or choose a standby that `polity status` shows",
             )
         raise BadInput(
             f"no run stands by for {role} on {to}, so a transfer would stop the command on {tenure.holder} "

@@ -39,14 +39,18 @@ _COMMON_NOTE = (
 # The commands of each section, the most used first. All other commands come under `_LAST_SECTION`.
 _SECTIONS = {
     "Running commands": ("run", "slots", "guard"),
-    "Asking about roles": ("who", "roles", "log", "watch"),
+    "Asking about roles": ("status", "who", "roles", "log", "watch"),
     "Changing roles": ("transfer", "recall", "elect", "resign", "forget"),
     "Setting up a node": ("init", "join", "doctor", "agent", "serf-config"),
     "Voters": ("voters", "found", "dissolve"),
 }
 _LAST_SECTION = "Other commands"
 
-# What a script wants to know of a command.
+# A command that shares most options with an earlier one lists only its own.
+_LIKE = {"polity join": "polity init"}
+
+# What a script wants to know of a command, unless the table in docs/json.md says it all.
+_USUAL_EXITS = {"polity transfer", "polity recall", "polity resign", "polity forget", "polity log"}
 _EXITS = re.compile(r"\bExits with [^.]+\.")
 
 # The page that describes a command.
@@ -56,6 +60,7 @@ _PAGES = {
     "found": "operations.md#founding",
     "transfer": "operations.md#moving-a-role",
     "run": "running.md",
+    "status": "status.md",
     "forget": "electorate.md#forgetting-roles",
     "log": "operations.md#moving-a-role",
     "slots": "running.md#slots",
@@ -108,8 +113,13 @@ def document() -> str:
         lines = []
         for words, command in section:
             shared = _exceptions([_name(row) for row in rows[words] if row in common])
+            own = [row for row in rows[words] if row not in common]
+            if like := _LIKE.get(words):
+                lacks = {_name(row) for row in rows[like]} - {_name(row) for row in rows[words]}
+                shared = [f"Takes the options of `{like}` except {_names(sorted(lacks))}, and:"]
+                own = [row for row in own if row not in rows[like]]
             lines.append(_text(words, command, shared))
-            lines += [_item(row, "  ") for row in rows[words] if row not in common]
+            lines += [_item(row, "  ") for row in own]
         parts += [f"## {title}", "\n".join(lines)]
     some = [
         Row(row.option, f"{row.text} For {_names([w for w, options in rows.items() if row in options])}.")
@@ -173,7 +183,8 @@ def _text(words: str, command: click.Command, shared: list[str]) -> str:
     """
     summary, _, rest = inspect.cleandoc(command.help or "").partition("\b")[0].partition("\n\n")
     page = _PAGES.get(words.removeprefix("polity "))
-    more = " ".join(_EXITS.findall(" ".join(rest.partition("\n\n")[0].split())))
+    exits = _EXITS.findall(" ".join(rest.partition("\n\n")[0].split()))
+    more = "" if words in _USUAL_EXITS else " ".join(exits)
     example: str = command.example
     shown = "" if page or example == words else f"Example: `{example.strip().splitlines()[0]}`"
     name = f"[{words}]({page})" if page else words

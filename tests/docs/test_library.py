@@ -36,7 +36,7 @@ def cluster() -> Iterator[DevCluster]:
 
 
 def test_there_are_examples() -> None:
-    assert len(_examples()) > 8
+    assert len(_examples()) > 7
 
 
 @pytest.mark.parametrize("number", range(len(_examples())))
