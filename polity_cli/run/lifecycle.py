@@ -74,7 +74,8 @@ class Ended(NamedTuple):
     """How the work ended. `code` is the command's exit code, or the code that env(1) would give instead.
 
     `lost` is the reason if the role was lost, and `unstarted` the reason if the command was not started. If
-    `may_run_on`, some processes of the command may still run.
+    `may_run_on`, some processes of the command may still run. If `has_detached`, the command of a service
+    ended while its other processes ran on.
 
     The last three fields say why a command did not end by itself: the signal that asked the run to stop, the
     failure of the health check, or the time limit that the command reached.
@@ -84,6 +85,7 @@ class Ended(NamedTuple):
     lost: str = ""
     unstarted: str = ""
     may_run_on: bool = False
+    has_detached: bool = False
     stopped_by: int = 0
     unhealthy: str = ""
     timed_out_s: float = 0.0
@@ -99,6 +101,8 @@ class Ended(NamedTuple):
             return reasons.timed_out(self.timed_out_s)
         if self.stopped_by and (self.code or not self.lost):  # after a loss, 0 proves no success
             return reasons.stopped(self.stopped_by, self.code)
+        if self.has_detached and not (self.code or self.lost):
+            return reasons.DETACHED
         return self.lost or reasons.ended_with(self.code)
 
     @property

@@ -19,6 +19,8 @@ LEFT_HELD = "left held by an earlier run"
 """The run was killed together with its watchdog, or its machine has gone down."""
 RUN_STARTS = "a run starts on the holder"
 """A run has found that its node holds the role, and has started a new term."""
+DETACHED = "the command ended with 0, but left processes behind, which polity has stopped"
+"""Only for a service, whose server has put itself into the background."""
 
 
 def ended_with(code: int) -> str:
@@ -49,6 +51,7 @@ class Cause(Enum):
     TIMED_OUT = "timed_out"
     STOPPED = "stopped"
     UNHEALTHY = "unhealthy"
+    DETACHED = "detached"
     KILLED = "killed"
     NOT_STARTED = "not_started"
     LEASE_OVER = "lease_over"
@@ -73,6 +76,7 @@ _PATTERNS = {
     Cause.TIMED_OUT: r"the command ended with (\d+): it ran for .*",
     Cause.STOPPED: r"stopped by SIG\w+ \(exit code (\d+)\)",
     Cause.UNHEALTHY: f"{UNHEALTHY}.*",
+    Cause.DETACHED: DETACHED,
     Cause.KILLED: f"{KILLED}|{LEFT_HELD}",
     Cause.NOT_STARTED: NOT_STARTED,
     Cause.LEASE_OVER: r"the lease of .*",  # a long name of a node cuts the end off

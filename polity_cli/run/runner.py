@@ -23,6 +23,7 @@ from contextlib import closing, suppress
 from math import inf
 
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.uses import Kind
 from polity_cli.errors import PolityError
 from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.health import Health
@@ -35,6 +36,7 @@ from polity_cli.run.process.orphans import Orphans
 from polity_cli.run.process.watchdog import POLL_S, cannot_end
 from polity_cli.run.process.watchdog_link import WatchdogLink, environment_of
 from polity_cli.run.reasons import TIMED_OUT_CODE
+from polity_cli.run.use import use_of
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger, occurrence
@@ -107,7 +109,7 @@ class Runner:
         self._pid = 0
         self._ended: Ended | None = None
         self._lost = ""
-        self._has_survivors = False
+        self._has_survivors = self._has_detached = False
         self._is_doubtful = False
         """No quorum answered the last query."""
         self._doubts = 0
@@ -283,6 +285,8 @@ class Runner:
                 self._is_ending = True
                 self._report_ending()
             case "left":
+                use = use_of(self._held.job)
+                self._has_detached = use is not None and use.kind is Kind.SERVICE
                 logger.warning(
                     "%s has ended, and polity stops the processes that it has left behind: %s. "
                     "Run servers in the foreground, such as `nginx -g 'daemon off;'`",
@@ -296,7 +300,13 @@ class Runner:
                 self._ended = self._ended_with(exit_code_of(int(rest[0])))
 
     def _ended_with(self, code: int) -> Ended:
-        ended = Ended(code, self._lost, may_run_on=self._has_survivors, stopped_by=self._stopped_by)
+        ended = Ended(
+            code,
+            self._lost,
+            may_run_on=self._has_survivors,
+            has_detached=self._has_detached,
+            stopped_by=self._stopped_by,
+        )
         if self._is_ending and self._failure:
             return ended._replace(unhealthy=self._failure)
         if self._is_ending:

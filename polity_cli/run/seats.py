@@ -32,6 +32,7 @@ LOOK_S = 0.5
 DOUBT_S = 1.0
 """Voters show leases in whole seconds, so an earlier question would learn nothing new."""
 _ANSWERS_PER_ELECTION, _ANSWERS_PER_START = 25, 5
+_READS_PER_ELECTION = 20
 LONGEST_SLEEP_S = 10.0
 """No news tell a waiter that `only_if` fails, or that the waiters ahead are gone."""
 _SETTLED_S = 5.0
@@ -56,6 +57,7 @@ class SeatState:
         """Whether the agent will wake this run when the lease ends."""
         self.heard_term = 0
         """The newest term in the news since the last hint."""
+        self.heard_s = 0.0
         self.open_since_s = inf
         self.paused_until_s: float | None = None
         """When this vacancy opens, if the service is unhealthy (`relapse.py`); None until the log is read."""
@@ -74,7 +76,6 @@ class SeatState:
 
     def note_hint(self, hint: RoleQueue | None) -> None:
         before, self.hint = self.hint, hint
-        self.heard_term = 0
         self.lease_until_s = monotonic() + hint.lease_ms / 1000 if hint and hint.lease_ms else 0.0
         if before is None:
             self._renewed_until_s = self.lease_until_s
@@ -174,9 +175,15 @@ class Seats:
     def hear(self, terms: Mapping[str, int]) -> bool:
         """Record the result of `Follower.wait`. Returns whether the hints are worth reading again."""
         for seat in self.all:
-            seat.heard_term = max(seat.heard_term, terms.get(seat.role, 0))
+            if terms.get(seat.role, 0) > seat.heard_term:
+                seat.heard_term, seat.heard_s = terms[seat.role], monotonic()
         moved = sum(seat.hand_overs_heard for seat in self.all)
         return bool(terms) and (self.is_local or self.position.ahead - moved <= 2 * len(self.all))
+
+    def unfilled_at_s(self) -> float:
+        """When a vacancy in the news has lasted so long that the waiters ahead may all have left."""
+        heard_s = [it.heard_s for it in self.all if it.hand_overs_heard and it.heard_term % 2 == 0]
+        return min(heard_s, default=inf) + self.election_s * (1 + self.position.ahead / _READS_PER_ELECTION)
 
     def next_opening(self, session: Session, asked_s: float) -> tuple[float, int]:
         """When to stand, and for which seat. A quorum answered at `asked_s`."""
@@ -274,22 +281,21 @@ class Seats:
             if self._silences:
                 every_s = max(every_s, backoff_s(self._silences, 2 * self.election_s, SILENT_VOTERS_S))
         leased = self.all if self._job.takes_over and self.is_near else ()
-        return min(
-            [self._read_s + every_s, *(it.lease_until_s or inf for it in leased if not it.is_end_news)]
-        )
+        ends_s = (it.lease_until_s or inf for it in leased if not it.is_end_news)
+        return min(self._read_s + every_s, self.unfilled_at_s(), *ends_s)
 
     def _read(self, session: Session, own: Place | None, deadline: Deadline) -> None:
         """Without a local voter, ask for one list, and about a single seat only if its lease may be over."""
         self.is_local = has_local_queues(session, deadline)
         first, *others = self.all
+        for seat in self.all:
+            seat.heard_term = 0
         started_s = monotonic()
         first.note_hint(self._view.read(session, own, deadline, is_local=self.is_local))
         self._silences = self._silences + 1 if first.hint is None else 0
         if first.hint is not None and not self.is_local and self._quorum_s:
             self._time_answers(max(self._quorum_s, monotonic() - started_s))
         gets_news = self.is_local and self.is_served and not self.position.here
-        for seat in self.all:
-            seat.is_end_news = gets_news and is_beaten_here(session, seat.role, deadline)
         if first.hint is None or self.is_local:
             for seat in others:
                 seat.note_hint(
@@ -302,3 +308,9 @@ class Seats:
                     seat.note_hint(RoleQueue(tenure))
                 elif monotonic() >= seat.lease_until_s or (seat.hint and seat.hint.tenure != tenure):
                     seat.note_hint(queue_of(session, seat.role, deadline=deadline))
+        for seat in self.all:
+            is_beaten = self.is_local and is_beaten_here(session, seat.role, deadline)
+            seat.is_end_news = gets_news and is_beaten
+            if is_beaten and seat.hint is not None and not session.has_agent:
+                # The note of a dead agent shows a lease for another minute, so only a quorum can tell.
+                seat.hint, seat.lease_until_s = seat.hint._replace(lease_ms=0), 0.0

@@ -216,13 +216,15 @@ class Waiter:
         if seats.is_local and (is_shadowed or self._follower.is_blind):  # news may not reach this run
             timeout_s = min(timeout_s, LOOK_S)
         until_s, is_urgent = monotonic() + timeout_s, seats.is_local and not seats.position.ahead
-        while terms := self._follower.wait(until_s - monotonic(), is_urgent=is_urgent):
+        wake_s = until_s
+        while terms := self._follower.wait(wake_s - monotonic(), is_urgent=is_urgent):
             seats.is_served = self._follower.is_served
             if seats.hear(terms):
                 # News from a hook reach all waiters of a node, and too many would ask the voters.
                 is_first_here = self._place is not None and not seats.position.here
                 seats.is_outdated |= (seats.is_served or is_first_here) and seats.queue is not None
                 return
+            wake_s = min(until_s, seats.unfilled_at_s())
 
     def _stop_following(self) -> None:
         for part in (self._place, self._follower):

@@ -139,12 +139,11 @@ class RecentChanges:
             is_needed = role in self._services or (tenure.slot and tenure.exit_code != 0)
             if is_needed or not self._is_once:
                 self._to_ask[role] = tenure
-        elif tenure.slot and not had_slot and _is_in_doubt(self._slots[role][0]):
+        elif tenure.slot and not had_slot and self._slots[role][0].is_in_doubt:
             self._to_ask[role] = tenure
         elif _lacks_reason(known[0]):
-            if tenure.is_vacant and (
-                tenure.slot or role in self._services
-            ):  # this reason records how the command exited
+            # This reason records how the command exited.
+            if tenure.is_vacant and (tenure.slot or role in self._services):
                 self._to_ask[role] = tenure
             else:
                 self._unexplained[role] = known[0].at
@@ -202,12 +201,8 @@ class RecentChanges:
         earlier = {run.recorded: run for run in self._slots.pop(role, ()) if run.ended_at is not None}
         if runs:
             latest = runs[:SLOTS_OF_ROLE]
-            self._slots[role] = [
-                earlier.get(run.recorded, run) if _is_in_doubt(run) else run for run in latest
-            ]
-            code, newest = self._tenures[role].exit_code, self._slots[role][0]
-            if code is not None and _is_in_doubt(newest):
-                self._slots[role][0] = newest._replace(fate=Fate.ENDED, exit_code=code)
+            known = (earlier.get(run.recorded, run) if run.is_in_doubt else run for run in latest)
+            self._slots[role] = [run.settled_by(self._tenures[role]) for run in known]
 
     def _earlier_runs(self, role: str, tenure: Tenure) -> list[SlotRun]:
         return [run for run in self.runs(role) if run.recorded != tenure.slot and run.ended_at is not None]
@@ -224,11 +219,6 @@ def _own_log(session: Session, role: str, tenure: Tenure) -> list[HistoryEntry]:
     if tenure.slot and len(rows) == _ROWS and sum(bool(row.slot) for row in rows) < SLOTS_OF_ROLE:
         rows = own_voter.history(session, role, _ALL_ROWS)
     return merged([rows], tenure)
-
-
-def _is_in_doubt(run: SlotRun) -> bool:
-    """Return whether other voters may know more about how the command ended."""
-    return run.fate is Fate.UNKNOWN or (run.fate is Fate.CUT_OFF and not run.reason)
 
 
 def _start_time(role_and_run: tuple[str, SlotRun]) -> int:

@@ -87,11 +87,15 @@ def _judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Proble
     else:
         state = "down"
         problems.append(_down(facts, min(unfinished, key=lambda seat: _age_s(seat, now_s))))
+    seats = facts.use.seats if facts.use else 1
     if state == "running" and facts.waiting is not None and not facts.waiting:
-        seats = facts.use.seats if facts.use else 1
         some = f"; {len(working)} of its {seats} seats work" if len(working) < seats else ""
         hint = "start the same `polity run` on another node"
         problems.append(Problem(Level.WARNING, "no_standby", role, f"{role} has no standby{some}", hint))
+    stuck = [seat for seat in unfinished if _age_s(seat, now_s) >= _HAND_OVER_S]
+    if state == "running" and facts.waiting and stuck and len(working) < seats:
+        text = f"only {len(working)} of the {seats} seats of {role} work"
+        problems.append(Problem(Level.WARNING, "vacant_seat", role, text, _why_none_starts(facts, stuck[0])))
     for node, why in facts.unfit.items():
         text = f"{node} is unfit to take {role} over: {why}"
         problems.append(Problem(Level.WARNING, "unfit", role, text, f"run its `only_if` by hand on {node}"))
@@ -104,13 +108,19 @@ def _down(facts: RoleFacts, seat: SeatFacts) -> Problem:
     reason = _reason(seat, 0)
     cause = f": {f'on {last}, ' if last else ''}{reason}" if reason else ""
     if facts.waiting:
-        hint = f"{', '.join(facts.waiting)} stand by, but start nothing: see the output of their runs"
+        hint = _why_none_starts(facts, seat)
     elif facts.unfit:
         hint = "all nodes that could run it are unfit"
     else:
         hint = f"no run stands by: start the service{f' on {last}' if last else ''}, as by its systemd unit"
     hint += f". `polity log {shell_word(role)}` has the history, and `polity forget` retires a role"
     return Problem(Level.ERROR, "down", role, f"{role} is down{cause}", hint)
+
+
+def _why_none_starts(facts: RoleFacts, seat: SeatFacts) -> str:
+    if ending_of(_reason(seat, 0)).cause is Cause.UNHEALTHY:
+        return "its standbys try again within a minute"
+    return f"{', '.join(facts.waiting or ())} stand by, but start nothing: see the output of their runs"
 
 
 def _crashes(seat: SeatFacts, now_s: float) -> list[tuple[str, str]]:
@@ -138,7 +148,7 @@ def _has_recovered(ran_s: float, longest_failure_s: float) -> bool:
 def _is_failure(reason: str) -> bool:
     cause, code = ending_of(reason)
     is_bad_code = cause in (Cause.ENDED, Cause.TIMED_OUT) and code != 0
-    return is_bad_code or cause in (Cause.UNHEALTHY, Cause.KILLED, Cause.NOT_STARTED)
+    return is_bad_code or cause in (Cause.UNHEALTHY, Cause.DETACHED, Cause.KILLED, Cause.NOT_STARTED)
 
 
 def _stuck_holders(facts: RoleFacts, level_if_idle: Level = Level.WARNING) -> Iterator[Problem]:

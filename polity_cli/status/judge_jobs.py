@@ -34,7 +34,7 @@ def judge_job(facts: RoleFacts, now_s: float) -> tuple[ScheduledJob, list[Proble
         text = (
             f"{role}, in the slot {last.slot}{f' on {last.node}' if last.node else ''}, {last.how_it_ended}"
         )
-        hint += ". To repeat this one, run its line with --rerun" * (use is not None)
+        hint += ". To repeat this one, type its line with --rerun" * (use is not None)
     if last is not None and state == "running" and times and is_after(times.latest, last.slot):
         state = "overrun"
         text = f"{role} still runs on {last.node} for the slot {last.slot}, and {times.latest} is due"
@@ -47,7 +47,9 @@ def judge_job(facts: RoleFacts, now_s: float) -> tuple[ScheduledJob, list[Proble
         before = f"; the last was {seat.tenure.slot}" if seat.tenure.slot else ""
         text = f"{role} has missed the slot {times.due} of '{line}'{before}"
         hint = "check the crontabs and cron's mail. `polity forget` retires a role"
-        if not seat.tenure.is_vacant:
+        if seat.tenure.is_of_a_run and not seat.idle:
+            hint = f"another command works under the role on {seat.tenure.holder}"
+        elif not seat.tenure.is_vacant:
             hint = f"{seat.tenure.holder} holds the role. If no command runs there: "
             hint += f"`{recall_words(seat.name, seat.tenure)}`"
     job = ScheduledJob(role, state, line or None, zone or None, last, times and times.next)

@@ -118,7 +118,9 @@ def noted(db: LedgerDb) -> tuple[list[RunningLease], int]:
 
 
 def is_noted(db: LedgerDb, role: str) -> bool:
-    return bool(db.execute("SELECT 1 FROM lease WHERE role = ?", (bound.note_name(role),)))
+    """Whether the role has a note that still counts."""
+    rows = _load(db, "role IN (?, '')", name := bound.note_name(role))
+    return name in rows and bound.left_ms(rows) > 0
 
 
 def change_notes(db: LedgerDb, change: NoteChange) -> bool:

@@ -35,8 +35,7 @@ def respond(ledger: Ledger, message: m.Message, serial_entries: bytes) -> bytes 
         case m.Announce() | m.AskEnd():  # Serf delivers an `AskEnd` only to the node that it names
             is_for_me = True
         case _:
-            # The refusal of a founding prevents a second polity. A newer record may list this node, and the
-            # refusal makes the sender offer that record.
+            # A founding or a newer record may list this node. A refusal makes the sender offer that record.
             is_for_me = message.polity == m.NO_POLITY or shows_newer_record(ledger, message)
     return handler.respond(ledger, message, serial_entries) if is_for_me else None
 

@@ -143,7 +143,9 @@ PARTS: dict[str, tuple[Key, ...]] = {
     ),
     "problem": (
         Key("level", "warning|error", "`error`: work is not being done"),
-        Key("kind", "text", "a state below, `no_standby`, `unfit`, `holder_gone` or `no_spare`"),
+        Key(
+            "kind", "text", "a state below, `no_standby`, `vacant_seat`, `unfit`, `holder_gone` or `no_spare`"
+        ),
         Key("role", "text?", "null for the cluster"),
         _more("text", "text", "the cause"),
         _more("hint", "text", "what helps"),

@@ -363,3 +363,10 @@ def test_the_stop_signal_replaces_term_even_if_polity_ignores_it(tmp_path: Path,
     ended = runner.wait()
     runner._watchdog.close()
     assert (ended.code, bool(ended.lost)) == (42, cause != "TERM")
+
+
+@pytest.mark.parametrize(("is_service", "code"), [(True, None), (False, 0)])
+def test_a_server_that_detaches_has_not_finished_its_service(tmp_path: Path, is_service, code) -> None:
+    runner = make_runner(tmp_path, "/bin/sh", "-c", "sleep 60 &")
+    runner._held = runner._held._replace(job=runner._held.job._replace(wait=is_service, takes_over=True))
+    assert run(runner).own_code == code

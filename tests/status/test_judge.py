@@ -2,6 +2,7 @@
 
 import pytest
 
+from polity_cli.consensus.tenure import leased_claim
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.run import reasons
 from polity_cli.run.slots.runs import Fate
@@ -44,6 +45,7 @@ SERVICES = {
     "between crashes": ("crashing", service(*crashes(3), waiting=[])),
     "crashes whose reasons are lost": ("crashing", service(*crashes(3, reason=""), held("db1", 5))),
     "unhealthy": ("crashing", service(*[held("db1", 9), vacated(SICK, 8)] * 3, held("db1", 5))),
+    "detaches": ("crashing", service(*[held("db1", 9), vacated(reasons.DETACHED, 8)] * 3, held("db1", 5))),
     "restarted by hand": ("running", service(*[held("db1", 9), vacated(STOPPED, 8)] * 3, held("db1", 5))),
     "given up after crashes": ("down", service(*crashes(3, 61), waiting=[])),
     "recovered": ("running", service(*crashes(3, 61), held("db1", 61))),
@@ -175,3 +177,18 @@ def test_errors_come_first_and_make_the_headline():
         judge([alone, job()], NOW).headline == "All work is being done: 1 service and 1 job, with 1 warning"
     )
     assert judge([], NOW).headline == "No service or job is known"
+
+
+@pytest.mark.parametrize(("ago_s", "warnings"), [(9, []), (10, ["vacant_seat"])])
+def test_a_seat_that_stays_vacant_beside_a_standby_is_a_warning(ago_s, warnings):
+    seats = [*service(held("db1")).seats, *service(held("db2"), vacated(STOPPED, ago_s)).seats]
+    facts = RoleFacts("web", RoleUse(Kind.SERVICE, 2), seats, ["db3"])
+    assert kinds(judge([facts], NOW), Level.WARNING) == warnings
+
+
+@pytest.mark.parametrize(("idle", "recalls"), [(None, False), (LEASE_OVER, True)])
+def test_a_missed_slot_advises_no_recall_of_a_command_that_works(idle, recalls):
+    facts = job(slot=YESTERDAY)
+    tenure = facts.seats[0].tenure.filled_by("db1", leased_claim(bytes(8)))
+    work = judge([facts._replace(seats=[facts.seats[0]._replace(tenure=tenure, idle=idle)])], SLOT_AT + 300)
+    assert (work.problems[0].kind, "polity recall" in work.problems[0].hint) == ("missed", recalls)

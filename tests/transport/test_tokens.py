@@ -2,6 +2,8 @@
 
 import asyncio
 from contextlib import closing
+from functools import partial
+from time import sleep
 
 import pytest
 
@@ -60,3 +62,21 @@ def test_a_node_that_is_shut_out_is_no_longer_asked(tmp_path):
         serf.tags_of = {"n1": serf.tags_of["n1"]}
         first.replace_token()
         wait_for(lambda: ask_n2(link) is None, 10, "the link to close")
+
+
+def test_a_change_of_the_key_that_is_only_assumed_keeps_the_links(tmp_path):
+    """A non-voter assumes one whenever its Serf restarts, and Serf then lists no other node for a while."""
+    serf = FakeSerf("n1", "n2")
+    with (
+        agents(serf, tmp_path, "n1", "n2") as (first, _),
+        closing(AgentLink(str(tmp_path / "n1" / "socket"))) as link,
+    ):
+        wait_for(lambda: ask_n2(link), 20, "the link")
+        old = AgentAddress(
+            str(tmp_path / "none"), "rpc", partial(str, Endpoint.of(serf.tags_of["n1"][TAG]).token)
+        )
+        serf.tags_of = {"n1": serf.tags_of["n1"]}
+        first.replace_token(is_certain=False)
+        wait_for(lambda: not is_served(old), 10, "the old token to end")
+        sleep(0.5)  # several polls
+        assert ask_n2(link)

@@ -97,6 +97,8 @@ def progress_of(slot: str, tenure: Tenure, log: Sequence[HistoryEntry]) -> Progr
         gaps = missing([entry_of(tenure, 0, is_chosen=True), *log])
         if latest is None or any(term > (latest.term or 0) for term in gaps) or _lacks_end(latest, tenure):
             by_attempt[made] = SlotRun(slot, Fate.UNKNOWN, attempt=made)
+        if tenure.exit_code == 0:  # only the log proves a failure
+            by_attempt[made] = by_attempt[made].settled_by(tenure)
     return Progress(tenure, [by_attempt[attempt] for attempt in sorted(by_attempt, reverse=True)])
 
 

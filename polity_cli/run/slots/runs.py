@@ -91,6 +91,16 @@ class SlotRun(NamedTuple):
         return f"was missed{self.reason and f': {self.reason}'}"
 
     @property
+    def is_in_doubt(self) -> bool:
+        """Whether other voters may know more about how the command ended."""
+        return self.fate is Fate.UNKNOWN or (self.fate is Fate.CUT_OFF and not self.reason)
+
+    def settled_by(self, current: Tenure) -> "SlotRun":
+        """This run with the exit code that the register has for it, if the log leaves its end in doubt."""
+        is_known = self.is_in_doubt and self.recorded == current.slot and current.exit_code is not None
+        return self._replace(fate=Fate.ENDED, exit_code=current.exit_code) if is_known else self
+
+    @property
     def is_good(self) -> bool:
         return self.fate in (Fate.RUNNING, Fate.UNKNOWN) or self.exit_code == 0
 
@@ -136,6 +146,7 @@ def read_runs(
     if current.slot == NO_SLOT:
         return []
     runs = slot_runs(read_log(session, name, current, count, deadline=deadline, counts=counts), current)
+    runs = [run.settled_by(current) for run in runs]
     return judged_by_lease(session, name, current, runs, deadline=deadline)
 
 
@@ -231,7 +242,7 @@ def too_old(job: Job) -> SlotTaken:
         f"nothing was started for the slot {job.plain_slot} of {job.role}: its time was "
         f"{age_s(job.plain_slot):.0f} s ago, and --start-within is {job.start_within_s:.10g} s",
         is_news=True,
-        hint="to run it all the same, add --rerun to the line",
+        hint="to run it all the same, type the line once by hand, with --rerun",
     )
 
 
@@ -326,7 +337,7 @@ def _error_of(runs: Sequence[SlotRun], job: Job, node: str) -> SlotTaken | None:
             is_news=True,
             hint=f"to run it all the same: `polity run {shell_word(role)} -- ...`"
             if runs[0].slot != slot
-            else "to run it again, add --rerun to the line",
+            else "to run it again, type the line once by hand, with --rerun",
         )
     if run is None and job.is_cron_slot:
         return SlotTaken(

@@ -27,10 +27,13 @@ _LIST_WITHIN_S = 30.0
 
 
 class KeyWatch:
-    """Calls `on_removal` whenever Serf stops accepting a key, or starts to encrypt."""
+    """Calls `on_removal` whenever Serf stops accepting a key, or starts to encrypt.
+
+    Its argument is False if a non-voter only assumes so.
+    """
 
     def __init__(
-        self, connect: Callable[[], SerfClient], on_removal: Callable[[], None], votes: Callable[[], bool]
+        self, connect: Callable[[], SerfClient], on_removal: Callable[[bool], None], votes: Callable[[], bool]
     ) -> None:
         self._votes = votes
         self._connect = connect
@@ -48,13 +51,13 @@ class KeyWatch:
     def _follow(self, serf: SerfClient, stop: Stop) -> None:
         known, self._keys = self._keys, _list_keys(serf, self._votes())
         if known - self._keys:
-            self._on_removal()
+            self._on_removal(self._votes())
         # Without encryption the stream only has to notice Serf's restart.
         log = serf.monitor("ERR" if self._keys == _NO_ENCRYPTION else "INFO")
         list_at_s = inf
         while not stop.is_set():
             if (log.next(_TICK_S) or "").rstrip().endswith(_REMOVAL):
-                self._on_removal()
+                self._on_removal(True)
                 list_at_s = monotonic() + random.uniform(_TICK_S, _LIST_WITHIN_S)
             if monotonic() >= list_at_s:
                 self._keys, list_at_s = _list_keys(serf, self._votes()), inf

@@ -139,6 +139,7 @@ class Exchange:
         self._gossip = Gossip(self._send_event, lambda: 1 + len(self._links))
         self._poll_now = asyncio.Event()
         self._key_removed = asyncio.Event()
+        self._is_removal_certain = False
         self._outdated: dict[Endpoint, float] = {}
         """The endpoints that a change of Serf's key may have shut out, and the time of that change."""
         self._tasks = asyncio.TaskGroup()
@@ -157,8 +158,12 @@ class Exchange:
         """Read Serf's members again, because they have changed. May be called from any thread."""
         self._loop.call(self._poll_now.set)
 
-    def replace_token(self) -> None:
-        """Shut out the nodes that can no longer read Serf's tags. May be called from any thread."""
+    def replace_token(self, is_certain: bool = True) -> None:
+        """Shut out the nodes that can no longer read Serf's tags. May be called from any thread.
+
+        Unless it `is_certain` that a key is gone, the links stay: they carry a holder while its Serf rejoins.
+        """
+        self._is_removal_certain |= is_certain
         self._loop.call(self._key_removed.set)
 
     def run(self) -> None:
@@ -214,7 +219,8 @@ class Exchange:
             token = secrets.token_urlsafe(SECRET_BYTES)
             serving = self._tasks.create_task(serve(listen_shared(token), token))
             port.add_token(token)
-            outdated = {link.peer.endpoint: monotonic() for link in self._links.values()}
+            is_certain, self._is_removal_certain = self._is_removal_certain, False
+            outdated = {link.peer.endpoint: monotonic() for link in self._links.values() if is_certain}
             grace = Deadline(_OLD_TOKEN_S)
             while grace.left_s():
                 self._poll_now.set()  # Serf holds the events about the others' new tokens back for seconds

@@ -5,7 +5,7 @@ import inspect
 import pytest
 
 from polity_cli.consensus.history import entry_of
-from polity_cli.consensus.tenure import VACANT
+from polity_cli.consensus.tenure import VACANT, exited_claim
 from polity_cli.failover import manager
 from polity_cli.run import reasons, runner
 from polity_cli.run.slots.retries import LOSSES, has_failed, progress_of
@@ -49,3 +49,9 @@ def test_a_log_with_a_gap_proves_nothing() -> None:
     for entries in (failed, [entry_of(tenure, 0, is_chosen=True), *failed], failed[1:], []):
         assert [run.fate for run in progress_of("7", tenure, entries).runs] == [Fate.UNKNOWN]
     assert has_failed(progress_of("7", tenure._replace(term=2), failed).runs[0])
+
+
+@pytest.mark.parametrize(("code", "fate"), [(0, Fate.ENDED), (7, Fate.UNKNOWN)])
+def test_the_register_proves_a_success_that_the_log_has_lost(code: int, fate: Fate) -> None:
+    vacancy = VACANT.filled_by("n1", bytes(8), "7").emptied(exited_claim(bytes(8), code))
+    assert progress_of("7", vacancy, []).runs[0].fate is fate

@@ -191,3 +191,10 @@ def test_a_place_is_back_soon_after_a_reboot_of_the_voters_and_lapses_after_a_ki
     reboots = [Incident(5.0, node, kind) for kind in (Kind.CRASH, Kind.RESTART) for node in VOTERS]
     play(1, *reboots, Incident(16.0, "w1", Kind.KILL_BOTH), span_s=17.0 + PLACE_S, prepare=look)
     assert seen == [0, 1, 0]
+
+
+@pytest.mark.slow
+def test_a_waiter_far_back_takes_a_vacancy_soon_if_all_ahead_have_left():
+    leaving = [Incident(QUEUED_S + 4, node, Kind.STOP) for node in nodes(1, 11)]
+    crowd = play(12, *leaving, Incident(QUEUED_S + 4.5, "w0", Kind.STOP), span_s=QUEUED_S + 20)
+    assert crowd.starts()[1:] == [("w12", pytest.approx(QUEUED_S + 6, abs=1.5))]
