@@ -4,9 +4,9 @@ import inspect
 
 import pytest
 
+from polity_cli.consensus import history
 from polity_cli.consensus.history import entry_of
 from polity_cli.consensus.tenure import VACANT, exited_claim
-from polity_cli.failover import manager
 from polity_cli.run import reasons, runner
 from polity_cli.run.slots.retries import LOSSES, has_failed, progress_of
 from polity_cli.run.slots.runs import Fate, slot_runs
@@ -38,8 +38,8 @@ def test_only_a_reason_of_failure_is_proof(reason: str, is_proof: bool) -> None:
 
 
 def test_the_reasons_of_a_loss_are_still_written_like_that() -> None:
-    source = inspect.getsource(runner) + inspect.getsource(manager) + inspect.getsource(reasons)
-    assert [text for text in LOSSES if f'"{text}' not in source] == []
+    source = inspect.getsource(runner) + inspect.getsource(history) + inspect.getsource(reasons)
+    assert [text for text in LOSSES if f'"{text.strip()}' not in source] == []
 
 
 def test_a_log_with_a_gap_proves_nothing() -> None:

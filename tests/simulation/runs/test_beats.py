@@ -49,3 +49,9 @@ def test_a_power_cut_is_taken_over_no_later_than_without_beats():
     by_beats, without = ([gap_s(6.03 + step / 5, beats) for step in range(10)] for beats in (True, False))
     assert max(by_beats) <= max(without) + 0.02
     assert sum(by_beats) <= sum(without)
+
+
+def test_the_note_of_a_dead_agent_does_not_keep_its_waiter_from_a_take_over():
+    runs = service(1.0, "n0", 4), service(2.0, "n1", 4, seconds=0.1)
+    faults = Incident(6.0, "n1", Kind.KILL_AGENT), Incident(8.0, "n0", Kind.CRASH)
+    assert spans(simulate(0, with_agents(*runs, *faults, shape="5")).events)[1].began < 8.0 + 4 + 6
