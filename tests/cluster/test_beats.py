@@ -126,7 +126,9 @@ def test_a_service_outlasts_agents_that_are_stopped_reloaded_or_killed_beside_a_
     with service(n1, "restarts", tmp_path / "n1") as holder:
         pid_in(tmp_path / "n1")
         with service(n2, "restarts", tmp_path / "n2") as waiter:
-            for node, number in ((n1, signal.SIGHUP), (n2, signal.SIGKILL), (n3, signal.SIGTERM)):
+            # KILL comes while no queries travel, because a Serf with a hook crashes if it delivers one then.
+            wait_for_beats(nodes, "restarts")
+            for node, number in ((n2, signal.SIGKILL), (n1, signal.SIGHUP), (n3, signal.SIGTERM)):
                 restart_agent(node, number)
             wait_for_beats(nodes, "restarts")
             for run in (holder, waiter):

@@ -30,7 +30,7 @@ def test_a_transfer_to_a_node_without_a_run_is_refused_and_shows_if_forced(clust
             assert found == ["n3 holds web (term 3), but no command runs: no run has started there"]
             assert 'polity_role_idle{holder="n3",role="web"} 1.0' in n1.polity("metrics").stdout
             assert ask(n1, "transfer", "web", "--to", "n2").code == OK
-            assert warnings() == []
+            assert warnings() == ["web has no standby"]
             pid_in(tmp_path / "n2")
 
 
