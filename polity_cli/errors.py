@@ -6,6 +6,7 @@
     ├── GuardFailed                3  decided: the role has another holder or term than the given one
     ├── SlotTaken                  3  decided: this slot or a later slot was already used
     ├── SlotFailed                 3  decided: the latest slot has no command that succeeded
+    ├── WorkNotDone                3  `polity status` has found a service or a job in trouble
     ├── TermRefused                3  decided: `polity guard` has seen a higher term
     ├── Busy                       3  another process on this node is already doing the same thing
     ├── NotFit                     3  `only_if` of the role's table has failed on this node

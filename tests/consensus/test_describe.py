@@ -59,6 +59,8 @@ LINES: list[tuple[m.Message | m.Reply, str]] = [
     (m.TenureList(A, V, P, 1, (), False), "has seen 0 tenures"),
     (m.AskQueue(A, A, "backup"), "ask-queue(backup)"),
     (m.Queue(A, A, A, 1, RoleQueue(places=(Place("n2", 0, 2, 0),))), "queue(n2)"),
+    (m.AskExcerpt(A, A, "web", Place("n2", 0, 2, 0)), "ask-queue(web)"),
+    (m.Excerpt(A, A, A, 1, RoleQueue(places=(Place("n3", 0, 2, 0),)), 9), "queue(n3)"),
     (m.AskEnd(A, "n3", "backup"), "ask-end(backup, of n3)"),
     (m.RunEnd(A, V, P, 1, 7), "its last run ended in term 7"),
     (m.RunEnd(A, V, P, 1, 0), "knows of no run that ended"),

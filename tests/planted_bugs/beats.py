@@ -123,6 +123,7 @@ def a_beat_ignores_the_epoch(patch):
             Lag(5.0, 30.0, _VOTES, ("n0",)),
             Incident(6.0, "n1", Kind.TRANSFER, ("n1",)),
             service(6.5, "n1", 5, seconds=1.0),
+            probe_s=float("inf"),  # or the judge of leases may see the bug before the overlap is judged
         ),
         "R2",
     ),

@@ -125,7 +125,7 @@ def test_a_command_that_reaches_its_time_limit_ends_with_124(tmp_path: Path, tra
 
 def test_a_command_that_has_ended_in_time_keeps_its_exit_code(tmp_path: Path) -> None:
     """The limit passes, and checks fail, while polity stops what the command has left behind."""
-    left = f"trap 'touch {tmp_path}/over; sleep 1.2; exit' TERM; echo >{tmp_path}/up; sleep 60 & wait"
+    left = f"trap 'echo >{tmp_path}/over; sleep 1.2; exit' TERM; echo >{tmp_path}/up; sleep 60 & wait"
     command = shell(f"({left}) & until [ -e {tmp_path}/up ]; do sleep 0.01; done")
     runner = make_runner(tmp_path, *command, max_runtime_s=0.01, health=quick("false", retries=1))
     runner.start(lambda: 0)

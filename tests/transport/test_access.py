@@ -46,7 +46,7 @@ def test_the_token_is_enough_to_ask_and_to_subscribe(serf, address, tmp_path):
         assert is_answered(address)
         follower, subscription = News(address, "n1"), Subscription()
         follower.subscribe(subscription, "job")
-        assert follower.wait(subscription, 20, Stop()) == {"job"}
+        assert follower.wait(subscription, 20, Stop()).keys() == {"job"}
         follower.cancel(subscription)
 
 
