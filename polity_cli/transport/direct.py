@@ -50,6 +50,8 @@ few roles, so one Serf query would lead to hundreds more."""
 _MANY = (ListBallots, ListRegisters, ListLeases, PrepareMany, AcceptMany, RenewMany)
 _FEW_NODES, _STAGGER_PER_NODE_S = 10, 0.05
 """Slow voters are slow for all nodes at once, and Serf carries 20 queries a second for the whole cluster."""
+_MOST_QUEUED, _QUEUE_DRAINS_S = 8, 1.0
+"""Every node passes each query on a dozen times. More queries would keep a large cluster overloaded."""
 _SEND_TIMEOUT_S = 1.0
 """An agent that leaves a full socket unread for this long hangs."""
 _PROOF_TIMEOUT_S = 2.0
@@ -399,19 +401,22 @@ class DirectNetwork:
             request.needs_query = True
             if self.spares_serf:
                 request.is_queried = True
-            elif stagger_s := self._stagger_s(request):
-                request.query_at_s, request.may_be_staggered = now_s + stagger_s, False
+            elif delay_s := self._delay_s(request):
+                request.query_at_s, request.may_be_staggered = now_s + delay_s, False
             elif self._by_serf.is_for_holder or self._may_query():
                 request.is_queried = True
                 self._ask_by_serf(request.message, request.again)
             else:  # the node has no budget left
                 request.query_at_s = now_s + random.uniform(GOSSIP_TICK_S / 2, GOSSIP_TICK_S)
 
-    def _stagger_s(self, request: _Request) -> float:
-        """In a large cluster, a query that only slow answers have caused waits for a random time."""
+    def _delay_s(self, request: _Request) -> float:
+        """In a large cluster a query waits for Serf's queue, and at random if slow answers caused it."""
         more = len(self.last_members) - _FEW_NODES
-        is_hurried = self._by_serf.is_for_holder or not (request.may_be_staggered and self._link.is_open)
-        return 0.0 if is_hurried or more <= 0 else random.uniform(0, more * _STAGGER_PER_NODE_S)
+        if more <= 0 or self._by_serf.is_for_holder or not self._link.is_open:
+            return 0.0
+        if request.may_be_staggered:
+            return random.uniform(0, more * _STAGGER_PER_NODE_S)
+        return _QUEUE_DRAINS_S if self._by_serf.queued() > _MOST_QUEUED else 0.0
 
     def _wait(self, until_s: float) -> None:
         """Wait until the agent or Serf has an answer, but no longer than `until_s`."""

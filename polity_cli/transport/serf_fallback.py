@@ -54,6 +54,10 @@ class SerfFallback(SerfNetwork):
                 self._tolerate(error)
         return self.last_members
 
+    def queued(self) -> int:
+        """How many queries this node's Serf has yet to pass on. Raises SerfError."""
+        return int(self._serf.stats().get("serf", {}).get("query_queue") or 0)
+
     def _is_optional(self) -> bool:
         return self.is_for_holder and self._has_agent()
 

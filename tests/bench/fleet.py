@@ -11,7 +11,7 @@ from statistics import mean
 
 from tests.bench.nodes import VOTERS, fleet, wait
 
-PARTS = ("cost", "takeover", "start", "cron", "seats")
+PARTS = ("cost", "takeover", "cron", "seats", "start")
 FEWEST_NODES = 10
 _SIZES = (FEWEST_NODES, 50, 100)
 _LEASE_S = 3
@@ -41,11 +41,9 @@ def measure_fleet(report, size, parts, is_quick):
         if "takeover" in parts:
             _measure_take_overs(report, nodes, 2 if is_quick else 4)
         nodes.kill_runs(*nodes.runs)
-        if "start" in parts:
-            _measure_start(report, nodes)
-        elif "takeover" in parts:
-            for node in nodes.nodes:
-                node.start()
+        for node in nodes.nodes:
+            node.start()
+        if "takeover" in parts:
             nodes.sync_members()
         if "cron" in parts:
             _measure_cron(report, nodes, 2 if is_quick else 3)
@@ -53,6 +51,8 @@ def measure_fleet(report, size, parts, is_quick):
             _measure_seats(report, nodes)
         if "cost" in parts:
             _measure_cost(report, nodes, "no work", window_s)
+        if "start" in parts:
+            _measure_start(report, nodes)
 
 
 def _holder(nodes):

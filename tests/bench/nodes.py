@@ -55,7 +55,10 @@ class Fleet:
         self.kill_runs(*self.runs)
 
     def grow(self, size):
-        new = [self.cluster.add_node(voters="non-voter") for _ in range(size - len(self.nodes))]
+        new = []
+        for _ in range(size - len(self.nodes)):
+            await_calm()
+            new.append(self.cluster.add_node(voters="non-voter"))
         for node in new:
             path = ledger_path(str(node.state_dir), "polity", node.name)
             wait(lambda at=(path, node.name): enrolled_nodes(*at), f"{node.name} to learn who votes")
@@ -64,6 +67,7 @@ class Fleet:
     def sync_members(self):
         """Has each Serf exchange its whole state now, as it does by itself only once a minute."""
         for node in self.nodes[1:]:
+            await_calm()
             node.join([self.nodes[0].bind_addr], timeout_s=LIMIT_S)
         self.wait_for_ports()
 
@@ -152,6 +156,12 @@ class Fleet:
 
 def wait(predicate, what):
     return wait_for(predicate, LIMIT_S, what)
+
+
+def await_calm():
+    """Every Serf agent works on each join. On one machine, quick joins starve them into false failures."""
+    with suppress(SerfError):
+        wait_for(lambda: int(Path("/proc/loadavg").read_text().split()[3].split("/")[0]) <= 3, 10, "calm")
 
 
 def _ports(node):

@@ -63,6 +63,9 @@ class SimPort:
 
     assume_members = start_session
 
+    def queued(self) -> int:
+        return 0
+
     def connect_agent(self) -> bool:
         return False
 

@@ -71,6 +71,9 @@ class Serf(Silent):
     def members(self):
         return self.last_members
 
+    def queued(self):
+        return 0
+
     def ask(self, message, *, again):
         codec.encode(message)  # fails if it is too long
         self.asked.append((message, again))
@@ -305,4 +308,15 @@ def test_in_a_large_cluster_slow_answers_bring_the_query_later(
     network.listen(4)
     assert len(serf.asked) == queries
     network.listen(1)
+    assert len(serf.asked) == 1
+
+
+def test_in_a_large_cluster_no_query_joins_a_long_queue(network, serf):
+    serf.last_members += tuple(Node(f"other{number}", "alive", False) for number in range(97))
+    serf.queued = lambda: 9
+    network.ask(READ, again=False)
+    network.listen(30)
+    assert serf.asked == []
+    serf.queued = lambda: 8
+    network.listen(1.1)
     assert len(serf.asked) == 1
