@@ -85,6 +85,9 @@ class MemoryLedger(Ledger):
         if polity == self._me.polity:
             self._ends[role] = max(term, self.last_end(role))
 
+    def is_beaten(self, role: str) -> bool:
+        return False
+
     def give_lease(self, query):
         if (query.polity, query.epoch) != (self._me.polity, self._me.epoch):
             return
