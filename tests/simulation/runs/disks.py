@@ -8,7 +8,7 @@ from tests.simulation.runs.process import Process
 
 
 class Disk:
-    """The disk of one ledger. A commit takes `commit_s`, or ends when the disk is mended.
+    """The disk of one ledger. A commit takes `commit_s`, or ends when the disk recovers.
 
     All programs of the node use the connection `shared`, and would see each other's open transactions. So
     they wait before they take the lock.

@@ -303,7 +303,7 @@ class Watched(Simulation):
 
     def _mend(self, _: object) -> None:
         """Do what the hints of `polity status` say."""
-        self.environment.tell("fault", "all is mended")
+        self.environment.tell("fault", "all faults end")
         self._now("all", Kind.CLEAR)
         for node in NODES:
             self._now(node, Kind.RESTART)
