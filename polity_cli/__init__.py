@@ -8,71 +8,145 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 __all__ = [
+    "BadConfiguration",
+    "BadInput",
+    "BadType",
     "Busy",
+    "Drained",
     "Election",
     "ElectionAborted",
+    "FoundingRefused",
+    "GuardBusy",
+    "GuardError",
     "GuardFailed",
+    "Held",
+    "HistoryEntry",
     "Hold",
     "LamportWindow",
+    "LedgerError",
+    "Level",
     "LostElection",
+    "Maintenance",
     "NoQuorum",
+    "NotFit",
+    "NotFounded",
+    "NotStarted",
     "OutcomeUnknown",
+    "Paused",
     "Polity",
     "PolityError",
+    "Problem",
     "QuorumPercentage",
     "RoleChange",
     "RoleLost",
+    "RoleTaken",
     "RoleUnfilled",
+    "ScheduledJob",
+    "SerfAuthError",
     "SerfClient",
+    "SerfError",
+    "SerfProtocolError",
+    "SerfRequestError",
+    "SerfTimeout",
+    "SerfUnreachable",
+    "SerfUntrusted",
+    "Service",
     "SimpleMajority",
+    "SlotFailed",
     "SlotTaken",
+    "Standby",
+    "StillWorking",
     "Tenure",
+    "TermRefused",
+    "TwoPolities",
+    "Unfit",
     "Watch",
+    "Work",
+    "WorkNotDone",
 ]
 
 _MODULES = {
     "__version__": "polity_cli.version",
     "Polity": "polity_cli.api",
-    "Election": "polity_cli.api",
+    "Election": "polity_cli.library.election",
     "Watch": "polity_cli.watch.iterator",
     "RoleChange": "polity_cli.watch.outbox",
     "Hold": "polity_cli.run.hold",
+    "Held": "polity_cli.run.standby",
+    "Standby": "polity_cli.run.standby",
     "SerfClient": "polity_cli.serf.client",
     "QuorumPercentage": "polity_cli.consensus.quorum",
     "SimpleMajority": "polity_cli.consensus.quorum",
     "LamportWindow": "polity_cli.serf.lamport",
     "Tenure": "polity_cli.consensus.tenure",
+    "HistoryEntry": "polity_cli.consensus.history",
+    "Level": "polity_cli.status.work",
+    "Maintenance": "polity_cli.status.work",
+    "Problem": "polity_cli.status.work",
+    "ScheduledJob": "polity_cli.status.work",
+    "Service": "polity_cli.status.work",
+    "Work": "polity_cli.status.work",
 }
 """The module of each name, except for the errors."""
 
 if TYPE_CHECKING:  # type checkers and editors cannot follow `__getattr__`
-    from polity_cli.api import Election, Polity
+    from polity_cli.api import Polity
+    from polity_cli.consensus.history import HistoryEntry
     from polity_cli.consensus.quorum import QuorumPercentage, SimpleMajority
     from polity_cli.consensus.tenure import Tenure
     from polity_cli.errors import (
+        BadConfiguration,
+        BadInput,
+        BadType,
         Busy,
+        Drained,
         ElectionAborted,
+        FoundingRefused,
+        GuardBusy,
+        GuardError,
         GuardFailed,
+        LedgerError,
         LostElection,
         NoQuorum,
+        NotFit,
+        NotFounded,
+        NotStarted,
         OutcomeUnknown,
+        Paused,
         PolityError,
         RoleLost,
+        RoleTaken,
         RoleUnfilled,
+        SerfAuthError,
+        SerfError,
+        SerfProtocolError,
+        SerfRequestError,
+        SerfTimeout,
+        SerfUnreachable,
+        SerfUntrusted,
+        SlotFailed,
         SlotTaken,
+        StillWorking,
+        TermRefused,
+        TwoPolities,
+        Unfit,
+        WorkNotDone,
     )
+    from polity_cli.library.election import Election
     from polity_cli.run.hold import Hold
+    from polity_cli.run.standby import Held, Standby
     from polity_cli.serf.client import SerfClient
     from polity_cli.serf.lamport import LamportWindow
+    from polity_cli.status.work import Level, Maintenance, Problem, ScheduledJob, Service, Work
     from polity_cli.version import __version__ as __version__
     from polity_cli.watch.iterator import Watch
     from polity_cli.watch.outbox import RoleChange
+else:  # and a type checker that sees `__getattr__` accepts any name
 
-
-def __getattr__(name: str) -> object:
-    if name not in __all__ and name not in _MODULES:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module(_MODULES.get(name, "polity_cli.errors")), name)
+    def __getattr__(name: str) -> object:
+        if name not in __all__ and name not in _MODULES:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return getattr(import_module(_MODULES.get(name, "polity_cli.errors")), name)
 
 
 def __dir__() -> list[str]:

@@ -1,142 +1,108 @@
-"""The library: a `Polity` runs elections, recalls and queries, and votes while it is open.
+"""The library: a `Polity` holds roles, and runs elections, recalls and queries.
 
 `docs/library.md` describes it. Names such as `run_election` come from the Go package that it replaces.
 """
 
-import asyncio
 import os
 import threading
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from concurrent.futures import wait as wait_for_futures
-from contextlib import closing, contextmanager
-from functools import cache, cached_property, partial
-from itertools import takewhile
+from contextlib import contextmanager
+from functools import cached_property, partial
 from math import inf
 from types import TracebackType
-from typing import Any
+from typing import Any, ClassVar, Self
+from weakref import WeakSet, WeakValueDictionary
 
-from polity_cli.client import uses
 from polity_cli.client.client import Client
-from polity_cli.client.connect import connect_to_serf
+from polity_cli.client.drains import check_undrained, check_unreserved
 from polity_cli.client.explain import error_of
-from polity_cli.client.local import node_name
+from polity_cli.client.library_words import library_words, rewords_errors
 from polity_cli.client.seats import check_seats
 from polity_cli.client.session import TENURES, Session
-from polity_cli.config import environment, settings
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
+from polity_cli.consensus.drain_marks import roles_in
 from polity_cli.consensus.history import HistoryEntry
+from polity_cli.consensus.names import known_as
 from polity_cli.consensus.operation import Outcome, Purpose
 from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.consensus.slot import check_slot
-from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.tenure import Tenure, check_role
 from polity_cli.errors import (
     BadInput,
     ElectionAborted,
     FoundingRefused,
     NoQuorum,
     OutcomeUnknown,
-    PolityError,
-    SerfProtocolError,
-    SerfTimeout,
     SerfUnreachable,
 )
+from polity_cli.library.backend import Backend, Place
+from polity_cli.library.election import Election as Election
+from polity_cli.maintenance.drain import undrain
+from polity_cli.maintenance.patience import TIMEOUT_S, Patience
 from polity_cli.membership.first_election import elect_or_found
 from polity_cli.run.hold import Hold, lose_all
 from polity_cli.run.job import Bounds, Job
+from polity_cli.run.standby import Held, Standby, close_all
 from polity_cli.serf.client import SerfClient
-from polity_cli.serf.follow import Change
-from polity_cli.serf.streams import Stream
-from polity_cli.serf.types import Event, StreamClosed, StreamOverflow
+from polity_cli.serf.types import Event
+from polity_cli.status.work import Work
+from polity_cli.system.arguments import checks_types
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import complete, start_thread
-from polity_cli.transport.own_tag import OwnTag
-from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S, subscribe
-from polity_cli.voter.events import Voter
-from polity_cli.voter.ledger import Ledger, ledger_path
+from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S
 from polity_cli.watch.iterator import CLOSE_TIMEOUT_S, Feed, Watch
 
-_TICK_S = 0.25
-"""How soon the voter notices `close` while the caller's stream is silent, which only the caller may end."""
 
-
-class Election(Future[Tenure]):
-    """The future of an election, a recall or a transfer. `result()` returns the tenure that was decided.
-
-    `result()` raises LostElection, RoleUnfilled, GuardFailed or SlotTaken if the voters decided against the
-    operation, NoQuorum if the operation was not decided and cannot take effect later, and OutcomeUnknown if
-    it may still take effect. Other errors are ElectionAborted, SerfError and Unfit.
-
-    `await election` returns or raises the same. Cancelling the `await` aborts the operation.
-    """
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._abort = Stop()
-        self.set_running_or_notify_cancel()
-
-    def __await__(self) -> Generator[Any, None, Tenure]:
-        return asyncio.wrap_future(self).__await__()
-
-    def cancel(self) -> bool:
-        """Abort the operation if it still runs. Returns False, because votes cannot be taken back.
-
-        asyncio calls this when an `await` of the election is cancelled.
-        """
-        if not self.done():
-            self.abort()
-        return False
-
-    def abort(self) -> None:
-        """Abort the operation. Unless it is decided already, `result()` raises ElectionAborted.
-
-        The error's `may_take_effect` says whether the operation may take effect nevertheless.
-        """
-        self._abort.set()
-
-    @property
-    def aborted(self) -> bool:
-        """Whether `abort` was called, even if that was too late."""
-        return self._abort.is_set()
-
-
+@rewords_errors
+@checks_types
 class Polity:
-    """Access to the polity of a Serf cluster from one of its nodes. Given `events`, it also votes.
+    """Access to the polity of a Serf cluster from one of its nodes. Threads may share it.
 
-    `serf` is a connected client, and `events` is what its `stream` returns. A thread answers the queries and
-    user events of the namespace from the ledger in `state_dir`. Without events this object does not vote; the
-    hook or `polity agent` may do so. `quorum_func` maps the number of voters to the number of votes that this
-    object's elections need. The function can raise the electorate's quorum, but not lower it.
+    `Polity()` connects when it is first used, and again when Serf or the agent restarts. Settings that are
+    not given come from the environment and the configuration file, as for the commands. It leaves voting to
+    the node's agent or hook; for a program that is its node's voter, see `connect`.
 
-    Stop `events` before `close`, so that the voting thread ends at once. If an error stops that thread, the
-    error is logged, and elections continue without this vote.
+    `quorum_func` maps the number of voters to the number of votes that this object's elections need. The
+    function can raise the electorate's quorum, but not lower it.
+
+    `Polity(serf)` uses a connected `SerfClient` of the caller's. With `events`, which is what the client's
+    `stream` returns, it also votes. Stop `events` before `close`, so that the voting thread ends at once.
     """
+
+    _open_backend: ClassVar[Callable[..., Backend]] = Backend.open
+    """`polity_cli.testing` replaces this."""
 
     def __init__(
         self,
-        serf: SerfClient,
+        serf: SerfClient | None = None,
         events: Iterable[Event] | None = None,
         *,
-        namespace: str = environment.DEFAULT_NAMESPACE,
-        state_dir: str | None = None,
+        rpc_addr: str | None = None,
+        rpc_auth_file: str | os.PathLike[str] | None = None,
+        namespace: str | None = None,
+        state_dir: str | os.PathLike[str] | None = None,
         quorum_func: Callable[[int], int] | None = None,
     ) -> None:
-        namespace = environment.check_namespace(namespace)
-        state_dir = state_dir or environment.load_for_voter()[0]
-        given = settings.Settings(
-            serf.addr, serf.auth_key, state_dir, namespace, None, rpc_user=serf.serf_user
-        )
-        self._client = Client(given, serf=serf, is_service=True)
+        if serf is None and events is not None:
+            raise BadInput("events need the SerfClient that streams them", hint="call Polity(serf, events)")
+        if serf is not None and (rpc_addr or rpc_auth_file):
+            raise BadInput(
+                "a SerfClient has its own address and token", hint="leave out rpc_addr and rpc_auth_file"
+            )
+        place = Place(rpc_addr, _text(rpc_auth_file), namespace, _text(state_dir))
+        self._backend = type(self)._open_backend(place, serf)
         self.log = logger
         self.quorum_func = quorum_func
-        self._namespace = namespace
-        self._pid = os.getpid()
         self._closed = Stop()
         self._running: set[Election] = set()
         self._feeds: set[Feed] = set()
+        self._standbys: WeakSet[Standby] = WeakSet()
         self._voter: threading.Thread | None = None
+        _polities[id(self)] = self
         if events is not None:
             self._start_voting(events)
 
@@ -145,34 +111,37 @@ class Polity:
         cls,
         rpc_addr: str | None = None,
         *,
-        rpc_auth_file: str | None = None,
+        rpc_auth_file: str | os.PathLike[str] | None = None,
         namespace: str | None = None,
-        state_dir: str | None = None,
+        state_dir: str | os.PathLike[str] | None = None,
         quorum_func: Callable[[int], int] | None = None,
         vote: bool = True,
-    ) -> "Polity":
-        """Connect to the local agent, and reconnect when the agent restarts.
+    ) -> Self:
+        """Like `Polity()`, but connect at once, and vote for this node until `close` unless `vote` is False.
 
-        Settings that are not given come from the environment and the configuration file, as for the commands.
-        With `vote=False`, this object does not vote.
+        A thread answers the other nodes from the ledger in `state_dir`. If an error stops that thread, the
+        error is logged, and elections continue without this vote.
         """
-        given = settings.load(
-            rpc_addr=rpc_addr, rpc_auth_file=rpc_auth_file, namespace=namespace, state_dir=state_dir
-        )
-        client = Client(given, is_service=True)
+        place = Place(rpc_addr, _text(rpc_auth_file), namespace, _text(state_dir))
+        backend = cls._open_backend(place, None)
         try:
+            # Subclasses may have the parameters of earlier versions, which need a connection.
+            given = backend.client.settings
             polity = cls(
-                client.serf(), namespace=given.namespace, state_dir=given.state_dir, quorum_func=quorum_func
+                backend.client.serf(),
+                namespace=given.namespace,
+                state_dir=given.state_dir,
+                quorum_func=quorum_func,
             )
-            polity._client = client
+            polity._backend = backend
             if vote:
                 polity._start_voting()
         except BaseException:
-            client.close()
+            backend.client.close()
             raise
         return polity
 
-    def __enter__(self) -> "Polity":
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(
@@ -185,8 +154,9 @@ class Polity:
 
         This takes some seconds if the Serf agent is busy, because the voter waits for a safe moment to
         disconnect. Otherwise the Serf agent could crash. Open holds are told of a loss, and give their roles
-        back when their blocks end.
+        back when their blocks end. Standbys are closed first, and get 10 s to stop their work.
         """
+        close_all(self._standbys)
         self._closed.set()
         lose_all(self._closed)
         aborted = list(self._running)
@@ -203,8 +173,13 @@ class Polity:
             self._voter.join(timeout=DISCONNECT_TIMEOUT_S + 2.0)
 
     @property
+    def _client(self) -> Client:
+        return self._backend.client
+
+    @property
+    @library_words()
     def serf(self) -> SerfClient:
-        """The connection to Serf. After `connect`, it is a new one once the Serf agent has restarted."""
+        """The connection to Serf. Unless it is the caller's, it is a new one once Serf has restarted."""
         return self._client.serf()
 
     @serf.setter
@@ -212,6 +187,7 @@ class Polity:
         self._client.replace_serf(serf)
 
     @cached_property
+    @library_words()
     def node(self) -> str:
         """This node's name in Serf: the candidate of this object's elections."""
         with self._session() as session:
@@ -231,22 +207,23 @@ class Polity:
         kill_grace_s: float | None = None,
         take_over: bool = True,
         kill: bool = False,
+        service: bool = False,
     ) -> Hold:
         """Hold `role` for a `with` or `async with` block, which excludes its other blocks and runs.
 
-        `wait` is True to stand by without a limit, False not to, or the longest wait in seconds. `max` lets
-        that many work at once. `slot`, `reason`, `lease_s`, `check_s`, `grace_s`, `kill_grace_s` and
-        `take_over` are the options of `polity run`. With `kill`, the kernel kills this process if the block
-        still runs `kill_grace_s` after a loss. Raises BadInput.
+        `wait` is True to stand by without a limit, False not to, or the longest wait in seconds, which
+        ends at most a second late, even in mid-election. False takes as long as one election.
+
+        `max` lets that many work at once. `slot`, `reason`, `lease_s`, `check_s`, `grace_s`, `kill_grace_s`
+        and `take_over` are the options of `polity run`. With `kill`, the kernel kills this process if the
+        block still runs `kill_grace_s` after a loss. With `service`, `polity status` reports the role while
+        nobody holds it, and a drain waits for another waiter. Raises BadInput.
         """
-        if os.getpid() != self._pid:
-            raise BadInput(
-                "this Polity was made before a fork, and shares its connections with the parent process",
-                hint="call Polity.connect() in the child",
-            )
-        if wait is not True and not wait >= 0:
+        if wait is not True and (wait is None or not wait >= 0):
             raise BadInput(f"wait must be True, False or a number of seconds, not {wait!r}")
         check_seats(role, max, slot)
+        if service and slot:
+            raise BadInput("a service has no slots", hint="give either service or slot")
         job = Job(
             role,
             (),
@@ -258,8 +235,55 @@ class Polity:
             takes_over=take_over,
             seats=max,
             is_block=True,
+            is_service=service,
         )
-        return Hold(job, self._client, self._closed, kill=kill)
+        return self._backend.hold(job, self._closed, kill=kill, log=lambda: self.log)
+
+    def standby(
+        self,
+        role: str,
+        work: Callable[[Held], object] | None = None,
+        *,
+        start: Callable[..., object] | None = None,
+        stop: Callable[[], object] | None = None,
+        max: int = 1,
+        reason: str = "",
+        lease_s: int | None = None,
+        check_s: float | None = None,
+        grace_s: float | None = None,
+        kill_grace_s: float | None = None,
+        take_over: bool = True,
+        kill: bool = False,
+    ) -> Standby:
+        """Stand by for `role` in the background from now on, and work whenever this process has won it.
+
+        Give either `work` or both `start` and `stop`:
+
+        - `work(held)` runs for as long as the role is held. A plain function runs in a thread, and must
+          return once `held.wait` or `held.valid` is False. A coroutine function is cancelled then.
+        - `start()` begins work that goes on in the background; it gets `held` if it requires an argument.
+          `stop()` ends that work, and must not return before the work has ended.
+
+        If one of these is a coroutine function, all run in the caller's event loop. The role counts as a
+        service. The other arguments are those of `hold`, and `Standby` says what happens after failures.
+        This returns at once, also while Serf is down. Raises BadInput.
+        """
+        hold = partial(
+            self.hold,
+            role,
+            max=max,
+            reason=reason,
+            lease_s=lease_s,
+            check_s=check_s,
+            grace_s=grace_s,
+            kill_grace_s=kill_grace_s,
+            take_over=take_over,
+            kill=kill,
+            service=True,
+        )
+        standby = Standby(hold, work, start, stop, lambda: self.log)
+        self._standbys.add(standby)
+        return standby
 
     def run_election(
         self,
@@ -312,10 +336,19 @@ class Polity:
     ) -> Election:
         """Give `role` to the node `to` in one step. `holder` and `term` are guards, as in a recall.
 
-        Succeeds too if `to` holds the role already. Raises RoleUnfilled if the role is vacant, and
-        BadInput if Serf does not show `to` alive.
+        Succeeds too if `to` holds the role already. Raises RoleUnfilled if the role is vacant, Drained if
+        `to` is drained, and BadInput if Serf does not show `to` alive.
         """
-        transfer = partial(Session.transfer, to=to, holder=holder, term=term, retry=wait, reason=reason)
+
+        def transfer(session: Session, name: str, *, deadline: Deadline) -> Outcome:
+            check_unreserved(name)
+            node = known_as(to, [it.name for it in session.members()])
+            if session.status_of([node]):
+                check_undrained(session, name, node, deadline, retry=wait)
+            return session.transfer(
+                name, to, holder=holder, term=term, retry=wait, reason=reason, deadline=deadline
+            )
+
         return self._start(Purpose.TRANSFER, transfer, role, timeout_s)
 
     def forget(
@@ -325,7 +358,7 @@ class Polity:
 
         Raises GuardFailed if a node holds the role, and RoleUnfilled if there is no such role.
         """
-        forget = partial(uses.forget, retry=wait, reason=reason)
+        forget = partial(self._backend.forget, retry=wait, reason=reason)
         return self._start(Purpose.FORGET, forget, role, timeout_s)
 
     def query_log(
@@ -336,12 +369,15 @@ class Polity:
         Each entry has `term`, `holder` (None if vacant), `at` (Unix time by the voters' clocks), `slot` and
         `reason`.
         """
+        if not isinstance(limit, int):
+            raise BadInput(f"limit must be a whole number, not {limit!r}")
         with self._session() as session:
             return session.tenures(role, limit=limit, fills_gaps=True, deadline=Deadline(timeout_s))
 
     def query_role(self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> str | None:
-        """The name of the node that holds `role`, decided by a quorum; None if the role is vacant."""
-        return self.tenure(role, timeout_s=timeout_s).holder
+        """The name of the node that holds `role`, decided by a quorum; None if it is vacant or paused."""
+        tenure = self.tenure(role, timeout_s=timeout_s)
+        return None if tenure.is_paused else tenure.holder
 
     def tenure(self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> Tenure:
         """The tenure of `role`, decided by a quorum. Its `term` is the fencing token."""
@@ -360,7 +396,72 @@ class Polity:
         """
         with self._session() as session:
             tenures = session.holders(deadline=Deadline(timeout_s))
-        return {role: tenure for role, tenure in tenures.items() if not tenure.is_unused}
+        return roles_in(tenures)
+
+    def waiters(self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> list[str]:
+        """The live nodes on which a block or a run waits for `role`, each once, the next holder first.
+
+        This is what one voter knows, so it may lag by a moment, or by minutes after a waiter was killed.
+        """
+        with self._session() as session:
+            return self._backend.waiters(session, check_role(role), Deadline(timeout_s))
+
+    def status(self) -> Work:
+        """What `polity status` shows: the `problems`, and the state of all `services` and `jobs`.
+
+        Work is not being done if the result's `level` is "error". Raises the errors of a query.
+        """
+        with self._session():
+            return self._backend.status()
+
+    def drain(
+        self,
+        node: str | None = None,
+        *,
+        reason: str = "",
+        force: bool = False,
+        keep: Hold | None = None,
+        timeout_s: float = TIMEOUT_S,
+    ) -> list[str]:
+        """Move all work off `node`, by default this node, until `undrain`. Returns the roles that moved.
+
+        Blocks like `polity drain`, until the node may be switched off. With `force`, jobs and roles without
+        a standby are stopped too. The hold `keep` stays, such as a lock for reboots around this call. Raises
+        StillWorking if the drain is not complete in time.
+        """
+        work = self._backend.drain(node, reason, force=force)
+        if keep is not None:
+            work.kept = keep.role, keep.term
+        work.run(self._patience(timeout_s))
+        return work.moved
+
+    def undrain(
+        self, node: str | None = None, *, reason: str = "", timeout_s: float = DEFAULT_TIMEOUT_S
+    ) -> bool:
+        """Let `node`, by default this node, take roles again. Returns whether it was drained."""
+        with self._session() as session:
+            return undrain(session, node, reason, Deadline(timeout_s))[1]
+
+    def pause(
+        self, role: str, *, reason: str = "", force: bool = False, timeout_s: float = TIMEOUT_S
+    ) -> None:
+        """Let nothing work under `role` until `resume`. Blocks like `polity pause`, until its work has ended.
+
+        It stops a service, and a lock that has waiters. With `force` it also stops other work, instead of
+        waiting for it, and pauses a role that no node has held yet.
+        Raises RoleUnfilled for such a role otherwise, and StillWorking if the work has not ended in time.
+        """
+        self._backend.pause(role, reason, force=force).run(self._patience(timeout_s))
+
+    def resume(self, role: str, *, reason: str = "", timeout_s: float = DEFAULT_TIMEOUT_S) -> bool:
+        """End the pause of `role`. Returns whether it was paused."""
+        with self._session() as session:
+            return self._backend.resume(session, role, reason, Deadline(timeout_s))
+
+    def _patience(self, timeout_s: float) -> Patience:
+        return Patience(
+            self._session, Deadline(timeout_s), self._closed, partial(self.log.info, "waiting: %s")
+        )
 
     def watch(self, *roles: str, since: Mapping[str, int] | None = None, every_s: float = 15.0) -> Watch:
         """The present state of these roles (default: all), and then each change, for `for` and `async for`.
@@ -389,8 +490,8 @@ class Polity:
 
     @contextmanager
     def _session(self, stop: Stop | None = None) -> Iterator[Session]:
-        if self._closed.is_set() and self.serf.closed:  # the client would connect again, for its holders
-            raise SerfUnreachable("this Polity is closed", hint="make a new one with Polity.connect")
+        if self._closed.is_set() and not self._backend.has_callers_serf:  # the client would connect again
+            raise SerfUnreachable("this Polity is closed", hint="make a new one with Polity()")
         with self._client.session(stop) as session:
             try:
                 yield session
@@ -406,6 +507,7 @@ class Polity:
         self._running.add(election)
         election.add_done_callback(self._running.discard)
 
+        @library_words()
         def run() -> Tenure:
             try:
                 with self._session(election._abort) as session:
@@ -430,59 +532,25 @@ class Polity:
         start_thread(f"polity {purpose.value} {role}", complete, election, run)
         return election
 
+    def _forget_threads(self) -> None:
+        """After a fork. The child neither votes nor watches, and has none of its parent's operations."""
+        for feed in self._feeds:
+            feed.abandon()
+        self._running, self._feeds, self._voter = set(), set(), None
+
     def _start_voting(self, events: Iterable[Event] | None = None) -> None:
-        """Start the voter's thread. Without `events`, the voter subscribes on a connection of its own."""
-        node = node_name(self.serf)
-        path = ledger_path(self._client.settings.state_dir, self._namespace, node)
-        Ledger.open(path, node).close()  # raises here, in the caller's thread, if the ledger is unusable
-        self._voter = start_thread("polity voter", self._vote, path, node, events)
+        self._voter = self._backend.vote(events, self._closed, lambda: self.log)
 
-    def _vote(self, path: str, node: str, events: Iterable[Event] | None) -> None:
-        ledger = Ledger.open(path, node)
-        voter_for = cache(partial(Voter, ledger, self._namespace))  # a program may replace `log` at any time
-        tag = OwnTag(self._namespace, node)
 
-        def answer(client: SerfClient, event: Event | None) -> None:
-            if event is not None:
-                voter_for(logger=self.log).take(event, client.respond, partial(tag.is_set, client))
+def _text(path: str | os.PathLike[str] | None) -> str | None:
+    return None if path is None else os.fspath(path)
 
-        with closing(ledger):
-            try:
-                if events is None:
-                    subscribe(
-                        partial(connect_to_serf, self._client.settings),
-                        self._namespace,
-                        answer,
-                        stop=self._closed,
-                        on_change=self._log_disconnect,
-                    )
-                    return
-                for event in self._until_closed(events):
-                    try:
-                        answer(self.serf, event)
-                    except (SerfUnreachable, SerfTimeout, SerfProtocolError) as error:
-                        self.log.warning("%s", error)
-            except PolityError as error:
-                if not self._closed.is_set():
-                    self.log.error("%s has stopped voting: %s. %s", node, error, error.hint)
 
-    def _until_closed(self, events: Iterable[Event]) -> Iterator[Event | None]:
-        """Yield the caller's events until `close` is called. A silent stream yields None now and then."""
-        if not isinstance(events, Stream):
-            yield from takewhile(lambda _: not self._closed.is_set(), events)
-            return
-        while True:
-            try:
-                event = events.next(_TICK_S)
-            except StreamOverflow as gap:
-                self.log.warning("%s", gap)
-                continue
-            except StreamClosed:
-                return
-            if self._closed.is_set():
-                return
-            yield event
+def _after_fork() -> None:
+    for polity in list(_polities.values()):
+        polity._forget_threads()
 
-    def _log_disconnect(self, change: Change) -> None:
-        if change.error is not None:
-            self.log.warning("%s", change.error)
+
+_polities: WeakValueDictionary[int, Polity] = WeakValueDictionary()
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)

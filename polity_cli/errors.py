@@ -2,14 +2,19 @@
 
     PolityError                    1  unexpected
     ├── BadInput                   2  a role name, a quorum rule or an option that cannot be used
-    ├── LostElection               3  decided: another node holds the role
+    │   └── BadType                   an argument of the library has the wrong type
+    ├── RoleTaken                  3  somebody else has the role
+    │   ├── LostElection              decided: another node holds the role
+    │   │   └── Paused                the role is paused
+    │   ├── SlotTaken                 decided: this slot or a later slot was already used
+    │   └── Busy                      another process or block on this node is already doing the same thing
     ├── GuardFailed                3  decided: the role has another holder or term than the given one
-    ├── SlotTaken                  3  decided: this slot or a later slot was already used
     ├── SlotFailed                 3  decided: the latest slot has no command that succeeded
     ├── WorkNotDone                3  `polity status` has found a service or a job in trouble
     ├── TermRefused                3  decided: `polity guard` has seen a higher term
-    ├── Busy                       3  another process on this node is already doing the same thing
     ├── NotFit                     3  `only_if` of the role's table has failed on this node
+    │   └── Drained                   the node is drained; this is a RoleTaken too
+    ├── StillWorking               3  a drain or a pause is not complete
     ├── RoleUnfilled               4  decided: the role is vacant
     ├── NoQuorum                   5  too few voters answered, and nothing can take effect later
     ├── GuardBusy                  5  another command still runs under `polity guard`
@@ -39,7 +44,9 @@ NoQuorum or OutcomeUnknown.
 __all__ = [
     "BadConfiguration",
     "BadInput",
+    "BadType",
     "Busy",
+    "Drained",
     "ElectionAborted",
     "FoundingRefused",
     "GuardBusy",
@@ -52,8 +59,10 @@ __all__ = [
     "NotFounded",
     "NotStarted",
     "OutcomeUnknown",
+    "Paused",
     "PolityError",
     "RoleLost",
+    "RoleTaken",
     "RoleUnfilled",
     "SerfAuthError",
     "SerfError",
@@ -64,9 +73,11 @@ __all__ = [
     "SerfUntrusted",
     "SlotFailed",
     "SlotTaken",
+    "StillWorking",
     "TermRefused",
     "TwoPolities",
     "Unfit",
+    "WorkNotDone",
 ]
 
 
@@ -88,10 +99,18 @@ class BadInput(PolityError, ValueError):
     exit_code = 2
 
 
-class SlotTaken(PolityError):
-    """`is_news` is True if the user must be notified: the slot is lost, or may be the wrong slot."""
+class BadType(BadInput, TypeError):
+    pass
+
+
+class RoleTaken(PolityError):
+    """The base of the errors after which a program leaves the work to others."""
 
     exit_code = 3
+
+
+class SlotTaken(RoleTaken):
+    """`is_news` is True if the user must be notified: the slot is lost, or may be the wrong slot."""
 
     def __init__(self, message: str, *, is_news: bool = False, hint: str = "") -> None:
         super().__init__(message, hint=hint)
@@ -106,10 +125,8 @@ class WorkNotDone(PolityError):
     exit_code = 3
 
 
-class LostElection(PolityError):
+class LostElection(RoleTaken):
     """`holder` holds the role in term `term`. `is_gone` is True unless Serf shows the holder alive."""
-
-    exit_code = 3
 
     def __init__(
         self, message: str, *, holder: str, term: int, is_gone: bool = False, hint: str = ""
@@ -118,6 +135,16 @@ class LostElection(PolityError):
         self.holder = holder
         self.term = term
         self.is_gone = is_gone
+
+
+class Paused(LostElection):
+    """The role is paused, so no node may have it."""
+
+
+class StillWorking(PolityError):
+    """A drain or a pause is not complete. The message says what it has done, and what it waits for."""
+
+    exit_code = 3
 
 
 class GuardFailed(PolityError):
@@ -135,14 +162,18 @@ class TermRefused(PolityError):
         self.highest = highest
 
 
-class Busy(PolityError):
-    exit_code = 3
+class Busy(RoleTaken):
+    pass
 
 
 class NotFit(PolityError):
     """The command `only_if` of the role's table has failed on this node."""
 
     exit_code = 3
+
+
+class Drained(NotFit, RoleTaken):
+    """The node is drained, so it leaves all roles to other nodes."""
 
 
 class RoleUnfilled(PolityError):

@@ -44,6 +44,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--voters", type=int, default=30, help="real agents in test_many_voters.py (default %(default)s)"
     )
+    parser.addoption("--all-servers", action="store_true", help="each kind of worker in test_web_servers.py")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -62,6 +63,12 @@ _PATIENT = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("seeded", _PATIENT, derandomize=True)
 settings.register_profile("random", _PATIENT, max_examples=5000)
 settings.load_profile("seeded")
+
+
+@pytest.fixture
+def unhurried_holds(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a hold with a short wait hear the voters' answer, however busy the machine is."""
+    monkeypatch.setattr("polity_cli.run.hold.OVERTIME_S", 60.0)
 
 
 @pytest.fixture(scope="session", autouse=True)

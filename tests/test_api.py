@@ -7,10 +7,12 @@ disconnects, and these clients come and go.
 from __future__ import annotations
 
 import logging
+import os
 import queue
 import threading
 from collections.abc import Iterator
 from contextlib import ExitStack
+from pathlib import Path
 from time import monotonic
 
 import pytest
@@ -32,6 +34,7 @@ from polity_cli.errors import BadInput, NotFounded, SerfError
 from polity_cli.membership.founding import found
 from polity_cli.serf.types import UserEvent
 from polity_cli.system.clock import Deadline
+from polity_cli.voter.run_locks import file_of_role
 from tests.support.sessions import session_on
 
 TWO_OF_THREE = QuorumPercentage(0.5, 2)
@@ -66,6 +69,16 @@ def test_the_voter_uses_a_replaced_logger_and_thins_out_repeats(tmp_path, caplog
             events.put(event)
         polity._voter.join(20)
     assert [record.name for record in caplog.records] == ["polity"] + ["program"] * 4
+
+
+def test_the_voter_removes_the_file_of_an_unused_role(tmp_path):
+    client = SerfClient()  # not connected
+    client.stats = lambda: {"agent": {"name": "n1"}}
+    path = Path(file_of_role(str(tmp_path), "polity", "n1", "job", "run"))
+    path.touch()
+    os.utime(path, (0, 0))
+    with Polity(client, [UserEvent("other", 1, b"", False)], state_dir=str(tmp_path)):
+        wait_for(lambda: not path.exists(), 20, "the file to go")
 
 
 # With agents
@@ -319,3 +332,18 @@ def test_a_program_may_assign_a_new_connection_after_it_has_lost_serf(cluster, v
         assert polity.run_recall_election("assigned").result(TIMEOUT_S).is_vacant
         polity.close()
         assert not new.closed
+
+
+@serf
+def test_the_plain_constructor_never_votes_and_connect_does(cluster, voters):
+    for polity in voters[1:]:
+        polity.close()
+    second = cluster["n2"]
+    with Polity(rpc_addr=second.rpc_addr, state_dir=second.state_dir) as plain:
+        assert plain.node == "n2"
+        with pytest.raises(NoQuorum):
+            plain.query_role("counted", timeout_s=1.0)
+        with connect(second):
+            assert plain.query_role("counted") is None
+    with pytest.raises(SerfError, match="is closed"):
+        plain.query_role("counted")

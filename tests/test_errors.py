@@ -25,6 +25,7 @@ def test_the_tree_in_the_docstring_has_each_error_with_its_base_and_its_exit_cod
     ("kind", "built_in"),
     [
         (errors.BadInput, ValueError),
+        (errors.BadType, TypeError),
         (errors.SerfUnreachable, ConnectionError),
         (errors.SerfTimeout, TimeoutError),
     ],
@@ -47,3 +48,11 @@ def test_programs_may_catch_the_built_in_error(kind, built_in):
 def test_an_error_can_be_sent_to_another_process(error):
     received = pickle.loads(pickle.dumps(error))
     assert (type(received), str(received), vars(received)) == (type(error), str(error), vars(error))
+
+
+@pytest.mark.parametrize(
+    "kind", [errors.LostElection, errors.Busy, errors.SlotTaken, errors.Paused, errors.Drained]
+)
+def test_one_base_class_covers_somebody_else_has_it(kind):
+    assert issubclass(kind, errors.RoleTaken)
+    assert kind.exit_code == 3

@@ -12,11 +12,12 @@ PACKAGE = Path(__file__).parents[1] / "polity_cli"
 
 # From the top down. Packages of the same layer do not import each other.
 LAYERS = [
-    ["cli"],
+    ["cli", "testing"],
     ["__init__", "agent", "hook", "devcluster", "edges", "runner", "successor", "caretaker", "settings"],
     ["setup"],
-    ["api", "doctor", "http"],
-    ["status"],
+    ["api"],
+    ["doctor", "http", "library"],
+    ["status", "units", "maintenance"],
     ["failover", "fencing", "run", "watch"],
     ["membership"],
     ["client"],

@@ -21,6 +21,7 @@ from pkgutil import resolve_name
 import pytest
 
 import polity_cli
+from polity_cli import errors
 from polity_cli.edges.serf_types import Member
 
 LIBRARY = json.loads((Path(__file__).parent / "data" / "library.json").read_text(encoding="utf-8"))
@@ -61,7 +62,7 @@ def test_the_package_imports_none_of_its_modules_until_a_name_is_used():
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "[]\n"
 
 
-@pytest.mark.parametrize("name", ["Politty", "SerfError"])
+@pytest.mark.parametrize("name", ["Politty", "Session"])
 def test_an_undeclared_name_is_an_attribute_error(name):
     with pytest.raises(AttributeError, match=f"'polity_cli' has no attribute '{name}'"):
         getattr(polity_cli, name)
@@ -77,3 +78,20 @@ def test_help_shows_the_fields_of_a_record(record, fields):
     for field in fields:
         assert f"{field}: " in signature
         assert f"|  {field}\n" in page
+
+
+def test_every_error_can_be_imported_from_the_top():
+    kinds = {name: kind for name, kind in vars(errors).items() if isinstance(kind, type)}
+    assert {name: getattr(polity_cli, name) for name in kinds} == kinds
+
+
+@pytest.mark.slow
+def test_a_type_checker_knows_every_name_and_refuses_any_other(tmp_path):
+    names = [*polity_cli.__all__, "__version__", "RoleLots"]
+    program = tmp_path / "program.py"
+    fake = "from polity_cli.testing import FakeCluster\nfake: Polity = FakeCluster().connect()\n"
+    program.write_text("".join(f"from polity_cli import {name}\n" for name in names) + fake)
+    command = [sys.executable, "-m", "mypy", "--strict", "--no-error-summary", str(program)]
+    done = subprocess.run(command, cwd=Path(__file__).parents[1], capture_output=True, text=True)
+    [complaint] = done.stdout.splitlines()
+    assert 'has no attribute "RoleLots"' in complaint

@@ -2,29 +2,25 @@
 
 import asyncio
 import signal
-from contextlib import suppress
 
-from polity_cli import Polity, RoleLost
+from polity_cli import Polity
 
 
-async def consume(term):
+async def consume(held):
     """Your service. It is cancelled at a loss, and must not block the event loop."""
-    print("started in term", term, flush=True)
+    print("started in term", held.term, flush=True)
     try:
         await asyncio.Event().wait()
     finally:
         await asyncio.sleep(0.1)  # clean up; the successor waits for that, but not beyond the lease
-        print("stopped in term", term, flush=True)
+        print("stopped in term", held.term, flush=True)
 
 
-async def main(polity):
-    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asyncio.current_task().cancel)
-    while True:
-        with suppress(RoleLost):  # polity has logged the reason; stand by again
-            async with polity.hold("consumer", lease_s=10) as held:
-                await consume(held.term)
+async def main():
+    standby = Polity().standby("consumer", consume, lease_s=10)
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, standby.close)
+    await standby
 
 
 if __name__ == "__main__":
-    with Polity.connect(vote=False) as polity, suppress(asyncio.CancelledError):
-        asyncio.run(main(polity))
+    asyncio.run(main())

@@ -10,7 +10,7 @@ A command looks like this:
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
-from functools import cached_property
+from functools import cached_property, partial
 from math import inf
 from time import monotonic
 from typing import TypeVar
@@ -28,7 +28,8 @@ from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.local import node_name, open_ledger
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
-from polity_cli.errors import FoundingRefused, NoQuorum, OutcomeUnknown, PolityError
+from polity_cli.errors import ElectionAborted, FoundingRefused, NoQuorum, OutcomeUnknown, PolityError
+from polity_cli.maintenance.patience import Patience
 from polity_cli.membership.first_election import RETRY_S
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import Ledger
@@ -89,6 +90,22 @@ class Invocation:
         self.interruption.defer_signals()
         return session
 
+    def patience(self) -> Patience:
+        """For work that waits for other nodes. It says what it waits for, in a log too."""
+        self.connect()
+        self.close()
+        client, progress = self._client, self._progress
+        assert client is not None
+        self._resources.callback(progress.clear)
+
+        def report(text: str) -> None:
+            progress.clear()
+            terminal.say(f"polity: waiting: {text}")
+
+        watch = progress if self.options.verbose else lambda event: None
+        open_session = partial(client.session, self.interruption, watch=watch)
+        return Patience(open_session, self.deadline, self.interruption, report, retry=self.options.wait)
+
     def open_ledger(self) -> tuple[str, Ledger]:
         """Return this node's name and ledger, for --cached.
 
@@ -142,6 +159,8 @@ class Invocation:
             code = 128 + self.interruption.signal
             may = "may still" if error.exit_code == OutcomeUnknown.exit_code else "cannot"
             terminal.print_error(PolityError(f"interrupted; the command {may} take effect"))
+        elif self.interruption.signal and isinstance(error, ElectionAborted):
+            code = 128 + self.interruption.signal
         answer = answer._replace(data={"command": self.command, **answer.data})
         return report(answer, as_json=self.options.as_json, code=code, is_error_shown=is_error_shown)
 

@@ -84,6 +84,8 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
 
 def _refusal(role: str, tenure: Tenure, node: str, term: int | None) -> GuardFailed:
     """Explain why `node` cannot resign: the role is in another term, or another node holds it."""
+    if tenure.is_paused:
+        return GuardFailed(f"{role} is paused, so {node} does not hold it", hint="`polity status` shows why")
     if tenure.holder == node:
         return GuardFailed(
             f"{node} holds {role} in term {tenure.term}, not in term {term}, so it keeps the role",

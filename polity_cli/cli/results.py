@@ -39,6 +39,8 @@ def sentence(role: str, tenure: Tenure, members: Sequence[Node] = ()) -> str:
         role = shell_word(role)
     if tenure.holder is None:
         return f"{role} is vacant (term {tenure.term})"
+    if tenure.is_paused:
+        return f"{role} is paused (term {tenure.term})"
     gone = gone_word(tenure, members) if members else ""
     # Escape the name now: in the finished answer, a newline in a name looks like any other line break.
     return f"{printable(tenure.holder)} holds {role} (term {tenure.term}){gone}"

@@ -11,6 +11,7 @@ from polity_cli.cli.options import Command, Options, cached_option, with_options
 from polity_cli.cli.repeat import print_changes
 from polity_cli.cli.results import holder_and_term, holder_status, sentence
 from polity_cli.client.local import known_roles, tenure_in
+from polity_cli.consensus.drain_marks import drained_in, roles_in
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.transport.port import Node
 from polity_cli.voter.ledger import Ledger
@@ -54,7 +55,7 @@ def _ask_quorum(invocation: Invocation) -> Answer:
 
 
 def _answer(tenures: dict[str, Tenure], source: str, members: Sequence[Node], seconds: float) -> Answer:
-    tenures = {role: tenure for role, tenure in tenures.items() if not tenure.is_unused}
+    drained, tenures = [*drained_in(tenures)], roles_in(tenures)
     rows = [
         {
             "role": role,
@@ -65,7 +66,7 @@ def _answer(tenures: dict[str, Tenure], source: str, members: Sequence[Node], se
         for role, tenure in tenures.items()
     ]
     return Answer(
-        {"roles": rows, "seconds": seconds},
+        {"roles": rows, "drained": drained if source == "quorum" else None, "seconds": seconds},
         "\n".join(sentence(role, tenure, members) for role, tenure in tenures.items()),
         note="" if rows else "there are no roles yet; `polity run ROLE -- CMD` creates one",
     )

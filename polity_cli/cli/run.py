@@ -20,9 +20,10 @@ from polity_cli.cli.options import (
     seconds_option,
     with_options,
 )
+from polity_cli.cli.run_options import health_of, health_options, whole_seconds
 from polity_cli.consensus.slot import MAX_SLOT_BYTES, NO_SLOT, check_slot
 from polity_cli.errors import BadInput
-from polity_cli.run.job import Bounds, HealthCheck, Job
+from polity_cli.run.job import Bounds, Job
 from polity_cli.run.process.privileges import renounce
 from polity_cli.run.slots.attempts import attempt_slot
 from polity_cli.run.slots.cron import slot_of
@@ -55,12 +56,6 @@ def _with_dashes(words: list[str], params: Iterable[click.Parameter]) -> list[st
     return words
 
 
-def _whole_seconds(_: click.Context, __: click.Parameter, value: float | None) -> int | None:
-    if value is not None and value % 1:
-        raise click.BadParameter("voters count a lease in whole seconds: give 2 or 3, not 2.5")
-    return None if value is None else int(value)
-
-
 def _signal(_: click.Context, __: click.Parameter, name: str) -> int:
     """The number of a signal that is given as INT, SIGINT or 2."""
     try:
@@ -75,9 +70,6 @@ def _signal(_: click.Context, __: click.Parameter, name: str) -> int:
 
 def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -> float | None:
     return None if value is None else above_zero(ctx, param, value)
-
-
-_DOCKER = HealthCheck("")
 
 
 @click.command(
@@ -151,7 +143,7 @@ _DOCKER = HealthCheck("")
     "--lease",
     type=SecondsRange(1, 86_400),
     metavar="SECONDS",
-    callback=_whole_seconds,
+    callback=whole_seconds,
     help="For services: the time after which another run takes ROLE over if this node dies. Sets --check, "
     "--grace and --kill-grace. Below 10 seconds, it needs agents, which renew it without their disks.",
 )
@@ -180,24 +172,7 @@ _DOCKER = HealthCheck("")
     callback=_duration,
     help="Stop CMD after this time, such as 2h, and exit with 124.",
 )
-@click.option("--health-cmd", metavar="'COMMAND'", help="A shell command that succeeds while CMD works.")
-@seconds_option("--health-interval", _DOCKER.interval_s, "The pause before each health check.")
-@seconds_option("--health-timeout", _DOCKER.timeout_s, "A check that takes longer has failed.")
-@click.option(
-    "--health-retries",
-    type=click.IntRange(min=1),
-    metavar="N",
-    default=_DOCKER.retries,
-    show_default=True,
-    help="Stop CMD after this many failed checks in a row, and exit with 123.",
-)
-@click.option(
-    "--health-start-period",
-    type=SecondsRange(0, 86_400),
-    metavar="SECONDS",
-    default=_DOCKER.start_period_s,
-    help="Failures in this time after the start do not count, until a check succeeds.",
-)
+@health_options("CMD", "and exit with 123")
 @click.option(
     "--no-new-privileges",
     is_flag=True,
@@ -285,7 +260,9 @@ def run(
             wait_for_s=wait_for or inf,
             takes_over=bool(slot or lease) if take_over is None else take_over,
             stop_signal=stop_signal,
-            health=_health(health_cmd, health_interval, health_timeout, health_retries, health_start_period),
+            health=health_of(
+                health_cmd, health_interval, health_timeout, health_retries, health_start_period
+            ),
             max_runtime_s=max_runtime or inf,
             seats=seats,
         )
@@ -307,22 +284,6 @@ def _bounds_of(lease_s: int) -> Bounds:
                 hint="give --lease alone, or --take-over with --check, --grace and --kill-grace",
             )
     return Bounds.of_lease(lease_s)
-
-
-def _health(
-    command: str | None, interval_s: float, timeout_s: float, retries: int, start_period_s: float
-) -> HealthCheck | None:
-    """The health check that these options ask for. Raises BadInput."""
-    hint = "give a command that succeeds while CMD works, such as --health-cmd 'curl -fsS localhost'"
-    if command is not None:
-        if not command.strip():
-            raise BadInput("--health-cmd is empty, so it would never fail", hint=hint)
-        return HealthCheck(command, interval_s, timeout_s, retries, start_period_s)
-    context = click.get_current_context()
-    for name in context.params:
-        if name.startswith("health_") and context.get_parameter_source(name) is not ParameterSource.DEFAULT:
-            raise BadInput(f"--{name.replace('_', '-')} needs --health-cmd", hint=hint)
-    return None
 
 
 def _with_attempts(job: Job, retries: int, delay_s: float, rerun: bool, within_s: float | None) -> Job:

@@ -53,7 +53,7 @@ class OnSeats:
         self.seating = seats_to_stand_for(self._session, role, names, deadline)
         seats = self.seating.seats
         candidates = [*self._own(), *(seat for seat in seats if seat.tenure.is_vacant)]
-        for seat in candidates or seats[:1]:
+        for seat in (not self.seating.is_paused and candidates) or seats[:1]:
             outcome = self._run(seat, (Verdict.WON, Verdict.HELD), deadline, retry)
             if outcome.verdict is not Verdict.LOST:  # after an unknown outcome, this node might get two seats
                 break

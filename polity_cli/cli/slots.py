@@ -12,7 +12,18 @@ from polity_cli.cli.terminal import printable, say
 from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import RoleUnfilled, SlotFailed
 from polity_cli.run.slots.cron import warnings_about
-from polity_cli.run.slots.runs import SHARED_ROLE_HINT, Fate, SlotRun, due_slots, read_runs, with_missed
+from polity_cli.run.slots.runs import (
+    SHARED_ROLE_HINT,
+    Fate,
+    SlotRun,
+    due_slots,
+    read_runs,
+    with_missed,
+    with_pauses,
+)
+
+_TENURES_PER_SLOT = 8
+"""Enough to reach back to a pause: a run and a pause each add two tenures to the log."""
 
 
 @click.command(
@@ -44,7 +55,7 @@ def slots(role: str, count: int, line: str | None, options: Options) -> int:
 
     The list comes from a quorum of the voters, so this works on any node. With --slot it also shows the
     scheduled times that were missed; a time counts as missed after five minutes. For monitoring, the exit
-    code is 0 if the command of the latest slot exited with 0, or is running and its lease is not over. A slot
+    code is 0 if the command of the latest slot exited with 0 or is running, or if the role was paused. A slot
     has a line for each attempt of --retries or --rerun, and its last attempt counts.
     """
     check_role(role)
@@ -63,6 +74,12 @@ def slots(role: str, count: int, line: str | None, options: Options) -> int:
         runs = with_missed(runs, due, line)
         listed = list(dict.fromkeys(run.slot for run in runs))[:count]
         runs = [run for run in runs if run.slot in listed]
+        if any(run.fate is Fate.MISSED for run in runs):
+            limit = _TENURES_PER_SLOT * len(runs)
+            log = invocation.with_retries(
+                lambda: session.tenures(role, limit=limit, deadline=invocation.deadline)
+            )
+            runs = with_pauses(runs, log)
         return invocation.report(_answer(role, runs, invocation.seconds()))
 
 

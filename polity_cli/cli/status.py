@@ -38,7 +38,7 @@ def status(strict: bool, shows_all: bool, watch: bool, as_json: bool, location: 
 
     Work is not being done if a service is down, idle or fails again and again, or if a job failed, was cut
     off or missed, or still runs at its next time. Warnings are a service without a standby, an unfit standby,
-    a holder that is gone, and a quorum with nothing to spare.
+    a holder that is gone, a quorum with nothing to spare, and a drain or a pause of more than four hours.
 
     Runs record by themselves what their role is. `polity forget ROLE` retires a service or a job.
     """

@@ -25,6 +25,7 @@ def screen(view: View, *, shows_all: bool) -> list[str]:
         services = [_service_row(service) for service in work.services]
         parts = [
             _problems(work, most),
+            _table(("MAINTENANCE", "STATE", "SINCE", "REASON"), _maintenance_rows(work), most),
             _table(("SERVICE", "STATE", "HOLDER", "SINCE", "STANDBYS"), services, most),
             _table(("JOB", "STATE", "LAST", "NEXT"), [_job_row(job) for job in work.jobs], most),
             _table(
@@ -44,9 +45,18 @@ def _problems(work: Work, most: int | None) -> list[str]:
     return lines + _rest(len(work.problems), most)
 
 
+def _maintenance_rows(work: Work) -> list[_Row]:
+    return [
+        (name, state, _local(datetime.fromisoformat(since)) if since else "-", reason or "-")
+        for state, found in (("drained", work.drained), ("paused", work.paused))
+        for name, reason, since in found
+    ]
+
+
 def _service_row(service: Service) -> _Row:
     seats = f" ({len(service.holders)} of {service.seats})" if service.seats > 1 else ""
     standbys = [*(service.standbys or ()), *(f"{node} (unfit)" for node in service.unfit)]
+    standbys += [f"{node} (drained)" for node in service.drained_standbys]
     return (
         service.role,
         service.state,

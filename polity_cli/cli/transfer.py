@@ -9,6 +9,7 @@ from polity_cli.cli.decision import decide
 from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, holder_option, reason_option, term_option, with_options
 from polity_cli.cli.results import holder_and_term
+from polity_cli.client.drains import check_undrained, check_unreserved
 from polity_cli.client.explain import shell_word
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
@@ -30,7 +31,7 @@ from polity_cli.transport.port import ANSWER_S
 )
 @click.argument("role")
 @click.option("--to", required=True, metavar="NODE", help="The new holder; Serf must show it alive.")
-@click.option("--force", is_flag=True, help="Take ROLE from a run even if no run stands by on NODE.")
+@click.option("--force", is_flag=True, help="Transfer even if NODE is drained, or no run stands by there.")
 @holder_option
 @term_option
 @reason_option
@@ -41,14 +42,14 @@ def transfer(
     """Move ROLE from its holder to another node, in one step.
 
     ROLE is never vacant in between, so no other node can win it. Exits with 0 if NODE holds ROLE now, with 4
-    if ROLE was vacant, and with 3 if --holder or --term does not match. If NODE already held ROLE, --holder
-    and --term are ignored.
+    if ROLE was vacant, and with 3 if --holder or --term does not match or NODE is drained. If NODE already
+    held ROLE, --holder and --term are ignored.
 
     If the old holder is running a command under `polity run`, that command is stopped first. Only then does a
     waiting `polity run` on NODE start its command. If no run stands by on NODE, the transfer is refused with
     exit code 2. If that cannot be known, as beside earlier versions of polity, it happens with a warning.
     """
-    check_role(role)
+    check_unreserved(check_role(role))
     check_name(to, "node name", MAX_NODE_BYTES)
     if holder is not None:
         check_name(holder, "holder's name", MAX_NODE_BYTES)
@@ -83,6 +84,8 @@ def _check_target(
     tenure = session.tenure_of(name, deadline=deadline)
     nodes = {node.name: node.status for node in session.members()}
     to = known_as(to, list(nodes))
+    if nodes.get(to) == "alive":
+        check_undrained(session, role, to, deadline)
     is_expected = term in (None, tenure.term) and (
         not holder or known_as(holder, list(nodes)) == tenure.holder
     )

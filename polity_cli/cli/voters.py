@@ -1,5 +1,6 @@
 """`polity voters`: shows the electorate. The subcommands are in the modules `voters_*`."""
 
+from contextlib import suppress
 from functools import partial
 
 import click
@@ -14,8 +15,14 @@ from polity_cli.cli.repeat import print_changes
 from polity_cli.cli.terminal import printable
 from polity_cli.cli.voters_reconcile import reconcile
 from polity_cli.cli.voters_rescue import rescue
+from polity_cli.client.drains import list_drained
+from polity_cli.client.session import Session
+from polity_cli.consensus.drain_marks import mark_of
+from polity_cli.errors import NoQuorum, Unfit
 from polity_cli.membership.advice import summary
 from polity_cli.membership.voters import VoterList, VoterStatus, voter_list
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import ANSWER_S
 
 
 @click.group(
@@ -66,7 +73,29 @@ def _ask_voters(invocation: Invocation) -> Answer:
     invocation.restart_clock()  # with --watch, each poll has the full time limit
     status = invocation.with_retries(lambda: voter_list(invocation.session, deadline=invocation.deadline))
     data = summary(status)
-    return Answer({**data, "seconds": invocation.seconds()}, voter_table(status), note=str(data["hint"]))
+    # Monitors poll this command, and with hooks each further query starts a process on every node.
+    drained = _drained(invocation.session) if status.spare >= 0 and invocation.session.has_agent else None
+    lines = [
+        f"{printable(node)} is drained{why and f': {printable(why)}'}"
+        for node, why in (drained or {}).items()
+    ]
+    return Answer(
+        {**data, "drained": None if drained is None else [*drained], "seconds": invocation.seconds()},
+        "\n".join([voter_table(status), *lines]),
+        note=str(data["hint"]),
+    )
+
+
+def _drained(session: Session) -> dict[str, str] | None:
+    """The drained nodes with their reasons. The table of voters is the answer, so this gets little time."""
+    deadline = Deadline(ANSWER_S)
+    with suppress(NoQuorum, Unfit):
+        logs = {
+            node: session.tenures(mark_of(node), current=tenure, limit=1, deadline=deadline)
+            for node, tenure in list_drained(session, deadline).items()
+        }
+        return {node: log[0].reason if log else "" for node, log in logs.items()}
+    return None
 
 
 def voter_table(status: VoterList) -> str:

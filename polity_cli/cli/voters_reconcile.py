@@ -10,6 +10,8 @@ from polity_cli.cli.interruption import Interruption
 from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, with_options
 from polity_cli.cli.terminal import log_to_terminal
+from polity_cli.client.gate import Caller, admitted
+from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.errors import NotFounded
 from polity_cli.membership.reconcile import reconcile_until_settled
 from polity_cli.run.left_over import give_back
@@ -33,9 +35,11 @@ def reconcile(options: Options) -> int:
         give_back(session, settings)
         wait = partial(_sleep, invocation.interruption)
         try:
-            is_changed = reconcile_until_settled(
-                session, settings.reconcile, state_dir=settings.state_dir, wait=wait
-            )
+            # One query starts this command on all nodes, whose questions then wait in line at the hooks.
+            with admitted(session, Caller.HURRIED, DEFAULT_TIMEOUT_S, expects_backlog=True):
+                is_changed = reconcile_until_settled(
+                    session, settings.reconcile, state_dir=settings.state_dir, wait=wait
+                )
         except NotFounded:  # commands such as `polity doctor` query the hook even before the founding
             is_changed = False
         return invocation.report(Answer({"outcome": "changed" if is_changed else "unchanged"}))

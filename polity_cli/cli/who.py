@@ -15,13 +15,14 @@ from polity_cli.cli.seats import as_json
 from polity_cli.cli.terminal import printable
 from polity_cli.client.addresses import contacts, no_contact
 from polity_cli.client.connect import connect_to_serf
-from polity_cli.client.explain import never_held, why_vacant
+from polity_cli.client.explain import never_held, paused, why_vacant
 from polity_cli.client.gate import Caller
 from polity_cli.client.local import known_tenure, stored_name
 from polity_cli.client.seats import Seat, Seating, check_seats, read_seats, seat_name, seat_names
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import has_voting_ledger, queue_of, waiting_nodes
 from polity_cli.consensus.operation import Purpose
+from polity_cli.consensus.places import ASKER
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, PolityError, RoleUnfilled, SerfError, Unfit
 from polity_cli.system.clock import Deadline
@@ -32,7 +33,14 @@ _MIN_QUEUE_S = 0.05
 """A quorum of agents answers in a millisecond, which is too short a limit on a busy machine."""
 _MAX_QUEUE_S = 1.0
 """Voters of earlier versions never name the queue, and the holder is known already."""
-_UNKNOWN = {**holder_and_term(None), "source": "quorum", "slot": None, "holder_status": None, "waiting": None}
+_UNKNOWN = {
+    **holder_and_term(None),
+    "source": "quorum",
+    "slot": None,
+    "is_paused": None,
+    "holder_status": None,
+    "waiting": None,
+}
 
 
 @click.command(
@@ -50,9 +58,9 @@ _UNKNOWN = {**holder_and_term(None), "source": "quorum", "slot": None, "holder_s
 def who(role: str, seats: int, cached: bool, quiet: bool, address: bool, options: Options) -> int:
     """Show the holder of ROLE, as decided by a quorum, and the nodes that stand by.
 
-    Exits with 0 if a node holds ROLE. Exits with 4 if ROLE is vacant, and then prints nothing to stdout.
-    Unless stdout is a terminal, the nodes that stand by go to stderr; scripts find them in --json. With
-    --max, each held seat has a line, and the exit code is 4 if all seats are vacant.
+    Exits with 0 if a node holds ROLE. Exits with 4 if ROLE is vacant or paused, and then prints nothing to
+    stdout. Unless stdout is a terminal, the nodes that stand by go to stderr; scripts find them in --json.
+    With --max, each held seat has a line, and the exit code is 4 if all seats are vacant.
     """
     check_seats(role, seats)
     quiet = quiet or address
@@ -76,7 +84,7 @@ def _of_seats(
     except NoQuorum as failure:
         data = {"role": role, "outcome": "no_quorum", **_UNKNOWN, **no_contact()._asdict(), "seats": None}
         return Answer({**data, "seconds": invocation.seconds()}, error=failure)
-    shown = seating.held or seating.seats[:1]
+    shown = [seat for seat in seating.held if not seat.tenure.is_paused] or seating.seats[:1]
     answers = [_describe(seat.role, seat.tenure, members, quiet=quiet, cached=cached) for seat in shown]
     if address or invocation.options.as_json:
         answers = [_with_contact(invocation, it, cached=cached, is_required=address) for it in answers]
@@ -144,7 +152,8 @@ def _read_ledger(invocation: Invocation, role: str, quiet: bool) -> Answer:
 
 
 def _waiting_in(ledger: Ledger, role: str) -> list[str]:
-    return list(dict.fromkeys(place.node for place in ledger.queue(stored_name(ledger, role)).places))
+    places = ledger.queue(stored_name(ledger, role)).places
+    return list(dict.fromkeys(place.node for place in places if place.node != ASKER))
 
 
 def _ask_quorum(invocation: Invocation, role: str, quiet: bool) -> Answer:
@@ -195,8 +204,12 @@ def _describe(role: str, tenure: Tenure, members: Sequence[Node], *, quiet: bool
         **holder_and_term(tenure),
         "source": "ledger" if cached else "quorum",
         "slot": tenure.slot or None,
+        "is_paused": tenure.is_paused,
         "holder_status": holder_status(tenure, members),
     }
+    if tenure.is_paused:  # a script must not take the holder for a node
+        error = RoleUnfilled(f"{sentence(role, tenure)}{caveat}", hint=paused(role, tenure).hint)
+        return Answer({**data, "outcome": "vacant", "holder": None}, error=error)
     if tenure.holder is not None:
         return Answer(data, tenure.holder if quiet else f"{sentence(role, tenure, members)}{caveat}")
     if tenure.is_unused:

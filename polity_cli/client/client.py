@@ -308,11 +308,11 @@ class Client:
                     ledger.remember(new)
 
     def _leave_to_parent(self) -> None:
-        """After a fork. Closing a connection to Serf would end it for the parent too, so they stay unused."""
+        """After a fork. The parent still uses the connections, so the child makes its own."""
         for sources in self._sources.values():
             sources.news.close_inherited()
         _inherited.append((self._idle, self._sources, self._serf))
-        self._serf, self._unsaved_on = self._given_serf, ""
+        self._serf, self._given_serf, self._unsaved_on = None, None, ""
         self._start_empty()
 
 
@@ -330,4 +330,5 @@ def _after_fork() -> None:
 
 _clients: WeakSet[Client] = WeakSet()
 _inherited: list[object] = []
-os.register_at_fork(after_in_child=_after_fork)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)

@@ -6,12 +6,13 @@ from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.shell import shell_option
 from polity_cli.consensus.shell import shell_word as shell_word
-from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.tenure import PAUSED, Tenure
 from polity_cli.errors import (
     GuardFailed,
     LostElection,
     NoQuorum,
     OutcomeUnknown,
+    Paused,
     PolityError,
     RoleUnfilled,
     SlotTaken,
@@ -32,6 +33,8 @@ def error_of(
     tenure = outcome.tenure
     silent = ", ".join(outcome.silent)
     match outcome.verdict:
+        case Verdict.LOST if tenure is not None and tenure.is_paused:
+            return paused(role, tenure)
         case Verdict.LOST:
             assert tenure is not None
             assert tenure.holder is not None
@@ -49,6 +52,11 @@ def error_of(
             return slot_taken(role, tenure)
         case Verdict.GUARD:
             assert tenure is not None
+            if purpose is Purpose.FORGET and tenure.is_paused:
+                return GuardFailed(
+                    f"{role} is paused, so it was not forgotten",
+                    hint="stop its runs on all nodes first, and then end the pause with `polity resume`",
+                )
             if purpose is Purpose.FORGET:
                 return GuardFailed(
                     f"{tenure.holder} holds {role} (term {tenure.term}), so it was not forgotten",
@@ -86,9 +94,14 @@ def error_of(
     return None
 
 
+def paused(role: str, tenure: Tenure) -> Paused:
+    hint = "`polity status` shows since when, and why; `polity resume` ends a pause"
+    return Paused(f"{role} is paused (term {tenure.term})", holder=PAUSED, term=tenure.term, hint=hint)
+
+
 def gone_word(tenure: Tenure, members: Collection[Node]) -> str:
     """The words to add to the name of a holder if Serf does not show its node alive."""
-    if tenure.holder is None or not members:
+    if tenure.holder is None or tenure.is_paused or not members:
         return ""
     word = next((node.status for node in members if node.name == tenure.holder), "no member")
     return "" if word in ("alive", "leaving") else f", and is {word} in Serf"

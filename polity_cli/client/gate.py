@@ -14,20 +14,20 @@ a `_Heartbeat` to the file; if that stops, the others replace the file, which le
 A gate decides only when a message is sent. A command that cannot use the file goes on without it.
 """
 
-import fcntl
 import os
 import struct
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from enum import Enum
 from math import inf
-from time import monotonic, sleep
+from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.client.backlog import Backlog
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.system.byte_locks import lock_byte, locked_byte, unlock_all
+from polity_cli.system.clock import sleep
 
 _RANKS_PER_S = 1_000_000
 """A rank is a time in microseconds, so two commands seldom want the same byte."""
@@ -159,7 +159,7 @@ class _Gate:
     def step_aside(self) -> None:
         """Leave the line, so that later commands can pass. Raises OSError."""
         if self._rank:
-            lock_byte(self._file(), self._rank, fcntl.F_UNLCK)
+            lock_byte(self._file(), self._rank, unlocks=True)
         self._rank, self.is_next = 0, False
 
     def enter(self) -> bool:

@@ -9,7 +9,7 @@ from functools import partial
 
 from polity_cli.client.resolver import Resolver
 from polity_cli.config.paths import file_of
-from polity_cli.consensus import uses
+from polity_cli.consensus import drain_marks, uses
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry, merged
 from polity_cli.consensus.messages import NO_POLITY
@@ -96,8 +96,9 @@ def _resolver(ledger: Ledger) -> Resolver:
 
 
 def known_roles(ledger: Ledger) -> tuple[str, ...]:
-    """Every role in the ledger."""
-    return tuple(role for role in ledger.roles(limit=-1) if not role.startswith(uses.PREFIX))
+    """Every role of the users in the ledger."""
+    hidden = uses.PREFIX, drain_marks.PREFIX
+    return tuple(role for role in ledger.roles(limit=-1) if not role.startswith(hidden))
 
 
 def known_history(ledger: Ledger, role: str, *, limit: int) -> list[HistoryEntry]:

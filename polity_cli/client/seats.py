@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from polity_cli.client import queries
-from polity_cli.client.explain import gone_word, recall_words
+from polity_cli.client.explain import gone_word, paused, recall_words
 from polity_cli.client.session import Session
 from polity_cli.consensus.names import composed
-from polity_cli.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, VACANT, Tenure, check_role
+from polity_cli.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, PAUSED, VACANT, Tenure, check_role
 from polity_cli.errors import BadInput, Busy, LostElection, NotFounded
 from polity_cli.system.clock import Deadline
 
@@ -34,6 +34,11 @@ class Seating(NamedTuple):
     @property
     def held(self) -> list[Seat]:
         return [seat for seat in self.seats if not seat.tenure.is_vacant]
+
+    @property
+    def is_paused(self) -> bool:
+        """A pause of the first seat closes all seats."""
+        return self.seats[0].tenure.is_paused
 
     def note_on_others(self) -> str:
         """A note if somebody uses a higher N; otherwise empty."""
@@ -96,7 +101,11 @@ def read_seats(session: Session, role: str, names: Sequence[str], deadline: Dead
         tenure = tenures.get(name, VACANT) if is_listed else session.tenure_of(name, deadline=deadline)
         found.append(Seat(number, name, tenure))
     others = ((number, seat_name(role, number)) for number in range(len(names) + 1, MAX_SEATS + 1))
-    above = [Seat(n, name, tenures[name]) for n, name in others if not tenures.get(name, VACANT).is_vacant]
+    above = [
+        Seat(n, name, tenures[name])
+        for n, name in others
+        if tenures.get(name, VACANT).holder not in (None, PAUSED)
+    ]
     return Seating(role, found, above)
 
 
@@ -111,6 +120,8 @@ def seats_to_stand_for(session: Session, role: str, names: Sequence[str], deadli
 def all_held(session: Session, seating: Seating, *, takes_over: bool = False) -> LostElection | Busy:
     """The error of a candidate that finds no seat. With `takes_over`, a dead run needs no person's help."""
     role, held = seating.role, seating.held
+    if seating.is_paused:
+        return paused(role, seating.seats[0].tenure)
     text = f"all {len(seating.seats)} seats of {role} are taken"
     others = [seat for seat in held if seat.tenure.holder != session.node]
     if not others:

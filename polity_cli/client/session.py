@@ -189,8 +189,9 @@ class Session:
         spares_slot: bool = False,
         leased: bool = False,
         reason: str = "",
+        as_node: str = "",
     ) -> Outcome:
-        """Stand for `role` with this node as the candidate.
+        """Stand for `role` with this node as the candidate, or with `as_node`.
 
         The verdict is WON, HELD, LOST, TAKEN, NO_QUORUM or UNKNOWN. `quorum_func` may ask for more votes than
         the electorate's rule. `reason` is shown in the log of the role.
@@ -204,7 +205,7 @@ class Session:
         order = Order(
             Purpose.ELECT,
             role,
-            self.node,
+            as_node or self.node,
             self._claim(leased),
             retry=retry,
             slot=slot,
@@ -233,6 +234,7 @@ class Session:
         spares_slot: bool = False,
         final: bool = False,
         exit_code: int | None = None,
+        if_slot: str | None = None,
         reason: str = "",
     ) -> Outcome:
         """Make `role` vacant. If `holder` or `term` is given, the current tenure must match.
@@ -240,7 +242,7 @@ class Session:
         The holder sets `released` if its commands for the role have ended. The process that won the term sets
         `spares_slot` if no command has started, which keeps the slot free. With `final`, earlier operations
         of this node whose outcome is unknown can no longer take effect. The verdict is RECALLED, VACANT,
-        GUARD, NO_QUORUM or UNKNOWN. For `exit_code` see `Tenure.exit_code`.
+        GUARD, NO_QUORUM or UNKNOWN. For `exit_code` see `Tenure.exit_code`, and for `if_slot` see `transfer`.
         """
         claim = self.voters.rng.id()
         order = Order(
@@ -254,6 +256,7 @@ class Session:
             released=released,
             spares_slot=spares_slot,
             final=final,
+            if_slot=if_slot,
             reason=reason,
         )
         return self._run(order, deadline)
@@ -457,6 +460,11 @@ class Session:
         term = place.ticket if lasts_s else place.ticket + 1
         with self._following(deadline) as electorate:
             queries.renew(self.voters, electorate, name, place.holder, term, lasts_s, deadline=deadline)
+
+    def place_leases(self, role: str, place: Place, *, deadline: Deadline) -> list[Lease]:
+        """Like `leases`, for a place in the queue of `role`."""
+        with self._following(deadline) as electorate:
+            return queries.leases(self.voters, electorate, place.name(role), deadline=deadline)
 
     def leases(self, role: str, *, deadline: Deadline) -> list[Lease]:
         """Return the latest lease of `role` that each voter of a quorum knows."""

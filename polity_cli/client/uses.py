@@ -35,10 +35,15 @@ def record(session: Session, role: str, use: RoleUse, won: Tenure, deadline: Dea
     _toggle(session, others | {name: own}, deadline)
 
 
+def read(session: Session, role: str, deadline: Deadline) -> RoleUse | None:
+    """The recorded use of a role. Raises PolityError."""
+    records = _in_force(session, role, deadline) if _may_have_record(session, role, deadline) else {}
+    return uses.uses_in({role: VACANT, **records}).get(role)
+
+
 def needs_runs(session: Session, role: str, deadline: Deadline) -> bool:
     """Whether a role is recorded as a job or a service. Raises PolityError."""
-    records = _in_force(session, role, deadline) if _may_have_record(session, role, deadline) else {}
-    use = uses.uses_in({role: VACANT, **records}).get(role)
+    use = read(session, role, deadline)
     return use is not None and use.kind is not Kind.LOCK
 
 

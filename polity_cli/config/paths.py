@@ -2,8 +2,11 @@
 
 import hashlib
 import os
-import pwd
 import re
+from contextlib import suppress
+
+with suppress(ImportError):  # `polity_cli.testing` runs on any system
+    import pwd
 
 _HOMES = "$HOME", "${HOME}"
 _MAX_FILE_NAME = 200

@@ -22,6 +22,9 @@ _HASH_LENGTH = 16
 KEY_LENGTH = len(PREFIX) + _HASH_LENGTH
 NEAREST = 8
 """How many of the places ahead an excerpt lists. They are a waiter's sample of how many nodes have failed."""
+ASKER = "(drain)"
+"""The node of the place by which a drain asks the first waiters to renew theirs. Serf never shows it alive,
+so waiters of all versions pass it over."""
 
 
 class Place(NamedTuple):
@@ -85,6 +88,11 @@ class RoleQueue(NamedTuple):
     lease_ms: int = 0
     last_ticket: int = 0
     places: tuple[Place, ...] = ()
+
+    @property
+    def question(self) -> int:
+        """The ticket of a drain's latest question; 0 if no drain asks."""
+        return next((place.ticket for place in self.places if place.node == ASKER), 0)
 
     def next_ticket(self, now_s: float) -> int:
         """A ticket behind all known ones. The time of day orders waiters that do not know of each other."""

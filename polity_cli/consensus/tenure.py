@@ -31,6 +31,8 @@ LEASED = b"\xa7run"
 """The prefix of the claim in a tenure that needs its lease, because a run without --keep started it."""
 EXITED = b"\xa7ex"
 """The prefix of the claim in a vacancy after a command that ended by itself. Its exit code follows."""
+PAUSED = "(paused)"
+"""The holder of a paused role."""
 
 
 class Tenure(NamedTuple):
@@ -56,6 +58,10 @@ class Tenure(NamedTuple):
     @property
     def is_vacant(self) -> bool:
         return self.holder is None
+
+    @property
+    def is_paused(self) -> bool:
+        return self.holder == PAUSED
 
     @property
     def is_forgotten(self) -> bool:

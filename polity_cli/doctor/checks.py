@@ -29,6 +29,7 @@ from polity_cli.doctor.node import (
 )
 from polity_cli.doctor.serf_unit import serf_failure
 from polity_cli.doctor.tables import check_roles, check_tables, check_voters_table
+from polity_cli.doctor.units import check_units
 from polity_cli.errors import BadConfiguration, BadInput, LedgerError, SerfError, SerfUnreachable
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import read_serf_config
@@ -52,7 +53,7 @@ def run_checks(load: Callable[[], Settings]) -> list[Finding]:
             findings += check_keys(serf)
     except SerfError as error:
         findings += _check_absent_serf(settings, error)
-    return [*findings, check_hook()]
+    return [*findings, *check_units(), check_hook()]
 
 
 def _check_absent_serf(settings: Settings, error: SerfError) -> Iterator[Finding]:

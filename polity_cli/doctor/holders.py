@@ -6,7 +6,7 @@ from time import time
 
 from polity_cli.client import own_voter
 from polity_cli.client.session import Session
-from polity_cli.doctor.finding import WARN, Finding
+from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.errors import NoQuorum, Unfit
 from polity_cli.status.judge import judge
 from polity_cli.status.survey import Survey
@@ -30,6 +30,10 @@ def check_holders(session: Session, *, has_quorum: bool) -> Iterator[Finding]:
     if facts is None:
         tenures = {role: own_voter.confirmed(session, role) for role in own_voter.tenures(session)}
         facts = survey.update(session, tenures, may_ask=False)
-    for problem in judge(facts, time()).problems:
+    work = judge(facts, time(), marks=survey.marks)
+    for state, found in (("drained", work.drained), ("paused", work.paused)):
+        for name, reason, _ in found if is_confirmed else ():
+            yield Finding("roles", OK, f"{name} is {state}{reason and f': {reason}'}")
+    for problem in work.problems:
         if is_confirmed or problem.kind == "holder_gone":
             yield Finding("roles", WARN, problem.text, problem.hint)

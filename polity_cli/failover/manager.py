@@ -13,14 +13,18 @@ kept in memory only, so a restarted manager waits for the whole delay again, whi
 with a clock that runs on while the machine is suspended, so that earlier observations count as old.
 """
 
+import logging
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import AbstractContextManager, closing, suppress
 from typing import NamedTuple
 
 from polity_cli.client import own_voter, uses
 from polity_cli.client.client import Client
+from polity_cli.client.drains import is_drained
 from polity_cli.client.explain import error_of
+from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.session import Session
+from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.config.fitness import FitnessCheck, cause_of
 from polity_cli.consensus.history import HOLDER_GONE
@@ -44,6 +48,8 @@ _CHECK_POLL_S = 0.05
 """While `only_if` runs, a take-over waits for it."""
 _OPERATION_S = 4.0
 """Shorter than `MAX_BLIND_S`, so that an operation does not restart the timers of other roles."""
+_HOOKS_OPERATION_S = 10.0
+"""The first answer may wait behind the questions of the other candidates. A new try would wait longer."""
 _SOON_S = 3.0
 """Longer than `ANSWER_S`, so that a query never delays an action."""
 _HISTORY_LIMIT = 10
@@ -142,7 +148,8 @@ class FailoverManager:
             if now_s >= due_s and self._learn_use(session, role):
                 return 0.0
             if now_s >= due_s and self._is_fit(role, session.node):
-                self._perform(session, role, action)
+                with _minding_backlog(session):
+                    self._perform(session, role, action)
                 return 0.0
         for role, view in self._views.items():
             is_own = view.tenure.holder == session.node and not view.tenure.is_of_a_run
@@ -299,9 +306,14 @@ class FailoverManager:
         # If the role changes hands now, its new view starts without this backoff.
         self._views[role] = rules.back_off(view, boottime_s() + _OPERATION_S)
         try:
+            if policy.candidate and is_drained(session, session.node, _deadline(session), role=role):
+                self._views[role] = rules.back_off(view, boottime_s())
+                level = logging.DEBUG if view.failures else logging.INFO
+                logger.log(level, "%s: this node is drained, and leaves it to the others", role)
+                return
             if action is Action.ELECT:
                 purpose = Purpose.ELECT
-                outcome = session.elect(role, deadline=Deadline(_OPERATION_S), reason=_ELECTED)
+                outcome = session.elect(role, deadline=_deadline(session), reason=_ELECTED)
             else:
                 purpose = Purpose.TRANSFER if policy.candidate else Purpose.RECALL
                 outcome = self._replace_holder(session, policy, view.tenure)
@@ -311,6 +323,8 @@ class FailoverManager:
                 raise error
             self._decided[role] = outcome.tenure
             self._log_outcome(session.node, role, outcome, view.tenure)
+            if outcome.verdict in (Verdict.WON, Verdict.TRANSFERRED):
+                self._give_back_if_drained(session, role, outcome.tenure)
         except PolityError as error:
             self._views[role] = rules.back_off(view, boottime_s())
             failures = view.failures + 1
@@ -322,6 +336,15 @@ class FailoverManager:
                 extra=occurrence(failures),
             )
 
+    def _give_back_if_drained(self, session: Session, role: str, won: Tenure) -> None:
+        """Ask after the win too, so that a drain either sees this tenure, or is seen."""
+        with suppress(NoQuorum):
+            if is_drained(session, session.node, _deadline(session)):
+                outcome = session.recall(
+                    role, term=won.term, deadline=_deadline(session), reason="the node is drained"
+                )
+                self._decided[role] = outcome.tenure or won
+
     def _replace_holder(self, session: Session, policy: FailoverPolicy, old: Tenure) -> Outcome:
         """Transfer the role to this node if it is a candidate; otherwise recall it for the candidates."""
         reason = f"{HOLDER_GONE} for {policy.takeover_delay:g} s"
@@ -331,11 +354,11 @@ class FailoverManager:
                 session.node,
                 holder=old.holder,
                 term=old.term,
-                deadline=Deadline(_OPERATION_S),
+                deadline=_deadline(session),
                 reason=reason,
             )
         return session.recall(
-            policy.role, holder=old.holder, term=old.term, deadline=Deadline(_OPERATION_S), reason=reason
+            policy.role, holder=old.holder, term=old.term, deadline=_deadline(session), reason=reason
         )
 
     def _log_outcome(self, node: str, role: str, outcome: Outcome, old: Tenure) -> None:
@@ -354,7 +377,7 @@ class FailoverManager:
         self.schedule.query_sent(role, boottime_s())
         tenure = None
         try:
-            with suppress(NoQuorum, SerfError):
+            with suppress(NoQuorum, SerfError), _minding_backlog(session, is_fixed=True):
                 tenure = session.who(role, deadline=Deadline(ANSWER_S)).tenure
         except NotFounded:
             self.schedule.postpone(role, boottime_s())
@@ -380,6 +403,15 @@ class FailoverManager:
             if rules.next_action(view, self._policy(role), stagger_s=0.0, quorum_since_s=0.0) is not None:
                 return False
         return True
+
+
+def _deadline(session: Session) -> Deadline:
+    return Deadline(_OPERATION_S if session.has_agent else _HOOKS_OPERATION_S)
+
+
+def _minding_backlog(session: Session, *, is_fixed: bool = False) -> AbstractContextManager[None]:
+    """All candidates ask within seconds, and their repeats would keep slow hooks behind for good."""
+    return admitted(session, Caller.HURRIED, DEFAULT_TIMEOUT_S, expects_backlog=True, is_fixed=is_fixed)
 
 
 def _previous_holder(session: Session, role: str, tenure: Tenure) -> str | None:

@@ -167,6 +167,8 @@ def _steps(place: int) -> float:
 def _state(seen: Observation) -> HolderState:
     if seen.tenure.is_vacant:
         return HolderState.VACANT
+    if seen.tenure.is_paused:
+        return HolderState.HELD
     if seen.status is None:
         return HolderState.UNLISTED
     return HolderState.GONE if seen.status in ("failed", "left") else HolderState.HELD

@@ -14,6 +14,7 @@ from prometheus_client.core import GaugeMetricFamily, HistogramMetricFamily, Met
 
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
+from polity_cli.consensus.tenure import PAUSED
 from polity_cli.errors import BadConfiguration, LedgerError
 from polity_cli.http.durations import Durations
 from polity_cli.status.work import Level
@@ -125,6 +126,12 @@ def _work(work: dict[str, Any]) -> Iterator[Metric]:
     for values in list(labels)[:_MAX_ROLES]:
         problems.add_metric(values, 1)
     yield problems
+    for key, label in (("drained", "node"), ("paused", "role")):
+        text = f"Since when a {label} is {key}; 0 if that is not known."
+        since = _gauge(f"{label}_{key}_timestamp_seconds", text, labels=(label, "reason"))
+        for it in work[key][:_MAX_ROLES]:
+            since.add_metric([it["name"], it["reason"]], _timestamp(it["since"]) if it["since"] else 0)
+        yield since
 
 
 def _voters(electorate: dict[str, Any]) -> Iterator[Metric]:
@@ -145,9 +152,10 @@ def _voters(electorate: dict[str, Any]) -> Iterator[Metric]:
 
 
 def _roles(roles: list[dict[str, Any]]) -> Iterator[Metric]:
-    states = dict.fromkeys(("held", "holder_gone", "vacant"), 0)
+    states = dict.fromkeys(("held", "holder_gone", "paused", "vacant"), 0)
     for row in roles:
-        states["vacant" if row["holder"] is None else "holder_gone" if _is_gone(row) else "held"] += 1
+        state = {None: "vacant", PAUSED: "paused"}.get(row["holder"])
+        states[state or ("holder_gone" if _is_gone(row) else "held")] += 1
     yield _by_state("roles", "Roles by state.", states)
 
     terms = _gauge(
@@ -182,7 +190,7 @@ def _roles(roles: list[dict[str, Any]]) -> Iterator[Metric]:
 
 
 def _is_gone(row: dict[str, Any]) -> bool:
-    return row["holder"] is not None and row["holder_status"] not in ("alive", "leaving")
+    return row["holder"] not in (None, PAUSED) and row["holder_status"] not in ("alive", "leaving")
 
 
 def _slots(slots: list[dict[str, Any]]) -> Metric:

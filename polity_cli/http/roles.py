@@ -87,6 +87,8 @@ class RoleRoute:
             error = ""
         elif tenure.holder is None:
             error = "no node holds it"
+        elif tenure.is_paused:
+            error = "it is paused"
         elif tenure.holder != self._view.node:
             error = f"{tenure.holder} holds it"
         else:

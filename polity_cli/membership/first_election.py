@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from functools import partial
 
+from polity_cli.client.drains import check_undrained, check_unreserved, seems_drained
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome
 from polity_cli.consensus.slot import NO_SLOT
@@ -26,7 +27,13 @@ def elect_or_found(
     leased: bool = False,
     reason: str = "",
 ) -> Outcome:
-    """Run `Session.elect`. If this founds the polity, `session.founded` is its record afterwards."""
+    """Run `Session.elect`. If this founds the polity, `session.founded` is its record afterwards.
+
+    Raises Drained if this node's ledger shows a drain, and a quorum confirms it. Only runs always ask.
+    """
+    check_unreserved(role)
+    if not spares_slot and seems_drained(session):
+        check_undrained(session, role, session.node, deadline, retry=retry)
     elect = partial(
         session.elect,
         role,

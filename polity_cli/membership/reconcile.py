@@ -4,6 +4,7 @@
     a node came back without its ledger        its new voter replaces the old one
     a node left Serf on purpose                it is removed, but only after `leave_grace_s`, because a
                                                restart of the service looks the same
+    a node is drained                          it is neither removed nor newly enrolled
     a node failed                              it stays, unless `strike_failed_after_s` is set
     a change was started and not completed     it is completed
 
@@ -27,6 +28,7 @@ from typing import NamedTuple
 
 from polity_cli.client import own_voter
 from polity_cli.client.departures import has_left
+from polity_cli.client.drains import is_drained, seems_drained
 from polity_cli.client.electorate import reread_electorate
 from polity_cli.client.session import Session
 from polity_cli.config.paths import file_of
@@ -126,10 +128,14 @@ def reconcile(
     electorate = session.electorate(deadline=Deadline(_TIMEOUT_S))
     enrolled = {e.node for e in electorate.voters}
     absences = _record_absences(session, enrolled, state_dir, now_s())
-    overdue = absences.over(limits, now_s())
+    # Only the node whose turn has come asks a quorum about drains: each query starts a hook on every node.
+    overdue = frozenset(it for it in absences.over(limits, now_s()) if not seems_drained(session, it))
     gone = _confirmed(session, absences, overdue) if can_spare_any(electorate.goal, overdue) else frozenset()
     found = _wait_for_turn(session, electorate, gone, wait)
-    return found is not None and _match(session, found, gone)
+    if found is None:
+        return False
+    # Without a quorum nobody can be removed, and asking until one answers would keep busy hooks behind.
+    return _match(session, found, _undrained(session, gone) if found.spare >= 0 else frozenset())
 
 
 def _wait_for_turn(
@@ -152,6 +158,10 @@ def _wait_for_turn(
 
 def _match(session: Session, found: VoterList, gone: frozenset[str]) -> bool:
     """Change the electorate to match the cluster; True if it was changed."""
+    # A drained node may be about to reboot, and the other drains have not reckoned with a larger quorum.
+    enrolled = {e.node for e in found.electorate.voters}
+    present = (it for it in found.present if it[0] in enrolled or not seems_drained(session, it[0]))
+    found = found._replace(present=tuple(present))
     # If removing the absent nodes is not possible, the other changes may still be.
     for removed in (gone, frozenset()):
         wish = voters.wish_to_sync(session, found, gone=removed)._replace(keeps_tolerance=True)
@@ -177,7 +187,11 @@ def _match(session: Session, found: VoterList, gone: frozenset[str]) -> bool:
 def nodes_that_left(session: Session, voters: Collection[str], state_dir: str) -> frozenset[str]:
     """The nodes that have left Serf, including `voters` that left and that Serf has forgotten since."""
     absences = _record_absences(session, voters, state_dir, time())
-    return _confirmed(session, absences, absences.left)
+    return _undrained(session, _confirmed(session, absences, absences.left))
+
+
+def _undrained(session: Session, nodes: frozenset[str]) -> frozenset[str]:
+    return frozenset(name for name in nodes if not is_drained(session, name, Deadline(_TIMEOUT_S)))
 
 
 def _confirmed(session: Session, absences: Absences, nodes: frozenset[str]) -> frozenset[str]:

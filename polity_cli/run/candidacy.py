@@ -13,7 +13,7 @@ from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import is_run_here
 from polity_cli.run.job import Job
 from polity_cli.run.reasons import RUN_STARTS, lease_over
-from polity_cli.run.slots.runs import known_as_done, not_run
+from polity_cli.run.slots.runs import known_as_done, not_run, slot_paused
 from polity_cli.run.slots.slot_user import noted
 from polity_cli.run.takeover import Holder, HolderWatch
 from polity_cli.system.clock import Deadline
@@ -120,8 +120,10 @@ class Candidacy:
         """Take the role if the holder's lease is over and the job allows it. Otherwise raise LostElection."""
         held = lost.tenure
         assert held is not None
+        if job.is_skipped_in(held):
+            raise slot_paused(job)
         may_take = job.takes_over and held.is_of_a_run
-        may_spare_slot = bool(job.slot) and held.slot == held.after_slot
+        may_spare_slot = bool(job.slot) and held.slot == held.after_slot and not held.is_paused
         is_new = job.role not in self._watches or held.term != self._watches[job.role].term
         if is_new:
             self._watches[job.role] = HolderWatch(held.term, job.bounds)
@@ -133,6 +135,11 @@ class Candidacy:
             holder = Holder.STAYS
         if holder is Holder.LAPSED and may_take:
             return self._take_over(session, job, lock, held)
+        if job.is_block and not job.wait and not may_spare_slot:
+            # A later hold takes over once the lease is over. Only a dead holder without one needs patience.
+            is_alive = any((it.name, it.status) == (held.holder, "alive") for it in session.last_members)
+            if is_alive or self._watches[job.role].has_seen_lease:
+                holder = Holder.STAYS
         self.lost_in = held
         raise lost_to(session, job, lost, HolderInDoubt if holder is Holder.UNKNOWN else LostElection)
 
@@ -180,6 +187,8 @@ def lost_to(
     error = error_of((Purpose.ELECT, job.role), lost, session.electorate(), session.last_members)
     assert isinstance(error, LostElection)
     assert outcome.tenure is not None
+    if outcome.tenure.is_paused:
+        return error
     # A dead holder calls for a person, unless the job will take the role over by itself.
     needs_help = error.is_gone and not (job.takes_over and outcome.tenure.is_leased)
     return kind(str(error), holder=error.holder, term=error.term, is_gone=needs_help, hint=error.hint)

@@ -63,13 +63,21 @@ class Confirmer:
     def start(self) -> None:
         """Raises RuntimeError if no thread can be started."""
         with _lock:
-            if (beater := _beaters.get(self._key)) is None:
-                beater = _Beater(self._key)
-                self.held.client.dialer.start_thread("polity confirmer", beater.run)
-                _beaters[self._key] = beater
+            is_new = self._key not in _beaters
+            if is_new:
+                _beaters[self._key] = _Beater(self._key)
+            beater = _beaters[self._key]
             self._limiter = beater.limiters[self.bounds]
             beater.roles = (*beater.roles, self)
             beater.changed.set()
+        if is_new:  # without the lock, because gevent switches here and may not know that lock
+            try:
+                self.held.client.dialer.start_thread("polity confirmer", beater.run)
+            except BaseException:
+                with _lock:
+                    beater.roles = ()
+                    beater.retire()  # a role that has joined meanwhile runs out
+                raise
         self.is_started = True
 
     def stop(self) -> None:
@@ -150,17 +158,17 @@ class _Beater:
                     self._step(roles, follower)
         finally:
             with _lock:
-                self._retire()  # after a bug; the roles then run out
+                self.retire()  # after a bug; the roles then run out
 
-    def _retire(self) -> None:
-        if _beaters.get(self._key) is self:  # a thread whose start was interrupted is not
+    def retire(self) -> None:
+        if _beaters.get(self._key) is self:
             del _beaters[self._key]
 
     def _take_roles(self) -> tuple[Confirmer, ...]:
         with _lock:
             self.changed = Stop()
             if not self.roles:
-                self._retire()
+                self.retire()
             return self.roles
 
     def _step(self, roles: Sequence[Confirmer], follower: Follower) -> None:
@@ -242,4 +250,5 @@ def _forget_beaters() -> None:
 
 _lock = threading.Lock()
 _beaters: dict[_Key, _Beater] = {}
-os.register_at_fork(after_in_child=_forget_beaters)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_forget_beaters)

@@ -1,9 +1,11 @@
 """What connects a run to its user: the request to stop, and messages while the run waits."""
 
-from collections.abc import Iterator
+import logging
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 
 from polity_cli.client.client import Client
+from polity_cli.client.library_words import reworded
 from polity_cli.client.session import Session
 from polity_cli.run.held_role import HeldRole
 from polity_cli.system.log import logger
@@ -13,10 +15,11 @@ from polity_cli.system.stop import Stop
 class Frontend:
     """The frontend of a run inside a program, which logs. `polity run` overrides it.
 
-    `stop` ends a run whose work has not started yet.
+    `stop` ends a run whose work has not started yet. `log` returns the logger, which may be replaced.
     """
 
-    def __init__(self, stop: Stop | None = None) -> None:
+    def __init__(self, stop: Stop | None = None, log: Callable[[], logging.Logger] = lambda: logger) -> None:
+        self.log = log
         self.stop = stop or Stop()
 
     @property
@@ -35,8 +38,9 @@ class Frontend:
 
     def show_progress(self, text: str) -> None:
         """Show what the run waits for at this moment."""
-        logger.debug("waiting: %s", text)
+        self.log().debug("waiting: %s", reworded(text))
 
     def report(self, text: str, *, hint: str = "", is_urgent: bool = False) -> None:
         """Report why the run waits or has failed. An urgent report needs a person's attention."""
-        (logger.warning if is_urgent else logger.info)("%s%s", text, hint and f"; {hint}")
+        say = self.log().warning if is_urgent else self.log().info
+        say("%s%s", reworded(text), hint and f"; {reworded(hint)}")

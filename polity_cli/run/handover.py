@@ -90,6 +90,19 @@ def is_run_here(session: Session, role: str, tenure: Tenure, deadline: Deadline)
     return is_its_lease and latest.left_s > 0 and not _has_ended(session, role, latest, ANSWER_S)
 
 
+def is_held_by_run(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
+    """Like `Tenure.is_of_a_run`, but False for an election with a slot. Raises NoQuorum, SerfError."""
+    if tenure.is_leased or not tenure.is_of_a_run:
+        return tenure.is_leased
+    return any(it.term == tenure.term or it.older_s for it in session.leases(role, deadline=deadline))
+
+
+def is_outlived(session: Session, role: str, term: int, deadline: Deadline) -> bool:
+    """Whether the lease of this term is over, or a later term has one. Raises NoQuorum, SerfError."""
+    latest = _latest(session.leases(role, deadline=deadline))
+    return latest.term > term or (latest.term == term and not latest.left_s)
+
+
 def _latest(leases: list[Lease]) -> Lease:
     return max(leases, key=lambda lease: (lease.term, lease.left_s))
 

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus.slot import NO_SLOT
+from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import BadInput
 from polity_cli.run.slots.attempts import split_attempt
 from polity_cli.system.clock import DAY_S
@@ -127,6 +128,8 @@ class Job(NamedTuple):
     seat: int = 1
     is_block: bool = False
     """Whether the work is a block of Python in this process, and so cannot outlive the process."""
+    is_service: bool = False
+    """Whether the block should always run on some node, which its other options do not show."""
     retries: int = 0
     """How many attempts may follow the slot's first."""
     retry_delay_s: float = 60.0
@@ -135,6 +138,8 @@ class Job(NamedTuple):
     """Whether a user asks for one more attempt now."""
     start_within_s: float = inf
     """How long after the time of its slot the command may start."""
+    unit: str = ""
+    """The systemd unit that is the work, in place of a command. A unit that fails counts as unhealthy."""
 
     @property
     def plain_slot(self) -> str:
@@ -147,6 +152,15 @@ class Job(NamedTuple):
     @property
     def is_cron_slot(self) -> bool:
         return bool(self.line)
+
+    def is_skipped_in(self, tenure: Tenure) -> bool:
+        """Whether a pause ends this run, so that no slots pile up. A retry waits for the pause to end."""
+        is_first = bool(self.slot) and (self.attempt == 1 or self.is_rerun)
+        return tenure.is_paused and is_first and (self.is_cron_slot or not self.wait)
+
+    def ends_in(self, tenure: Tenure) -> bool:
+        """Whether this run has nothing to wait for in this tenure."""
+        return tenure.has_had(self.slot) or self.is_skipped_in(tenure)
 
     @property
     def query_timeout_s(self) -> float:

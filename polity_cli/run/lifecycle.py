@@ -1,7 +1,8 @@
 """The steps of a run, in the order that keeps two commands of a role apart.
 
 1. Lock the role on this node, so that the node runs one command per role at a time.
-2. Win the role in a new term, which belongs to this run alone, or take it over (`candidacy.py`).
+2. Win the role in a new term, which belongs to this run alone, or take it over (`candidacy.py`). Give
+   it back if a quorum then shows that the node is drained.
 3. Wait until the earlier command, on this or another node, has ended (`handover.py`).
 4. Record a lease, and have a quorum confirm the role (`held_role.py`).
 5. Start the work, and stop it if a quorum no longer confirms the role (`runner.py`).
@@ -20,12 +21,12 @@ This module knows neither terminal nor signals: those belong to the `Frontend` a
 from collections import Counter
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
-from functools import partial
 from math import ceil
 from typing import NamedTuple
 
 from polity_cli.client.client import Client
-from polity_cli.client.explain import shell_word
+from polity_cli.client.drains import DrainWatch
+from polity_cli.client.explain import paused, shell_word
 from polity_cli.client.gate import Caller
 from polity_cli.client.seats import seat_name
 from polity_cli.client.session import Session
@@ -34,11 +35,14 @@ from polity_cli.config.settings import Settings
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import (
     BadInput,
+    Busy,
+    Drained,
     FoundingRefused,
     LostElection,
     NoQuorum,
     NotFit,
     NotFounded,
+    Paused,
     PolityError,
     SlotTaken,
     Unfit,
@@ -46,9 +50,10 @@ from polity_cli.errors import (
 from polity_cli.run import left_over, reasons
 from polity_cli.run.candidacy import Candidacy, HolderInDoubt, leave_term, run_under_way
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.handover import wait_for_runs
+from polity_cli.run.handover import is_outlived, wait_for_runs
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
+from polity_cli.run.nesting import is_inside_run
 from polity_cli.run.only_if import CheckFailed, check_fit
 from polity_cli.run.queue import own_address
 from polity_cli.run.reasons import NOT_STARTED
@@ -56,13 +61,12 @@ from polity_cli.run.reload import LastGoodSettings
 from polity_cli.run.slots.runs import is_too_old, not_run, refusal, too_old
 from polity_cli.run.takeover import first_lease_s
 from polity_cli.run.unfit import UnfitStandby
-from polity_cli.run.use import record_if_locked_out, record_use, use_of
+from polity_cli.run.use import is_service, record_if_locked_out, record_use, use_of
 from polity_cli.run.waiter import Waiter
 from polity_cli.system.clock import Deadline, backoff_s, boottime_s
 from polity_cli.system.forks import no_fork
-from polity_cli.system.log import logger
 from polity_cli.transport.port import ANSWER_S
-from polity_cli.voter.run_locks import RunLock, has_runner, lock_run
+from polity_cli.voter.run_locks import RunLock, has_runner, lock_run, term_of_block
 
 _POLL_S, _LONGEST_POLL_S = 0.02, 1.0
 """Nothing announces the end of an earlier run. Most end at once, and hooks bear one query a second."""
@@ -77,7 +81,7 @@ class Ended(NamedTuple):
     `may_run_on`, some processes of the command may still run. If `has_detached`, the command of a service
     ended while its other processes ran on.
 
-    The last three fields say why a command did not end by itself: the signal that asked the run to stop, the
+    The next three fields say why a command did not end by itself: the signal that asked the run to stop, the
     failure of the health check, or the time limit that the command reached.
     """
 
@@ -89,6 +93,8 @@ class Ended(NamedTuple):
     stopped_by: int = 0
     unhealthy: str = ""
     timed_out_s: float = 0.0
+    is_endless: bool = False
+    """A block that is a service never finishes: its program only stops it."""
 
     @property
     def reason(self) -> str:
@@ -103,6 +109,8 @@ class Ended(NamedTuple):
             return reasons.stopped(self.stopped_by, self.code)
         if self.has_detached and not (self.code or self.lost):
             return reasons.DETACHED
+        if self.is_endless and not (self.code or self.lost):
+            return reasons.CLOSED
         return self.lost or reasons.ended_with(self.code)
 
     @property
@@ -152,8 +160,11 @@ class Run:
         self.node = ""
         self.lock: RunLock | None = None
         self.held: HeldRole | None = None
+        self.uses_hooks = False
         self.has_started = False
         self.given_back = False
+        self.is_nested: Callable[[], bool] = lambda: False
+        """Whether this run is a step of another block of this process, which may still work."""
         self._role = job.role
         """The name of the role and of its first seat. `job` names the seat of the latest attempt."""
         self._work = work
@@ -164,6 +175,9 @@ class Run:
         self._candidacy = Candidacy(frontend)
         self._waiter = Waiter(job, client, frontend)
         self._unfit = UnfitStandby(frontend)
+        self._drain = DrainWatch()
+        self._is_cleared = False
+        """Whether a quorum has said, since the role was won, that no drain and no pause is in the way."""
         self._ended_up_to: Counter[str] = Counter()
         """For each seat: no command of this node runs in this term or in an earlier term."""
         self._earlier_until_s = 0.0
@@ -173,6 +187,11 @@ class Run:
     def is_free(self) -> bool:
         """Whether the role is won and all earlier commands are known to have ended."""
         return self.held is not None and self.held.tenure.term <= self._ended_up_to[self.held.job.role]
+
+    @property
+    def why_waiting(self) -> PolityError | None:
+        """What has kept the run from winning so far, if it knows. Any thread may ask."""
+        return self._waiter.why if self.held is None else None
 
     def execute(self) -> Ended:
         """Take all steps. Raises PolityError."""
@@ -216,8 +235,10 @@ class Run:
         """Undo `acquire`, however far it has come, in a process that lives on without the work."""
         self._give_back_unused()
         if self.held is None and self.lock is not None and self.lock.read() is not None:
-            with suppress(PolityError), self._client.session(limit_s=QUERY_TIMEOUT_S) as session:
-                left_over.clear(session, self.lock, Deadline(QUERY_TIMEOUT_S))  # an election is in doubt
+            # Unless the run was stopped, the voters are silent. This node's voter retries.
+            limit_s = QUERY_TIMEOUT_S if self._stop.is_set() else ANSWER_S
+            with suppress(PolityError), self._client.session(limit_s=limit_s) as session:
+                left_over.clear(session, self.lock, Deadline(limit_s))  # an election is in doubt
 
     def close(self) -> None:
         """Unlock the role, in a process that lives on after the work."""
@@ -261,16 +282,21 @@ class Run:
             self._settings.reload(has_worked=bool(self.node))
         settings = self._client.settings
         with self._frontend.session(self._client, self.job.timeout_s) as session:
-            self.node = session.node
+            self.node, self.uses_hooks = session.node, not session.has_agent
             if self.held is None and self._choose_seat(session, settings):
                 lock = self._lock(session, settings)
                 with self._waiter.admitted(session, Caller.CANDIDATE):
                     won = self._win(session, lock)
-                    # Confirm before leaving the gate: the losers wait until the slot is used.
-                    if won is not None and not self._is_earlier_running(session, won):
-                        return self._confirm(session, won)
+                    if won is not None:
+                        self._give_back_if_barred(session, won)
+                        # Confirm before leaving the gate: the losers wait until the slot is used.
+                        if not self._is_earlier_running(session, won):
+                            return self._confirm(session, won)
             if (held := self.held) is None:
                 return None
+            if not self._is_cleared:
+                with self._as_holder(session, held):
+                    self._give_back_if_barred(session, held)
             if self._wait_for_earlier_commands(session, held):
                 self._give_back_if_unfit(settings, held)
             with self._as_holder(session, held):
@@ -291,13 +317,19 @@ class Run:
         if is_too_old(self.job):
             raise self._refusal(session) or too_old(self.job)
         policy = settings.failover_of(self._role)
-        is_fit = partial(check_fit, policy, session.node, self._stop)
+
+        def is_fit() -> None:
+            check_fit(policy, session.node, self._stop)  # first, so that a drained node shows if it is well
+            deadline = Deadline(self._waiter.limited(self.job.query_timeout_s))
+            self._check_undrained(session, deadline, must_ask=self._waiter.is_asked)
+
         try:
             seat = self._waiter.choose_seat(session, self.job, policy.priority if policy else 0, is_fit)
         except NotFit as error:
             self._waiter.leave_queue(session)
-            if isinstance(error, CheckFailed) and not self._stop.is_set():
-                self._unfit.on_unfit(session, self.job, error.why)
+            if not self._stop.is_set():
+                why = error.why if isinstance(error, CheckFailed) else reasons.DRAINED
+                self._unfit.on_unfit(session, self.job, why)
             # An unfit run never stands, so no election tells it that it waits for a used slot.
             if self.job.slot and self.job.wait and (used := self._refusal(session)):
                 raise used from None
@@ -311,7 +343,7 @@ class Run:
         return bool(seat)
 
     def _refusal(self, session: Session) -> SlotTaken | None:
-        """The error for a slot that a quorum knows to be used."""
+        """The error for a slot that a quorum knows to be used or paused."""
         with suppress(NoQuorum, NotFounded), self._waiter.admitted(session, Caller.OTHER):
             return refusal(session, self.job._replace(role=self._role))
         return None
@@ -335,7 +367,9 @@ class Run:
         # While an earlier command is awaited, even a job that does not wait retries. Otherwise one error
         # would cost the role and its slot.
         is_handing_over = self.held is not None and boottime_s() < self._earlier_until_s
-        if self.job.wait:
+        if self.held is not None and self._is_out_of_time:
+            may_wait = False
+        elif self.job.wait:
             may_wait = self._waiter.has_time or self.held is not None
         else:
             may_wait = (
@@ -343,23 +377,37 @@ class Run:
             )
         return may_wait and not is_final and not self._stop.is_set()
 
+    @property
+    def _is_out_of_time(self) -> bool:
+        """Whether a block may wait no longer. A command that has won waits for earlier ones in any case."""
+        return self.job.is_block and not (self.job.wait and self._waiter.has_time)
+
     def _lock(self, session: Session, settings: Settings) -> RunLock:
         """Lock the role on this node. Raises Busy if another run has the lock."""
         role, is_block, address = self.job.role, self.job.is_block, own_address(session)
         place = settings.namespace, session.node, role
         # An agent also holds the lock while it gives back the role of a killed run, for this long at most.
         deadline = Deadline(QUERY_TIMEOUT_S)
+        passes = is_block and self.job.takes_over and self._is_locked_by_frozen_block(session, settings)
+        if self._is_out_of_time and not (passes or self.job.slot) and has_runner(*place, agent=address):
+            raise run_under_way(role, session.node)
         while True:
             with no_fork():
                 self.lock = lock = lock_run(
-                    settings.state_dir, *place, agent=address, is_block=is_block, lender=session.lender()
+                    settings.state_dir,
+                    *place,
+                    agent=address,
+                    is_block=is_block,
+                    lender=session.lender(),
+                    passes_frozen=passes,
                 )
             if lock is not None:
                 break
             if self._stop.is_set():
                 raise not_started()
             # The other run may be another job that is about to use this job's slot, which must be reported.
-            if not deadline.left_s() or (not self.job.slot and has_runner(*place, agent=address)):
+            is_patient = self.job.slot and not self._is_out_of_time
+            if not deadline.left_s() or (not is_patient and has_runner(*place, agent=address)):
                 if self.job.slot and (error := not_run(session, self.job)):
                     raise error
                 raise run_under_way(role, session.node)
@@ -367,6 +415,13 @@ class Run:
             self._stop.wait(_POLL_S)
         self._work.prepare(self.job, session.node, lock)
         return lock
+
+    def _is_locked_by_frozen_block(self, session: Session, settings: Settings) -> bool:
+        """Whether a block on this node has the lock, although other nodes would no longer wait for it."""
+        place = settings.state_dir, settings.namespace, session.node, self.job.role
+        term = term_of_block(*place, agent=own_address(session), lender=session.lender())
+        deadline = Deadline(self._waiter.limited(QUERY_TIMEOUT_S))
+        return term > 0 and is_outlived(session, self.job.role, term, deadline)
 
     def _win(self, session: Session, lock: RunLock) -> HeldRole | None:
         if self._stop.is_set():
@@ -384,11 +439,11 @@ class Run:
             return None
         self._resolve_name(session, holder=session.node)  # of two stored forms, the election chooses one
         self.held = HeldRole(self.job, self._client, session.node, tenure, session.electorate(), lock)
-        self._earlier_until_s, self.given_back = 0.0, False
+        self._earlier_until_s, self.given_back, self._is_cleared = 0.0, False, False
         # Write after setting `held`: if the disk is full, `execute` then gives the role back.
         lock.write(self.job.role, tenure.term)
         if note := session.note_on_case(self.job.role, tenure):
-            logger.warning("%s", note)
+            self._frontend.log().warning("%s", note)
         self._waiter.leave_queue(session)
         # Only the winner records, and in less time than other runs wait for its first lease.
         record_use(session, self._role, self.job, tenure, first_lease_s(self.job.bounds) / 2)
@@ -409,6 +464,29 @@ class Run:
             self.held = None
             raise
 
+    def _check_undrained(self, session: Session, deadline: Deadline, *, must_ask: bool) -> None:
+        """Steps of the work that a drain waits for are exempt (`nesting.py`)."""
+        if is_service(self.job) or not (self.is_nested() or is_inside_run(session, deadline)):
+            self._drain.check(session, self._role, deadline, must_ask=must_ask)
+
+    def _give_back_if_barred(self, session: Session, held: HeldRole) -> None:
+        """Ask after the win, so that a drain or a pause either sees this run, or is seen by it.
+
+        Ask before the hand-over: a drain that begins during a long one must not cost the role its successor.
+        """
+        deadline = Deadline(self.job.query_timeout_s)
+        try:
+            self._check_undrained(session, deadline, must_ask=True)
+            if self.job.seat > 1 and (first := session.tenure_of(self._role, deadline=deadline)).is_paused:
+                raise paused(self._role, first)
+        except (Drained, Paused) as error:
+            # Only the log of slots needs NOT_STARTED. For a service, it would count as a failure.
+            reason = NOT_STARTED if self.job.slot else f"{NOT_STARTED}: {error}"
+            self._give_back(held, reason, released=self.is_free or held.tenure.released, spares_slot=True)
+            self.held = None
+            raise
+        self._is_cleared = True
+
     def _wait_for_earlier_commands(self, session: Session, held: HeldRole) -> bool:
         """Returns False if there was nothing to wait for."""
         first_s = _POLL_S if session.has_agent else _LONGEST_POLL_S
@@ -420,6 +498,11 @@ class Run:
             with self._as_holder(session, held):
                 if not self._is_earlier_running(session, held):
                     return polls > 0
+            if self._is_out_of_time:
+                raise Busy(
+                    f"the earlier holder of {held.job.role} may still be at work",
+                    hint=f"try again in {ceil(self._earlier_until_s - boottime_s())} s, or wait longer",
+                )
             polls += 1
         raise not_started()
 

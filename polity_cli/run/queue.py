@@ -97,14 +97,21 @@ class OwnPlace:
         self.place = Place(session.node, priority, queue.next_ticket(time()), number)
         self._role = role
         self._renewed_s = -inf
+        self._answered = 0
 
-    def renew(self, session: Session, deadline: Deadline) -> None:
+    def renew(self, session: Session, queue: RoleQueue | None, deadline: Deadline) -> None:
         """Raises NoQuorum, SerfError. A place that has lapsed comes back with its ticket."""
         session.renew_place(self._role, self.place, PLACE_S, deadline=deadline)
-        self._renewed_s = monotonic()
+        self._renewed_s, self._answered = monotonic(), queue.question if queue else self._answered
+
+    def is_asked(self, queue: RoleQueue | None) -> bool:
+        """Whether a drain waits for a renewal as a sign of life (`maintenance/standbys.py`)."""
+        return queue is not None and queue.question not in (0, self._answered)
 
     def renew_at_s(self, every_s: float, queue: RoleQueue | None) -> float:
-        """Sooner if the voter that has shown `queue` lacks this place."""
+        """Sooner if the voter that has shown `queue` lacks this place, and at once if a drain asks."""
+        if self.is_asked(queue):
+            return -inf
         return self._renewed_s + (_MISSING_S if queue and self.place not in queue.places else every_s)
 
     def has_lapsed_neighbour(self, queue: RoleQueue) -> bool:

@@ -19,6 +19,9 @@ LEFT_HELD = "left held by an earlier run"
 """The run was killed together with its watchdog, or its machine has gone down."""
 RUN_STARTS = "a run starts on the holder"
 """A run has found that its node holds the role, and has started a new term."""
+DRAINED = "the node was drained"
+CLOSED = "its program has stopped it"
+"""A block that is a service has been left without an error."""
 DETACHED = "the command ended with 0, but left processes behind, which polity has stopped"
 """Only for a service, whose server has put itself into the background."""
 
@@ -38,6 +41,10 @@ def stopped(number: int, code: int) -> str:
 
 def unhealthy(why: str) -> str:
     return f"{UNHEALTHY}{why}"
+
+
+def drained(why: str) -> str:
+    return f"{DRAINED}{why and f': {why}'}"
 
 
 def lease_over(holder: str | None) -> str:

@@ -20,7 +20,7 @@ from polity_cli.client.seats import Seat, Seating, read_seats, seat_names
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import has_local_queues, is_beaten_here, queue_of
 from polity_cli.consensus.places import Place, RoleQueue
-from polity_cli.consensus.tenure import VACANT, Tenure
+from polity_cli.consensus.tenure import PAUSED, VACANT, Tenure
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.queue import SILENT_VOTERS_S, Position, QueueView, own_address
 from polity_cli.run.takeover import FIRST_LEASE_S
@@ -193,7 +193,7 @@ class Seats:
         opened = [seat for seat in self.all if seat.open_since_s < inf]
         if not opened:
             return inf, 1
-        if opened[0].tenure is None or opened[0].tenure.has_had(self._job.slot):
+        if opened[0].tenure is None or self._job.ends_in(opened[0].tenure):
             return opened[0].not_before_s, opened[0].number
         # A seat that was just refused must not keep the run from the other seats.
         opened = [seat for seat in opened if seat.not_before_s <= now_s] or opened
@@ -236,6 +236,9 @@ class Seats:
         if seat.tenure is None or seat.tenure.holder != self._node or seat.tenure.has_had(self._job.slot):
             return True
         is_only_chance = not self._job.wait and len(self.all) == 1
+        hint, may_pass = seat.hint, self._job.is_block and self._job.takes_over
+        if may_pass and hint and hint.lease_term == seat.tenure.term and not hint.lease_ms:
+            return True  # the holder may be frozen
         return is_only_chance or not has_runner(
             session.namespace, self._node, seat.role, agent=own_address(session)
         )
@@ -245,6 +248,8 @@ class Seats:
         job, tenure, hint = self._job, seat.tenure, seat.hint
         if seat.is_refused or (seat.hand_overs_heard and not self.is_near):  # the hint is outdated
             return inf
+        if seat.number > 1 and self.all[0].is_held_by(PAUSED):
+            return inf
         if seat.paused_until_s is not None:
             return seat.paused_until_s
         if seat.is_in_doubt:
@@ -252,8 +257,8 @@ class Seats:
             pause_s = max(DOUBT_S, min(_ANSWERS_PER_START * self._answer_s, FIRST_LEASE_S))
             lease_until_s = 0.0 if seat.renewed_s > seat.doubted_s else seat.lease_until_s
             return max(seat.doubted_s + pause_s, min(lease_until_s, seat.doubted_s + QUERY_TIMEOUT_S))
-        if tenure is None or tenure.holder in (None, self._node) or tenure.has_had(job.slot):
-            return -inf  # the attempt finds out, or reports that the slot is used
+        if tenure is None or tenure.holder in (None, self._node) or job.ends_in(tenure):
+            return -inf  # the attempt finds out, or reports that the slot is used or paused
         if not job.wait and len(self.all) == 1:
             return -inf  # the attempt reports who holds the role
         if not (job.takes_over and tenure.is_of_a_run):

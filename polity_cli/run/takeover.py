@@ -71,6 +71,7 @@ class HolderWatch:
 
     def __init__(self, term: int, bounds: Bounds) -> None:
         self.term = term
+        self.has_seen_lease = False
         self._first_lease_s = first_lease_s(bounds)
         self._first: dict[tuple[bytes, int], tuple[int, float]] = {}
         """By voter and epoch: the seconds first shown of the latest renewal, and when that answer arrived."""
@@ -83,6 +84,7 @@ class HolderWatch:
         leases = session.leases(role, deadline=deadline)
         own = [lease for lease in leases if lease.term == tenure.term]
         if _may_run(tenure, leases):
+            self.has_seen_lease = True
             self._idle_since_s = None
             self._renewals.update(lease.voter for lease in own if self._is_renewed(lease, asked_s))
             is_alive = any((it.name, it.status) == (tenure.holder, "alive") for it in session.last_members)
@@ -107,3 +109,15 @@ class HolderWatch:
             return False
         self._first[key] = lease.left_s, boottime_s()
         return True
+
+
+class Lapses:
+    """Tells a drain or a pause which runs are dead, also those that died before their first lease."""
+
+    def __init__(self) -> None:
+        self._watches: dict[tuple[str, int], HolderWatch] = {}
+
+    def has_lapsed(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
+        """Raises NoQuorum, SerfError."""
+        watch = self._watches.setdefault((role, tenure.term), HolderWatch(tenure.term, Bounds()))
+        return watch.judge(session, role, tenure, deadline) is Holder.LAPSED

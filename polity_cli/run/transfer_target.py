@@ -13,7 +13,7 @@ from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import is_queued, queue_of
 from polity_cli.consensus.history import HistoryEntry
-from polity_cli.consensus.tenure import LEASED, Tenure
+from polity_cli.consensus.tenure import LEASED, PAUSED, Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.system.clock import Deadline
 
@@ -67,7 +67,7 @@ def _may_have_earlier_run(log: Sequence[HistoryEntry], node: str) -> bool:
         if entry.claim.startswith(LEASED):
             if entry.holder == node:
                 return False
-        elif entry.holder is not None:
+        elif entry.holder not in (None, PAUSED):
             is_moved = entry.is_transfer and (before is None or before.holder != entry.holder)
             if not is_moved:
                 return True

@@ -1,4 +1,4 @@
-"""What a waiting run does while `only_if` fails: it tells the voters why, and passes its role on."""
+"""What a waiting run does while it is unfit or drained: it tells the voters why, and passes its role on."""
 
 from contextlib import suppress
 from math import inf
@@ -18,6 +18,7 @@ from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import is_run_here
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.queue import PLACE_S
+from polity_cli.run.reasons import DRAINED
 from polity_cli.run.seats import LONGEST_SLEEP_S
 from polity_cli.run.use import use_of
 from polity_cli.system.clock import Deadline
@@ -41,7 +42,9 @@ class UnfitStandby:
         return self._noted is not None
 
     def on_unfit(self, session: Session, job: Job, why: str) -> None:
-        """Call this after each failure of `only_if`. Raises SerfError, LedgerError."""
+        """Call this after each failure of `only_if`, and with DRAINED. Raises SerfError, LedgerError."""
+        if self._noted is not None and (self._noted[1].why == DRAINED) != (why == DRAINED):
+            self._look_at_s = self._renew_at_s = -inf  # a rolling reboot waits for this change
         if not job.wait or monotonic() < self._look_at_s:
             return
         self._look_at_s = monotonic() + LONGEST_SLEEP_S

@@ -16,16 +16,21 @@ from polity_cli.system.log import logger
 def use_of(job: Job) -> RoleUse | None:
     """None for a lock with one seat, which is what a role without a record is taken for.
 
-    A block that waits is a lock too: most blocks guard a short piece of work.
+    A block that waits is a lock too, unless it says otherwise: most blocks guard a short piece of work.
     """
     if job.slot:
         line = " ".join(job.line.split())
         return RoleUse(Kind.JOB, line=line, zone=line and zone_name())
     if job.is_block:
-        return None
+        return RoleUse(Kind.SERVICE, job.seats) if job.is_service else None
     if job.wait and job.wait_for_s == inf and job.takes_over and not job.keep:
         return RoleUse(Kind.SERVICE, job.seats)
     return RoleUse(Kind.LOCK, job.seats) if job.seats > 1 else None
+
+
+def is_service(job: Job) -> bool:
+    use = use_of(job)
+    return use is not None and use.kind is Kind.SERVICE
 
 
 def record_if_locked_out(session: Session, job: Job, tenure: Tenure) -> bool:

@@ -3,16 +3,16 @@
 For a command the watchdog does this. A block cannot be stopped, so it is told; or its process is killed.
 """
 
+import logging
 import os
 import threading
 from collections.abc import Callable
-from contextlib import ExitStack, closing
 from math import inf
 
 from polity_cli.run.held_role import HeldRole
 from polity_cli.system.clock import boottime_s
-from polity_cli.system.log import logger
-from polity_cli.system.threads import start_thread
+from polity_cli.system.stop import Stop
+from polity_cli.system.threads import start_thread, start_thread_atomically
 from polity_cli.system.timers import Alarm, KillTimer
 
 _LINGER_S = 0.25
@@ -25,21 +25,31 @@ class Validity:
     A loss is final. `over` is set by a loss, and by `finish`.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, log: Callable[[], logging.Logger]) -> None:
+        self._log = log
         self.why = ""
         self.lost = threading.Event()
-        self.over = threading.Event()
+        self.over = Stop()
         self._lock = threading.Lock()
         self._held: HeldRole | None = None
         self._timer: KillTimer | None = None
         self._until_s = 0.0
         self._callbacks: list[Callable[[], object]] = []
 
+    def check_clock(self) -> None:
+        if (held := self._held) is not None and boottime_s() >= self._until_s:
+            self.lose(f"no quorum has confirmed it for {held.job.bounds.grace_s:g} s")
+
     @property
     def is_valid(self) -> bool:
-        if self._held is not None and boottime_s() >= self._until_s:
-            self.lose(f"no quorum has confirmed it for {self._held.job.bounds.grace_s:g} s")
+        self.check_clock()
         return self._held is not None and not self.over.is_set()
+
+    @property
+    def may_work(self) -> bool:
+        """Whether the block has not ended, and its lease still covers it: after a loss too."""
+        held = self._held
+        return held is not None and boottime_s() < self._until_s + held.job.bounds.kill_grace_s
 
     def start(self, held: HeldRole, timer: KillTimer | None) -> None:
         """Start with the confirmation that `held` has. With a `timer`, a loss kills the process."""
@@ -48,6 +58,10 @@ class Validity:
             self._extend(held, held.confirmed_s)
             self._held = held
         _deadlines.add(self, self._until_s)
+
+    def start_without_deadline(self, held: HeldRole) -> None:
+        """For `polity_cli.testing`, in which only `lose` ends a hold."""
+        self._held, self._until_s = held, inf
 
     def confirm(self, asked_s: float) -> None:
         """Record that a quorum has confirmed the role, in answer to a query that started at `asked_s`."""
@@ -69,7 +83,7 @@ class Validity:
             callbacks, self._callbacks = self._callbacks, []
         # A thread of its own: a slow callback or log must not delay the deadlines of other holds.
         try:
-            start_thread("polity loss", self._report_loss, held, callbacks)
+            start_thread_atomically("polity loss", self._report_loss, held, callbacks)
         except RuntimeError:  # an error would end the caller, a thread that serves the other holds too
             self._report_loss(held, callbacks)
 
@@ -94,7 +108,7 @@ class Validity:
 
     def lose_in_child(self) -> None:
         """After a fork, in the child. The old locks may belong to threads that do not exist here."""
-        self._lock, self.lost, self.over = threading.Lock(), threading.Event(), threading.Event()
+        self._lock, self.lost, self.over = threading.Lock(), threading.Event(), Stop()
         self._held = self._timer = None
         self.why = "this process is a fork of the process that holds it"
         self.lost.set()
@@ -109,7 +123,7 @@ class Validity:
             return self._until_s
         if boottime_s() < (latest_s := self._until_s + held.job.bounds.kill_grace_s):
             return latest_s
-        start_thread("polity overrun", _report_overrun, held)
+        start_thread("polity overrun", _report_overrun, self._log(), held)
         return None
 
     def _extend(self, held: HeldRole, asked_s: float) -> None:
@@ -122,12 +136,14 @@ class Validity:
             try:
                 callback()
             except Exception:  # noqa: BLE001 - the other callbacks must still run
-                logger.exception("a callback for the loss of %s has failed", held.job.role)
-        logger.warning("%s has lost %s (term %d): %s", held.node, held.job.role, held.tenure.term, self.why)
+                self._log().exception("a callback for the loss of %s has failed", held.job.role)
+        self._log().warning(
+            "%s has lost %s (term %d): %s", held.node, held.job.role, held.tenure.term, self.why
+        )
 
 
-def _report_overrun(held: HeldRole) -> None:
-    logger.critical(
+def _report_overrun(log: logging.Logger, held: HeldRole) -> None:
+    log.critical(
         "the block that has lost %s (term %d) is still running, and its successor may now start beside it. "
         "Call `wait` or `check` more often, or hold the role with kill=True",
         held.job.role,
@@ -150,15 +166,21 @@ class _Deadlines:
 
     def add(self, validity: Validity, due_s: float) -> None:
         """Raises OSError, RuntimeError."""
+        new = None
         with self._lock:
             if self._alarm is None:
-                with ExitStack() as on_error:
-                    alarm = on_error.enter_context(closing(Alarm()))
-                    start_thread("polity deadlines", self._run, alarm)
-                    on_error.pop_all()
-                self._alarm, self._ring_at_s = alarm, inf
+                self._alarm = new = Alarm()
+                self._ring_at_s = inf
             self._watched.add(validity)
             self._ring_by(due_s)
+        if new is not None:  # without the lock, because gevent switches here and may not know that lock
+            try:
+                start_thread("polity deadlines", self._run, new)
+            except RuntimeError:
+                with self._lock:
+                    self._alarm = None
+                new.close()
+                raise
 
     def discard(self, validity: Validity) -> None:
         with self._lock:
@@ -189,4 +211,5 @@ class _Deadlines:
 
 
 _deadlines = _Deadlines()
-os.register_at_fork(after_in_child=_deadlines.reset)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_deadlines.reset)

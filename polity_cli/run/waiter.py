@@ -23,11 +23,13 @@ from polity_cli.consensus.places import RoleQueue
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import (
     Busy,
+    Drained,
     LostElection,
     NoQuorum,
     NotFit,
     NotFounded,
     OutcomeUnknown,
+    Paused,
     PolityError,
     SlotTaken,
 )
@@ -94,6 +96,16 @@ class Waiter:
         return self._seats is not None
 
     @property
+    def is_asked(self) -> bool:
+        """Whether a drain asks this run for a sign of life."""
+        return self._place is not None and self._seats is not None and self._place.is_asked(self._seats.queue)
+
+    @property
+    def why(self) -> PolityError | None:
+        """The latest reason why this run does not have the role."""
+        return self._why
+
+    @property
     def has_time(self) -> bool:
         """False once the job has waited as long as it may."""
         return monotonic() < self._limit_s
@@ -148,6 +160,7 @@ class Waiter:
             self._report(why)
         if has_role or self._seats is None or not isinstance(why, _REFUSALS | NoQuorum | OutcomeUnknown):
             pause_s = max(job.bounds.check_s, DOUBT_S if isinstance(why, NotFit) else 0)
+            pause_s = min(pause_s, LONGEST_SLEEP_S) if isinstance(why, Drained | Paused) else pause_s
             self._pause_until_s = min(
                 now_s + pause_s * random.uniform(0.5, 1.0), inf if has_role else self._limit_s
             )
@@ -272,7 +285,7 @@ class Waiter:
     def _pauses_for_health(self, session: Session, seat: SeatState) -> bool:
         """Close a vacant seat for a while if its runs keep failing their health checks. Raises NoQuorum."""
         job, tenure = self._job, seat.tenure
-        is_service = job.health is not None and job.wait and not job.slot
+        is_service = bool(job.health or job.unit) and job.wait and not job.slot
         if not (is_service and tenure and tenure.term and tenure.is_vacant and seat.paused_until_s is None):
             return False
         with self.admitted(session, Caller.OTHER):
@@ -318,7 +331,7 @@ class Waiter:
 
     def _renew(self, session: Session, place: OwnPlace, seats: Seats) -> None:
         with self.admitted(session, Caller.OTHER):
-            place.renew(session, Deadline(self.limited(QUERY_TIMEOUT_S)))
+            place.renew(session, seats.queue, Deadline(self.limited(QUERY_TIMEOUT_S)))
         self._failures = 0
         seats.note_quorum(session.answer_s)
 
@@ -370,7 +383,7 @@ class Waiter:
         if "quorum" not in self._notes:
             with suppress(NotFounded):
                 self._note_once("quorum", note_on_quorum(session, job.role, job.seats))
-        is_full = len(seating.held) == job.seats
+        is_full = len(seating.held) == job.seats or seating.is_paused
         return all_held(session, seating, takes_over=job.takes_over) if is_full else None
 
     def _note_once(self, topic: str, text: str) -> None:
@@ -385,9 +398,10 @@ class Waiter:
     def _report(self, why: PolityError) -> None:
         is_gone = isinstance(why, LostElection) and why.is_gone
         topic = cause_of(why.why) if isinstance(why, CheckFailed) else str(why)
-        self.report_once(
-            f"standing by for {self._job.role}: {why}", topic=topic, hint=why.hint if is_gone else ""
-        )
+        hint = why.hint if is_gone else ""
+        if self._job.is_block and not isinstance(why, _REFUSALS | NotFit):  # programs show only warnings
+            hint = why.hint or "see `polity doctor`"
+        self.report_once(f"standing by for {self._job.role}: {why}", topic=topic, hint=hint)
 
     def _exit_if_superseded(self, has_role: bool) -> None:
         """Raise SlotTaken if another run waits for the cron line in place of this run."""

@@ -29,6 +29,7 @@ partly sent request, at end of file, and after any data that is not Serf's RPC.
 """
 
 import math
+import os
 import select
 import socket
 import threading
@@ -164,6 +165,7 @@ class Connection:
         self._lost: tuple[type[SerfError], str] | None = None
         self._is_reading = False
         self._is_writing = False
+        self._pid = os.getpid()
         self._sock = _open_socket(addr, monotonic() + connect_timeout_s)
         self._read_poll = select.poll()
         self._read_poll.register(self._sock, select.POLLIN)
@@ -383,7 +385,8 @@ class Connection:
                 self._owners.clear()
                 self.lock.notify_all()
                 with suppress(OSError):  # the agent may have closed the socket already
-                    self._sock.shutdown(socket.SHUT_RDWR)  # wakes any thread that polls the socket
+                    if self._pid == os.getpid():  # a child would end its parent's connection
+                        self._sock.shutdown(socket.SHUT_RDWR)  # wakes any thread that polls the socket
                 self._close_socket_if_unused()
 
     def _close_socket_if_unused(self) -> None:

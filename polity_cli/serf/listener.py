@@ -7,13 +7,15 @@ ordinary user, so without `serf_user` such a user is refused only if the port is
 
 import errno
 import os
-import pwd
 import socket
 import struct
 from collections.abc import Iterator
 from contextlib import suppress
 
 from polity_cli.errors import SerfUntrusted
+
+with suppress(ImportError):  # `polity_cli.testing` runs on any system
+    import pwd
 
 _SYSTEM_USERS = range(1000)
 _NOBODY = 65534

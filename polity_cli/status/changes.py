@@ -15,8 +15,9 @@ from typing import NamedTuple
 
 from polity_cli.client import own_voter
 from polity_cli.client.session import Session
+from polity_cli.consensus.drain_marks import is_mark
 from polity_cli.consensus.history import HistoryEntry, merged
-from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.tenure import PAUSED, Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.run.slots.runs import Fate, SlotRun, judged_by_lease, read_log, slot_runs
 from polity_cli.run.slots.slot_user import split_note
@@ -85,7 +86,7 @@ class RecentChanges:
         return self._latest.get(role)
 
     def log(self, role: str) -> Sequence[HistoryEntry]:
-        """Return the log from the current tenure back, if it is known: the latest tenures of a service."""
+        """Return the log from the current tenure back, if it is known: more for a service, or a pause."""
         return self._logs.get(role, ())
 
     def runs(self, role: str) -> Sequence[SlotRun]:
@@ -137,13 +138,14 @@ class RecentChanges:
         if not self._store(role, tenure, known):
             self._store_slots(role, [*slot_runs([], tenure), *self._earlier_runs(role, tenure)])
             is_needed = role in self._services or (tenure.slot and tenure.exit_code != 0)
-            if is_needed or not self._is_once:
+            if is_needed or _is_maintenance(role, tenure) or not self._is_once:
                 self._to_ask[role] = tenure
         elif tenure.slot and not had_slot and self._slots[role][0].is_in_doubt:
             self._to_ask[role] = tenure
         elif _lacks_reason(known[0]):
             # This reason records how the command exited.
-            if tenure.is_vacant and (tenure.slot or role in self._services):
+            is_end = tenure.is_vacant and (tenure.slot or role in self._services)
+            if is_end or _is_maintenance(role, tenure):
                 self._to_ask[role] = tenure
             else:
                 self._unexplained[role] = known[0].at
@@ -187,12 +189,13 @@ class RecentChanges:
             return False
         self._store_slots(role, slot_runs(log, tenure))
         log = log[:_TENURES]
-        self._logs[role] = log if role in self._services else log[:1]
+        is_long = role in self._services or any(entry.holder == PAUSED for entry in log)
+        self._logs[role] = log if is_long else log[:1]
         self._latest[role] = _change(role, log, 0)._replace(reason=_reason(log[0]))
         # What an earlier log showed as a change may be a brief vacancy or a slot by now.
         for entry in log:
             self._changes.pop((role, entry.term), None)
-        found = islice(_changes(role, log), CHANGES_OF_ROLE)
+        found = islice(_changes(role, log), 0 if is_mark(role) else CHANGES_OF_ROLE)
         self._changes |= {(role, change.term): change for change in found}
         return True
 
@@ -211,6 +214,10 @@ class RecentChanges:
         for known in (self._tenures, self._to_ask, self._unexplained, self._latest, self._logs, self._slots):
             known.pop(role, None)
         self._changes = {key: change for key, change in self._changes.items() if key[0] != role}
+
+
+def _is_maintenance(role: str, tenure: Tenure) -> bool:
+    return tenure.is_paused or is_mark(role)
 
 
 def _own_log(session: Session, role: str, tenure: Tenure) -> list[HistoryEntry]:

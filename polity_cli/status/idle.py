@@ -83,7 +83,7 @@ class IdleRoles:
 
     def _may_be_idle(self, role: str, tenure: Tenure) -> bool:
         needs_run = role in self._services or tenure.is_of_a_run or _entry(tenure).is_transfer
-        return needs_run and not tenure.is_vacant
+        return needs_run and not (tenure.is_vacant or tenure.is_paused)
 
     def _first_pass(self, session: Session, deadline: Deadline) -> dict[tuple[str, Tenure], str]:
         """Drop the roles that work again, and return the roles that seem newly idle."""

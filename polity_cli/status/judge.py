@@ -4,10 +4,11 @@ An error needs proof. What a role without a record is for cannot be known, so su
 by a command that has failed or died in its slot. The judge asks nobody, and gets the time from its caller.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from polity_cli.client.explain import recall_words
+from polity_cli.client.seats import split_seat
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.slot import NO_SLOT
 from polity_cli.consensus.tenure import Tenure
@@ -16,7 +17,7 @@ from polity_cli.run.reasons import Cause, ended_with, ending_of
 from polity_cli.run.slots.slot_user import split_note
 from polity_cli.status.idle import LEASE_OVER
 from polity_cli.status.judge_jobs import judge_job
-from polity_cli.status.work import Level, Problem, RoleFacts, SeatFacts, Service, Work
+from polity_cli.status.work import Level, Maintenance, Problem, RoleFacts, SeatFacts, Service, Work
 from polity_cli.system.clock import utc
 
 _HAND_OVER_S = 10
@@ -26,6 +27,8 @@ _BRIEF_S = 600
 """A command that fails after this time has done its work for the most part."""
 _STEADY_S = 60
 """A service has recovered once it has run this long, and twice as long as in its recent failures."""
+_FORGOTTEN_H = 4
+"""A drain or a pause this old is a warning: longer than most maintenance, and shorter than a night."""
 
 
 class Voters(NamedTuple):
@@ -36,10 +39,18 @@ class Voters(NamedTuple):
     advice: str
 
 
-def judge(roles: Iterable[RoleFacts], now_s: float, voters: Voters | None = None) -> Work:
-    """`now_s` is a Unix time."""
+def judge(
+    roles: Iterable[RoleFacts],
+    now_s: float,
+    voters: Voters | None = None,
+    marks: Mapping[str, SeatFacts] | None = None,
+) -> Work:
+    """`now_s` is a Unix time. `marks` has the drained nodes."""
     problems, services, jobs, held, vacant = list[Problem](), [], [], [], []
+    pauses: list[SeatFacts] = []
     for facts in roles:
+        seats = [seat for seat in facts.seats if seat.tenure.is_paused]
+        pauses += seats
         kind = facts.use and facts.use.kind
         if kind is Kind.SERVICE:
             service, found = _judge_service(facts, now_s)
@@ -49,7 +60,9 @@ def judge(roles: Iterable[RoleFacts], now_s: float, voters: Voters | None = None
             jobs.append(job)
             if job.state != "cut_off":  # that has its own words for a holder that is gone
                 found += _stuck_holders(facts)
-        elif any(not seat.tenure.is_vacant for seat in facts.seats):
+        elif seats and not any(seat.is_held for seat in facts.seats):
+            found = []
+        elif any(seat.is_held for seat in facts.seats):
             found = list(_stuck_holders(facts))
             held.append(_row(facts, "idle" if any(seat.idle for seat in facts.seats) else "held"))
         else:
@@ -60,17 +73,49 @@ def judge(roles: Iterable[RoleFacts], now_s: float, voters: Voters | None = None
         voter = "one more voter" if voters.population > 1 else "the only voter"
         text = f"the quorum has nothing to spare: if {voter} fails, all work stops"
         problems.append(Problem(Level.WARNING, "no_spare", None, text, voters.advice or "`polity voters`"))
-    return Work(sorted(problems, key=lambda it: it.level is not Level.ERROR), services, jobs, held, vacant)
+    names = {seat.name for seat in pauses}
+    paused = {it.name: it for it in pauses if split_seat(it.name)[0] not in names - {it.name}}
+    problems += _forgotten(marks or {}, paused, now_s)
+    problems.sort(key=lambda it: it.level is not Level.ERROR)
+    return Work(problems, services, jobs, held, vacant, _maintenance(marks or {}), _maintenance(paused))
+
+
+def _maintenance(found: Mapping[str, SeatFacts]) -> list[Maintenance]:
+    return [
+        Maintenance(name, seat.log[0].reason, utc(seat.log[0].at))
+        if seat.log
+        else Maintenance(name, "", None)
+        for name, seat in found.items()
+    ]
+
+
+def _forgotten(
+    marks: Mapping[str, SeatFacts], paused: Mapping[str, SeatFacts], now_s: float
+) -> Iterator[Problem]:
+    for kind, state, command, found in (
+        ("long_drain", "drained", "undrain", marks),
+        ("long_pause", "paused", "resume", paused),
+    ):
+        for name, seat in found.items():
+            if (hours := _age_s(seat, now_s) // 3600) >= _FORGOTTEN_H:
+                time = f"for {hours:.0f} h" if seat.log else "since an unknown time"
+                why = f": {reason}" if (reason := _reason(seat, 0)) else ""
+                hint = f"if that is over, and only then: `polity {command} {shell_word(name)}`"
+                role = name if found is paused else None
+                yield Problem(Level.WARNING, kind, role, f"{name} has been {state} {time}{why}", hint)
 
 
 def _judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Problem]]:
     role = facts.role
-    working = [seat for seat in facts.seats if not seat.tenure.is_vacant and not seat.idle]
+    working = [seat for seat in facts.seats if seat.is_held and not seat.idle]
     unfinished = [seat for seat in facts.seats if seat.tenure.is_vacant and seat.tenure.exit_code != 0]
     problems = list(_stuck_holders(facts, Level.ERROR))
     crashes = max((_crashes(seat, now_s) for seat in facts.seats), key=len)
+    is_paused = not working and any(seat.tenure.is_paused for seat in facts.seats)
     if any(seat.idle for seat in facts.seats):
         state = "idle"
+    elif is_paused:
+        state = "paused"
     elif crashes and (working or any(_age_s(seat, now_s) < _STEADY_S for seat in unfinished)):
         state = "crashing"
         nodes = ", ".join(sorted({node for node, _ in crashes}))
@@ -90,7 +135,7 @@ def _judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Proble
     seats = facts.use.seats if facts.use else 1
     if state == "running" and facts.waiting is not None and not facts.waiting:
         some = f"; {len(working)} of its {seats} seats work" if len(working) < seats else ""
-        hint = "start the same `polity run` on another node"
+        hint = _drained_hint(facts) or "start the same `polity run` on another node"
         problems.append(Problem(Level.WARNING, "no_standby", role, f"{role} has no standby{some}", hint))
     stuck = [seat for seat in unfinished if _age_s(seat, now_s) >= _HAND_OVER_S]
     if state == "running" and facts.waiting and stuck and len(working) < seats:
@@ -109,12 +154,18 @@ def _down(facts: RoleFacts, seat: SeatFacts) -> Problem:
     cause = f": {f'on {last}, ' if last else ''}{reason}" if reason else ""
     if facts.waiting:
         hint = _why_none_starts(facts, seat)
+    elif facts.drained:
+        hint = _drained_hint(facts)
     elif facts.unfit:
         hint = "all nodes that could run it are unfit"
     else:
         hint = f"no run stands by: start the service{f' on {last}' if last else ''}, as by its systemd unit"
     hint += f". `polity log {shell_word(role)}` has the history, and `polity forget` retires a role"
     return Problem(Level.ERROR, "down", role, f"{role} is down{cause}", hint)
+
+
+def _drained_hint(facts: RoleFacts) -> str:
+    return f"the runs on {', '.join(facts.drained)} stand by again after the drain" if facts.drained else ""
 
 
 def _why_none_starts(facts: RoleFacts, seat: SeatFacts) -> str:
@@ -165,11 +216,18 @@ def _stuck_holders(facts: RoleFacts, level_if_idle: Level = Level.WARNING) -> It
 
 
 def _row(facts: RoleFacts, state: str) -> Service:
-    holders = [seat.tenure.holder for seat in facts.seats if seat.tenure.holder is not None]
+    holders = [seat.tenure.holder for seat in facts.seats if seat.tenure.holder and seat.is_held]
     since = max((seat.log[0].at for seat in facts.seats if seat.log), default=None)
     seats = facts.use.seats if facts.use else max(1, len(holders))
     return Service(
-        facts.role, state, holders, seats, utc(since) if since else None, facts.waiting, facts.unfit
+        facts.role,
+        state,
+        holders,
+        seats,
+        utc(since) if since else None,
+        facts.waiting,
+        facts.unfit,
+        [*facts.drained],
     )
 
 

@@ -11,7 +11,7 @@ from polity_cli.consensus.slot import is_after
 from polity_cli.errors import BadInput
 from polity_cli.run.reasons import Cause, ending_of
 from polity_cli.run.slots.cron import next_slot, slot_of, zone_named
-from polity_cli.run.slots.runs import MAY_TAKE_S, Fate, SlotRun
+from polity_cli.run.slots.runs import MAY_TAKE_S, Fate, SlotRun, pause_of
 from polity_cli.status.work import Level, Problem, RoleFacts, ScheduledJob
 
 
@@ -35,6 +35,9 @@ def judge_job(facts: RoleFacts, now_s: float) -> tuple[ScheduledJob, list[Proble
             f"{role}, in the slot {last.slot}{f' on {last.node}' if last.node else ''}, {last.how_it_ended}"
         )
         hint += ". To repeat this one, type its line with --rerun" * (use is not None)
+    if seat.tenure.is_paused:  # the pause itself may have cut the command off
+        problems = [Problem(Level.ERROR, state, role, text, hint)] if state == "failed" else []
+        return ScheduledJob(role, "paused", line or None, zone or None, last, None), problems
     if last is not None and state == "running" and times and is_after(times.latest, last.slot):
         state = "overrun"
         text = f"{role} still runs on {last.node} for the slot {last.slot}, and {times.latest} is due"
@@ -42,7 +45,7 @@ def judge_job(facts: RoleFacts, now_s: float) -> tuple[ScheduledJob, list[Proble
             f"look at the command on {last.node}; if it hangs, stop it there. "
             "`polity run --max-runtime` limits a command"
         )
-    elif times and is_after(times.due, seat.tenure.slot):
+    elif times and is_after(times.due, seat.tenure.slot) and not pause_of(times.due, seat.log):
         state = "missed"
         before = f"; the last was {seat.tenure.slot}" if seat.tenure.slot else ""
         text = f"{role} has missed the slot {times.due} of '{line}'{before}"

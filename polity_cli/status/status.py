@@ -59,9 +59,9 @@ class View(NamedTuple):
 class Status:
     """Reads and caches the state of the cluster. For `is_once`, see `RecentChanges`."""
 
-    def __init__(self, settings: Settings, *, is_once: bool = False) -> None:
+    def __init__(self, settings: Settings, *, is_once: bool = False, client: Client | None = None) -> None:
         self._is_once = is_once
-        self._client = Client(settings)
+        self._client = client or Client(settings)
         self._view = View({}, b"")
         self._expires_s = self._cpu_s = 0.0
         self._node: str | None = None
@@ -101,7 +101,7 @@ class Status:
                 voters = electorate and Voters(
                     electorate["population"], electorate["may_fail"], electorate["hint"]
                 )
-                work = judge(self._facts, time(), voters or None)
+                work = judge(self._facts, time(), voters or None, self._survey.marks)
         except PolityError as failure:
             error = error or failure
         changes = self._survey.changes
@@ -157,7 +157,8 @@ class Status:
         seats = (seat for facts in self._facts for seat in facts.seats)
         for role, tenure, _, idle, *_ in sorted(seats, key=lambda seat: seat.name.encode()):
             change, member = self._survey.changes.latest(role), members.get(tenure.holder or "")
-            is_gone = not tenure.is_vacant and (member is None or member.status not in ("alive", "leaving"))
+            is_held = not (tenure.is_vacant or tenure.is_paused)
+            is_gone = is_held and (member is None or member.status not in ("alive", "leaving"))
             is_stuck = self._confirmed_at is not None and (is_gone or idle is not None)
             self._roles.append(
                 {

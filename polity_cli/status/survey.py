@@ -7,8 +7,10 @@ from polity_cli.client.explain import gone_word
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import unfit_by_role, waiting_by_role
+from polity_cli.consensus.drain_marks import drained_in, mark_of, roles_in
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind, uses_in
+from polity_cli.run.reasons import DRAINED
 from polity_cli.status.changes import RecentChanges
 from polity_cli.status.idle import IdleRoles
 from polity_cli.status.leases import Leases, read_leases
@@ -24,7 +26,8 @@ _ONCE_S = 10.0
 class Survey:
     """Remembers what it has read, for the next `update`. For `is_once`, see `RecentChanges`.
 
-    `waiting` has the nodes that stand by, by the name of each seat whose queue is known.
+    `waiting` has the nodes that stand by, by the name of each seat whose queue is known. `marks` has the
+    drained nodes.
     """
 
     def __init__(self, *, is_once: bool) -> None:
@@ -32,21 +35,30 @@ class Survey:
         self._idle = IdleRoles()
         self.changes = RecentChanges(is_once=is_once)
         self.waiting: Mapping[str, list[str]] = {}
+        self.marks: Mapping[str, SeatFacts] = {}
 
     def update(self, session: Session, listed: Mapping[str, Tenure], *, may_ask: bool) -> list[RoleFacts]:
         """`listed` includes the records of uses. Without `may_ask`, only the ledger is read."""
         uses = uses_in(listed)
-        tenures = {name: tenure for name, tenure in listed.items() if not tenure.is_unused}
+        tenures, drained = roles_in(listed), drained_in(listed)
         role_of = {name: base if (base := split_seat(name)[0]) in uses else name for name in tenures}
         services = {
             name for name, role in role_of.items() if role in uses and uses[role].kind is Kind.SERVICE
         }
         running, waiting, unfit = read_leases(session, tenures) if may_ask else Leases()
-        self.changes.update(session, tenures, may_ask=may_ask, services=services, running=running)
+        marks = {mark_of(node): tenure for node, tenure in drained.items()}
+        self.changes.update(session, marks | tenures, may_ask=may_ask, services=services, running=running)
+        self.marks = {
+            node: SeatFacts(node, tenure, log=self.changes.log(mark_of(node)))
+            for node, tenure in drained.items()
+        }
+        queued: Mapping[str, list[str]] = {}
         idle: Mapping[str, str] = {}
         if may_ask:
             deadline = Deadline(_ONCE_S if self._is_once else _QUEUES_S)
-            self.waiting = waiting or waiting_by_role(session, tenures, deadline, also=services)
+            queued = waiting or waiting_by_role(session, tenures, deadline, also=services)
+            # A run may not know yet that its node is drained.
+            self.waiting = {name: [it for it in nodes if it not in drained] for name, nodes in queued.items()}
             if waiting is None:
                 known = {role_of[name] for name in services & self.waiting.keys()}
                 unfit = unfit_by_role(session, known, deadline)
@@ -62,7 +74,13 @@ class Survey:
             seats[role_of[name]].append(
                 SeatFacts(name, tenure, gone_word(tenure, members), idle.get(name), log, runs)
             )
-        return [
-            RoleFacts(role, uses.get(role), found, self.waiting.get(role), unfit.get(role, {}))
-            for role, found in seats.items()
-        ]
+        facts = []
+        for role, found in seats.items():
+            notes = unfit.get(role, {})
+            ready = {*queued.get(role, ()), *(node for node, why in notes.items() if why == DRAINED)}
+            failures = {node: why for node, why in notes.items() if why != DRAINED}
+            standbys = self.waiting.get(role)
+            facts.append(
+                RoleFacts(role, uses.get(role), found, standbys, failures, sorted(ready & drained.keys()))
+            )
+        return facts

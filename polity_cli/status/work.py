@@ -24,15 +24,24 @@ class SeatFacts(NamedTuple):
     log: Sequence[HistoryEntry] = ()
     runs: Sequence[SlotRun] = ()
 
+    @property
+    def is_held(self) -> bool:
+        """Whether a node holds the seat."""
+        return not (self.tenure.is_vacant or self.tenure.is_paused)
+
 
 class RoleFacts(NamedTuple):
-    """`waiting` is None if the voters cannot tell. `unfit` says why `only_if` fails on each node."""
+    """`waiting` is None if the voters cannot tell. `unfit` says why `only_if` fails on each node.
+
+    `drained` are the drained nodes on which a fit run would stand by.
+    """
 
     role: str
     use: RoleUse | None
     seats: Sequence[SeatFacts]
     waiting: Sequence[str] | None = None
     unfit: Mapping[str, str] = {}
+    drained: Sequence[str] = ()
 
 
 class Level(StrEnum):
@@ -52,7 +61,7 @@ class Problem(NamedTuple):
 
 
 class Service(NamedTuple):
-    """`state` is running, starting, finished, down, idle or crashing; or held, if the role has no record."""
+    """`state` is running, starting, finished, paused, down, idle or crashing; held if there is no record."""
 
     role: str
     state: str
@@ -61,10 +70,11 @@ class Service(NamedTuple):
     since: str | None
     standbys: Sequence[str] | None
     unfit: Mapping[str, str]
+    drained_standbys: Sequence[str]
 
 
 class ScheduledJob(NamedTuple):
-    """`state` is done, running, unknown, failed, cut_off, missed or overrun."""
+    """`state` is done, running, paused, unknown, failed, cut_off, missed or overrun."""
 
     role: str
     state: str
@@ -72,6 +82,14 @@ class ScheduledJob(NamedTuple):
     zone: str | None
     last: SlotRun | None
     next: str | None
+
+
+class Maintenance(NamedTuple):
+    """A drained node or a paused role. `since` is None if no answering voter knows the time."""
+
+    name: str
+    reason: str
+    since: str | None
 
 
 class Work(NamedTuple):
@@ -82,6 +100,8 @@ class Work(NamedTuple):
     jobs: Sequence[ScheduledJob] = ()
     held: Sequence[Service] = ()
     vacant: Sequence[str] = ()
+    drained: Sequence[Maintenance] = ()
+    paused: Sequence[Maintenance] = ()
 
     @property
     def level(self) -> Level | None:
@@ -93,15 +113,20 @@ class Work(NamedTuple):
         errors = [problem for problem in self.problems if problem.level is Level.ERROR]
         roles = list(dict.fromkeys(str(problem.role) for problem in errors))
         if roles:
-            named = ", ".join(roles[:_MOST_NAMED])
-            more = f" and {len(roles) - _MOST_NAMED} more" if len(roles) > _MOST_NAMED else ""
-            return f"Work is not being done: {named}{more}"
-        services = sum(service.state != "finished" for service in self.services)
-        counts = (services, "service"), (len(self.jobs), "job")
+            return f"Work is not being done: {_few(roles)}"
+        services = sum(service.state not in ("finished", "paused") for service in self.services)
+        counts = (services, "service"), (sum(job.state != "paused" for job in self.jobs), "job")
         what = " and ".join(f"{count} {noun}{'s' * (count > 1)}" for count, noun in counts if count)
         warnings = len(self.problems)
         but = f", with {warnings} warning{'s' * (warnings > 1)}" if warnings else ""
-        return f"All work is being done: {what}{but}" if what else f"No service or job is known{but}"
+        other = " other" if self.paused else ""
+        parts = [f"All{other} work is being done: {what}" if what else "No service or job is known"]
+        if self.paused and not what:
+            parts = []
+        for state, found in (("paused", self.paused), ("drained", self.drained)):
+            if found:
+                parts.append(f"{_few([it.name for it in found])} {'are' if found[1:] else 'is'} {state}")
+        return "; ".join(parts) + but
 
     def data(self) -> dict[str, object]:
         """For JSON."""
@@ -113,7 +138,14 @@ class Work(NamedTuple):
             "jobs": [job._asdict() | {"last": job.last and job.last.data()} for job in self.jobs],
             "held": [held._asdict() for held in self.held],
             "vacant": list(self.vacant),
+            "drained": [it._asdict() for it in self.drained],
+            "paused": [it._asdict() for it in self.paused],
         }
 
 
 _MOST_NAMED = 3
+
+
+def _few(names: Sequence[str]) -> str:
+    more = f" and {len(names) - _MOST_NAMED} more" if len(names) > _MOST_NAMED else ""
+    return ", ".join(names[:_MOST_NAMED]) + more

@@ -4,16 +4,20 @@ Such a lock belongs to the open file, and the kernel releases it when the last d
 """
 
 import errno
-import fcntl
 import os
 import struct
+from contextlib import suppress
+
+with suppress(ImportError):  # `polity_cli.testing` runs on any system
+    import fcntl
 
 _FLOCK = "hhqqi4x"
 """`struct flock` of fcntl(2): type, whence, start, length and process ID."""
 
 
-def lock_byte(fd: int, position: int, kind: int = fcntl.F_WRLCK) -> bool:
-    """Lock a byte, or unlock it with F_UNLCK. Returns False if another has locked it. Raises OSError."""
+def lock_byte(fd: int, position: int, *, unlocks: bool = False) -> bool:
+    """Lock a byte, or unlock it. Returns False if another has locked it. Raises OSError."""
+    kind = fcntl.F_UNLCK if unlocks else fcntl.F_WRLCK
     try:
         fcntl.fcntl(fd, fcntl.F_OFD_SETLK, struct.pack(_FLOCK, kind, os.SEEK_SET, position, 1, 0))
     except OSError as error:

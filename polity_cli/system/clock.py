@@ -11,7 +11,14 @@ DAY_S = 86_400
 
 def boottime_s() -> float:
     """Return the seconds since the machine booted, including those in which it was suspended."""
+    if not hasattr(time, "CLOCK_BOOTTIME"):  # not Linux, where only `polity_cli.testing` runs
+        return monotonic()
     return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+def sleep(seconds: float) -> None:
+    """Call `time.sleep`, which gevent may replace after the caller was imported."""
+    time.sleep(seconds)
 
 
 def boot_id() -> str:

@@ -48,6 +48,7 @@ class _Sections:
 
 _sections = _Sections()
 no_fork = _sections.section
-os.register_at_fork(
-    before=_sections.before_fork, after_in_parent=_sections.after_fork, after_in_child=_sections.reset
-)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(
+        before=_sections.before_fork, after_in_parent=_sections.after_fork, after_in_child=_sections.reset
+    )

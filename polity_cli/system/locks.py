@@ -4,14 +4,16 @@ The kernel releases such a lock when the last descriptor of the open file is clo
 leaves no lock behind, and a child that inherits the descriptor keeps the lock after its parent exits.
 """
 
-import fcntl
 import os
 import stat
 from collections.abc import Callable
 from contextlib import suppress
-from time import monotonic, sleep
+from time import monotonic
 
-from polity_cli.system.clock import backoff_s
+from polity_cli.system.clock import backoff_s, sleep
+
+with suppress(ImportError):  # `polity_cli.testing` runs on any system
+    import fcntl
 
 # The delay between attempts doubles from the first value up to the second.
 _FIRST_DELAY_S = 0.001

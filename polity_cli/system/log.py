@@ -4,7 +4,6 @@ import logging
 import os
 import re
 import sys
-import syslog
 import threading
 from contextlib import suppress
 from typing import TextIO
@@ -12,12 +11,13 @@ from typing import TextIO
 logger = logging.getLogger("polity")
 
 SYSLOG_PRIORITIES = {
-    logging.DEBUG: syslog.LOG_DEBUG,
-    logging.INFO: syslog.LOG_INFO,
-    logging.WARNING: syslog.LOG_WARNING,
-    logging.ERROR: syslog.LOG_ERR,
-    logging.CRITICAL: syslog.LOG_CRIT,
+    logging.DEBUG: 7,
+    logging.INFO: 6,
+    logging.WARNING: 4,
+    logging.ERROR: 3,
+    logging.CRITICAL: 2,
 }
+"""The numbers of syslog(3), whose module some systems lack."""
 _LEVELS = {
     name: logging.getLevelNamesMapping()[name.upper()] for name in ("debug", "info", "warning", "error")
 }

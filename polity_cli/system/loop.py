@@ -6,15 +6,16 @@ import, and a hook does without it.
 """
 
 import asyncio
+import queue
 import weakref
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
-from queue import SimpleQueue
 from typing import Any, TypeVar
 
 from polity_cli.system.log import logger
 from polity_cli.system.shortage import shortage
+from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
 
 T = TypeVar("T")
@@ -52,7 +53,7 @@ class Worker:
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._calls: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
+        self._calls: queue.SimpleQueue[Callable[[], object] | None] = queue.SimpleQueue()
         self._is_started = False
         self._shared: dict[Callable[[], object], asyncio.Future[Any]] = {}
         self.unfinished = 0
@@ -86,7 +87,7 @@ class Worker:
             future.exception()  # or asyncio would log the error of a shielded call whose waiter has left
 
 
-def _work(calls: SimpleQueue[Callable[[], object] | None]) -> None:
+def _work(calls: "queue.SimpleQueue[Callable[[], object] | None]") -> None:
     while call := calls.get():
         call()
         del call  # its result may be a locked file, which must not stay open until the next call
@@ -108,6 +109,14 @@ def call_in_loop(loop: asyncio.AbstractEventLoop, function: Callable[..., object
     """From any thread, have `loop` call `function` soon. Does nothing if the loop is closed."""
     with suppress(RuntimeError):
         loop.call_soon_threadsafe(function, *args)
+
+
+async def wait_for_stop(stop: Stop) -> None:
+    """Wait until any thread sets `stop`."""
+    woken = asyncio.Event()
+    with stop.waking(partial(call_in_loop, asyncio.get_running_loop(), woken.set)):
+        if not stop.is_set():
+            await woken.wait()
 
 
 async def wait_for_event(event: asyncio.Event, timeout_s: float) -> bool:

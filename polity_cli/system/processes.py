@@ -3,13 +3,15 @@
 import ctypes
 import errno
 import os
-import pwd
 import shutil
 import stat
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 from polity_cli.errors import NotStarted
+
+with suppress(ImportError):  # `polity_cli.testing` runs on any system
+    import pwd
 
 _PR_SET_CHILD_SUBREAPER = 36
 _GONE_OR_HIDDEN = (FileNotFoundError, ProcessLookupError, PermissionError)

@@ -1,10 +1,10 @@
 """A request to stop, which wakes those who wait."""
 
+import queue
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from math import inf
-from queue import Empty, SimpleQueue
 from typing import Any
 
 
@@ -40,10 +40,10 @@ class Stop:
 
     def wait(self, timeout_s: float = inf, *, until: Future[Any] | None = None) -> bool:
         """Sleep until the stop is set, the time is over, or the future is done. Returns `is_set`."""
-        woken: SimpleQueue[object] = SimpleQueue()
+        woken: queue.SimpleQueue[object] = queue.SimpleQueue()  # gevent may have replaced the class
         if until is not None:
             until.add_done_callback(woken.put)
-        with self.waking(lambda: woken.put(None)), suppress(Empty):
+        with self.waking(lambda: woken.put(None)), suppress(queue.Empty):
             if timeout_s > 0 and not self.is_set():
                 woken.get(timeout=None if timeout_s == inf else timeout_s)
         return self.is_set()

@@ -1,13 +1,16 @@
-"""Asks systemd about units, and starts them."""
+"""Asks systemd about units, starts them, and notifies systemd."""
 
 import os
+import re
+import socket
 import subprocess
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.errors import Unfit
 
-_PROPERTIES = "LoadState,SubState,MainPID,UnitFileState,ExecStart,User"
+_PROPERTIES = ("LoadState", "SubState", "MainPID", "UnitFileState", "ExecStart", "User")
 _TIMEOUT_S = 120
 """Longer than systemd itself waits for a unit to stop."""
 
@@ -26,23 +29,47 @@ class Unit(NamedTuple):
     user: str
 
 
+def is_running() -> bool:
+    """Return whether systemd is this machine's service manager."""
+    return os.path.isdir("/run/systemd/system")
+
+
 def find_unit(name: str) -> Unit | None:
     """Return the state of a service; None if there is no systemd, or systemd has no such service."""
-    if not os.path.isdir("/run/systemd/system"):
+    if not is_running():
         return None
     with suppress(Unfit):
-        lines = systemctl("show", f"--property={_PROPERTIES}", name).splitlines()
-        found = {key: value for key, _, value in (line.partition("=") for line in lines)}
+        (found,) = show([name], _PROPERTIES)
         if found["LoadState"] != "not-found":
             return Unit(
                 state=found["SubState"],
                 pid=int(found["MainPID"]),
-                is_enabled=found.get("UnitFileState") == "enabled",
+                is_enabled=found["UnitFileState"] == "enabled",
                 is_masked=found["LoadState"] == "masked",
-                command=found.get("ExecStart", ""),
-                user=found.get("User", ""),
+                command=found["ExecStart"],
+                user=found["User"],
             )
     return None
+
+
+def show(names: Sequence[str], properties: Collection[str]) -> list[dict[str, str]]:
+    """Return these properties of each unit, with "" for those that a unit lacks. Raises Unfit."""
+    blocks = systemctl("show", f"--property=Id,{','.join(properties)}", "--", *names).split("\n\n")
+    return [
+        dict.fromkeys(properties, "") | dict(line.partition("=")[::2] for line in block.splitlines())
+        for block in blocks
+    ]
+
+
+def names_in(value: str) -> list[str]:
+    """Split a property that lists units. systemctl quotes the names that have a backslash."""
+    return [re.sub(r"\\(.)", r"\1", word[1:-1]) if word[0] == '"' else word for word in value.split()]
+
+
+def notify(address: str, state: str) -> None:
+    """Send a state to the socket that NOTIFY_SOCKET names, see sd_notify(3). Never waits. Raises OSError."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel:
+        channel.sendto(state.encode(), socket.MSG_DONTWAIT, re.sub("^@", "\0", address))
 
 
 def systemctl(*words: str) -> str:

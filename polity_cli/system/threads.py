@@ -4,19 +4,37 @@
 process from exiting. Daemon threads do not.
 """
 
+import _thread
+import os
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import TypeVar
+
+from polity_cli.system.greenlets import run_until_fork
 
 T = TypeVar("T")
 
 
 def start_thread(name: str, function: Callable[..., object], *args: object) -> threading.Thread:
     """Call `function` in a new daemon thread. An exception goes to `threading.excepthook`."""
-    thread = threading.Thread(target=function, args=args, name=name, daemon=True)
+    thread = threading.Thread(
+        target=run_until_fork, args=(os.getpid(), function, *args), name=name, daemon=True
+    )
     thread.start()
     return thread
+
+
+def start_thread_atomically(name: str, function: Callable[..., object], *args: object) -> None:
+    """Like `start_thread`, where a signal handler may raise, which `Thread.start` does not always survive."""
+
+    def start() -> None:
+        try:
+            start_thread(name, function, *args)
+        except RuntimeError:  # this was the last thread to be had
+            function(*args)
+
+    _thread.start_new_thread(run_until_fork, (os.getpid(), start))
 
 
 def shared_future() -> Future[T]:

@@ -31,7 +31,7 @@ class KillTimer:
 
     def __init__(self) -> None:
         self._id = ctypes.c_void_p()
-        event = _SignalEvent(None, signal.SIGKILL, _SIGEV_SIGNAL)
+        event = _SignalEvent(None, _fatal_signal(), _SIGEV_SIGNAL)
         _check(_library().timer_create(time.CLOCK_BOOTTIME, ctypes.byref(event), ctypes.byref(self._id)))
 
     def set(self, at_s: float) -> None:
@@ -62,6 +62,15 @@ class Alarm:
 
     def close(self) -> None:
         os.close(self._fd)
+
+
+def _fatal_signal() -> int:
+    """Process 1 gets only signals that it handles (pid_namespaces(7)). So its handler is _exit(2)."""
+    if os.getpid() != 1:
+        return signal.SIGKILL
+    libc = ctypes.CDLL(None)
+    libc.signal(int(signal.SIGRTMAX), libc._exit)
+    return signal.SIGRTMAX
 
 
 def _once_at(at_s: float) -> "ctypes.Array[ctypes.c_long]":

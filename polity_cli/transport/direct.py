@@ -30,6 +30,7 @@ from polity_cli.consensus.messages import (
     RenewMany,
 )
 from polity_cli.serf.client import SerfClient
+from polity_cli.system.greenlets import native_poll
 from polity_cli.transport.access import AgentAddress, Handshake
 from polity_cli.transport.port import GOSSIP_TICK_S, Node, Received
 from polity_cli.transport.query_budget import take_query
@@ -140,7 +141,7 @@ class AgentLink:
         The kernel withholds POLLOUT from a socket that is a quarter full, long before a send has to wait.
         """
         if self.is_open:
-            state = select.poll()
+            state = native_poll()
             state.register(self._socket, select.POLLOUT | select.POLLRDHUP)
             if state.poll(0) != [(self.fileno(), select.POLLOUT)]:
                 self.close()

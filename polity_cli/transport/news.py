@@ -7,6 +7,7 @@ away from the voters while its turn is far.
 """
 
 import os
+import queue
 import select
 import threading
 import weakref
@@ -15,7 +16,6 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from math import inf
-from queue import Empty, SimpleQueue
 from time import monotonic
 
 from polity_cli.consensus.places import KEY_LENGTH, Place, key_of
@@ -108,7 +108,7 @@ class Subscription:
         self.served: set[str] = set()
         self.changed: dict[str, int] = {}
         """The newest term of each changed role; MAX_TERM if it is unknown, or this node holds the role."""
-        self.woken: SimpleQueue[None] = SimpleQueue()
+        self.woken: queue.SimpleQueue[None] = queue.SimpleQueue()
 
     def request(self, role: str) -> bytes:
         return SUBSCRIBE + (key_of(role) + self._rank).encode()
@@ -185,7 +185,7 @@ class News:
                 if self._reader is subscription and link is not None:
                     self._read(link, left_s)
                 else:
-                    with suppress(Empty):
+                    with suppress(queue.Empty):
                         subscription.woken.get(timeout=left_s)
                 if not left_s:
                     break
@@ -230,7 +230,7 @@ class News:
             with suppress(OSError):
                 if self._bell < 0:
                     self._bell = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
-                    weakref.finalize(self, os.close, self._bell)
+                    weakref.finalize(self, os.close, self._bell).atexit = False  # exit handlers may ring
                 link = AgentLink(self._agent)
         finally:
             with self._lock:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection
 from polity_cli.consensus.messages import Query
 from polity_cli.errors import SerfError, SerfUnreachable
 from polity_cli.serf.client import SerfClient
+from polity_cli.system.greenlets import native_poll
 from polity_cli.transport.port import Node, Received
 from polity_cli.transport.serf_queries import SerfNetwork
 
@@ -72,7 +73,7 @@ def is_lost(serf: SerfClient) -> bool:
     """Whether the Serf agent has closed the connection. The client itself notices only at its next call."""
     if serf.closed:
         return True
-    hang_up = select.poll()
+    hang_up = native_poll()
     try:
         hang_up.register(serf.fileno(), select.POLLRDHUP)
     except (SerfUnreachable, ValueError):  # another thread has just closed it

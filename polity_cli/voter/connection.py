@@ -6,21 +6,24 @@ use a log that others have deleted. So a fork waits until no connection is in us
 all at once.
 """
 
-import fcntl
 import os
 import sqlite3
 import struct
 import threading
 from collections.abc import Iterable
+from contextlib import suppress
 from time import monotonic
 from typing import Any
 from weakref import WeakSet
 
 from polity_cli.errors import LedgerError
 
+with suppress(ImportError):  # `polity_cli.testing` runs on any system
+    import fcntl
+
 _LONGEST_DELAY_S = 2.0
 """A disk may hang, and a signal handler may fork within a transaction of its own thread."""
-_READ_LOCK = struct.pack("hhqqi4x", fcntl.F_RDLCK, os.SEEK_SET, 0x4000_0002, 510, 0)
+_READ_BYTES = 0x4000_0002, 510
 """The bytes that SQLite's readers lock (sqlite.org/fileformat.html, "The Lock-Byte Page")."""
 
 
@@ -140,9 +143,12 @@ class _Forks:
 def _block_checkpoints(path: str) -> int:
     """Lock the file as another process would, so that closing a connection leaves the log alone."""
     fd = os.open(path, os.O_RDONLY)
-    fcntl.fcntl(fd, fcntl.F_OFD_SETLKW, _READ_LOCK)
+    fcntl.fcntl(fd, fcntl.F_OFD_SETLKW, struct.pack("hhqqi4x", fcntl.F_RDLCK, os.SEEK_SET, *_READ_BYTES, 0))
     return fd
 
 
 _forks = _Forks()
-os.register_at_fork(before=_forks.before, after_in_parent=_forks.in_parent, after_in_child=_forks.in_child)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(
+        before=_forks.before, after_in_parent=_forks.in_parent, after_in_child=_forks.in_child
+    )

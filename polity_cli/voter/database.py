@@ -38,7 +38,8 @@ _CHECKPOINT_TIMEOUT_S = 0.1
 _thread_locks: dict[str, threading.Lock] = {}
 """A lock for each ledger's path, on which the threads of this process queue for a transaction. SQLite's own
 lock has no queue: a waiting thread would sleep for some milliseconds between attempts."""
-os.register_at_fork(after_in_child=_thread_locks.clear)  # their owners do not exist in the child
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_thread_locks.clear)  # the child lacks their owners
 
 
 class LedgerDb:

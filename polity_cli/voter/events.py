@@ -134,7 +134,11 @@ class Voter:
     def _report_change(self, query: m.Message) -> None:
         if isinstance(query, m.Accept | m.Stand | m.Announce):
             self._on_change(places.news_of(query.role, query.tenure))
-        elif isinstance(query, m.Renew) and places.is_place(query.role) and not query.lasts_s:
+        elif (
+            isinstance(query, m.Renew)
+            and places.is_place(query.role)
+            and (not query.lasts_s or query.node == places.ASKER)
+        ):
             self._on_change(query.role[: places.KEY_LENGTH])
 
     def _log_repeated(self, level: int, what: str, count: int, reason: str) -> None:

@@ -152,11 +152,18 @@ def _reconcile_if_due(state_dir: str, namespace: str, node: str) -> None:
 def _has_orphaned_roles(state_dir: str, namespace: str, node: str) -> bool:
     """Return whether a killed `polity run` has left a role behind that is due to be given back."""
     with os.scandir(state_dir) as entries:
-        if not any(entry.name.endswith(".run") and entry.stat().st_size for entry in entries):
+        if not any(entry.name.endswith(".run") and _has_content(entry) for entry in entries):
             return False
     from polity_cli.voter import run_locks  # noqa: PLC0415 - needed only while a run holds a role
 
     return any(map(run_locks.is_left_behind, run_locks.paths(state_dir, namespace, node)))
+
+
+def _has_content(entry: os.DirEntry[str]) -> bool:
+    try:
+        return entry.stat().st_size > 0
+    except FileNotFoundError:  # another process has removed an unused file
+        return False
 
 
 def _start_failover(state_dir: str, namespace: str, event: str) -> None:

@@ -1,6 +1,7 @@
 """The agent's side of `transport/lending.py`: its state directory, for processes without access to it."""
 
 import os
+from contextlib import suppress
 from io import FileIO
 
 from polity_cli.consensus.tenure import MAX_TERM, check_role
@@ -22,7 +23,11 @@ class Lender:
     def open_run_file(self, role: str) -> FileIO | None:
         flags = os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK
         try:
-            return FileIO(os.open(file_of_role(*self._place, role, "run"), flags, 0o600), "r+")
+            file = FileIO(os.open(file_of_role(*self._place, role, "run"), flags, 0o600), "r+")
+            with suppress(OSError):
+                if not os.fstat(file.fileno()).st_size:
+                    os.utime(file.fileno())  # or it might be removed as unused before the borrower locks it
+            return file
         except OSError as error:
             self._log("cannot open a run file for another user", error)
             return None

@@ -1,21 +1,24 @@
 """The locks of `polity run` and of failover on this node.
 
-Each role that was ever run here has a file in the state directory. A run keeps the file locked, and writes
+Each role that is in use here has a file in the state directory. A run keeps the file locked, and writes
 its role and term into it. The kernel releases the lock when the last process that holds it exits, but the
 content stays. So an unlocked file with content marks a role that was left behind: this node holds the role,
 but no run is alive.
 
 A process with another state directory borrows the file from the agent (`transport/lending.py`).
+
+A frozen block keeps its lock for ever. So each role has a *spare* lock, with a file and sockets of its own,
+which a block takes once the lease of the frozen block is over. As for two containers that share no lock, the
+leases then keep the two blocks apart (`run/handover.py`).
 """
 
 import errno
-import fcntl
 import hashlib
 import json
 import os
 import socket
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from itertools import count
 from time import time
 from typing import NamedTuple, Protocol
@@ -25,10 +28,18 @@ from polity_cli.errors import BadConfiguration
 from polity_cli.system import locks
 from polity_cli.system.files import make_private_folder
 
+with suppress(ImportError):  # `polity_cli.testing` runs on any system
+    import fcntl
+
 _RETRY_S = 30.0
 """The time between attempts to give back a role that was left behind."""
 _LOCK_TIMEOUT_S = 0.3
 """Other processes lock the file for an instant when they read it."""
+_UNUSED_S = 5.0
+"""An empty file is removed after this time. Earlier versions may lock a file that they have opened before its
+removal, but only within `_LOCK_TIMEOUT_S`."""
+_SPARE = "\n"
+"""Ends the name of a spare lock. No role has this character."""
 _CONTENT_BYTES = 400
 _ROLE_HASH_LENGTH = 16
 """The number of hex digits that stand for the role in the name of its file."""
@@ -70,6 +81,8 @@ class RunLock:
         self.fd = fd
         self.node_socket: int | None = None
         self.runner_socket: int | None = None
+        self.name = ""
+        """The name of `node_socket`, for `showing_command`."""
         self.is_block = False
         self.is_lent = False
         self._is_closed = False
@@ -127,9 +140,10 @@ class RunLock:
         """Close this process's descriptors after a fork. The parent keeps the lock."""
         if not self._is_closed:
             self._is_closed = True
-            for fd in (*self.fds, self.runner_socket):
+            os.close(self.fd)
+            for fd in (self.node_socket, self.runner_socket):
                 if fd is not None:
-                    os.close(fd)
+                    socket.close(fd)  # gevent's `os.close` would keep the name bound for a while
 
     def _save(self, record: RunRecord, *, is_durable: bool) -> None:
         fields: dict[str, object] = {"role": record.role, "term": record.term}
@@ -164,27 +178,55 @@ def lock_run(
     agent: str,
     is_block: bool = False,
     lender: AgentFiles | None = None,
+    passes_frozen: bool = False,
 ) -> RunLock | None:
     """Return the lock for running `role` on this node, or None if another process has it.
 
     `agent` is the Serf agent's address in the cluster, which distinguishes nodes of the same name. `lender`
-    is the node's `polity agent`. Raises BadConfiguration.
+    is the node's `polity agent`. With `passes_frozen`, one of the role's two locks may be taken. Raises
+    BadConfiguration.
     """
-    path = file_of_role(state_dir, namespace, node, role, "run")
-    agents_socket = file_of(state_dir, namespace, node, "socket")
-    if lender is None or (locks.is_writable(agents_socket) and locks.is_writable(state_dir)):
+    name, other = role, role + _SPARE
+    if passes_frozen and _is_bound(_runner_socket(namespace, node, name, agent)):
+        name, other = other, name
+    path = file_of_role(state_dir, namespace, node, name, "run")
+    if lender is None or _has_agents_files(state_dir, namespace, node):
         lock = _lock(path, create=True)
     else:
-        lock = _lock_lent(path, role, lender)
-    if lock is not None:
-        lock.is_block = is_block
-        try:
-            lock.node_socket = _bind(_node_socket(namespace, node, role, agent))
-            lock.runner_socket = _bind(_runner_socket(namespace, node, role, agent))
-        except BlockingIOError:
-            lock.close()
-            return None
-    return lock
+        lock = _lock_lent(path, name, lender)
+    if lock is None:
+        return None
+    lock.is_block, lock.name = is_block, _node_socket(namespace, node, name, agent)
+    with suppress(BlockingIOError):
+        lock.node_socket = _bind(lock.name)
+        lock.runner_socket = _bind(_runner_socket(namespace, node, name, agent))
+        if passes_frozen or not _is_bound(_runner_socket(namespace, node, other, agent)):
+            return lock
+    lock.close()
+    return None
+
+
+def term_of_block(
+    state_dir: str, namespace: str, node: str, role: str, *, agent: str, lender: AgentFiles | None
+) -> int:
+    """Return the term of the block that has one of the role's locks while the other is free; otherwise 0."""
+    names = [it for it in (role, role + _SPARE) if _is_bound(_runner_socket(namespace, node, it, agent))]
+    if len(names) != 1:
+        return 0
+    path = file_of_role(state_dir, namespace, node, names[0], "run")
+    is_own = _has_agents_files(state_dir, namespace, node)
+    with suppress(OSError):
+        fd = None if lender is None or is_own else lender.borrow(names[0])
+        if fd is None:
+            fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+        with closing(RunLock(path, fd)) as file:
+            record = file.record()
+        return record.term if record and record.is_block else 0
+    return 0
+
+
+def _has_agents_files(state_dir: str, namespace: str, node: str) -> bool:
+    return locks.is_writable(file_of(state_dir, namespace, node, "socket")) and locks.is_writable(state_dir)
 
 
 def lock_number(namespace: str, node: str, role: str, *, agent: str) -> tuple[int, int | None]:
@@ -209,7 +251,25 @@ def has_runner(namespace: str, node: str, role: str, *, agent: str) -> bool:
 
     Returns False if that cannot be determined.
     """
-    return _is_bound(_runner_socket(namespace, node, role, agent))
+    return any(_is_bound(_runner_socket(namespace, node, name, agent)) for name in (role, role + _SPARE))
+
+
+@contextmanager
+def showing_command(lock_name: str, term: int) -> Iterator[None]:
+    """Make `has_command` true meanwhile, or until this process is killed."""
+    fd = None
+    with suppress(BlockingIOError):
+        fd = _bind(_command_socket(lock_name, term)) if lock_name else None
+    try:
+        yield
+    finally:
+        if fd is not None:
+            os.close(fd)
+
+
+def has_command(namespace: str, node: str, role: str, term: int, *, agent: str) -> bool:
+    """Return whether the command of this term runs. Returns False if that cannot be determined."""
+    return _is_bound(_command_socket(_node_socket(namespace, node, role, agent), term))
 
 
 def has_waiter(namespace: str, node: str, role: str, number: int, *, agent: str) -> bool:
@@ -235,6 +295,10 @@ def _node_socket(namespace: str, node: str, role: str, agent: str) -> str:
 
 def _runner_socket(namespace: str, node: str, role: str, agent: str) -> str:
     return f"{_node_socket(namespace, node, role, agent)} runner"
+
+
+def _command_socket(lock_name: str, term: int) -> str:
+    return f"{lock_name} {term}"
 
 
 def _sha256(text: str) -> str:
@@ -273,22 +337,39 @@ def orphans(state_dir: str, namespace: str, node: str) -> Iterator[tuple[str, in
     """Yield role, term and lock of each role that a killed run has left behind.
 
     Each lock is released when the iteration continues. Term 0 means that the run was killed before it knew
-    its term.
+    its term. This also removes the files of roles that are no longer used.
     """
     for path in paths(state_dir, namespace, node):
-        lock = _lock(path, create=False) if os.path.getsize(path) else None
+        try:
+            stat = os.stat(path)
+        except FileNotFoundError:
+            continue
+        lock = _lock(path, create=False) if stat.st_size or _is_unused(stat) else None
         if lock is None:
             continue
         try:
             held = lock.read()
             if held is not None:
                 yield (*held, lock)
+            elif _is_unused(os.fstat(lock.fd)):
+                with suppress(OSError):
+                    os.unlink(path)  # under the lock, so that the next process to lock it notices
         finally:
             lock.close()
 
 
+def remove_unused(state_dir: str, namespace: str, node: str) -> None:
+    """Remove the files of roles that are no longer used, and leave the orphans to others."""
+    for _ in orphans(state_dir, namespace, node):
+        pass
+
+
+def _is_unused(stat: os.stat_result) -> bool:
+    return not stat.st_size and abs(time() - stat.st_mtime) > _UNUSED_S
+
+
 def paths(state_dir: str, namespace: str, node: str) -> list[str]:
-    """Return the files of all roles that were ever run on this node."""
+    """Return the files of the roles that are in use on this node."""
     prefix, suffix = file_of(state_dir, namespace, node, ""), ".run"
     try:
         files = [os.path.join(state_dir, name) for name in sorted(os.listdir(state_dir))]
@@ -329,6 +410,7 @@ def is_left_behind(path: str) -> bool:
 def _lock_lent(path: str, role: str, lender: AgentFiles) -> RunLock | None:
     """Lock the agent's run file, or else the file at `path`."""
     fd = lender.borrow(role)
+    is_borrowed = fd is not None
     if fd is None:
         try:
             return _lock(path, create=True)
@@ -340,6 +422,9 @@ def _lock_lent(path: str, role: str, lender: AgentFiles) -> RunLock | None:
     fd = locks.acquire_open(fd, _LOCK_TIMEOUT_S)
     if fd is None:
         return None
+    if is_borrowed and not os.fstat(fd).st_nlink:  # the agent has just removed it
+        os.close(fd)
+        return _lock_lent(path, role, lender)
     lock = RunLock("the run file in the state directory of `polity agent`", fd)
     lock.is_lent = True
     return lock

@@ -10,7 +10,7 @@ import sqlite3
 import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from time import monotonic, sleep
+from time import monotonic
 
 from polity_cli.config.paths import escaped, file_of
 from polity_cli.consensus.ballot import ID_BYTES
@@ -18,6 +18,7 @@ from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
 from polity_cli.errors import BadInput, LedgerError, Unfit
+from polity_cli.system.clock import sleep
 from polity_cli.system.locks import restrict_to_writers
 from polity_cli.system.shortage import shortage
 from polity_cli.voter.connection import Connection

@@ -20,6 +20,7 @@ from polity_cli.client.addresses import Contact
 from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
+from polity_cli.consensus.drain_marks import is_mark
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import Announce
 from polity_cli.consensus.names import as_seen, composed
@@ -220,7 +221,8 @@ class Poller:
             self._log.warning("too many changes are pending: dropped %d superseded changes", self._dropped)
 
     def _is_new(self, role: str, term: int) -> bool:
-        is_watched = not self._roles or bool({composed(role), as_seen(role)} & self._roles)
+        is_named = bool({composed(role), as_seen(role)} & (self._roles or set()))
+        is_watched = is_named or not (self._roles or is_mark(role))
         return is_watched and term > (self._outbox.last_term(self._outbox.polity, role) or 0)
 
     def _log_failure(self, error: PolityError) -> None:
@@ -252,6 +254,8 @@ def _read_roles(session: Session, roles: frozenset[str] | None, last_term: LastT
     electorate = session.electorate(deadline=Deadline(DEFAULT_TIMEOUT_S))
     polity = electorate.polity.hex()
     tenures = session.holders(roles, deadline=Deadline(DEFAULT_TIMEOUT_S))
+    if roles is None:
+        tenures = {role: tenure for role, tenure in tenures.items() if not is_mark(role)}
     if not tenures:
         yield Reading(polity, "", 0, None)
     for role, tenure in tenures.items():

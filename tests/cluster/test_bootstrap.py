@@ -23,6 +23,8 @@ from tests.cluster.commands import (
 )
 from tests.support.clusters import ClusterFactory
 
+pytestmark = pytest.mark.slow
+
 USAGE = 2
 
 
@@ -167,7 +169,6 @@ def test_founding_on_all_nodes_at_once_gives_one_polity(cluster: ClusterFactory)
 ROUNDS = 10
 
 
-@pytest.mark.slow
 def test_the_next_founding_completes_or_adopts_a_killed_one(cluster: ClusterFactory) -> None:
     draw = random.Random(1)
     results = set()
@@ -226,7 +227,6 @@ def test_a_paused_founder_adopts_the_polity_that_another_node_founded(cluster: C
     assert_one_polity(nodes, other.data["polity"])
 
 
-@pytest.mark.slow
 def test_commands_name_both_of_two_joined_polities(
     cluster: ClusterFactory,
 ) -> None:

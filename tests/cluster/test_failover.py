@@ -138,22 +138,26 @@ def test_agents_take_over_the_configured_roles(cluster: ClusterFactory, tmp_path
 HOOK = shlex.quote(str(Path(sys.executable).parent / "polity-hook"))
 
 
-def hooks(*events: str) -> dict[str, object]:
+def hooks(*events: str, before: str = "") -> dict[str, object]:
     """Serf's configuration with the hook for queries, user events and these events."""
-    return {"event_handlers": [f"{kind}={HOOK}" for kind in ("query:polity", "user:polity", *events)]}
+    return {"event_handlers": [f"{kind}={before}{HOOK}" for kind in ("query:polity", "user:polity", *events)]}
 
 
 @pytest.mark.slow
-def test_without_agents_the_hooks_start_the_take_over(cluster: ClusterFactory, tmp_path: Path) -> None:
+@pytest.mark.alone
+def test_without_agents_even_slow_hooks_start_the_take_over(cluster: ClusterFactory, tmp_path: Path) -> None:
     text = "[roles.soon]\ntakeover_delay = 0\n[roles.slow]\ntakeover_delay = 3600\n"
     events = "member-join,member-failed,member-leave,member-reap"
-    nodes = founded(cluster(4, voters="hook", env=configured(tmp_path, text), serf_config=hooks(events)))
+    busy = tmp_path / "busy"
+    config = hooks(events, before=f"test -e {shlex.quote(str(busy))} && sleep 0.8; ")
+    nodes = founded(cluster(4, voters="hook", env=configured(tmp_path, text), serf_config=config))
     n1, n2, n3, _ = nodes.nodes
     hold(n1, "soon")
     hold(n1, "slow")
+    busy.touch()
     n1.kill()
     wait_for(lambda: holder(n2, "soon") in ("n2", "n3", "n4"), PATIENCE_S, "a successor")
-    # Hooks are slow on a busy machine.
+    busy.unlink()
     assert ask(n3, "who", "slow", "--timeout", "60").data["holder"] == "n1"
     # On each node a process still waits for the delay of `slow`.
     again = n2.polity("succeed")

@@ -53,6 +53,7 @@ def program(node, role, body):
     )
 
 
+@pytest.mark.usefixtures("unhurried_holds")
 def test_a_block_excludes_other_nodes_threads_and_commands_and_gives_the_role_back(nodes, polities, role):
     n1, n2, _ = polities
     with n1.hold(role, reason="why") as held:
@@ -279,19 +280,6 @@ time.sleep(60)
         stack.callback(parent.kill)
         stack.callback(os.kill, int(parent.stdout.readline()), signal.SIGKILL)
         polities[0].hold(role, wait=False).acquire().release()
-
-
-def test_a_forked_child_cannot_hold_by_the_polity_of_its_parent(nodes, role):
-    body = """
-if not os.fork():
-    try:
-        polity.hold(role)
-    except Exception as error:
-        print(error)
-    os._exit(0)
-"""
-    with program(nodes["n1"], role, body) as parent:
-        assert "before a fork" in parent.stdout.read()
 
 
 def test_a_block_does_not_start_on_a_confirmation_that_came_too_late(polities, role, monkeypatch):

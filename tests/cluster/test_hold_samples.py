@@ -1,19 +1,18 @@
-"""The samples of `Polity.hold`, unchanged, on three nodes."""
+"""The samples for asyncio and Celery beat, unchanged, on three nodes."""
 
-import os
 import re
-import signal
 import sys
 from contextlib import closing
 from importlib.util import find_spec
+from itertools import groupby
 from pathlib import Path
-from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.devcluster.children import Children
 from tests.cluster.commands import founded
+from tests.cluster.waiters import waiting
 from tests.support.needs import demand
 
 SAMPLES = Path(__file__).parents[2] / "docs" / "samples"
@@ -32,56 +31,22 @@ def log(tmp_path):
 
 
 @pytest.fixture
-def start(nodes, log):
+def start(nodes, log, tmp_path):
     """Starts Python with these arguments on each node. All write to the log."""
     with closing(Children()) as children, log.open("a") as file:
         yield lambda *args: {
-            node.name: children.spawn([sys.executable, *args], env=node.env, stdout=file, stderr=file)
+            node.name: children.spawn(
+                [sys.executable, *args],
+                env=node.env | {"PYTHONPATH": str(tmp_path)},
+                stdout=file,
+                stderr=file,
+            )
             for node in nodes.nodes
         }
 
 
 def holder(nodes, role):
     return nodes["n1"].polity("who", role).stdout.split()[0]
-
-
-@pytest.mark.slow
-def test_one_gunicorn_worker_schedules_through_a_kill_a_reload_and_a_stop(nodes, log, start):
-    demand(None if find_spec("gunicorn") else "there is no gunicorn here; `scripts/setup --all` installs it")
-    config = str(SAMPLES / "gunicorn.conf.py")
-    masters = start(
-        "-m", "gunicorn", "-c", config, "--preload", "-b", "127.0.0.1:0", "wsgiref.simple_server:demo_app"
-    )
-
-    def ticks():
-        found = re.findall(r"\[(\d+)\] \[INFO\] scheduling in term (\d+)", log.read_text())
-        return [(int(term), int(pid)) for pid, term in found]
-
-    def next_scheduler(after):
-        wait_for(lambda: ticks() and ticks()[-1][0] > after, _LIMIT_S, "a worker to schedule")
-        return ticks()[-1]
-
-    term, pid = next_scheduler(0)
-    wait_for(lambda: log.read_text().count("Booting worker") == 12, _LIMIT_S, "all workers")
-    for url in re.findall(r"Listening at: (\S+)", log.read_text()):
-        with build_opener(ProxyHandler({})).open(url, timeout=_LIMIT_S) as page:
-            assert page.status == 200
-    os.kill(pid, signal.SIGKILL)
-    term, _ = next_scheduler(term)
-    masters[holder(nodes, "scheduler")].send_signal(signal.SIGHUP)
-    term, _ = next_scheduler(term)
-    stopped = masters[holder(nodes, "scheduler")]
-    stopped.terminate()
-    next_scheduler(term)
-    stopped.wait(_LIMIT_S)  # a second TERM would kill it while Python exits and has no handlers any more
-    for master in masters.values():
-        master.terminate()
-    assert [master.wait(_LIMIT_S) for master in masters.values()] == [0, 0, 0]
-
-    terms = [term for term, _ in ticks()]
-    assert (terms, len(set(ticks()))) == (sorted(terms), len(set(terms)))
-    assert "Traceback" not in log.read_text()
-    assert "vacant" in nodes["n1"].polity("who", "scheduler").stderr
 
 
 def test_the_asyncio_service_stops_before_its_successor_starts(nodes, log, start):
@@ -99,4 +64,41 @@ def test_the_asyncio_service_stops_before_its_successor_starts(nodes, log, start
     wait_for(lambda: len(lines()) >= 5, _LIMIT_S, "a successor after TERM")
     assert [what for what, _ in lines()] == ["started", "stopped", "started", "stopped", "started"]
     assert [service.poll() for service in services.values()] == [None, None]
+    assert "Traceback" not in log.read_text()
+
+
+_TASKS = """
+import os
+from celery import Celery, signals
+
+app = Celery(broker="memory://")
+app.on_after_finalize.connect(lambda **_: app.add_periodic_task(0.1, app.signature("report")), weak=False)
+signals.after_task_publish.connect(lambda **_: os.write(1, b"sent by %d\\n" % os.getpid()), weak=False)
+"""
+
+
+@pytest.mark.slow
+def test_one_celery_beat_sends_tasks_through_a_transfer_a_stop_and_a_kill(nodes, log, start, tmp_path):
+    demand(None if find_spec("celery") else "there is no Celery here; `scripts/setup --all` installs it")
+    (tmp_path / "tasks.py").write_text(_TASKS)
+    beats = start(str(SAMPLES / "celery_beat.py"))
+    names = {str(process.pid): name for name, process in beats.items()}
+
+    def senders(count):
+        def found():
+            return [names[pid] for pid, _ in groupby(re.findall(r"sent by (\d+)", log.read_text()))]
+
+        wait_for(lambda: len(found()) >= count, _LIMIT_S, f"sender number {count}")
+        return found()
+
+    wait_for(lambda: len(waiting(nodes["n1"], "beat")) == 2, _LIMIT_S, "two standbys")
+    (first,) = senders(1)
+    second = min(beats.keys() - {first})
+    assert nodes["n1"].polity("transfer", "beat", "--to", second).returncode == 0
+    assert senders(2) == [first, second]
+    beats[second].terminate()
+    assert beats[second].wait(_LIMIT_S) == 0
+    _, _, third = senders(3)
+    beats[third].kill()
+    assert senders(4) == [first, second, third, *(beats.keys() - {second, third})]
     assert "Traceback" not in log.read_text()

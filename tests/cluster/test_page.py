@@ -209,3 +209,21 @@ def test_the_page_says_what_is_and_what_to_do(cluster, tmp_path):
             look_when(f"{text_of('#headline')} == 'db1 cannot reach a quorum.'", "cut-off")
             assert "or db1 itself is cut off and the others carry on" in browser.run(text_of("#detail"))
             assert "help" not in browser.run(cells("scheduler"))
+
+
+@pytest.mark.slow
+def test_the_page_shows_drains_and_pauses_with_their_reasons(nodes, url, tmp_path):
+    n1, n2, _ = nodes.nodes
+    ask(n1, "elect", "db")
+    assert n1.polity("pause", "db", "--reason", HOSTILE).returncode == 0
+    assert n2.polity("drain", "--reason", "new kernel").returncode == 0
+    assert [row["role"] for row in status(url)["roles"]] == ["db"]
+    with Browser(tmp_path / "profile") as browser:
+        browser.open(url)
+        browser.wait_for("document.querySelectorAll('#maintenance li').length == 2")
+        shown = browser.run("document.querySelector('#maintenance').innerText")
+        assert all(text in shown for text in ("n2 is drained", "new kernel", "db is paused", HOSTILE))
+        text = browser.run("document.body.innerText")
+        assert not any(word in text for word in ("polity:drained", "(paused)", "unknown to Serf"))
+        assert browser.run("document.images.length") == 0
+        check_appearance(browser, tmp_path / "maintenance")

@@ -26,6 +26,8 @@ from tests.support.clusters import ClusterFactory
 from tests.support.privileges import AS_NOBODY
 from tests.support.shapes import mismatches
 
+pytestmark = pytest.mark.slow
+
 USAGE = 2
 
 
@@ -135,7 +137,6 @@ def test_one_node_runs_the_command_and_others_exit_or_wait(nodes: DevCluster, tm
             assert (code, out) == (0, "mine\n")
 
 
-@pytest.mark.slow
 def test_the_role_is_given_back_after_a_second_signal(nodes: DevCluster, tmp_path: Path) -> None:
     """Like Ctrl-C pressed twice: the second signal is meant for the command."""
     n1, n2, _ = nodes.nodes
@@ -150,7 +151,6 @@ def test_the_role_is_given_back_after_a_second_signal(nodes: DevCluster, tmp_pat
         assert ask(n2, "who", "job").code == VACANT
 
 
-@pytest.mark.slow
 def test_a_blocked_stderr_does_not_keep_a_run_from_ending(nodes: DevCluster, tmp_path: Path) -> None:
     """Ctrl-S can block a terminal. A run that waited for it would keep the role forever."""
     n1, n2, _ = nodes.nodes
@@ -178,7 +178,6 @@ def test_a_blocked_stderr_does_not_keep_a_run_from_ending(nodes: DevCluster, tmp
             assert end(run_again)[:2] == (0, "again\n")
 
 
-@pytest.mark.slow
 def test_a_second_run_on_the_same_node_exits_at_once(nodes: DevCluster, tmp_path: Path) -> None:
     """Like on any other node. If it waited, the job would run twice."""
     text = f"echo $$ >{tmp_path}/started; until [ -e {tmp_path}/enough ]; do sleep 0.1; done"
@@ -194,7 +193,6 @@ def test_a_second_run_on_the_same_node_exits_at_once(nodes: DevCluster, tmp_path
         assert end(first)[0] == OK
 
 
-@pytest.mark.slow
 def test_runs_with_other_settings_on_the_same_node_exclude_each_other(
     nodes: DevCluster, tmp_path: Path
 ) -> None:
@@ -266,7 +264,6 @@ def test_the_command_starts_on_another_node_after_the_first_one_ended(
     assert ask(n3, "who", "job").code == VACANT
 
 
-@pytest.mark.slow
 def test_without_new_privileges_a_command_can_always_be_ended(
     nodes: DevCluster, tmp_path: Path, sudo: str
 ) -> None:
@@ -300,7 +297,6 @@ def test_without_new_privileges_a_command_can_always_be_ended(
         assert (code, "gains privileges" in err, "sudo polity run" in err) == (USAGE, True, True)
 
 
-@pytest.mark.slow
 def test_a_command_that_its_user_may_not_end_is_named(nodes: DevCluster, tmp_path: Path, sudo: str) -> None:
     n1, n2, _ = nodes.nodes
     left = tmp_path / "left"
@@ -322,7 +318,6 @@ def test_a_command_that_its_user_may_not_end_is_named(nodes: DevCluster, tmp_pat
     assert re.search(rf"cannot end .*sh \(process {pid}, user root\).* may then start its command", err), err
 
 
-@pytest.mark.slow
 def test_other_nodes_wait_for_processes_that_could_not_be_ended(
     nodes: DevCluster, tmp_path: Path, sudo: str
 ) -> None:
@@ -341,7 +336,6 @@ def test_other_nodes_wait_for_processes_that_could_not_be_ended(
         os.kill(pid_in(left), signal.SIGKILL)
 
 
-@pytest.mark.slow
 def test_the_next_run_of_a_user_waits_for_processes_of_root_that_a_killed_run_may_have_left(
     cluster: ClusterFactory, tmp_path: Path, sudo: str
 ) -> None:
@@ -363,7 +357,6 @@ def test_the_next_run_of_a_user_waits_for_processes_of_root_that_a_killed_run_ma
             os.kill(pid, signal.SIGKILL)
 
 
-@pytest.mark.slow
 def test_after_a_holder_died_the_next_run_waits_for_its_time_limits(
     cluster: ClusterFactory, tmp_path: Path
 ) -> None:
@@ -381,7 +374,6 @@ def test_after_a_holder_died_the_next_run_waits_for_its_time_limits(
     assert start_in(second)[1] > last_alive(first)
 
 
-@pytest.mark.slow
 def test_a_dead_holder_is_reported_despite_conflict_exit_code_0(
     cluster: ClusterFactory,
 ) -> None:
@@ -403,7 +395,6 @@ def test_a_dead_holder_is_reported_despite_conflict_exit_code_0(
     assert findings["roles"]["text"] == "n1 holds job (term 1), and is failed in Serf"
 
 
-@pytest.mark.slow
 def test_a_run_interrupted_before_its_start_gives_the_role_back(nodes: DevCluster, tmp_path: Path) -> None:
     n1, n2, n3 = nodes.nodes
     before, started = tmp_path / "before", tmp_path / "started"
@@ -429,7 +420,6 @@ def test_a_run_interrupted_before_its_start_gives_the_role_back(nodes: DevCluste
     assert start_in(started)[1] > last_alive(before)
 
 
-@pytest.mark.slow
 def test_without_an_earlier_run_the_command_starts_at_once(nodes: DevCluster) -> None:
     n1, n2, _ = nodes.nodes
     assert ask(n1, "elect", "job").code == OK
@@ -438,7 +428,6 @@ def test_without_an_earlier_run_the_command_starts_at_once(nodes: DevCluster) ->
         assert end(run) == (OK, "", "")
 
 
-@pytest.mark.slow
 def test_a_tenure_without_a_start_does_not_end_the_wait_for_an_earlier_run(
     nodes: DevCluster, tmp_path: Path
 ) -> None:
@@ -460,7 +449,6 @@ def test_a_tenure_without_a_start_does_not_end_the_wait_for_an_earlier_run(
     assert (term, started > last_alive(first)) == (7, True)
 
 
-@pytest.mark.slow
 def test_the_end_of_one_run_is_not_taken_for_the_end_of_the_next(nodes: DevCluster, tmp_path: Path) -> None:
     n1, n2, n3 = nodes.nodes
     first, second = tmp_path / "first", tmp_path / "second"
@@ -479,7 +467,6 @@ def test_the_end_of_one_run_is_not_taken_for_the_end_of_the_next(nodes: DevClust
     assert start_in(second)[1] > last_alive(first)
 
 
-@pytest.mark.slow
 def test_without_a_quorum_the_command_ends_in_time(nodes: DevCluster, tmp_path: Path) -> None:
     n1, n2, n3 = nodes.nodes
     started = tmp_path / "started"
@@ -499,7 +486,6 @@ def test_without_a_quorum_the_command_ends_in_time(nodes: DevCluster, tmp_path: 
     assert ask(n1, "who", "job", "--cached").data["holder"] == "n1", "without a quorum the role cannot change"
 
 
-@pytest.mark.slow
 def test_the_next_run_gives_back_a_role_that_the_last_one_could_not(
     cluster: ClusterFactory, tmp_path: Path
 ) -> None:
@@ -524,7 +510,6 @@ def test_the_next_run_gives_back_a_role_that_the_last_one_could_not(
     assert ask(n2, "who", "job").code == VACANT
 
 
-@pytest.mark.slow
 def test_a_second_polity_in_the_cluster_does_not_end_a_command(
     cluster: ClusterFactory, tmp_path: Path
 ) -> None:
@@ -568,8 +553,8 @@ def test_after_the_runner_is_killed_its_command_ends_and_the_role_is_given_back(
                 os.utime(path, (killed - 60, killed - 60))
         wait_for(lambda: ask(n2, "who", "job").code == VACANT, 30, "the role to be given back")
         if voters == "agent":
-            left = list(Path(n1.state_dir).glob("*.run"))
-            wait_for(lambda: all(path.read_bytes() == b"" for path in left), 20, "the agent to clear up")
+            folder = Path(n1.state_dir)
+            wait_for(lambda: not any(map(Path.read_bytes, folder.glob("*.run"))), 20, "the agent to clear up")
 
 
 def test_a_signal_ends_the_wait_for_a_quorum_to_give_the_role_back(nodes: DevCluster, tmp_path: Path) -> None:
@@ -679,7 +664,6 @@ def test_each_slot_runs_once_in_the_whole_cluster(nodes: DevCluster, tmp_path: P
     assert ask(n2, "who", "job").data["slot"] == slots[-1]
 
 
-@pytest.mark.slow
 def test_slot_ids_run_in_order_and_do_not_wait(nodes: DevCluster, tmp_path: Path) -> None:
     n1, n2, _ = nodes.nodes
     for node, slot, code in (
@@ -722,7 +706,6 @@ def test_slot_ids_run_in_order_and_do_not_wait(nodes: DevCluster, tmp_path: Path
     assert (told.code, fates[-2:]) == (OK, [("2027-W1", "cut_off"), ("2027-W2", "ended")])
 
 
-@pytest.mark.slow
 def test_a_node_that_still_holds_the_role_can_run_the_next_slot(nodes: DevCluster) -> None:
     n1, n2, _ = nodes.nodes
     held = ask(n1, "elect", "job").data

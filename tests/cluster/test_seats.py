@@ -1,8 +1,10 @@
 """Several holders at once on real nodes, and the sample of a rolling reboot."""
 
 import os
+import re
 import shlex
 import signal
+import subprocess
 import sys
 from contextlib import closing
 from pathlib import Path
@@ -11,15 +13,8 @@ import pytest
 
 from polity_cli import LostElection, Polity
 from polity_cli.devcluster.children import Children
-from tests.cluster.commands import ask, founded
-from tests.cluster.waiters import waiting
+from tests.cluster.commands import founded
 from tests.docs.command_lines import ROOT
-
-
-def script_of(unit):
-    """The commands of a sample unit, as a shell would chain them."""
-    lines = (ROOT / "docs" / "samples" / unit).read_text().splitlines()
-    return " && ".join(line.removeprefix("ExecStart=") for line in lines if line.startswith("ExecStart="))
 
 
 def test_blocks_take_seats(cluster):
@@ -34,41 +29,21 @@ def test_blocks_take_seats(cluster):
             assert (third.role, third.term) == ("pool#2", 3)
 
 
-def test_a_rolling_reboot_halts_at_nodes_that_stay_sick(cluster, tmp_path):
-    nodes = founded(cluster(5, voters="agent"), "--min-votes", "3")
-    for name, line in (("systemctl", f'touch "{tmp_path}/$NODE.$1"'), ("check-health", 'test "$IS_WELL"')):
-        (tmp_path / name).write_text(f"#!/bin/sh\n{line}\n")
-        (tmp_path / name).chmod(0o755)
-
-    def start(node, unit, **more):
-        path = f"{tmp_path}:{Path(sys.executable).parent}:{os.defpath}"
-        env = {**node.env, "PATH": path, "NODE": node.name, **more}
-        return children.spawn(["sh", "-c", script_of(unit)], env=env, stdout=None, stderr=None)
-
-    def rebooted():
-        return sorted(path.stem for path in tmp_path.glob("*.reboot"))
-
-    def boot(name, is_well):
-        return start(nodes[name], "reboot-done.service", IS_WELL="yes" * is_well).wait(60)
-
-    with closing(Children()) as children:
-        for count, node in enumerate(nodes.nodes, 1):
-            start(node, "reboot-in-turn.service")
-            nodes.wait_for(
-                lambda n=count, it=node: len(rebooted() + waiting(it, "reboot")) >= n, 60, "its run"
-            )
-        nodes["n2"].kill()
-        nodes["n2"].restart()
-        assert [boot(name, is_well=False) for name in ("n1", "n2", "n3")] == [1, 1, 1]
-        shown = ask(nodes["n5"], "who", "reboot", "--max", "3").data
-        assert [seat["holder"] for seat in shown["seats"]] == rebooted() == ["n1", "n2", "n3"]
-        assert shown["waiting"] == ["n4", "n5"]
-        assert boot("n3", is_well=True) == 0
-        nodes.wait_for(lambda: "n4" in rebooted(), 60, "the next reboot")
-        assert boot("n3", is_well=True) == 3
-        assert "n5" not in rebooted()
-        assert boot("n4", is_well=True) == 0
-        nodes.wait_for(lambda: "n5" in rebooted(), 60, "the last reboot")
+@pytest.mark.slow
+@pytest.mark.parametrize("seats", [1, 3])
+def test_the_sample_lets_one_of_three_voters_reboot_whatever_max_says(cluster, seats):
+    nodes = founded(cluster(3, voters="agent"), "--min-votes", "2")
+    unit = (ROOT / "docs" / "samples" / "reboot-in-turn.service").read_text()
+    line = re.findall(r"^ExecStart=(polity .*)", unit, re.MULTILINE)[0]
+    assert "--max 1 " in line
+    # Those that may not reboot would wait for long.
+    brief = line.replace("--max 1 --wait", f"--max {seats} --wait-for 2") + " --timeout 2"
+    path = f"{Path(sys.executable).parent}:{os.defpath}"
+    codes = [
+        subprocess.run(shlex.split(it), env={**node.env, "PATH": path}, timeout=60).returncode
+        for node, it in zip(nodes.nodes, (line, brief, brief), strict=True)
+    ]
+    assert codes == [0, 3, 3]
 
 
 @pytest.mark.slow

@@ -7,7 +7,7 @@ import pytest
 from polity_cli.devcluster import wait_for
 from tests.support.commands import answer_of
 from tests.support.forked_commands import run_on
-from tests.support.releases import BEFORE_TAKE_OVER, RELEASES, exported, use
+from tests.support.releases import BEFORE_STATUS, BEFORE_TAKE_OVER, exported, use
 
 pytestmark = pytest.mark.slow
 
@@ -53,7 +53,7 @@ def test_earlier_versions_raise_no_alarm_and_see_no_record(cluster, tmp_path):
     new, old = cluster(2, voters="agent").nodes
     assert run_on(new, "found", "--expect", "2", "--min-votes", "2", "--wait").returncode == 0
     assert run_on(new, "run", "web", "--wait", "--lease", "10", "--", "true").returncode == 0
-    for commit in RELEASES:
+    for commit in BEFORE_STATUS:
         use(old, exported(commit, tmp_path))
         assert old.polity("run", commit, "--wait", "--", "false").returncode == 1
         for words in (["roles"], ["roles", "--cached"], ["doctor"]):
@@ -65,7 +65,7 @@ def test_earlier_versions_raise_no_alarm_and_see_no_record(cluster, tmp_path):
                 shown.append(watching.stdout.readline())
                 assert shown[-1], watching.stderr.read()
             assert "polity:use" not in "".join(shown)
-    locks = dict.fromkeys(RELEASES, "vacant")
+    locks = dict.fromkeys(BEFORE_STATUS, "vacant")
     assert states(new) == (0, locks | {"web": "finished"})
 
     use(old, tmp_path / BEFORE_TAKE_OVER)

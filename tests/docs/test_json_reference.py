@@ -35,7 +35,7 @@ def test_every_command_with_json_is_in_the_table() -> None:
         ({"command": "roles", "roles": {}, "seconds": 1}, "roles is no list: {}"),
         ({"command": "roles", "roles": []}, "seconds is missing"),
         ({"command": "roles", "roles": [], "seconds": True}, "seconds is no number: True"),
-        ({"command": "roles", "roles": [], "seconds": 1, "x": 1}, "x is not in the table"),
+        ({"command": "roles", "roles": [], "drained": [], "seconds": 1, "x": 1}, "x is not in the table"),
         ({"command": "doctor", "outcome": "ill", "findings": []}, "outcome is no fit|unfit: 'ill'"),
         ({"command": "elect", "outcome": "error", "error": "x", "hint": ""}, "exit_code is missing"),
     ],

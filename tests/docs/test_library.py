@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import re
+import shutil
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -21,8 +24,23 @@ def _examples() -> list[str]:
     return _EXAMPLE.findall(_PAGE.read_text(encoding="utf-8"))
 
 
+@pytest.fixture(scope="module", params=["this", pytest.param("newest", marks=pytest.mark.slow)])
+def python(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The Python of the tests, or the newest one of conda-forge with polity in it."""
+    if request.param == "this":
+        return Path(sys.executable)
+    if not shutil.which("micromamba"):
+        pytest.skip("the newest Python is not here: the PATH has no micromamba")
+    folder = tmp_path_factory.mktemp("python") / "env"
+    channel = ("--override-channels", "--channel", "conda-forge")
+    subprocess.run(["micromamba", "create", "-yq", "--prefix", folder, *channel, "python", "pip"], check=True)
+    subprocess.run([folder / "bin/python", "-m", "pip", "--quiet", "install", _PAGE.parents[1]], check=True)
+    return folder / "bin/python"
+
+
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[DevCluster]:
+def cluster(python: Path) -> Iterator[DevCluster]:
+    """A new cluster for each Python, because the examples print terms."""
     with DevCluster(5, voters="agent") as made:
         for node in made.nodes:
             wait_for(
@@ -40,13 +58,15 @@ def test_there_are_examples() -> None:
 
 
 @pytest.mark.parametrize("number", range(len(_examples())))
-def test_an_example_does_what_the_page_says(
-    number: int, cluster: DevCluster, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_an_example_does_what_the_page_says(number: int, cluster: DevCluster, python: Path) -> None:
     code = _examples()[number]
-    for name, value in cluster["n1"].env.items():
-        monkeypatch.setenv(name, value)
     line = _PAGE.read_text(encoding="utf-8").split(code)[0].count("\n")
-    exec(compile("\n" * line + code, str(_PAGE), "exec"), {"__name__": "example"})
-    if printed := _PRINTED.findall(code):
-        assert capsys.readouterr().out.splitlines() == printed
+    done = subprocess.run(
+        [python, "-I", "-W", "error::DeprecationWarning", "-c", "\n" * line + code],
+        env=cluster["n1"].env,
+        capture_output=True,
+        text=True,
+        timeout=120,
+    )
+    assert (done.returncode, done.stdout.splitlines()) == (0, _PRINTED.findall(code)), done.stderr
+    assert "Traceback" not in done.stderr

@@ -92,8 +92,8 @@ def test_an_example_of_json_has_the_documented_shape(answer: dict[str, object]) 
     assert mismatches(answer) == []
 
 
-def test_the_tests_and_scenarios_that_the_protocol_names_exist() -> None:
-    table = _text(ROOT / "docs" / "protocol.md").partition("| claim | checked by |")[2].partition("\n\n")[0]
+def test_the_tests_and_scenarios_of_each_claim_exist() -> None:
+    table = _text(ROOT / "tests" / "README.md").partition("| claim | checked by |")[2].partition("\n\n")[0]
     named = [
         name for row in table.splitlines()[2:] for name in re.findall(r"`(\w[\w/.]+)`", row.split(" | ")[1])
     ]
@@ -102,3 +102,8 @@ def test_the_tests_and_scenarios_that_the_protocol_names_exist() -> None:
     assert [
         name for name in named if not (ROOT / name if "/" in name else scenarios / f"{name}.txt").is_file()
     ] == []
+
+
+def test_the_manual_stays_short() -> None:
+    """Words are counted as by `wc -w`, with the generated pages."""
+    assert sum(len(_text(page).split()) for page in PAGES) < 26_000, "cut as much as you add"

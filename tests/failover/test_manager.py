@@ -113,7 +113,7 @@ def test_no_holder_is_replaced_until_a_quorum_has_been_back_for_a_while(with_job
 def test_failed_attempts_are_repeated_and_logged_ever_more_rarely(with_job):
     cluster = with_job(20.0)
     cluster.at(20.0, cluster.down.add, "n3")
-    managed = manage(cluster, until_s=165.0, takeover_delay=0)  # the eighth attempt ends at about 145
+    managed = manage(cluster, until_s=213.0, takeover_delay=0)  # the eighth attempt ends at about 193
     failures = [line for line in managed.log if "not taken over" in line]
     assert managed.actions == []
     assert [line.split("(")[1].split()[0] for line in failures] == ["1", "2", "4", "8"]

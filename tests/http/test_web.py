@@ -87,7 +87,7 @@ def test_the_page_shows_idle_roles_and_waiters(show):
         ROW | {"idle": "no_run", "waiting": ["n1"], "recall": "polity recall '<i>  `a`'"},
     ]
     problem = Problem(Level.ERROR, "idle", "web", "<i>web</i> is idle", "see `polity log web`")
-    work = Work([problem], [Service("web", "idle", ["n2"], 1, AT, [], {})]).data()
+    work = Work([problem], [Service("web", "idle", ["n2"], 1, AT, [], {}, [])]).data()
     browser = show(roles=roles, work=work, electorate=STATUS["electorate"] | {"voters": VOTERS[:2]})
     assert browser.run("document.querySelector('#state').className") == "trouble"
     assert browser.run("document.title") == "Work is not being done: web · polity"

@@ -23,6 +23,7 @@ def answer(command: str, outcome: str, **keys: Any) -> dict[str, Any]:
             "term": None,
             "source": "quorum",
             "slot": None,
+            "is_paused": False,
             "holder_status": None,
             "waiting": None,
             "address": None,

@@ -20,7 +20,7 @@ from polity_cli.serf.types import Response
 from polity_cli.transport.port import Node
 from polity_cli.voter.departures import NO, YES
 from tests.cluster.commands import OK, ask, founded
-from tests.membership.on_nodes import TIMEOUT_S, enrolled
+from tests.membership.on_nodes import TIMEOUT_S, enrolled, identity
 from tests.simulator.cluster import roll
 from tests.simulator.electorates import POLITY
 from tests.support.clusters import ClusterFactory
@@ -79,12 +79,16 @@ def test_agents_remove_a_node_that_left_but_not_a_failed_one_though_serf_forgets
 
 
 @pytest.mark.slow
+@pytest.mark.alone
 def test_hooks_remember_who_left_when_every_serf_has_forgotten(
     cluster: ClusterFactory, tmp_path: Path
 ) -> None:
     config = tmp_path / "polity.toml"
     config.write_text("[voters]\nleave_grace_s = 0\n")
-    nodes = cluster(6, voters="none", env={"POLITY_TEND": "1", "POLITY_CONFIG": str(config)})
+    log = tmp_path / "hooks.log"
+    log.touch()
+    env = {"POLITY_TEND": "1", "POLITY_CONFIG": str(config), "POLITY_HOOK_LOG": str(log)}
+    nodes = cluster(6, voters="none", env=env)
     n1, n2, n3, n4, n5, n6 = nodes.nodes
 
     def restart(*some: DevNode) -> None:
@@ -118,13 +122,17 @@ def test_hooks_remember_who_left_when_every_serf_has_forgotten(
     n4.kill()
     restart(n1, n2, n3, n6)
     assert all(node.members().keys() == {"n1", "n2", "n3", "n6"} for node in (n1, n2, n3, n6))
-    assert ask(n2, "elect", "leader", "--wait", "--timeout", "60").code == OK
+    ask_at_s = 0.0
 
     def is_removed() -> bool:
-        time.sleep(2)  # each question starts a hook on every node
-        return "n5" not in enrolled(n1)
+        """A check gives up if one of four voters is late. A minute later, a question starts the next."""
+        nonlocal ask_at_s
+        if time.monotonic() >= ask_at_s:
+            assert ask(n2, "elect", "leader", "--wait", "--timeout", "60").code == OK
+            ask_at_s = time.monotonic() + 65
+        return identity(n1).epoch >= 3  # after the founding and the joint epoch
 
-    wait_for(is_removed, TIMEOUT_S, "n5 to be removed")
+    wait_for(is_removed, 2 * TIMEOUT_S, "n5 to be removed", seen=log.read_text)
     assert enrolled(n1).keys() == {"n1", "n2", "n3", "n4", "n6"}
 
 

@@ -19,7 +19,7 @@ from tests.cluster.commands import OK, ask, founded, ledger_files
 from tests.membership.on_nodes import TIMEOUT_S, enrolled, identity
 from tests.simulator.cluster import roll
 from tests.simulator.electorates import MAJORITY, POLITY, voter_id
-from tests.support.clusters import ClusterFactory
+from tests.support.clusters import ClusterFactory, wait_until_voting
 
 STABLE = Electorate(POLITY, 1, (roll(1, 2, 3),))
 ALIVE = tuple(Node(f"n{n}", "alive", True) for n in (1, 2, 3))
@@ -147,6 +147,32 @@ def test_an_absent_voter_of_three_stays_until_another_node_has_joined(cluster, t
 
 
 @pytest.mark.slow
+def test_a_check_enrols_no_drained_node_and_gives_up_without_a_quorum(cluster):
+    nodes = founded(cluster(4, voters="agent"), "--min-votes", "2")
+    n1, _, n3, n4 = nodes.nodes
+    n5 = nodes.add_node()
+    wait_until_voting([n5])
+
+    def check(**limits) -> bool:
+        with open_session(load(environ=n1.env)) as session:
+            return reconcile(
+                session, ReconcileSettings(**limits), state_dir=str(n1.state_dir), wait=lambda seconds: False
+            )
+
+    assert ask(n1, "drain", "n5").code == OK
+    wait_for(lambda: len(ask(n1, "voters").data["voters"]) == 5, TIMEOUT_S, "n5 to answer")
+    assert not check()
+    assert ask(n1, "undrain", "n5").code == OK
+    wait_for(check, TIMEOUT_S, "n5 to be enrolled")
+    assert ask(n1, "voters", "remove", "n5").code == OK
+    n4.leave()
+    n5.kill()
+    n3.kill()
+    wait_for(lambda: n1.members()["n4"] == "left", TIMEOUT_S, "n1 to see n4 leave")
+    assert not check(leave_grace_s=0), "a question about the drain of n4 would raise NoQuorum"
+
+
+@pytest.mark.slow
 def test_restarting_a_node_does_not_change_the_electorate(cluster: ClusterFactory) -> None:
     nodes = founded(cluster(4, voters="agent", env={"POLITY_TEND": "0.5"}))
     n1, *_, n4 = nodes.nodes
@@ -162,6 +188,7 @@ def test_restarting_a_node_does_not_change_the_electorate(cluster: ClusterFactor
 
 
 @pytest.mark.slow
+@pytest.mark.alone
 def test_without_agents_commands_keep_the_voters_in_line_with_the_cluster(
     cluster: ClusterFactory, tmp_path: Path
 ) -> None:
@@ -182,14 +209,15 @@ def test_without_agents_commands_keep_the_voters_in_line_with_the_cluster(
     assert ask(n1, "elect", "leader").code == OK
 
     def is_in_line() -> bool:
-        time.sleep(4)  # each question starts a hook on every node
+        time.sleep(8)  # each question starts up to four hooks on every node
         now = enrolled(n1)
         return now.keys() == {"n1", "n2", "n3", "n4", "n6"} and now["n4"] != before
 
     wait_for(is_in_line, 2 * TIMEOUT_S, "n4 to be enrolled anew, and n5 to be removed")
 
 
-@pytest.mark.parametrize("command", ["voters", pytest.param("doctor", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("command", ["voters", "doctor"])
+@pytest.mark.slow
 def test_with_hooks_listing_the_voters_enrols_one_that_lost_its_ledger(cluster, command):
     nodes = cluster(3, voters="hook", env={"POLITY_TEND": "1"})
     n1, _, n3 = nodes.nodes

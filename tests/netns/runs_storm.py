@@ -59,6 +59,9 @@ _PATIENCE_S = 150.0
 """Old releases answer with the bound of the beats, and a change of the voters lengthens it."""
 _BEATS_S = 4.0
 """How long a fault waits for a holder that only beats renew. Some sets of voters keep no beats."""
+_FIRST_BEATS_S, _CALM_S = 30.0, 240.0
+"""On a busy machine beats are late, and holders renew by the disks. So until a fault has hit a holder that
+only beats renew, each fault waits longer, and the storm goes on."""
 
 
 class FaultInjector:
@@ -120,8 +123,8 @@ class FaultInjector:
             self._step_clock(node.name)
         until_s = time.monotonic() + seconds
         count = 0
-        while time.monotonic() < until_s or not is_enough():
-            self._wait(_BEATS_S, self._has_beats)
+        while time.monotonic() < until_s + (0 if self.beaten else _CALM_S) or not is_enough():
+            self._wait(_BEATS_S if self.beaten or not count else _FIRST_BEATS_S, self._has_beats)
             self.beaten += self._has_beats()
             kinds, lasts_s = (self._short, SHORT_S) if count % 3 else (self._long, LONG_S)
             with self._change_of_voters() if self._changes_voters else contextlib.nullcontext():

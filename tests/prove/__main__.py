@@ -20,6 +20,8 @@ import pytest
 
 from tests.model.beats import cases as beat_cases
 from tests.model.beats.space import check as check_beats
+from tests.model.drains import cases as drain_cases
+from tests.model.drains.space import check as check_drains
 from tests.model.parallel import CI, FLOORS, FULL, explore_all
 from tests.model.retries import cases as retry_cases
 from tests.model.retries.space import check as check_retries
@@ -29,7 +31,7 @@ from tests.model.takeover.space import check as check_takeover
 from tests.planted_bugs.checks import Finding, RandomRuns, RandomScripts
 from tests.planted_bugs.registry import all_bugs
 from tests.simulation.campaign import CHANGES, campaign, explain
-from tests.simulation.runs import retry_bugs, status, status_bugs
+from tests.simulation.runs import maintenance, maintenance_bugs, retry_bugs, status, status_bugs
 from tests.simulation.runs.beats import DRAWS
 from tests.simulation.runs.retries import failure_of
 
@@ -58,6 +60,9 @@ def main() -> int:
     parser.add_argument("--full", action="store_true", help="also explore the cases that take minutes")
     parser.add_argument("--retries", type=int, default=100, help="random retries (default %(default)s)")
     parser.add_argument("--status", type=int, default=30, help="random outages (default %(default)s)")
+    parser.add_argument(
+        "--drains", type=int, default=50, help="random drains and pauses (default %(default)s)"
+    )
     parser.add_argument("--brief", action="store_true", help="do not print how each bug shows itself")
     parser.add_argument("--without-bugs", action="store_true", help="plant no bugs; the test suite does")
     parser.add_argument(
@@ -69,14 +74,16 @@ def main() -> int:
     for part in (
         explorations(full=args.full, jobs=args.jobs),
         retries(args.retries, with_bugs=not args.without_bugs, jobs=args.jobs),
-        timed("T1-T4", "take-over", takeover_cases, check_takeover, args),
-        timed("B1, B2", "beats", beat_cases, check_beats, args),
+        modelled("D1, D2", "drains", drain_cases, check_drains, args),
+        modelled("T1-T4", "take-over", takeover_cases, check_takeover, args),
+        modelled("B1, B2", "beats", beat_cases, check_beats, args),
         iter(()) if args.without_bugs else bugs(jobs=args.jobs, brief=args.brief),
         schedules("S1-S3, L1: random schedules", args.schedules, jobs=args.jobs),
         schedules("S1-S3, S5, L1: random reconfigurations", args.changes, jobs=args.jobs, shape=CHANGES),
         scripts(args.scripts),
         beats(args.beats, jobs=args.jobs),
         outages(args.status, with_bugs=not args.without_bugs, jobs=args.jobs),
+        drains(args.drains, with_bugs=not args.without_bugs, jobs=args.jobs),
     ):
         for row in part:
             print(f"[{time.monotonic() - began:5.0f} s] {row.what}: {row.extent}: {row.result}", flush=True)
@@ -107,10 +114,10 @@ def explorations(*, full: bool, jobs: int) -> Iterator[Row]:
         yield Row(f"explored: {', '.join(few)}", "fewer states than there are", "INCOMPLETE", False)
 
 
-def timed(
+def modelled(
     promises: str, name: str, model: ModuleType, check: Callable[..., Result], args: argparse.Namespace
 ) -> Iterator[Row]:
-    """Every state of a timed model's cases, and the bugs that are planted in that model."""
+    """Every state of a model's cases, and the bugs that are planted in that model."""
     states = model.LARGE | model.SMALL
     cases = [*states, *(() if args.without_bugs else model.BUGS)]
     with multiprocessing.get_context("fork").Pool(args.jobs, maxtasksperchild=1) as pool:
@@ -120,7 +127,7 @@ def timed(
             extent = f"{found.states:,} states"
             if case.bug:
                 is_found = found.violation.startswith(model.BUGS[case])
-                result = f"found by the timed model ({name})" if is_found else "NOT FOUND"
+                result = f"found by the model ({name})" if is_found else "NOT FOUND"
                 yield Row(f"bug: {case.name}", extent, result, is_found)
             else:
                 result = (
@@ -220,6 +227,24 @@ def outages(count: int, *, with_bugs: bool, jobs: int) -> Iterator[Row]:
         print(failure)
     result = "BROKEN" if failure else "kept"
     yield Row("W1-W3: the status under faults", f"{len(scripts):,} schedules", result, not failure)
+
+
+def drains(count: int, *, with_bugs: bool, jobs: int) -> Iterator[Row]:
+    """The shipped drains and pauses: planted bugs, and random faults."""
+    names = list(maintenance_bugs.PLANTED) * with_bugs
+    with multiprocessing.get_context("fork").Pool(jobs) as pool:
+        for name, is_found in zip(names, pool.imap(maintenance_bugs.is_found, names), strict=True):
+            result = "found in the shipped code" if is_found else "NOT FOUND"
+            yield Row(f"bug: {name}", "1 schedule", result, is_found)
+        failure = next(filter(None, pool.imap(maintenance.failure_of, range(count))), "")
+        nested = pool.imap(partial(maintenance.failure_of, nested=True), range(count))
+        failure = failure or next(filter(None, nested), "")
+    if failure:
+        print(failure)
+    result = "BROKEN" if failure else "kept"
+    yield Row(
+        "D1-D3, P1, P2, N, L: random drains and pauses", f"{2 * count:,} schedules", result, not failure
+    )
 
 
 def _find(planted: tuple[str, int], *, with_trace: bool) -> Finding:

@@ -84,7 +84,7 @@ def test_a_service_is_taken_over_as_soon_as_its_lease_is_over(cluster):
     held = acquire(cluster, SERVICE)
     assert 22.0 < held.confirmed_s < 22.4
     assert (held.tenure.term, held.tenure.is_leased) == (3, True)
-    assert cluster.done[-2].order.reason == "the lease of n2 was over"
+    assert [it.order.reason for it in cluster.done if it.order.to] == ["the lease of n2 was over"]
     assert len(elections(cluster)) <= 2
     assert waiting(cluster) == []
 

@@ -45,6 +45,7 @@ def recorded(cluster, node="n2"):
         (SERVICE._replace(wait_for_s=60), None),
         (SERVICE._replace(takes_over=False), None),
         (SERVICE._replace(is_block=True, wait_for_s=inf), None),
+        (SERVICE._replace(is_block=True, is_service=True, seats=2), RoleUse(Kind.SERVICE, 2)),
         (NIGHTLY, RoleUse(Kind.JOB, 1, "0 3 * * *", "Europe/Berlin")),
         (NIGHTLY._replace(line=""), RoleUse(Kind.JOB)),
     ],

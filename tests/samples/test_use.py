@@ -17,6 +17,8 @@ from tests.samples.recipe_pages import commands
 from tests.support.needs import demand
 
 NO, NO_QUORUM, NO_SERF = 3, 5, 7
+SERF_LEAVE_LIMIT_S = 3.0
+"""Serf exits with 1 if its leave takes this long. It needs 1.8 s, so a stall of the machine is enough."""
 JOB = """#!/bin/sh
 echo "$(date +%s) $POLITY_TERM $POLITY_SLOT $*" >>/var/log/jobs
 """
@@ -105,10 +107,13 @@ def test_commands_leave_no_error_in_the_log_of_serf(site: Site) -> None:
     host.do("polity elect quiet --wait --timeout 60", timeout_s=90)
     wait_for(lambda: "Failed to stream" in host.read("/run/errors"), 60, "Serf to report the query")
     with without_cron(host):
+        began = time.monotonic()
         host.do("systemctl stop monitor serf")
-        assert host.property("serf", "Result") == "success"
+        has_given_up = time.monotonic() - began >= SERF_LEAVE_LIMIT_S
+        ending = host.property("serf", "Result"), host.property("serf", "ExecMainStatus")
         host.do("systemctl start serf")
         wait_until_together(site)
+    assert ending == ("success", "0") or (ending == ("exit-code", "1") and has_given_up), host.log()
     assert "Gracefully shutting down" in host.log()
     assert "Failed to stream" not in host.log()
 
@@ -177,7 +182,8 @@ def test_a_unit_tied_to_a_role_runs_on_one_node_and_moves_when_stopped(agents: S
         )
         # The sample's ten seconds are too long for a test.
         host.install("/etc/systemd/system/web.service.d/soon.conf", "[Service]\nRestartSec=1\n")
-    on_all(agents, installation("Service tied to a role"))
+    on_all(agents, "install -Dm644 docs/samples/role.conf /etc/systemd/system/web.service.d/role.conf")
+    on_all(agents, "systemctl daemon-reload; systemctl enable --now web")
     assert agents["db1"].run("systemd-analyze verify web.service").stderr == ""
     holders: list[Host] = []
 

@@ -23,7 +23,7 @@ from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import codec
 from tests.support.beats import Agent, Machine, verdicts
 from tests.support.ledgers import NODE, ballot, footprint, open_ledger
-from tests.support.releases import RELEASES, export
+from tests.support.releases import BEFORE_STATUS, export
 from tests.voter.voters import ATTEMPT, POLITY, accept, ask, found, renew, serial_entries
 
 JOB = RunningLease("job", "n1", 3, 10_000)
@@ -426,7 +426,7 @@ print(json.dumps([*shown, sys.modules["polity_cli"].__file__]))
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", BEFORE_STATUS)
 def test_an_earlier_version_shows_the_bound_and_spares_the_notes(
     start_agent, hook, path, tmp_path, monkeypatch, release
 ):

@@ -7,11 +7,13 @@ import json
 import os
 import subprocess
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from polity_cli.errors import BadConfiguration
 from polity_cli.voter import run_locks
+from polity_cli.voter.lender import Lender
 
 
 def test_a_run_locks_its_role_and_leaves_a_record_of_it(tmp_path: Path) -> None:
@@ -104,3 +106,54 @@ def test_a_state_directory_that_cannot_be_made_is_bad_configuration(tmp_path: Pa
     (tmp_path / "file").write_text("")
     with pytest.raises(BadConfiguration, match="cannot be written"):
         run_locks.lock_run(str(tmp_path / "file"), "polity", "n1", "job", agent=str(tmp_path))
+
+
+def test_only_a_file_that_is_empty_unlocked_and_old_is_removed(tmp_path: Path) -> None:
+    place = str(tmp_path), "polity", "n1"
+    taken = {it: run_locks.lock_run(*place, it, agent=str(tmp_path)) for it in ("old", "new", "left", "busy")}
+    taken["left"].write("left", 3)
+    for role, lock in taken.items():
+        if role != "new":
+            os.utime(lock.path, (0, 0))
+        if role != "busy":
+            lock.close()
+    assert [role for role, _, _ in run_locks.orphans(*place)] == ["left"]
+    assert [role for role, lock in taken.items() if not os.path.exists(lock.path)] == ["old"]
+    taken["busy"].close()
+
+
+def test_a_borrower_does_not_keep_a_file_that_was_removed_before_its_lock(tmp_path: Path) -> None:
+    path, lent = tmp_path / "lent", []
+
+    def borrow(role: str) -> int:
+        lent.append(os.open(path, os.O_RDWR | os.O_CREAT))
+        if len(lent) == 1:
+            path.unlink()
+        return lent[-1]
+
+    lender = SimpleNamespace(borrow=borrow, has_agent=True)
+    lock = run_locks.lock_run(str(tmp_path), "polity", "n1", "job", agent=str(tmp_path), lender=lender)
+    lock.write("job", 3)
+    lock.close()
+    assert b"job" in path.read_bytes()
+
+
+def test_a_borrower_passes_one_frozen_block_and_keeps_all_others_out(tmp_path: Path) -> None:
+    place = str(tmp_path / "own"), "polity", "n1", "job"
+    agent = Lender(str(tmp_path), "polity", "n1")
+
+    def borrow(role: str) -> int:
+        with agent.open_run_file(role) as file:
+            return os.dup(file.fileno())
+
+    options = {"agent": str(tmp_path), "lender": SimpleNamespace(borrow=borrow, has_agent=True)}
+    frozen = run_locks.lock_run(*place, is_block=True, **options)
+    frozen.write("job", 3)
+    assert run_locks.term_of_block(*place, **options) == 3
+    spare = run_locks.lock_run(*place, is_block=True, passes_frozen=True, **options)
+    spare.write("job", 5)
+    assert run_locks.lock_run(*place, passes_frozen=True, **options) is None
+    frozen.close()
+    assert (run_locks.lock_run(*place, **options), run_locks.term_of_block(*place, **options)) == (None, 5)
+    spare.close()
+    assert ("job", 5) in [left[:2] for left in run_locks.orphans(str(tmp_path), "polity", "n1")]

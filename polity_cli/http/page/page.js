@@ -6,6 +6,7 @@ const TIMEOUT_MS = 20000;
 const FIRST_ROLES = 24; // how many roles are listed before "Show all" is clicked
 const FIRST_WAITERS = 5;
 const FIRST_PROBLEMS = 8;
+const PAUSED = "(paused)";
 const STATES = { crashing: "fails again and again", cut_off: "cut off", overrun: "still runs at its next time" };
 
 const $ = (id) => document.getElementById(id);
@@ -67,7 +68,7 @@ function duration(start, end) {
 // shard-2 comes before shard-10.
 const byName = new Intl.Collator("en", { numeric: true }).compare;
 
-const isGone = (row) => row.holder !== null && !["alive", "leaving"].includes(row.holder_status);
+const isGone = (row) => ![null, PAUSED].includes(row.holder) && !["alive", "leaving"].includes(row.holder_status);
 const isIdle = (row) => Boolean(row.idle);
 // A node without a quorum blames no holder, because it may itself be the node that is gone.
 const needsHelp = (row) => state.outcome === "told" && (isGone(row) || isIdle(row));
@@ -149,6 +150,11 @@ function problemItem({ level, role, text, hint }) {
   return make("li", level, make("b", "", named(text)), make("span", "soft", ...advice));
 }
 
+function maintenanceItem([what, { name, reason, since }]) {
+  const details = [since && "since ", since && time(since), since && reason && " · ", reason && named(reason)];
+  return make("li", "", make("b", "", named(name), ` is ${what}`), make("span", "soft", ...details.filter(Boolean)));
+}
+
 function sentence(text) {
   return text && `${text[0].toUpperCase()}${text.slice(1)}${/[.?!]$/.test(text) ? "" : "."}`;
 }
@@ -205,7 +211,7 @@ function roleRow(row) {
   const head = element("th", "rowheader", "", named(row.role));
   head.scope = "row";
   const vacancy = row.hasError ? [] : [make("span", "soft", ...vacancyText(row.work))];
-  const holder = row.holder === null ? vacancy : [named(row.holder), ...address(row.address)];
+  const holder = row.holder === null ? vacancy : row.holder === PAUSED ? [make("span", "soft", "paused")] : [named(row.holder), ...address(row.address)];
   const problem = row.needsHelp ? trouble(row) : row.hasError ? STATES[row.work.state] ?? row.work.state : "";
   const slot = row.slot ? ["for the slot ", make("bdi", "slot", row.slot), row.reason && "; "] : [];
   const cells = [
@@ -235,6 +241,8 @@ function withDetails(row) {
 }
 
 function changeText({ holder, previous_holder: previous }) {
+  if (holder === PAUSED) return [" was paused"];
+  if (previous === PAUSED) return holder === null ? [" was resumed"] : [" was resumed on ", named(holder)];
   if (holder === null) return previous === null ? [" became vacant"] : [" is no longer held by ", named(previous)];
   if (previous === null) return [" went to ", named(holder)];
   if (previous === holder) return [" went to ", named(holder), " again"];
@@ -310,6 +318,8 @@ function render() {
   const more = problems.length - FIRST_PROBLEMS;
   const rest = { level: "warning", text: `and ${more} more`, hint: "`polity status --all` lists them" };
   show("problems", [...problems.slice(0, FIRST_PROBLEMS), ...(more > 0 ? [rest] : [])], problemItem);
+  const planned = ["drained", "paused"].flatMap((what) => (state.work?.[what] ?? []).map((one) => [what, one]));
+  show("maintenance", isOld ? [] : planned, maintenanceItem);
   $("state").classList.toggle("trouble", isOld || state.work?.level === "error");
   $("electorate").classList.toggle("old", isUnreachable);
   $("data").classList.toggle("old", isOld);

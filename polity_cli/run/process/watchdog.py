@@ -44,6 +44,7 @@ from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.processes import EXIT_POLL_S
 from polity_cli.system.signals import STOP_SIGNALS
+from polity_cli.voter.run_locks import showing_command
 
 POLL_S = 0.05
 """How often to look at processes whose end nothing announces: a twentieth of the shortest lease."""
@@ -71,6 +72,7 @@ class Duty(NamedTuple):
     resign: Sequence[str]
     """The first words of the command line of `give_back`."""
     stop_signal: int = signal.SIGTERM
+    lock_name: str = ""
 
     def give_back(self, term: str) -> list[str]:
         """The program that gives the role back if the runner is dead."""
@@ -130,12 +132,21 @@ class _Watchdog:
 
     def serve(self) -> None:
         """Start the command, let it run, stop its remaining processes, and wait until the runner is done."""
-        command = self._start() if self._may_start() else None
-        if command is not None:
-            self._let_run(command)
-            self._end(command)
+        if self._may_start():
+            with showing_command(self._duty.lock_name, int(self.term)):
+                status = self._supervise()
+            if status is not None:
+                self._report(f"ended {status}")
         while not (self._is_done or self.is_orphan):
             self._follow_orders()
+
+    def _supervise(self) -> int | None:
+        """Return the command's status once all of its processes have ended; None if it cannot be started."""
+        if (command := self._start()) is None:
+            return None
+        self._let_run(command)
+        self._end(command)
+        return command.reap()
 
     def _may_start(self) -> bool:
         """Wait for `go`. False if a signal has cancelled the start, or `go` comes too late or never."""
@@ -179,7 +190,7 @@ class _Watchdog:
             self._follow_orders(command, min(left_s, pause_s), command.end_fd)
 
     def _end(self, command: RunningCommand) -> None:
-        """Stop all processes of the command, because the role is given back next, and report its status."""
+        """Stop all processes of the command, because the role is given back next."""
         # The kill grace starts now, or at the deadline if that has passed. So if the machine was suspended
         # until after the kill grace, the command gets KILL at once, with no TERM or CONT before it.
         started_s = boottime_s()
@@ -215,7 +226,6 @@ class _Watchdog:
                 is_signalled = True
             self._follow_orders(command, pause_s, None if command.has_ended() else command.end_fd)
         hand_terminal(command.pid, self._runner_group)
-        self._report(f"ended {command.reap()}")
 
     def _follow_orders(
         self, command: RunningCommand | None = None, limit_s: float | None = None, end_fd: int | None = None

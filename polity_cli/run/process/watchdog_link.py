@@ -101,4 +101,5 @@ def duty_of(job: Job, node: str, lock: RunLock) -> watchdog.Duty:
         locks=lock.fds,
         resign=[*resign, "--released", "--reason", KILLED, "--timeout", "60", "--wait"],
         stop_signal=job.stop_signal,
+        lock_name=lock.name,
     )

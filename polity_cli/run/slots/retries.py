@@ -30,6 +30,7 @@ from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.slot import check_slot, is_after
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import (
+    Drained,
     LostElection,
     NoQuorum,
     NotFit,
@@ -43,14 +44,27 @@ from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import check_given_back
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.lifecycle import Ended, not_started
-from polity_cli.run.reasons import Cause, ending_of, lease_over
+from polity_cli.run.reasons import DRAINED, Cause, ending_of, lease_over
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.run.slots.cron import cron_zone, next_slot, time_of
-from polity_cli.run.slots.runs import Fate, SlotRun, age_s, judged_by_lease, read_log, refusal, slot_runs
+from polity_cli.run.slots.runs import (
+    MAY_TAKE_S,
+    Fate,
+    SlotPaused,
+    SlotRun,
+    age_s,
+    judged_by_lease,
+    read_log,
+    refusal,
+    slot_runs,
+)
 from polity_cli.system.clock import Deadline, backoff_s
 
 _OTHERS_START_S = 60.0
-"""How long an unfit node waits for another node to use the slot. A timer may start a minute late."""
+"""How long an unfit node waits for another node to use the slot. A timer may start a minute late.
+
+A drained node waits for MAY_TAKE_S, because its drain may have caused a hand-over.
+"""
 _ASK_S = 60.0
 """How often to ask a quorum although nothing seems to change, in case this node's voter has missed news."""
 _LOOK_S = 1.0
@@ -61,7 +75,12 @@ _AGENTS_HANDICAP_S, _HOOKS_HANDICAP_S = 3.0, 15.0
 """For each attempt of its own, a node lets the others go first for so long: thrice an ample election."""
 _PASSING = NoQuorum, OutcomeUnknown, SerfError, NotFounded
 _FAILED = Cause.KILLED, Cause.LEASE_OVER, Cause.STOPPED, Cause.UNHEALTHY
-LOSSES = ("no quorum has confirmed it for ", "the watchdog of its command was killed", f"{HOLDER_GONE} ")
+LOSSES = (
+    "no quorum has confirmed it for ",
+    "the watchdog of its command was killed",
+    f"{HOLDER_GONE} ",
+    DRAINED,
+)
 """The beginnings of the other reasons that prove a failure. A person's recall is no failure."""
 
 
@@ -162,9 +181,10 @@ class Attempts:
         if job.is_rerun:
             raise SlotTaken(str(error), is_news=True, hint=error.hint)
         if not isinstance(error, SlotTaken):
-            patience_s = _OTHERS_START_S if isinstance(error, NotFit) and not job.wait else 0.0
+            others_s = MAY_TAKE_S if isinstance(error, Drained) else _OTHERS_START_S
+            patience_s = others_s if isinstance(error, NotFit) and not job.wait else 0.0
             error = self._await_use(job, error, min(patience_s, self._left_s()))
-        if error.is_news or not job.retries:
+        if error.is_news or isinstance(error, SlotPaused) or not job.retries:
             raise error
 
     def _await_use(self, job: Job, why: PolityError, patience_s: float) -> SlotTaken:

@@ -18,7 +18,7 @@ from polity_cli.client.session import Session
 from polity_cli.client.waiters import has_voting_ledger
 from polity_cli.consensus.history import HistoryEntry, merged
 from polity_cli.consensus.slot import NO_SLOT, is_after, order_of
-from polity_cli.consensus.tenure import MAX_TERM, Tenure
+from polity_cli.consensus.tenure import MAX_TERM, PAUSED, Tenure
 from polity_cli.errors import NoQuorum, NotFounded, SerfError, SlotTaken
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.reasons import Cause, ending_of
@@ -36,8 +36,22 @@ _TENURES_PER_SLOT = 4
 """Tenures to read at first for each slot: a slot adds two to the log, and other holders add more."""
 _SHORT_LOG = 64
 _LONG_H = 2
+_STARTS_S = 60
+"""cron starts a line within its minute, so a pause that begins later has not skipped the slot."""
 MAY_TAKE_S = 300
 """How late a command may start: the election takes time, and an earlier command may still run."""
+
+
+class SlotPaused(SlotTaken):
+    """The role is paused, so the slot gets no command, and no further attempt."""
+
+
+def slot_paused(job: Job) -> SlotPaused:
+    return SlotPaused(
+        f"nothing was started for the slot {job.plain_slot}: {job.role} is paused",
+        is_news=job.is_rerun,
+        hint="`polity status` shows since when, and why",
+    )
 
 
 class Fate(Enum):
@@ -47,6 +61,8 @@ class Fate(Enum):
     """The role was lost, polity was stopped or killed, or the node died, before the command had ended."""
     MISSED = "missed"
     """No command has started."""
+    PAUSED = "paused"
+    """No command has started, because the role was paused."""
     UNKNOWN = "unknown"
     """The slot was used, but the voters no longer know how its command ended."""
 
@@ -86,6 +102,8 @@ class SlotRun(NamedTuple):
                 return f"ended with {self.exit_code}{took}"
             case Fate.CUT_OFF:
                 return f"was cut off{took}{self.reason and f': {self.reason}'}"
+            case Fate.PAUSED:
+                return f"was paused{self.reason and f': {self.reason}'}"
             case Fate.UNKNOWN:
                 return "was used; the voters no longer know how it ended"
         return f"was missed{self.reason and f': {self.reason}'}"
@@ -102,7 +120,7 @@ class SlotRun(NamedTuple):
 
     @property
     def is_good(self) -> bool:
-        return self.fate in (Fate.RUNNING, Fate.UNKNOWN) or self.exit_code == 0
+        return self.fate in (Fate.RUNNING, Fate.PAUSED, Fate.UNKNOWN) or self.exit_code == 0
 
     def ended(self, reason: str, at: int) -> "SlotRun":
         """This run, after its tenure has ended for this reason."""
@@ -272,10 +290,10 @@ def known_as_done(session: Session, job: Job) -> SlotTaken | None:
 
 
 def refusal(session: Session, job: Job) -> SlotTaken | None:
-    """Ask a quorum whether the job's slot is used, and return the error if so. Raises a query's errors."""
+    """Ask a quorum whether the job's slot is used or paused, and return the error. Raises PolityError."""
     current = session.tenure_of(job.role, deadline=Deadline(job.query_timeout_s))
     if not current.has_had(job.slot):
-        return None
+        return slot_paused(job) if job.is_skipped_in(current) else None
     return not_run(session, job, current) or slot_taken(job.role, current)
 
 
@@ -394,3 +412,21 @@ def with_missed(runs: Sequence[SlotRun], due: Sequence[str], line: str | None = 
         elif run is not None and run not in found:
             found.append(SlotRun(slot, Fate.MISSED, reason=f"{run.user} used the slot"))
     return sorted(found, key=lambda run: order_of(run.recorded), reverse=True)
+
+
+def pause_of(slot: str, log: Sequence[HistoryEntry]) -> HistoryEntry | None:
+    """The pause in a log, newest first, that kept the command of a cron line's slot from starting."""
+    at_s = time_of(slot).timestamp()
+    ends_s = [inf, *(entry.at for entry in log)]
+    pauses = (it for it, end_s in zip(log, ends_s, strict=False) if it.holder == PAUSED and at_s <= end_s)
+    return next((pause for pause in pauses if pause.at < at_s + _STARTS_S), None)
+
+
+def with_pauses(runs: Sequence[SlotRun], log: Sequence[HistoryEntry]) -> list[SlotRun]:
+    """These runs, in which a slot that was missed during a pause counts as paused."""
+    return [
+        run._replace(fate=Fate.PAUSED, reason=pause.reason)
+        if run.fate is Fate.MISSED and not run.reason and (pause := pause_of(run.slot, log))
+        else run
+        for run in runs
+    ]

@@ -7,6 +7,7 @@ when its process ends.
 """
 
 import os
+from contextlib import suppress
 
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.names import composed
@@ -22,21 +23,31 @@ class SlotLock:
     def __init__(self, path: str, slot: str) -> None:
         self._minute = int(time_of(slot).timestamp()) // 60
         make_private_folder(os.path.dirname(path))
-        self._fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        self._path = path
+        self._fd = self._open()
 
     def other(self) -> str:
         """The slot of another run that waits for the same or a later time; "" if this run may wait.
 
         Raises OSError.
         """
+        if not os.fstat(self._fd).st_nlink:
+            removed, self._fd = self._fd, self._open()
+            os.close(removed)
         if (minute := locked_byte(self._fd, self._minute)) is not None:
             return slot_at(60 * max(minute, self._minute))
         lock_byte(self._fd, self._minute)  # if another run was faster, the next call finds that run
         return ""
 
     def close(self) -> None:
-        """End the wait, so that another run may wait."""
+        """End the wait, so that another run may wait. The last run removes the file."""
+        with suppress(OSError):
+            if os.fstat(self._fd).st_nlink and locked_byte(self._fd, 0) is None:
+                os.unlink(self._path)
         os.close(self._fd)
+
+    def _open(self) -> int:
+        return os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
 
 
 def slot_lock_of(settings: Settings, role: str, slot: str) -> SlotLock:

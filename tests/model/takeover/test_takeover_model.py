@@ -8,6 +8,8 @@ from tests.model.takeover.cases import BUGS, SMALL
 from tests.model.takeover.rules import Bug, Case
 from tests.model.takeover.space import check
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("case", SMALL, ids=lambda case: case.name)
 def test_every_state_keeps_the_promises(case: Case) -> None:

@@ -23,3 +23,13 @@ def test_a_run_that_has_ended_is_in_nobody_s_way(tmp_path):
     assert (ended.other(), first.other()) == ("", AT_4)
     ended.close()
     assert (first.other(), SlotLock(f"{tmp_path}/turn", AT_4).other()) == ("", "")
+
+
+def test_the_last_run_removes_the_file_and_a_run_that_had_opened_it_goes_on_in_the_next(tmp_path):
+    first, second, late = (SlotLock(f"{tmp_path}/turn", slot) for slot in (AT_3, AT_4, AT_5))
+    assert (first.other(), second.other()) == ("", "")
+    first.close()
+    assert (tmp_path / "turn").exists()
+    second.close()
+    assert not (tmp_path / "turn").exists()
+    assert (late.other(), SlotLock(f"{tmp_path}/turn", AT_3).other()) == ("", AT_5)

@@ -21,7 +21,29 @@ if TYPE_CHECKING:
     from polity_cli.run.held_role import HeldRole
     from polity_cli.system.clock import Deadline
     from tests.simulation.runs.environment import Environment
-    from tests.simulation.runs.plan import RunPlan
+    from tests.simulation.runs.plan import RunPlan, Stall
+
+
+class Stalls:
+    """The stalls that are still ahead of the program `name`."""
+
+    def __init__(self, environment: Environment, name: str, stalls: tuple[Stall, ...]) -> None:
+        self._environment = environment
+        self._name = name
+        self._stalls = list(stalls)
+
+    def __call__(self, method: str, deadline: Deadline | None, *, is_after: bool) -> None:
+        """Sleep if the plan has a stall here. The time limit of the step does not count that time."""
+        for stall in self._stalls:
+            is_here = (stall.method, stall.is_after) == (method, is_after)
+            if is_here and stall.from_s <= self._environment.net.now_s:
+                self._stalls.remove(stall)
+                where = "after" if is_after else "before"
+                self._environment.tell(self._name, f"stalls for {stall.seconds:g} s {where} `{method}`")
+                if deadline is not None:
+                    deadline.at_s += stall.seconds
+                current().sleep(stall.seconds)
+                return
 
 
 class Call:
@@ -56,14 +78,17 @@ class Call:
         job = Job(plan.role, (name,), plan.bounds, plan.slot, connection_options=options.location.words())
         job = job._replace(timeout_s=plan.timeout_s, wait=plan.wait, keep=plan.keep)
         job = job._replace(takes_over=plan.takes_over, wait_for_s=plan.wait_for_s, seats=plan.seats)
-        self._stalls = list(plan.stalls)
+        self.stall = Stalls(environment, name, plan.stalls)
         self._run = None
         self._signal = 0
 
         def work():
-            environment.exit_codes[name] = execute(job, options, conflict_exit_code=plan.conflict_exit_code)
+            environment.exit_codes[name] = self._execute(job, options)
 
         self.process = Process(environment.net, name, plan.node, work, self._check_end)
+
+    def _execute(self, job: Job, options: Options) -> int:
+        return execute(job, options, conflict_exit_code=self.plan.conflict_exit_code)
 
     def make_run(self, *arguments):
         """Make the shipped run, and keep it for signals and for its lock."""
@@ -76,6 +101,14 @@ class Call:
     @property
     def watchdog(self) -> FakeWatchdog | None:
         return None if self.runner is None else self.runner.watchdog
+
+    @property
+    def is_working(self) -> bool:
+        return self.watchdog is not None and self.watchdog.is_running
+
+    @property
+    def is_stopped(self) -> bool:
+        return bool(self._signal)
 
     @property
     def is_over(self) -> bool:
@@ -94,19 +127,6 @@ class Call:
             self._interruption.set()
         if self.watchdog is not None:
             self.watchdog.obey("signal")
-
-    def stall(self, method: str, deadline: Deadline | None, *, is_after: bool) -> None:
-        """Sleep if the plan has a stall here. The time limit of the step does not count that time."""
-        for stall in self._stalls:
-            is_here = (stall.method, stall.is_after) == (method, is_after)
-            if is_here and stall.from_s <= self._environment.net.now_s:
-                self._stalls.remove(stall)
-                where = "after" if is_after else "before"
-                self._environment.tell(self.name, f"stalls for {stall.seconds:g} s {where} `{method}`")
-                if deadline is not None:
-                    deadline.at_s += stall.seconds
-                current().sleep(stall.seconds)
-                return
 
     def lose_patience(self) -> None:
         if self.watchdog is None and not self.is_over:

@@ -15,6 +15,7 @@ from polity_cli.cli.resign import resign
 from polity_cli.run.lifecycle import Ended
 from polity_cli.run.process.watchdog_link import duty_of
 from polity_cli.run.runner import Runner
+from polity_cli.voter.run_locks import showing_command
 from tests.simulation.runs.process import Process, current
 
 if TYPE_CHECKING:
@@ -71,7 +72,8 @@ class FakeWatchdog:
     def _serve(self) -> None:
         self._await({"go", "done", "orphan"})
         if "go" in self._orders and "orphan" not in self._orders:
-            self._run()
+            with showing_command(self._held.lock.name, self._held.tenure.term):
+                self._run()
         self._await({"done", "orphan"})
         if "done" not in self._orders:
             held = self._held

@@ -26,13 +26,13 @@ from polity_cli.config.environment import DEFAULT_NAMESPACE
 from polity_cli.config.settings import Settings
 from polity_cli.errors import SerfUnreachable
 from polity_cli.failover import schedule
-from polity_cli.run import confirmer, queue, runner, waiter
-from polity_cli.run.slots import runs as slots
+from polity_cli.maintenance import patience
+from polity_cli.run import confirmer, runner, waiter
 from polity_cli.system import clock
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import Node
-from polity_cli.voter import registers, run_locks
+from polity_cli.voter import run_locks
 from polity_cli.voter.schema import ledger_path
 from tests.simulation.runs.agents import HostNet
 from tests.simulation.runs.command import FakeLink
@@ -58,8 +58,9 @@ _REAL = {
     "boottime_s": clock.boottime_s,
     "boot_id": clock.boot_id,
     "sleep": time.sleep,
+    "time": time.time,
 }
-_SIMULATED = ("cli", "client", "failover", "run", "system", "transport", "voter")
+_SIMULATED = ("cli", "client", "failover", "maintenance", "run", "system", "transport", "voter")
 """The packages whose modules read the simulated clocks."""
 
 
@@ -108,15 +109,18 @@ class Environment:
             "boottime_s": machines.boottime_s,
             "boot_id": machines.boot_id,
             "sleep": machines.sleep,
+            "time": lambda: self.time_of_day(machines.here()),
         }
         prefixes = tuple(f"polity_cli.{package}." for package in _SIMULATED)
         modules = [module for name, module in list(sys.modules.items()) if name.startswith(prefixes)]
-        for module, (name, real) in product(modules, _REAL.items()):
+        for module, (name, real) in product(modules, [*_REAL.items(), ("sleep", clock.sleep)]):
             if vars(module).get(name) is real:
                 patch.setattr(module, name, played[name])
+        patch.setattr(run_locks, "time", time.time)  # it reads the ages of real files
         patch.setattr(schedule, "_jitter", lambda: self.net.chance.uniform(0.5, 1.5))
         patch.setattr(gate, "_is_starved", lambda limit_s: False)
-        patch.setattr(waiter, "random", self.net.chance)
+        for module in (waiter, patience):
+            patch.setattr(module, "random", self.net.chance)
         # The names of these sockets are shared by the whole machine, which may run several simulations at
         # once.
         place = run_locks._node_socket
@@ -134,8 +138,6 @@ class Environment:
         patch.setattr(runner, "WatchdogLink", FakeLink)
         patch.setattr(Interruption, "listen", lambda *_, **__: current().check_alive())
         patch.setattr(Interruption, "defer_signals", lambda self: None)
-        for module in (slots, queue, registers):
-            patch.setattr(module, "time", lambda: self.time_of_day(machines.here()))
         patch.setattr(terminal, "never_wait_for_stderr", lambda: None)  # that would be for the whole process
         patch.setattr(terminal, "say", self.say)
         patch.setattr(logger, "handlers", [_Log(self)])
@@ -175,9 +177,12 @@ class Environment:
     def address(self, node: str) -> str:
         return f"{node}:{_PORT}"
 
+    def settings(self, node: str) -> Settings:
+        return Settings(self.address(node), None, self.folder, DEFAULT_NAMESPACE, None)
+
     def session(self, node: str) -> AbstractContextManager[Session]:
         """A session for a user on that node."""
-        return open_session(Settings(self.address(node), None, self.folder, DEFAULT_NAMESPACE, None))
+        return open_session(self.settings(node))
 
     def part(self, groups: list[set[str]]) -> None:
         """Cut the network between these groups. Nodes that are in none of them form another group."""

@@ -51,6 +51,7 @@ class RunPlan(NamedTuple):
     If `in_container`, the run has a container of its own: it ignores the locks of other runs, and finds no
     ledger. If it `is_old`, it behaves like a run of 290e780: it marks no tenure, and knows of no queue.
     Unless it `beats`, it confirms and waits like a run of 4a22099b. If it `is_healthy`, nothing may stop it.
+    If it `is_block`, it is a block of Python in a program.
     """
 
     at_s: float
@@ -78,6 +79,7 @@ class RunPlan(NamedTuple):
     seats: int = 1
     beats: bool = True
     is_healthy: bool = False
+    is_block: bool = False
 
 
 class Kind(Enum):

@@ -35,6 +35,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.wire import codec
 from tests.judges.operation import Violation
 from tests.judges.runs import Event, judge_runs, spans
+from tests.simulation.runs.block import Block
 from tests.simulation.runs.call import Call
 from tests.simulation.runs.cover import CoverJudge
 from tests.simulation.runs.environment import Environment
@@ -63,6 +64,8 @@ _BACK_OFF_S = 60.0
 class Simulation:
     """Carries out a schedule. The judge gets `events`; `environment.lines` is the log for people."""
 
+    stalled = STALLED
+
     def __init__(self, schedule: Schedule, folder: str) -> None:
         self.schedule = schedule
         self.span_s = SPAN_S
@@ -87,7 +90,7 @@ class Simulation:
             patch.setattr(run_command, "Run", lambda *args: self._call_named(current().name).make_run(*args))
             patch.setattr(runner, "Runner", lambda *args: self._call_named(current().name).make_runner(*args))
             self._judge_of_takeovers.set_up(patch)
-            for method in STALLED:
+            for method in self.stalled:
                 patch.setattr(Session, method, self._with_stalls(method))
             play_old_runs(patch, lambda: (plan := self._plan_of(current().name)) is not None and plan.is_old)
             self._set_faults()
@@ -173,7 +176,8 @@ class Simulation:
     def _add(self, plan: RunPlan, name: str) -> Call:
         if plan.is_old or not plan.beats:
             self.environment.earlier_programs.add(name)
-        self.calls.append(Call(self.environment, plan, name, self._note, self._on_end))
+        kind = Block if plan.is_block else Call
+        self.calls.append(kind(self.environment, plan, name, self._note, self._on_end))
         self._by_name[name] = self.calls[-1]
         return self.calls[-1]
 
@@ -182,7 +186,7 @@ class Simulation:
 
     def _holders(self) -> list[str]:
         """The nodes on which a command runs."""
-        return [call.plan.node for call in self.calls if call.watchdog and call.watchdog.is_running]
+        return [call.plan.node for call in self.calls if call.is_working]
 
     def _set_faults(self, *faults: Fault) -> None:
         """Set the faults of the network, in addition to the cuts between nodes."""

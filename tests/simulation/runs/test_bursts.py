@@ -9,6 +9,8 @@ from polity_cli.run.job import Bounds
 from tests.simulation.runs.bursts import burst, crontab
 from tests.simulation.runs.plan import Incident, Kind, RunPlan, Stall
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize(
     ("nodes", "hook_s", "jobs", "job_s"),
@@ -49,7 +51,6 @@ def test_a_late_loser_asks_a_quorum_about_a_slot_that_was_cut_off():
     assert both.started.total() == 1
 
 
-@pytest.mark.slow
 def test_services_that_keep_the_holders_gate_busy_do_not_hold_up_jobs():
     services = [run._replace(slot="", role=f"service-{run.role}") for run in crontab(1, 12, 70)]
     jobs = [run._replace(at_s=run.at_s + 40) for run in crontab(1, 3, 0.2)]

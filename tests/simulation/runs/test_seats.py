@@ -14,6 +14,8 @@ from tests.simulation.runs.plan import Incident, Kind, RunPlan, Schedule
 from tests.simulation.runs.schedule import IN_MEMORY, Simulation
 from tests.simulator.electorates import FIVE, FIXED, ROLE
 
+pytestmark = pytest.mark.slow
+
 TWENTY = FIVE._replace(numbers=tuple(range(20)), q=11, f=15)
 KILLS = (Kind.KILL_RUNNER, Kind.KILL_BOTH, Kind.CRASH)
 

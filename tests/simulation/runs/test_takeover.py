@@ -15,6 +15,8 @@ from tests.simulation.runs.plan import Incident, Kind, RunPlan, Schedule
 from tests.simulation.runs.schedule import simulate
 from tests.simulation.runs.takeover_bugs import PLANTED, service
 
+pytestmark = pytest.mark.slow
+
 NODES = ("n0", "n1", "n2")
 
 

@@ -13,6 +13,8 @@ from tests.simulation.runs import week
 from tests.simulation.runs.plan import Incident, Kind
 from tests.simulation.runs.week import HOUR_S, Report, simulate_week
 
+pytestmark = pytest.mark.slow
+
 HOURS = 15
 """With the night in which summer time ends."""
 
@@ -22,7 +24,6 @@ def test_each_slot_is_run_once_or_told() -> None:
     assert report.slots == HOURS, "each hour but the first, and a night"
 
 
-@pytest.mark.slow
 def test_a_week() -> None:
     assert simulate_week(1).report.slots == 174
 

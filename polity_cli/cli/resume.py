@@ -1,0 +1,30 @@
+"""`polity resume ROLE`."""
+
+import click
+
+from polity_cli.cli.answer import Answer
+from polity_cli.cli.invocation import open_invocation
+from polity_cli.cli.options import Command, Options, reason_option, with_options
+from polity_cli.maintenance import pause
+
+
+@click.command(
+    cls=Command,
+    short_help="End the pause of ROLE.",
+    exits=(2, 4, 5, 6, 7, 8, 130),
+    meanings={4: "no node has ever held ROLE", 6: "unknown: run it again"},
+    example="polity resume backup",
+)
+@click.argument("role")
+@reason_option
+@with_options
+def resume(role: str, reason: str, options: Options) -> int:
+    """End the pause of ROLE. A standby starts; skipped slots are not made up for.
+
+    Exits with 0 also if ROLE was not paused.
+    """
+    with open_invocation("resume", options) as invocation:
+        session = invocation.connect()
+        name, was = invocation.with_retries(lambda: pause.resume(session, role, reason, invocation.deadline))
+        data = {"outcome": "resumed", "role": name, "was_paused": was, "seconds": invocation.seconds()}
+        return invocation.report(Answer(data, f"{name} is resumed" if was else f"{name} was not paused"))

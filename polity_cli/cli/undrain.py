@@ -1,0 +1,32 @@
+"""`polity undrain [NODE]`."""
+
+import click
+
+from polity_cli.cli.answer import Answer
+from polity_cli.cli.invocation import open_invocation
+from polity_cli.cli.options import Command, Options, reason_option, with_options
+from polity_cli.maintenance import drain
+
+
+@click.command(
+    cls=Command,
+    short_help="Let NODE take roles again.",
+    exits=(2, 5, 6, 7, 8, 130),
+    meanings={6: "unknown: run it again"},
+    example="polity undrain db2",
+)
+@click.argument("node", required=False)
+@reason_option
+@with_options
+def undrain(node: str | None, reason: str, options: Options) -> int:
+    """Let NODE, by default this node, take roles again. No role moves back.
+
+    Exits with 0 also if NODE was not drained.
+    """
+    with open_invocation("undrain", options) as invocation:
+        session = invocation.connect()
+        name, was = invocation.with_retries(lambda: drain.undrain(session, node, reason, invocation.deadline))
+        data = {"outcome": "undrained", "node": name, "was_drained": was, "seconds": invocation.seconds()}
+        return invocation.report(
+            Answer(data, f"{name} takes roles again" if was else f"{name} was not drained")
+        )

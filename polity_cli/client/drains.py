@@ -1,0 +1,87 @@
+"""Finds out which nodes are drained (`consensus/drain_marks.py`)."""
+
+from math import inf
+from time import monotonic
+
+from polity_cli.client import own_voter, queries
+from polity_cli.client.role_names import answered
+from polity_cli.client.session import Session
+from polity_cli.consensus import drain_marks
+from polity_cli.consensus.drain_marks import mark_of
+from polity_cli.consensus.tenure import VACANT, Tenure
+from polity_cli.errors import BadInput, Drained
+from polity_cli.system.clock import Deadline
+
+_AGENTS_S, _HOOKS_S = 10.0, 30.0
+"""How long a quorum's word of a drain lasts, unless this node's ledger changes. Hooks bear fewer queries."""
+
+
+def check_unreserved(role: str) -> str:
+    """Return `role`. Raises BadInput for the name of a mark."""
+    if drain_marks.is_mark(role):
+        raise BadInput(
+            f"role names that start with {drain_marks.PREFIX} are reserved",
+            hint="choose another name; `polity drain` drains a node",
+        )
+    return role
+
+
+def is_drained(
+    session: Session, node: str, deadline: Deadline, *, role: str = "", retry: bool = False
+) -> bool:
+    """Ask a quorum. Raises the errors of a query, which name the `role` that the question is asked for."""
+    outcome = session.query(mark_of(node), deadline=deadline, retry=retry)
+    return answered(role or f"the drain of {node}", outcome, session.electorate()).holder == node
+
+
+def seems_drained(session: Session, node: str = "") -> bool:
+    """By this node's ledger, which lacks a drain that was decided while its voter was away."""
+    node = node or session.node
+    return own_voter.confirmed(session, mark_of(node)).holder == node
+
+
+def drained(node: str) -> Drained:
+    # The hint names no node: typed as it stands, it could undrain a node that is about to reboot.
+    return Drained(f"{node} is drained", hint="`polity status` shows since when, and why")
+
+
+def check_undrained(
+    session: Session, role: str, node: str, deadline: Deadline, *, retry: bool = False
+) -> None:
+    """Raise Drained if a drained `node` is to get a role that it does not hold yet."""
+    if is_drained(session, node, deadline, role=role, retry=retry):
+        name = session.name_of(role, deadline=deadline)
+        if session.tenure_of(name, deadline=deadline).holder != node:
+            raise drained(node)
+
+
+def list_drained(session: Session, deadline: Deadline) -> dict[str, Tenure]:
+    """Like `drained_in`, with one short list. Empty if the voters are too old for lists. Raises NoQuorum."""
+    electorate, stem = session.electorate(deadline=deadline), drain_marks.PREFIX
+    listed = queries.list_holders(
+        session.voters, electorate, deadline=deadline, after=stem, until=f"{stem}\x7f"
+    )
+    session.records.follow(electorate)
+    tenures, unsettled = listed or ({}, [])
+    tenures |= {it: session.tenure_of(it, deadline=deadline) for it in filter(drain_marks.is_mark, unsettled)}
+    return drain_marks.drained_in(tenures)
+
+
+class DrainWatch:
+    """Tells a run whether its node is drained."""
+
+    def __init__(self) -> None:
+        self._hint = VACANT
+        self._is_drained = False
+        self._ask_at_s = -inf
+
+    def check(self, session: Session, role: str, deadline: Deadline, *, must_ask: bool = False) -> None:
+        """Raise Drained, or a query's errors. Asks a quorum if the node seems drained, or it `must_ask`."""
+        node = session.node
+        hint = own_voter.confirmed(session, mark_of(node))
+        is_outdated = hint != self._hint or monotonic() >= self._ask_at_s
+        if must_ask or (is_outdated and (self._is_drained or hint.holder == node)):
+            self._is_drained, self._hint = is_drained(session, node, deadline, role=role), hint
+            self._ask_at_s = monotonic() + (_AGENTS_S if session.has_agent else _HOOKS_S)
+        if self._is_drained:
+            raise drained(node)

@@ -1,0 +1,34 @@
+"""A node is drained while it holds its *mark*: an ordinary role, which users' lists of roles leave out.
+
+An undrained node's mark stays as a vacancy. A tombstone would make coordinators of 290e780 raise a horizon.
+"""
+
+import hashlib
+from collections.abc import Mapping
+
+from polity_cli.consensus.tenure import MAX_ROLE_BYTES, Tenure
+
+PREFIX = "polity:drained:"
+
+
+def mark_of(node: str) -> str:
+    """The name is ASCII, because other names cost further queries. No node's name starts with a blank."""
+    name = PREFIX + node
+    if name.isascii() and len(name) <= MAX_ROLE_BYTES:
+        return name
+    return f"{PREFIX} {hashlib.sha256(node.encode()).hexdigest()}"
+
+
+def is_mark(name: str) -> bool:
+    return name.startswith(PREFIX)
+
+
+def drained_in(tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
+    """The drained nodes in a list of registers, each with the tenure of its mark."""
+    held = ((name, it.holder, it) for name, it in tenures.items() if is_mark(name))
+    return {node: tenure for name, node, tenure in held if node is not None and name == mark_of(node)}
+
+
+def roles_in(tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
+    """The users' roles in a list of registers."""
+    return {name: it for name, it in tenures.items() if not (it.is_unused or is_mark(name))}

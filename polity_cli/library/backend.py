@@ -1,0 +1,99 @@
+"""What a `Polity` needs from outside of its process. `polity_cli.testing` has a second backend, in memory."""
+
+import logging
+import threading
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
+
+from polity_cli.client import uses
+from polity_cli.client.client import Client
+from polity_cli.client.session import Session
+from polity_cli.client.waiters import queue_of, waiting_nodes
+from polity_cli.config import environment, settings
+from polity_cli.consensus.operation import Outcome
+from polity_cli.errors import NoQuorum
+from polity_cli.library.voting import start_voting
+from polity_cli.maintenance.drain import Drain
+from polity_cli.maintenance.pause import Pause, resume
+from polity_cli.run.hold import Hold
+from polity_cli.run.job import Job
+from polity_cli.serf.client import SerfClient
+from polity_cli.serf.types import Event
+from polity_cli.status.status import Status
+from polity_cli.status.work import Work
+from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
+
+
+class Place(NamedTuple):
+    """The settings that a program has given."""
+
+    rpc_addr: str | None = None
+    rpc_auth_file: str | None = None
+    namespace: str | None = None
+    state_dir: str | None = None
+
+
+class Backend:
+    """The operations on roles need only `client`. All else is a method."""
+
+    def __init__(self, client: Client, *, is_callers_serf: bool = False) -> None:
+        self.client = client
+        self._is_callers_serf = is_callers_serf
+
+    @staticmethod
+    def open(place: Place, serf: SerfClient | None) -> "Backend":
+        """Read the settings, and connect to nothing yet. With `serf`, the configuration names no cluster."""
+        if serf is None:
+            return Backend(Client(settings.load(**place._asdict()), is_service=True))
+        namespace = environment.DEFAULT_NAMESPACE if place.namespace is None else place.namespace
+        given = settings.Settings(
+            serf.addr,
+            serf.auth_key,
+            place.state_dir or environment.load_for_voter()[0],
+            environment.check_namespace(namespace),
+            None,
+            rpc_user=serf.serf_user,
+        )
+        return Backend(Client(given, serf=serf, is_service=True), is_callers_serf=True)
+
+    @property
+    def has_callers_serf(self) -> bool:
+        """Whether the program's own connection to Serf is open, on which a closed `Polity` still works."""
+        return self._is_callers_serf and not self.client.serf().closed
+
+    def hold(self, job: Job, closed: Stop, *, kill: bool, log: Callable[[], logging.Logger]) -> Hold:
+        return Hold(job, self.client, closed, kill=kill, log=log)
+
+    def vote(
+        self, events: Iterable[Event] | None, closed: Stop, log: Callable[[], logging.Logger]
+    ) -> threading.Thread | None:
+        return start_voting(self.client, events, closed, log)
+
+    def forget(self, session: Session, role: str, *, deadline: Deadline, retry: bool, reason: str) -> Outcome:
+        return uses.forget(session, role, deadline=deadline, retry=retry, reason=reason)
+
+    def drain(self, node: str | None, reason: str, *, force: bool) -> Drain:
+        return Drain(node, reason, force=force)
+
+    def pause(self, role: str, reason: str, *, force: bool) -> Pause:
+        return Pause(role, 1, reason, force=force)
+
+    def resume(self, session: Session, role: str, reason: str, deadline: Deadline) -> bool:
+        return resume(session, role, reason, deadline)[1]
+
+    def waiters(self, session: Session, role: str, deadline: Deadline) -> list[str]:
+        queue = queue_of(session, session.name_of(role, deadline=deadline), deadline=deadline)
+        if queue is None:
+            raise NoQuorum(
+                f"no voter has named the waiters of {role}",
+                hint="see `polity voters`; voters of earlier versions keep no queue",
+            )
+        return waiting_nodes(queue.places, session.members())
+
+    def status(self) -> Work:
+        view = Status(self.client.settings, is_once=True, client=self.client).read()
+        if view.error is not None:
+            raise view.error
+        assert view.work is not None
+        return view.work

@@ -1,0 +1,49 @@
+"""The future of an operation that changes a role."""
+
+import asyncio
+from collections.abc import Generator
+from concurrent.futures import Future
+from typing import Any
+
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.system.stop import Stop
+
+
+class Election(Future[Tenure]):
+    """The future of an election, a recall or a transfer. `result()` returns the tenure that was decided.
+
+    `result()` raises LostElection, RoleUnfilled, GuardFailed or SlotTaken if the voters decided against the
+    operation, NoQuorum if the operation was not decided and cannot take effect later, and OutcomeUnknown if
+    it may still take effect. Other errors are ElectionAborted, SerfError and Unfit.
+
+    `await election` returns or raises the same. Cancelling the `await` aborts the operation.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._abort = Stop()
+        self.set_running_or_notify_cancel()
+
+    def __await__(self) -> Generator[Any, None, Tenure]:
+        return asyncio.wrap_future(self).__await__()
+
+    def cancel(self) -> bool:
+        """Abort the operation if it still runs. Returns False, because votes cannot be taken back.
+
+        asyncio calls this when an `await` of the election is cancelled.
+        """
+        if not self.done():
+            self.abort()
+        return False
+
+    def abort(self) -> None:
+        """Abort the operation. Unless it is decided already, `result()` raises ElectionAborted.
+
+        The error's `may_take_effect` says whether the operation may take effect nevertheless.
+        """
+        self._abort.set()
+
+    @property
+    def aborted(self) -> bool:
+        """Whether `abort` was called, even if that was too late."""
+        return self._abort.is_set()

@@ -1,0 +1,117 @@
+"""The thread in which a program votes for its node."""
+
+import logging
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, suppress
+from functools import cache, partial
+from itertools import takewhile
+from time import monotonic
+from typing import Any, cast
+
+from polity_cli.client.client import Client
+from polity_cli.client.connect import connect_to_serf
+from polity_cli.client.library_words import reworded
+from polity_cli.client.local import node_name
+from polity_cli.errors import PolityError, SerfProtocolError, SerfTimeout, SerfUnreachable
+from polity_cli.serf.client import SerfClient
+from polity_cli.serf.follow import Change
+from polity_cli.serf.streams import Stream
+from polity_cli.serf.types import Event, StreamClosed, StreamOverflow
+from polity_cli.system.forks import no_fork
+from polity_cli.system.stop import Stop
+from polity_cli.system.threads import start_thread
+from polity_cli.transport.own_tag import OwnTag
+from polity_cli.transport.subscription import subscribe
+from polity_cli.voter.events import Voter
+from polity_cli.voter.ledger import Ledger, ledger_path
+from polity_cli.voter.run_locks import remove_unused
+
+_TICK_S = 0.25
+"""How soon the voter notices `close` while the caller's stream is silent, which only the caller may end."""
+_TIDY_S = 10.0
+"""How often the voter removes the files of unused roles, which only take room."""
+
+
+def start_voting(
+    client: Client, events: Iterable[Event] | None, closed: Stop, log: Callable[[], logging.Logger]
+) -> threading.Thread:
+    """Vote until `closed` is set. Without `events`, the voter subscribes on a connection of its own.
+
+    `log` returns the logger, which a program may replace at any time.
+    """
+    node = node_name(client.serf())
+    path = ledger_path(client.settings.state_dir, client.settings.namespace, node)
+    Ledger.open(path, node).close()  # raises here, in the caller's thread, if the ledger is unusable
+    return start_thread("polity voter", _Voting(client, closed, log).run, path, node, events)
+
+
+class _Voting:
+    def __init__(self, client: Client, closed: Stop, log: Callable[[], logging.Logger]) -> None:
+        self._client = client
+        self._closed = closed
+        self._log = log
+        self._tidy_at_s = 0.0
+
+    def run(self, path: str, node: str, events: Iterable[Event] | None) -> None:
+        ledger, namespace = Ledger.open(path, node), self._client.settings.namespace
+        tag = OwnTag(namespace, node)
+
+        @cache
+        def voter_for(log: logging.Logger) -> Voter:
+            return Voter(ledger, namespace, logger=cast(logging.Logger, _Rewording(log)))
+
+        def answer(serf: SerfClient, event: Event | None) -> None:
+            if event is not None:
+                voter_for(self._log()).take(event, serf.respond, partial(tag.is_set, serf))
+            self._tidy(node)
+
+        with closing(ledger):
+            try:
+                if events is None:
+                    connect = partial(connect_to_serf, self._client.settings)
+                    subscribe(connect, namespace, answer, stop=self._closed, on_change=self._log_disconnect)
+                    return
+                for event in self._until_closed(events):
+                    try:
+                        answer(self._client.serf(), event)
+                    except (SerfUnreachable, SerfTimeout, SerfProtocolError) as error:
+                        self._log().warning("%s", error)
+            except PolityError as error:
+                if not self._closed.is_set():
+                    self._log().error("%s has stopped voting: %s. %s", node, error, reworded(error.hint))
+
+    def _tidy(self, node: str) -> None:
+        """No agent and no hook does this on a node for which a program votes."""
+        if monotonic() >= self._tidy_at_s:
+            self._tidy_at_s = monotonic() + _TIDY_S
+            with suppress(OSError), no_fork():
+                remove_unused(self._client.settings.state_dir, self._client.settings.namespace, node)
+
+    def _until_closed(self, events: Iterable[Event]) -> Iterator[Event | None]:
+        """Yield the caller's events until `closed` is set. A silent stream yields None now and then."""
+        if not isinstance(events, Stream):
+            yield from takewhile(lambda _: not self._closed.is_set(), events)
+            return
+        while True:
+            try:
+                event = events.next(_TICK_S)
+            except StreamOverflow as gap:
+                self._log().warning("%s", gap)
+                continue
+            except StreamClosed:
+                return
+            if self._closed.is_set():
+                return
+            yield event
+
+    def _log_disconnect(self, change: Change) -> None:
+        if change.error is not None:
+            self._log().warning("%s", change.error)
+
+
+class _Rewording(logging.LoggerAdapter[logging.Logger]):
+    """For the voter, which logs the hints of its ledger's errors."""
+
+    def log(self, level: int, msg: object, *args: object, **options: Any) -> None:
+        self.logger.log(level, msg, *(reworded(it) if isinstance(it, str) else it for it in args), **options)

@@ -1,0 +1,1 @@
+"""Planned work on a cluster: draining a node, and pausing a role."""

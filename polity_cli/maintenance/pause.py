@@ -1,0 +1,136 @@
+"""A role is paused while PAUSED, which is no node, holds it.
+
+That tenure is no run's and uses no slot, so runs of all versions leave it alone. A pause takes seat 1 first,
+and a run that wins another seat reads seat 1 afterwards. That covers the seats that were never used.
+"""
+
+from polity_cli.client import uses
+from polity_cli.client.drains import check_unreserved
+from polity_cli.client.explain import never_held
+from polity_cli.client.role_names import answered
+from polity_cli.client.seats import check_seats, read_seats, seat_name
+from polity_cli.client.session import Session
+from polity_cli.client.waiters import queue_of, waiting_nodes
+from polity_cli.consensus.operation import Purpose, Verdict
+from polity_cli.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, PAUSED, Tenure, check_role
+from polity_cli.consensus.uses import Kind
+from polity_cli.errors import BadInput, StillWorking
+from polity_cli.maintenance.patience import Obstacle, Patience, decided, soon
+from polity_cli.run import reasons
+from polity_cli.run.handover import is_held_by_run, wait_for_runs
+from polity_cli.run.takeover import Lapses
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import ANSWER_S
+
+
+class Pause:
+    """Pauses the first `seats` seats of `role`, and all that were ever used. `paused` has their tenures."""
+
+    def __init__(self, role: str, seats: int, reason: str, *, force: bool) -> None:
+        check_seats(role, seats)
+        check_unreserved(role)
+        self.role = role
+        self.paused: dict[str, Tenure] = {}
+        self._seats = seats
+        self._reason = reason
+        self._force = force
+        self._lapses = Lapses()
+
+    def run(self, patience: Patience) -> None:
+        """Return when no command of the role runs or can start. Raises PolityError."""
+        patience.until(self._prepare)
+        patience.until(self._take_seats)
+        patience.until(self._await_commands)
+
+    def _prepare(self, session: Session) -> None:
+        if any(node.name == PAUSED for node in session.members()):
+            raise BadInput(f"a node is called {PAUSED}, like the holder of a pause", hint="rename that node")
+        self.role, outcome = session.who_is_meant(self.role, deadline=soon())
+        if answered(self.role, outcome, session.electorate()).is_unused and not self._force:
+            error = never_held(self.role)
+            error.hint += "; --force pauses a role before its first run"
+            raise error
+
+    def _is_service(self, session: Session) -> bool:
+        """Services of earlier versions have no record, so a role with waiters counts too, as in a drain."""
+        use = uses.read(session, self.role, soon())
+        if use is not None and use.kind is not Kind.LOCK:
+            return use.kind is Kind.SERVICE
+        queue = queue_of(session, self.role, deadline=Deadline(ANSWER_S))
+        return queue is not None and bool(waiting_nodes(queue.places, session.members()))
+
+    def _take_seats(self, session: Session) -> Obstacle | None:
+        if obstacle := self._take(session, self.role):
+            return obstacle
+        others = _further_seats(session, self.role, self._seats, soon())
+        return next(filter(None, (self._take(session, name) for name in others)), None)
+
+    def _take(self, session: Session, seat: str) -> Obstacle | None:
+        """An election would cost the voters a commit for each look at a job in progress."""
+        held = session.tenure_of(seat, deadline=soon())
+        if held.is_vacant:
+            outcome = session.elect(seat, as_node=PAUSED, reason=self._reason, deadline=soon())
+            held = decided(session, Purpose.ELECT, seat, outcome)
+        elif not held.is_paused:
+            reason = self._reason
+            has_slot = held.slot != held.after_slot
+            if is_held_by_run(session, seat, held, soon()) and (has_slot or not self._is_service(session)):
+                if self._lapses.has_lapsed(session, seat, held, soon()):
+                    reason = reason or reasons.lease_over(held.holder)
+                elif not self._force:
+                    slot = f" for the slot {held.slot}" if has_slot else ""
+                    return Obstacle(
+                        f"{seat} is not paused: {held.holder} still runs it{slot}",
+                        hint="wait longer with --timeout. --force stops the work",
+                    )
+            outcome = session.transfer(
+                seat, PAUSED, term=held.term, if_slot=held.slot, anew=True, reason=reason, deadline=soon()
+            )
+            held = decided(session, Purpose.TRANSFER, seat, outcome)
+        elif held != self.paused.get(seat):
+            held = _settle(session, seat)
+        if not held.is_paused:
+            return Obstacle(f"{seat} is not paused: it is changing hands", hint="wait longer with --timeout")
+        self.paused[seat] = held
+        return None
+
+    def _await_commands(self, session: Session) -> Obstacle | None:
+        for seat, tenure in self.paused.items():
+            if (wait := wait_for_runs(session, seat, tenure, ended_up_to=0, deadline=soon())).left_s:
+                where = f" on {wait.node}" if wait.node else ""
+                return Obstacle(
+                    f"{seat} is paused, but its command{where} may still run",
+                    hint="wait longer with --timeout",
+                )
+        if any(session.tenure_of(seat, deadline=soon()) != it for seat, it in self.paused.items()):
+            raise StillWorking(f"{self.role} was resumed meanwhile", hint="`polity status` shows its work")
+        return None
+
+
+def resume(session: Session, role: str, reason: str, deadline: Deadline) -> tuple[str, bool]:
+    """Return the role's name, and whether it was paused. Raises PolityError."""
+    role, outcome = session.who_is_meant(check_role(role), deadline=deadline)
+    if answered(role, outcome, session.electorate()).is_unused:
+        raise never_held(role)
+    was_paused = False
+    for seat in (*_further_seats(session, role, 1, deadline), role):
+        # Not released: the command that the pause has stopped may still run.
+        outcome = session.recall(seat, holder=PAUSED, reason=reason or "resumed", deadline=deadline)
+        decided(session, Purpose.RECALL, seat, outcome)
+        was_paused |= outcome.verdict is Verdict.RECALLED
+    return role, was_paused
+
+
+def _settle(session: Session, seat: str) -> Tenure:
+    """Have a quorum accept the tenure again, so that no resume whose outcome is unknown ends it later.
+
+    No holder has the term 0, so this recall changes nothing.
+    """
+    return decided(session, Purpose.RECALL, seat, session.recall(seat, term=0, final=True, deadline=soon()))
+
+
+def _further_seats(session: Session, role: str, seats: int, deadline: Deadline) -> list[str]:
+    """The seats after the first, up to `seats`, and all that were ever used."""
+    names = [role, *(seat_name(role, number) for number in range(2, MAX_SEATS + 1))]
+    found = read_seats(session, role, [it for it in names if len(it.encode()) <= MAX_ROLE_BYTES], deadline)
+    return [it.role for it in found.seats[1:] if it.number <= seats or not it.tenure.is_unused]

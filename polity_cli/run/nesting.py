@@ -1,0 +1,37 @@
+"""Finds the run under whose command this process works.
+
+A drain waits for the work on its node, so that work must still get its locks and slots. A nested run wins its
+role, and then checks that the work around it goes on. So it holds its role before that work ends, and a drain
+that has seen the end finds the role in its next list (`maintenance/drain.py`).
+"""
+
+import os
+
+from polity_cli.client.session import Session
+from polity_cli.run.queue import own_address
+from polity_cli.system.clock import Deadline
+from polity_cli.voter.run_locks import has_command, has_runner
+
+
+def enclosing_run() -> tuple[str, int] | None:
+    """Its role and term. A command of `polity watch` has the same variables, and POLITY_HOLDER too."""
+    role, term = os.environ.get("POLITY_ROLE", ""), os.environ.get("POLITY_TERM", "")
+    return (role, int(term)) if term.isdecimal() and "POLITY_HOLDER" not in os.environ else None
+
+
+def is_inside_run(session: Session, deadline: Deadline) -> bool:
+    """Whether that run still works on this node. Raises NoQuorum, SerfError.
+
+    Its variables may have been copied. The role's lock alone proves nothing either: a run has the lock before
+    and after its term, when no drain waits for it.
+    """
+    if (run := enclosing_run()) is None:
+        return False
+    (role, term), here, agent = run, (session.namespace, session.node), own_address(session)
+    if has_command(*here, role, term, agent=agent):
+        return True
+    if not has_runner(*here, role, agent=agent):
+        return False
+    # A run of an earlier version does not show its command. But a drain also waits while it has its role.
+    tenure = session.tenure_of(role, deadline=deadline)
+    return (tenure.holder, tenure.term) == (session.node, term)

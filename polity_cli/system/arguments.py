@@ -1,0 +1,82 @@
+"""Checks the types of a program's arguments, which would otherwise fail deep inside, or in another thread."""
+
+import collections.abc
+import os
+import reprlib
+from collections.abc import Callable
+from decimal import Decimal
+from functools import wraps
+from inspect import Parameter, isfunction, signature
+from numbers import Real
+from types import NoneType, UnionType
+from typing import Any, TypeVar, Union, get_args, get_origin
+
+from polity_cli.errors import BadType
+
+T = TypeVar("T")
+
+_KINDS: dict[object, tuple[str, type | UnionType]] = {
+    str: ("a string", str),
+    bool: ("True or False", Real | NoneType),  # as in an `if`; but the string "false" is a mistake
+    int: ("a whole number", Real),  # the methods check values, and some take 10.0
+    float: ("a number", Real | Decimal),
+    NoneType: ("None", NoneType),
+    os.PathLike: ("a path", os.PathLike),
+    collections.abc.Callable: ("a function", collections.abc.Callable),  # type: ignore[dict-item]
+    collections.abc.Iterable: ("an iterable", collections.abc.Iterable),
+    collections.abc.Mapping: ("a dictionary", collections.abc.Mapping),
+}
+"""For each annotation: its name in an error, and what it accepts."""
+
+
+def checks_types(cls: type[T]) -> type[T]:
+    """Have the constructor and the public methods of a class raise BadType, by their annotations."""
+    for name, member in list(vars(cls).items()):
+        if isinstance(member, classmethod):
+            setattr(cls, name, classmethod(_checked(member.__func__)))
+        elif isfunction(member) and (name == "__init__" or not name.startswith("_")):
+            setattr(cls, name, _checked(member))
+    return cls
+
+
+def _checked(method: Callable[..., T]) -> Callable[..., T]:
+    parameters = signature(method).parameters
+    if len(parameters) == 1:
+        return method
+    positional = [it for it in parameters.values() if it.kind is it.POSITIONAL_OR_KEYWORD]
+    rest = [it for it in parameters.values() if it.kind is it.VAR_POSITIONAL]
+
+    @wraps(method)
+    def checked(*args: Any, **keywords: Any) -> T:
+        for parameter, value in zip(positional + rest * len(args), args, strict=False):
+            _check(method, parameter, value)
+        for name in keywords.keys() & parameters.keys():
+            if keywords[name] is None and parameters[name].default == "":
+                keywords[name] = ""  # a common way to give no text
+            _check(method, parameters[name], keywords[name])
+        return method(*args, **keywords)
+
+    return checked
+
+
+def _check(method: Callable[..., object], parameter: Parameter, value: object) -> None:
+    annotation = parameter.annotation
+    members = get_args(annotation) if get_origin(annotation) in (Union, UnionType) else (annotation,)
+    kinds = [get_origin(it) or it for it in members]
+    if any(_accepts(kind, value) for kind in kinds):
+        return
+    wanted = [_KINDS[kind][0] if kind in _KINDS else f"a {kind.__name__}" for kind in kinds]
+    call = method.__qualname__.removesuffix(".__init__")
+    raise BadType(
+        f"{call}(): {parameter.name} must be {' or '.join(wanted)}, "
+        f"not {type(value).__name__} ({reprlib.repr(value)})",
+        hint="give seconds as a number, such as 30" if float in members else f"see `pydoc polity_cli.{call}`",
+    )
+
+
+def _accepts(kind: Any, value: object) -> bool:
+    if kind in _KINDS:
+        return isinstance(value, _KINDS[kind][1])
+    if kind in (Parameter.empty, Any) or not isinstance(kind, type):
+        return True
+    return isinstance(value, kind) or type(value).__module__ != "builtins"  # it may be a test's stand-in

@@ -1,0 +1,40 @@
+"""Tells whether the function that has entered something is still at work in this thread.
+
+A thread alone does not tell: a thread of a pool enters a context manager for one request, and then serves the
+next one while another thread leaves that manager.
+"""
+
+import sys
+from collections.abc import Iterator
+from inspect import CO_GENERATOR
+from types import FrameType
+
+_ENTERING = ("__enter__", "enter_context", "acquire")
+"""Functions of these names enter something for their caller."""
+
+
+class Callers:
+    """The function on whose behalf the module `skipping` is called now, and its `contextmanager` wrappers."""
+
+    def __init__(self, *, skipping: str) -> None:
+        self._places: dict[FrameType, int] = {}
+        for frame in _stack(sys._getframe(1)):
+            if frame.f_globals.get("__name__") == skipping or _is_entering(frame):
+                continue
+            self._places[frame] = frame.f_lasti
+            if not (frame.f_code.co_flags & CO_GENERATOR and _is_entering(frame.f_back)):
+                break
+
+    def have_moved_on(self) -> bool:
+        """Whether one of them makes the present call, from another place. A pool's loop has only one."""
+        return any(self._places.get(it, it.f_lasti) != it.f_lasti for it in _stack(sys._getframe(1)))
+
+
+def _is_entering(frame: FrameType | None) -> bool:
+    return frame is not None and frame.f_code.co_name in _ENTERING
+
+
+def _stack(frame: FrameType | None) -> Iterator[FrameType]:
+    while frame is not None:
+        yield frame
+        frame = frame.f_back

@@ -1,0 +1,43 @@
+"""A founded cluster of real Serf agents and polity agents, on loopback."""
+
+import os
+from unittest.mock import patch
+
+from polity_cli.api import Polity
+from polity_cli.devcluster.cluster import DevCluster
+from polity_cli.errors import FoundingRefused
+from polity_cli.testing.cluster import Cluster
+
+
+class AgentCluster(Cluster):
+    """Needs Linux and `serf`. The environment points to n1, for child processes too.
+
+    `agents` is the `DevCluster`, whose nodes a test may kill or pause. Without a quorum, a block loses its
+    role only after its grace, and an election may raise OutcomeUnknown.
+    """
+
+    agents: DevCluster
+
+    def lose_quorum(self) -> None:
+        for node in self.agents.nodes[1:]:
+            node.kill_voter()
+
+    def restore_quorum(self) -> None:
+        down = {node: self._starts(node.name) for node in self.agents.nodes if node.voter_pid is None}
+        for node in down:
+            node.start_voter()
+        self.wait_for(lambda: all(self._starts(node.name) > before for node, before in down.items()), 60)
+
+    def _start(self) -> None:
+        self.agents = self._cleanup.enter_context(DevCluster(len(self.nodes), voters="agent"))
+        self.wait_for(lambda: all(map(self._starts, self.nodes)), 60)
+        if (founding := self.agents["n1"].polity("found", "--min-votes", "2")).returncode:
+            raise FoundingRefused(founding.stderr.strip())
+        self._cleanup.enter_context(patch.dict(os.environ, self.agents["n1"].env, clear=True))
+
+    def _connect(self, node: str) -> Polity:
+        return Polity(rpc_addr=self.agents[node].rpc_addr, state_dir=self.agents[node].state_dir)
+
+    def _starts(self, node: str) -> int:
+        log = self.agents[node].voter_log
+        return log.read_text(errors="replace").count("voting as") if log.exists() else 0

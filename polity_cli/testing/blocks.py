@@ -1,0 +1,241 @@
+"""The holds of the fake. `Hold` itself is the real one; only winning and giving back happen in memory."""
+
+from collections.abc import Callable
+from math import inf
+from time import monotonic
+from typing import Any, Self, cast
+
+from polity_cli.client.drains import check_unreserved, drained, seems_drained
+from polity_cli.client.explain import error_of, paused, slot_taken
+from polity_cli.client.library_words import library_words
+from polity_cli.client.seats import Seat, Seating, all_held, seat_name
+from polity_cli.consensus.names import composed
+from polity_cli.consensus.operation import Purpose, Verdict
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.uses import RoleUse
+from polity_cli.errors import Busy, ElectionAborted, NoQuorum, PolityError, RoleTaken, SlotTaken
+from polity_cli.run.candidacy import run_under_way
+from polity_cli.run.held_role import HeldRole
+from polity_cli.run.hold import Hold
+from polity_cli.run.job import Job
+from polity_cli.run.lifecycle import Ended
+from polity_cli.run.reasons import NOT_STARTED, RUN_STARTS
+from polity_cli.run.slots.runs import slot_paused
+from polity_cli.run.use import is_service, use_of
+from polity_cli.system.stop import Stop
+from polity_cli.testing.memory import FakeSession, Voters
+
+
+class Blocks:
+    """The blocks of all nodes, under the voters' lock. `working` have won a seat, and have not left yet."""
+
+    def __init__(self, voters: Voters) -> None:
+        self.voters = voters
+        self.waiting: list[FakeRun] = []
+        self.working: list[FakeRun] = []
+        self.uses: dict[str, RoleUse] = {}
+
+    def waiters(self, role: str) -> list[str]:
+        with self.voters.lock:
+            nodes = (run.node for run in self.waiting if run.role == composed(role) and not run.is_drained)
+            return list(dict.fromkeys(nodes))
+
+    def working_on(self, seat: str) -> "list[FakeRun]":
+        with self.voters.lock:
+            return [run for run in self.working if run.held and run.held.job.role == seat]
+
+    def working_nodes(self, seat: str) -> list[str]:
+        return [run.node for run in self.working_on(seat)]
+
+
+class FakeRun:
+    """In place of `lifecycle.Run`. A role that is free goes to the block that has waited longest."""
+
+    why_waiting = None
+    uses_hooks = False
+
+    def __init__(self, blocks: Blocks, job: Job, node: str, stop: Stop) -> None:
+        self.role, self.node = composed(job.role), node
+        self.held: HeldRole | None = None
+        self._blocks, self._voters, self._job, self._stop = blocks, blocks.voters, job, stop
+        self._session = FakeSession(blocks.voters, node, Stop())
+        self.is_nested: Callable[[], bool] = lambda: False
+
+    @property
+    def is_drained(self) -> bool:
+        return seems_drained(self._session) and (is_service(self._job) or not self.is_nested())
+
+    def acquire(self) -> HeldRole:
+        job, voters = self._job, self._voters
+        check_unreserved(job.role)
+        limit_s = monotonic() + (job.wait_for_s if job.wait else 0)
+        handed_over_s = inf
+        changed = Stop(self._stop)
+
+        def wake() -> None:
+            changed.set()
+
+        with voters.lock:
+            self._blocks.waiting.append(self)
+            voters.listeners.append(wake)
+        try:
+            while not self._stop.is_set():
+                with voters.lock:
+                    changed = Stop(self._stop)
+                    try:
+                        if self.held is None:
+                            self._win()
+                            handed_over_s = monotonic() + job.bounds.lease_s
+                        if held := self._start(is_lease_over=monotonic() >= handed_over_s):
+                            return held
+                        if self.held is not None:
+                            raise Busy(
+                                f"the earlier holder of {self.held.job.role} may still be at work",
+                                hint="try again later, or wait longer",
+                            )
+                    except (RoleTaken, NoQuorum) as error:
+                        if isinstance(error, SlotTaken) or monotonic() >= limit_s:
+                            raise
+                until_s = min(handed_over_s, limit_s) if self.held and voters.has_quorum else limit_s
+                changed.wait(until_s - monotonic())
+            raise ElectionAborted(f"the wait for {job.role} was aborted", may_take_effect=False)
+        finally:
+            with voters.lock:
+                voters.listeners.remove(wake)
+                if self in self._blocks.waiting:
+                    self._blocks.waiting.remove(self)
+                    voters.notify()
+
+    def why_lost(self) -> str:
+        assert self.held is not None
+        if not self._voters.has_quorum:
+            return f"no quorum has confirmed it for {self._job.bounds.grace_s:g} s"
+        now = self._voters.tenures[self.held.job.role]
+        holder = f"{now.holder} holds it" if now.holder else "it is vacant"
+        return "" if self.held.is_held_in(now) else f"{holder} (term {now.term})"
+
+    def release(self, held: HeldRole, ended: Ended) -> None:
+        """Without a quorum, this leaves the role to `FakeCluster.restore_quorum`, as to an agent."""
+
+        def give_back() -> None:
+            if self._voters.has_quorum and give_back in self._voters.listeners:
+                self._voters.listeners.remove(give_back)
+                self._session.recall(
+                    held.job.role,
+                    holder=self.node,
+                    term=held.tenure.term,
+                    released=True,
+                    exit_code=ended.own_code if use_of(self._job) else None,
+                    reason=ended.reason,
+                )
+
+        with self._voters.lock:
+            self._blocks.working.remove(self)
+            self.held = None
+            self._voters.listeners.insert(0, give_back)
+            self._voters.notify()
+
+    def abandon(self) -> None:
+        if self.held is not None:
+            self.release(self.held, Ended(1, unstarted=NOT_STARTED))
+
+    def close(self) -> None:
+        pass
+
+    close_inherited = close
+
+    def _win(self) -> None:
+        job, session, blocks = self._job, self._session, self._blocks
+        names = [seat_name(self.role, number) for number in range(1, job.seats + 1)]
+        seats = [Seat(number, name, session.tenure_of(name)) for number, name in enumerate(names, 1)]
+        if seats[0].tenure.has_had(job.slot):
+            raise slot_taken(self.role, seats[0].tenure)
+        if self.is_drained:
+            raise drained(self.node)
+        if job.is_skipped_in(seats[0].tenure):
+            raise slot_paused(job)
+        if seats[0].tenure.is_paused:
+            raise paused(self.role, seats[0].tenure)
+        for seat in seats:
+            if self._may_take(seat) and not any(
+                run._may_take(seat) for run in blocks.waiting[: blocks.waiting.index(self)]
+            ):
+                blocks.waiting.remove(self)
+                won = job._replace(role=seat.role, seat=seat.number)
+                unused = cast(Any, None)
+                self.held = HeldRole(won, unused, self.node, self._stand(seat), session.electorate(), unused)
+                blocks.working.append(self)
+                if use := use_of(job):
+                    blocks.uses[self.role] = use
+                return
+        if job.seats > 1:
+            raise all_held(session, Seating(self.role, seats))
+        if seats[0].tenure.holder in (None, self.node):
+            raise run_under_way(self.role, self.node)
+        lost = session.who(self.role)._replace(verdict=Verdict.LOST)
+        raise cast(PolityError, error_of((Purpose.ELECT, self.role), lost, session.electorate()))
+
+    def _may_take(self, seat: Seat) -> bool:
+        is_own = seat.number <= self._job.seats and seat.role == seat_name(self.role, seat.number)
+        is_locked = self.is_drained or self.node in self._blocks.working_nodes(seat.role)
+        return is_own and seat.tenure.holder in (None, self.node) and not is_locked
+
+    def _stand(self, seat: Seat) -> Tenure:
+        session, reason = self._session, self._job.reason
+        if seat.tenure.is_vacant:
+            outcome = session.elect(seat.role, leased=True, reason=reason)
+        else:
+            outcome = session.transfer(
+                seat.role, self.node, anew=True, leased=True, reason=reason or RUN_STARTS
+            )
+        assert outcome.tenure is not None
+        return outcome.tenure
+
+    def _start(self, *, is_lease_over: bool) -> HeldRole | None:
+        """Returns None while an earlier block of the seat still runs."""
+        held = self.held
+        assert held is not None
+        if not held.is_held_in(self._session.tenure_of(held.job.role)):
+            self._blocks.working.remove(self)
+            self._blocks.waiting.append(self)
+            self.held = None
+            self._voters.notify()
+            return None
+        if self._blocks.working_on(held.job.role)[0] is not self and not is_lease_over:
+            return None
+        if self._job.slot:
+            self._session.use_slot(held.job.role, held.tenure, self._job.slot)
+        return held
+
+
+class FakeHold(Hold):
+    """It has no deadline: it is lost as soon as the voters say so, or lose their quorum."""
+
+    def connect(self, blocks: Blocks, node: str) -> Self:
+        self._voters = blocks.voters
+        self._fake = FakeRun(blocks, self._job, node, self._frontend.stop)
+        self._run = cast(Any, self._fake)
+        return self
+
+    @library_words()
+    def _acquire(self) -> Self:
+        try:
+            held = self._fake.acquire()
+        except BaseException:
+            self._finish()
+            self._fake.abandon()
+            self._close()
+            raise
+        with self._voters.lock:
+            self._validity.start_without_deadline(held)
+            self._held = held
+            self._voters.listeners.append(self._check)
+            self._check()
+        return self
+
+    def _check(self) -> None:
+        if self._fake.held is None:
+            if self._check in self._voters.listeners:
+                self._voters.listeners.remove(self._check)
+        elif why := "its Polity was closed" if self._closed.is_set() else self._fake.why_lost():
+            self._validity.lose(why)

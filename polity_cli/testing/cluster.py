@@ -1,0 +1,75 @@
+"""What a test does to a cluster, be it fake or real."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from contextlib import ExitStack
+from typing import Self, TypeVar
+
+from polity_cli.api import Polity
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.devcluster.wait import wait_for
+from polity_cli.errors import BadInput, LostElection, RoleUnfilled
+
+T = TypeVar("T")
+
+
+class Cluster(ABC):
+    """A founded polity whose voters are the `nodes` n1, n2 and so on. Use it in a `with` block."""
+
+    def __init__(self, size: int = 3) -> None:
+        if type(size) is not int or size < 3:
+            raise BadInput(f"size must be a whole number of at least 3, not {size!r}")
+        self.nodes = [f"n{number}" for number in range(1, size + 1)]
+        self._cleanup = ExitStack()
+
+    def __enter__(self) -> Self:
+        try:
+            self._start()
+        except BaseException:
+            self._cleanup.close()
+            raise
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self._cleanup.close()
+
+    def connect(self, node: str = "n1") -> Polity:
+        """A `Polity` on this node, which is closed with the cluster."""
+        if node not in self.nodes:
+            raise BadInput(f"there is no node {node!r}", hint=f"the nodes are {', '.join(self.nodes)}")
+        return self._cleanup.enter_context(self._connect(node))
+
+    def grant(self, role: str, node: str = "n1") -> Tenure:
+        """Have `node` hold `role`. A block on another node loses it; one that waits on `node` starts."""
+        with self.connect(node) as polity:
+            while True:
+                try:
+                    try:
+                        return polity.run_transfer(role, node).result()
+                    except RoleUnfilled:
+                        return polity.run_election(role).result()
+                except LostElection:  # a waiter was quicker
+                    continue
+
+    def revoke(self, role: str) -> Tenure:
+        """Recall `role`. A program that stands again wins it again, unless you `grant` it to another node."""
+        with self.connect() as polity:
+            return polity.run_recall_election(role).result()
+
+    def wait_for(self, condition: Callable[[], T], timeout_s: float = 30) -> T:
+        """Return the first true result of `condition`. Raises a TimeoutError."""
+        return wait_for(condition, timeout_s, "the condition")
+
+    @abstractmethod
+    def lose_quorum(self) -> None:
+        """Silence all voters but n1. Operations fail, waiters go on waiting, and blocks lose their roles."""
+
+    @abstractmethod
+    def restore_quorum(self) -> None:
+        """Undo `lose_quorum`."""
+
+    @abstractmethod
+    def _start(self) -> None: ...
+
+    @abstractmethod
+    def _connect(self, node: str) -> Polity: ...

@@ -1,0 +1,105 @@
+"""A cluster in memory, behind the real `Polity`."""
+
+from time import time
+from typing import Any, cast
+from unittest.mock import patch
+
+from polity_cli.api import Polity
+from polity_cli.client.client import Client
+from polity_cli.client.seats import split_seat
+from polity_cli.client.session import Session
+from polity_cli.consensus.drain_marks import drained_in, mark_of, roles_in
+from polity_cli.consensus.operation import Outcome
+from polity_cli.library.backend import Backend
+from polity_cli.run.hold import Hold
+from polity_cli.run.job import Job
+from polity_cli.run.slots.runs import slot_runs
+from polity_cli.status.judge import judge
+from polity_cli.status.work import RoleFacts, SeatFacts, Work
+from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
+from polity_cli.testing.blocks import Blocks, FakeHold
+from polity_cli.testing.cluster import Cluster
+from polity_cli.testing.maintenance import FakeDrain, FakePause, resume
+from polity_cli.testing.memory import FakeClient, Voters
+
+
+class FakeCluster(Cluster):
+    """Needs no Serf. Inside its `with` block, every new `Polity` of this process is on n1.
+
+    A block has lost its role by the time `grant`, `revoke` or `lose_quorum` returns. The fake ignores
+    `kill=True`, `quorum_func` and the tables of the configuration file, and has no `polity.serf`.
+    """
+
+    def __init__(self, size: int = 3) -> None:
+        super().__init__(size)
+        self._voters = Voters(self.nodes)
+        self._blocks = Blocks(self._voters)
+
+    def lose_quorum(self) -> None:
+        self._set_quorum(False)
+
+    def restore_quorum(self) -> None:
+        self._set_quorum(True)
+
+    def _set_quorum(self, has_quorum: bool) -> None:
+        with self._voters.lock:
+            self._voters.has_quorum = has_quorum
+            self._voters.notify()
+
+    def _start(self) -> None:
+        self._cleanup.enter_context(patch.object(Polity, "_open_backend", self._opener("n1")))
+
+    def _connect(self, node: str) -> Polity:
+        class FakePolity(Polity):
+            _open_backend = self._opener(node)
+
+        return FakePolity()
+
+    def _opener(self, node: str) -> Any:
+        return staticmethod(lambda place, serf: FakeBackend(self._blocks, node))
+
+
+class FakeBackend(Backend):
+    def __init__(self, blocks: Blocks, node: str) -> None:
+        super().__init__(cast(Client, FakeClient(blocks.voters, node)))
+        self._blocks, self._node = blocks, node
+
+    def hold(self, job: Job, closed: Stop, **options: Any) -> Hold:
+        return FakeHold(job, self.client, closed, **options).connect(self._blocks, self._node)
+
+    def vote(self, *arguments: object, **options: object) -> None:
+        return None
+
+    def forget(self, session: Session, role: str, *, deadline: Deadline, retry: bool, reason: str) -> Outcome:
+        outcome = session.forget(role, deadline=deadline, retry=retry, reason=reason)
+        if outcome.tenure is not None and outcome.tenure.is_forgotten:
+            self._blocks.uses.pop(role, None)
+        return outcome
+
+    def drain(self, node: str | None, reason: str, *, force: bool) -> FakeDrain:
+        return FakeDrain(self._blocks, node, reason, force=force)
+
+    def pause(self, role: str, reason: str, *, force: bool) -> FakePause:
+        return FakePause(self._blocks, role, reason, force=force)
+
+    def resume(self, session: Session, role: str, reason: str, deadline: Deadline) -> bool:
+        return resume(session, role, reason)
+
+    def waiters(self, session: Session, role: str, deadline: Deadline) -> list[str]:
+        return self._blocks.waiters(role)
+
+    def status(self) -> Work:
+        blocks, seats = self._blocks, dict[str, list[SeatFacts]]()
+        with blocks.voters.lock, self.client.session() as session:
+            tenures = session.holders()
+            for name, tenure in roles_in(tenures).items():
+                role, log = split_seat(name)[0], session.tenures(name)
+                facts = SeatFacts(name, tenure, log=log, runs=slot_runs(log, tenure))
+                seats.setdefault(role if role in blocks.uses else name, []).append(facts)
+            roles = [RoleFacts(it, blocks.uses.get(it), seats[it], blocks.waiters(it)) for it in seats]
+            marks = {
+                node: SeatFacts(node, tenure, log=session.tenures(mark_of(node)))
+                for node, tenure in drained_in(tenures).items()
+            }
+        return judge(roles, time(), None, marks)

@@ -1,0 +1,25 @@
+"""Fixtures for pytest, which only this module imports. In conftest.py, write:
+
+pytest_plugins = ["polity_cli.testing.fixtures"]
+"""
+
+from collections.abc import Iterator
+
+import pytest
+
+from polity_cli.testing.agents import AgentCluster
+from polity_cli.testing.fake import FakeCluster
+
+
+@pytest.fixture
+def fake_cluster() -> Iterator[FakeCluster]:
+    """Three nodes in memory. `Polity()` and `Polity.connect()` are on n1."""
+    with FakeCluster() as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def agent_cluster() -> Iterator[AgentCluster]:
+    """A new founded cluster of three real agents. `Polity()` is on n1."""
+    with AgentCluster() as cluster:
+        yield cluster

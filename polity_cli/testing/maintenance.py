@@ -1,0 +1,100 @@
+"""Drains and pauses in the fake: the real ones, with the blocks in memory in place of leases and queues."""
+
+from collections.abc import Collection, Mapping
+from typing import Any, cast
+
+from polity_cli.client.explain import never_held
+from polity_cli.client.seats import split_seat
+from polity_cli.client.session import Session
+from polity_cli.consensus.drain_marks import drained_in
+from polity_cli.consensus.names import composed
+from polity_cli.consensus.operation import Verdict
+from polity_cli.consensus.tenure import PAUSED, Tenure
+from polity_cli.consensus.uses import Kind
+from polity_cli.maintenance.drain import Drain
+from polity_cli.maintenance.patience import Obstacle
+from polity_cli.maintenance.pause import Pause
+from polity_cli.testing.blocks import Blocks
+
+
+class FakeDrain(Drain):
+    def __init__(self, blocks: Blocks, node: str | None, reason: str, *, force: bool) -> None:
+        super().__init__(node, reason, force=force)
+        self._blocks = blocks
+
+    def _note_stopping(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
+        pass  # `_lack` waits for all blocks of the node
+
+    def _stands_by(self, session: Session, role: str) -> bool:
+        return self.node in self._blocks.waiters(role)
+
+    def _move(
+        self, session: Session, role: str, tenure: Tenure, kind: Kind | None, drained: Collection[str]
+    ) -> str:
+        self._standbys[role] = cast(Any, _Standbys(self._blocks.waiters(split_seat(role)[0])))
+        return super()._move(session, role, tenure, kind, drained)
+
+    def _await_move(self, session: Session, role: str, move: Any) -> Obstacle | None:
+        is_awaited = move.start_by and self._blocks.waiters(split_seat(role)[0])
+        if self.node in self._blocks.working_nodes(role) or (
+            is_awaited and session.tenure_of(role).is_vacant
+        ):
+            return Obstacle(f"{role} is leaving {self.node}", hint="wait longer with --timeout")
+        self._ended.add((role, move.term))
+        return None
+
+    def _lack(self, session: Session, tenures: Mapping[str, Tenure], state: str) -> Obstacle | None:
+        out, electorate = {*drained_in(tenures), self.node}, session.electorate()
+        if not electorate.is_quorum({it.voter for it in electorate.voters if it.node not in out}):
+            return Obstacle(f"{self.node} {state}: the other voters are no quorum", hint="undrain them first")
+        for role, tenure in tenures.items():
+            is_stopping = tenure.holder != self.node and self.node in self._blocks.working_nodes(role)
+            if is_stopping and self.node in drained_in(tenures):
+                return Obstacle(f"{role} is leaving {self.node}", hint="wait longer with --timeout")
+        return None
+
+
+class _Standbys:
+    def __init__(self, nodes: list[str]) -> None:
+        self.nodes = nodes
+
+    def is_one_ready(self, session: Session, drained: Collection[str]) -> bool:
+        return bool(self.nodes)
+
+
+class FakePause(Pause):
+    def __init__(self, blocks: Blocks, role: str, reason: str, *, force: bool) -> None:
+        super().__init__(composed(role), 1, reason, force=force)
+        self._blocks = blocks
+
+    def _prepare(self, session: Session) -> None:
+        if session.tenure_of(self.role).is_unused and not self._force:
+            raise never_held(self.role)
+
+    def _is_service(self, session: Session) -> bool:
+        use = self._blocks.uses.get(self.role)
+        if use is not None and use.kind is not Kind.LOCK:
+            return use.kind is Kind.SERVICE
+        return bool(self._blocks.waiters(self.role))
+
+    def _take_seats(self, session: Session) -> Obstacle | None:
+        return next(filter(None, (self._take(session, it) for it in _seats(session, self.role))), None)
+
+    def _await_commands(self, session: Session) -> Obstacle | None:
+        for seat in self.paused:
+            for node in self._blocks.working_nodes(seat):
+                text = f"{seat} is paused, but its work on {node} may still run"
+                return Obstacle(text, hint="wait longer with --timeout")
+        return None
+
+
+def resume(session: Session, role: str, reason: str) -> bool:
+    if session.tenure_of(role).is_unused:
+        raise never_held(role)
+    seats = reversed(_seats(session, composed(role)))
+    outcomes = [session.recall(it, holder=PAUSED, reason=reason or "resumed") for it in seats]
+    return any(it.verdict is Verdict.RECALLED for it in outcomes)
+
+
+def _seats(session: Session, role: str) -> list[str]:
+    return [role, *(name for name in session.holders() if name != role == split_seat(name)[0])]

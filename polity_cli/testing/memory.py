@@ -1,0 +1,219 @@
+"""The voters of the fake, and the client that reaches them. Operations follow `consensus/verdicts.py`."""
+
+import os
+import threading
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager
+from time import time
+from types import SimpleNamespace
+from typing import Any, cast
+
+from polity_cli.client.addresses import Contact
+from polity_cli.client.broadcast import SystemRandomness
+from polity_cli.client.explain import error_of
+from polity_cli.client.session import TENURES, Session
+from polity_cli.config.settings import Settings
+from polity_cli.consensus import verdicts
+from polity_cli.consensus.electorate import Electorate, Enrolled, first_record
+from polity_cli.consensus.history import HistoryEntry, entry_of
+from polity_cli.consensus.messages import Lease
+from polity_cli.consensus.names import composed
+from polity_cli.consensus.operation import Order, Outcome, Pace, Proposer, Purpose, Verdict
+from polity_cli.consensus.quorum import QuorumPercentage
+from polity_cli.consensus.tenure import MAX_TERM, VACANT, Tenure, check_role, check_visible, usable_reason
+from polity_cli.errors import BadConfiguration
+from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
+from polity_cli.transport.port import Node
+
+
+class Voters:
+    """`lock` guards everything. `listeners` are called under it after each change."""
+
+    def __init__(self, nodes: Collection[str]) -> None:
+        self.lock = threading.RLock()
+        voters = [Enrolled(node.encode(), node) for node in nodes]
+        self.electorate = first_record(os.urandom(8), voters, QuorumPercentage(0.5, 2))
+        self.members = tuple(Node(node, "alive", votes=True) for node in nodes)
+        self.has_quorum = True
+        self.tenures: dict[str, Tenure] = {}
+        self.logs: dict[str, list[HistoryEntry]] = defaultdict(list)
+        self.listeners: list[Callable[[], object]] = []
+
+    def decide(self, order: Order) -> Outcome:
+        role, roll = composed(check_visible(check_role(order.role), "role name")), self.electorate.current
+        outcome = Outcome(Verdict.NO_QUORUM, None, None, frozenset(), frozenset(), roll.q, roll.n, 1)
+        with self.lock:
+            if not self.has_quorum:
+                return outcome._replace(silent=tuple(node.name for node in self.members[1:]))
+            tenure = self.tenures.get(role, VACANT)
+            verdict = verdicts.verdict(Proposer(order, self.electorate, Pace(), frozenset()), tenure)
+            if verdict is None:
+                verdict = verdicts.DONE[order.purpose]
+                tenure = self.tenures[role] = verdicts.applied(order, tenure)
+                log = self.logs[role]
+                reason = log.pop(0).reason if order.purpose is Purpose.USE else usable_reason(order.reason)
+                log.insert(0, entry_of(tenure, int(time()), is_chosen=True, reason=reason))
+                self.notify()
+            return outcome._replace(verdict=verdict, tenure=tenure)
+
+    def notify(self) -> None:
+        with self.lock:
+            for listener in list(self.listeners):
+                listener()
+
+    def wait(self, stop: Stop, timeout_s: float, is_over: Callable[[], object]) -> None:
+        """Sleep until the next change, unless `is_over`. The caller must not hold the lock."""
+        woken = Stop(stop)
+        with self.lock:
+            if is_over():
+                return
+            self.listeners.append(woken.set)
+        try:
+            woken.wait(timeout_s)
+        finally:
+            with self.lock:
+                self.listeners.remove(woken.set)
+
+
+class FakeSession(Session):
+    """The real session makes the orders. This one decides them in memory."""
+
+    def __init__(self, voters: Voters, node: str, stop: Stop) -> None:
+        self.node, self.stop, self._memory = node, stop, voters
+        self.voters = cast(Any, SimpleNamespace(rng=SystemRandomness()))
+        self.ledger = cast(Any, SimpleNamespace(register=self._register))
+
+    @property
+    def has_agent(self) -> bool:
+        return True
+
+    @property
+    def rolled_back(self) -> tuple[str, ...]:
+        return ()
+
+    @property
+    def last_members(self) -> tuple[Node, ...]:
+        return self._memory.members
+
+    def members(self) -> tuple[Node, ...]:
+        return self._memory.members
+
+    def status_of(self, nodes: Collection[str]) -> dict[str, str]:
+        return {node.name: node.status for node in self.members() if node.name in nodes}
+
+    def name_of(self, role: str, **options: object) -> str:
+        return composed(role)
+
+    def leases(self, role: str, *, deadline: Deadline) -> list[Lease]:
+        """A lease that names no node, and so never proves a holder dead."""
+        tenure = self.tenure_of(role)
+        return [Lease(b"", b"", b"", 0, None, tenure.term if tenure.is_leased else 0, 0, 0)]
+
+    def contacts(self) -> dict[str, Contact]:
+        nodes = enumerate(self.members(), 1)
+        return {node.name: Contact(f"192.0.2.{number}", {"polity": "voter"}) for number, node in nodes}
+
+    def keep_to_own_polity(self) -> None:
+        pass
+
+    def electorate(self, *, deadline: Deadline | None = None) -> Electorate:
+        return self._memory.electorate
+
+    def meant_instead(self, role: str, outcome: Outcome, deadline: Deadline) -> None:
+        return None
+
+    def who_is_meant(
+        self, role: str, *, deadline: Deadline | None = None, retry: bool = False
+    ) -> tuple[str, Outcome]:
+        return composed(role), self.who(role, deadline=deadline, retry=retry)
+
+    def query(self, name: str, *, deadline: Deadline | None = None, retry: bool = False) -> Outcome:
+        return self.who(name, deadline=deadline, retry=retry)
+
+    def tenure_of(self, name: str, *, deadline: Deadline | None = None, retry: bool = False) -> Tenure:
+        outcome = self.who(name, deadline=deadline, retry=retry)
+        if error := error_of((Purpose.QUERY, name), outcome, self.electorate()):
+            raise error
+        assert outcome.tenure is not None
+        return outcome.tenure
+
+    def holders(
+        self, roles: Collection[str] | None = None, *, deadline: Deadline | None = None, retry: bool = False
+    ) -> dict[str, Tenure]:
+        with self._memory.lock:
+            self.tenure_of("the list of roles")
+            names = self._memory.tenures if roles is None else map(composed, roles)
+            return {name: self.tenure_of(name) for name in sorted(names, key=str.encode)}
+
+    def tenures(self, role: str, *, limit: int = TENURES, **options: object) -> list[HistoryEntry]:
+        with self._memory.lock:
+            self.tenure_of(role)
+            return self._memory.logs[composed(role)][:limit]
+
+    def _register(self, name: str) -> SimpleNamespace:
+        return SimpleNamespace(confirmed=self._memory.tenures.get(name, VACANT))
+
+    def _run(
+        self, order: Order, deadline: Deadline | None, quorum_func: Callable[[int], int] | None = None
+    ) -> Outcome:
+        voters = self._memory
+        while (
+            order.retry and deadline and deadline.left_s() and not (voters.has_quorum or self.stop.is_set())
+        ):
+            voters.wait(self.stop, deadline.left_s(), lambda: voters.has_quorum)
+        return voters.decide(order)
+
+
+class FakeClient:
+    """The part of `Client` that `Polity` and its watches use."""
+
+    def __init__(self, voters: Voters, node: str) -> None:
+        self.settings = Settings(f"{voters.electorate.polity.hex()}/{node}", None, "", "polity", None)
+        self._voters, self._node = voters, node
+
+    @contextmanager
+    def session(self, stop: Stop | None = None) -> Iterator[Session]:
+        yield FakeSession(self._voters, self._node, stop or Stop())
+
+    def follow(self, node: str, roles: Collection[str] | None, stop: Stop) -> "_Follower":
+        return _Follower(self._voters, roles, stop)
+
+    def serf(self) -> "_NoSerf":
+        return _NoSerf()
+
+    def close(self) -> None:
+        pass
+
+
+class _NoSerf:
+    def __getattr__(self, name: str) -> object:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        raise BadConfiguration("a FakeCluster has no Serf", hint="use an AgentCluster for this test")
+
+
+class _Follower:
+    def __init__(self, voters: Voters, roles: Collection[str] | None, stop: Stop) -> None:
+        self._voters, self._roles, self._stop = voters, roles, stop
+        self._seen: dict[str, int] = {}
+
+    def wait(self, timeout_s: float, *, is_urgent: bool) -> dict[str, int]:
+        self._voters.wait(self._stop, timeout_s, self._news)
+        self._seen |= (news := self._news())
+        return dict.fromkeys(news, MAX_TERM)
+
+    def _news(self) -> dict[str, int]:
+        with self._voters.lock:
+            return {
+                role: tenure.term
+                for role, tenure in self._voters.tenures.items()
+                if (self._roles is None or role in self._roles) and self._seen.get(role) != tenure.term
+            }
+
+    def add(self, role: str) -> None:
+        pass
+
+    def close(self) -> None:
+        pass

@@ -1,0 +1,145 @@
+"""What a program reads speaks of the library's arguments, and never of `polity run` or an option."""
+
+import ast
+import logging
+import re
+from pathlib import Path
+
+import pytest
+
+from polity_cli import BadInput, Polity, PolityError
+from polity_cli.client.library_words import PHRASES, reworded
+from polity_cli.devcluster import wait_for
+from tests.test_layers import PACKAGE, imports
+
+OPERATORS_COMMAND = re.compile(r"(`|^)polity (?!run\b)[^`]*(`|$)")
+FOR_COMMANDS = re.compile(r"(?<![\w-])--[a-z]|polity run|\b(?:the|this|a|its|same|another|one) command\b")
+
+ONLY_COMMANDS = {
+    "client/explain.py:recall_words": "part of an operator's command",
+    "client/local.py:open_ledger": "for --cached",
+    "config/failover.py": "the configuration file has commands",
+    "config/settings.py:namespace_words": "part of an operator's command",
+    "run/reasons.py": "the reasons in a role's log are protocol",
+    "run/reload.py": "a block reloads no settings",
+    "run/slots/cron.py": "a block has no cron line",
+    "run/slots/runs.py:too_old": "a block has no cron line",
+    "status/judge.py": "the status describes the runs of the whole cluster",
+    "status/judge_jobs.py": "the status describes the runs of the whole cluster",
+    "system/systemd.py": "the options of systemctl and journalctl",
+    "testing/agents.py:_start": "an option of `polity found`, which it runs",
+    "voter/identity.py:hint": "the options of `polity join`",
+    "…--slot and cron differ": "a block has no cron line",
+    "…the command for … began first": "reworded in the sentence that it ends",
+    "…its command …": "reworded in the sentence that it ends",
+}
+"""Files, functions and (after `…`) texts that the library imports, with the reason why they may stay."""
+
+
+def speaks_of_commands(text):
+    return bool(FOR_COMMANDS.search(OPERATORS_COMMAND.sub("", text)))
+
+
+def library_files():
+    """All files that the library imports, at any time."""
+    found, waiting = set(), [PACKAGE / "api.py", *PACKAGE.glob("testing/*.py")]
+    while waiting:
+        if (path := waiting.pop()).exists() and path not in found and "devcluster" not in path.parts:
+            found.add(path)
+            modules = imports(ast.parse(path.read_text()))
+            waiting += [PACKAGE.parent / Path(*module.split(".")).with_suffix(".py") for module in modules]
+    return sorted(found - {PACKAGE / "client" / "library_words.py"})
+
+
+def texts(node, function=""):
+    """Yield each text other than a docstring with its function, and with `…` for what is filled in."""
+    match node:
+        case ast.Expr(value=ast.Constant()):
+            return
+        case ast.Constant(value=str(text)):
+            yield function, text
+        case ast.JoinedStr(values=parts):
+            yield function, "".join(it.value if isinstance(it, ast.Constant) else "…" for it in parts)
+            for part in parts:
+                if isinstance(part, ast.FormattedValue):
+                    yield from texts(part.value, function)
+        case _:
+            for child in ast.iter_child_nodes(node):
+                yield from texts(child, node.name if isinstance(node, ast.FunctionDef) else function)
+
+
+@pytest.fixture(scope="module")
+def all_texts():
+    return [
+        (str(path.relative_to(PACKAGE)), function, text)
+        for path in library_files()
+        for function, text in texts(ast.parse(path.read_text()))
+    ]
+
+
+@pytest.mark.slow
+def test_no_text_that_can_reach_a_program_speaks_of_commands(all_texts):
+    found, excused = [], set()
+    for file, function, text in all_texts:
+        if speaks_of_commands(reworded(text)):
+            excuses = {
+                it
+                for it in ONLY_COMMANDS
+                if it in (file, f"{file}:{function}") or (it.startswith("…") and it[1:] in text)
+            }
+            excused |= excuses
+            found += [] if excuses else [f"{file}:{function}: {text}"]
+    assert found == [], "add a phrase to client/library_words.py"
+    assert excused == ONLY_COMMANDS.keys()
+
+
+@pytest.mark.slow
+def test_each_phrase_is_in_use(all_texts):
+    source = "\n".join(text for _, _, text in all_texts)
+    assert [it for it in PHRASES if it.removeprefix("is lost: ") not in source] == []
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda it: Polity.connect(),
+        lambda it: it.node,
+        lambda it: it.tenure("job"),
+        lambda it: it.status(),
+        lambda it: it.run_election("job").result(),
+        lambda it: it.hold("job", wait=False).acquire(),
+        lambda it: it.watch("job"),
+    ],
+)
+def test_each_way_out_of_the_library_rewords_its_error(call):
+    with Polity() as polity, pytest.raises(PolityError) as caught:
+        call(polity)
+    assert "give rpc_addr= or set SERF_RPC_ADDR" in caught.value.hint
+
+
+@pytest.mark.parametrize(
+    ("arguments", "hint"),
+    [
+        ({"max": 2, "slot": "1"}, "give either slot or max"),
+        ({"check_s": 5, "grace_s": 6}, "make grace_s at least twice check_s"),
+    ],
+)
+def test_a_hint_names_the_arguments(arguments, hint):
+    with Polity() as polity, pytest.raises(BadInput) as caught:
+        polity.hold("job", **arguments)
+    assert caught.value.hint == hint
+
+
+def test_the_log_of_a_watch_is_reworded(caplog):
+    with Polity() as polity, caplog.at_level(logging.INFO, "polity"):
+        polity.node = "n1"  # as if Serf had stopped since
+        with polity.watch("job"):
+            wait_for(lambda: caplog.text, 20, "a warning")
+    assert not speaks_of_commands(caplog.text)
+
+
+def test_a_role_that_looks_like_an_option_keeps_its_name():
+    assert (
+        reworded("another `polity run` of --wait is under way")
+        == "another block or run of --wait is under way"
+    )

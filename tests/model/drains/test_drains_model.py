@@ -1,0 +1,28 @@
+"""Drains keep their promises in every state of the small cases, and each planted bug breaks one."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.model.drains.cases import BUGS, SMALL
+from tests.model.drains.space import Bug, Case, check
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("case", SMALL, ids=lambda case: case.name)
+def test_every_state_keeps_the_promises(case: Case) -> None:
+    result = check(case)
+    assert not result.violation, "\n".join(result.trace)
+    assert result.states == SMALL[case]
+
+
+@pytest.mark.parametrize("case", BUGS, ids=lambda case: case.name)
+def test_a_planted_bug_is_found(case: Case) -> None:
+    result = check(case)
+    assert result.violation.startswith(f"{BUGS[case]}: ")
+    assert any(step.endswith("succeeds") for step in result.trace)
+
+
+def test_every_bug_has_a_case() -> None:
+    assert [case.bug for case in BUGS] == list(Bug)

@@ -1,0 +1,109 @@
+"""Searches the moments at which a drain could take away the standby that a service needs just then.
+
+With five voters the quorum can spare two nodes, so only the rule of `Drain._relief` holds such a drain back.
+"""
+
+from __future__ import annotations
+
+from itertools import product
+from types import SimpleNamespace
+
+import pytest
+
+from polity_cli.consensus.messages import Lease
+from polity_cli.consensus.places import Place
+from polity_cli.maintenance import standbys
+from polity_cli.maintenance.drain import Drain
+from polity_cli.transport.port import Node
+from tests.simulation.runs.maintenance import simulate
+from tests.simulation.runs.maintenance_bugs import drain_of
+from tests.simulation.runs.maintenance_plan import SERVICE, Order, Script, Verb, script_of, service
+from tests.simulation.runs.plan import Incident, Kind, Stall
+
+pytestmark = pytest.mark.slow
+
+_SLOW_STEPS = (), (Stall("elect", 3.0, from_s=4.0),), (Stall("elect", 3.0, from_s=4.0, is_after=True),)
+"""A standby may be slow to win, or to read the mark after that."""
+
+
+def loses_the_service(script: Script) -> bool:
+    """Whether no command has started on n1, the only standby, by the end of its drain."""
+    simulation = simulate(script)
+    (drain,) = (it for it in simulation.operators if it.order[2:4] == (Verb.DRAIN, "n1"))
+    before = {(it.kind, it.node) for it in simulation.events if it.at < drain.ended_s}
+    return drain.has_succeeded and ("end", "n0") in before and ("start", "n1") not in before
+
+
+def standby_drains_after(first: Order | Incident, delays_s: tuple[float, ...]) -> list[Script]:
+    return [
+        script_of(
+            service("n0"),
+            service("n1", 2.0, stalls=stalls),
+            first,
+            drain_of("n1", first.at_s + delay_s, limit_s=20.0),
+            shape="5",
+        )
+        for delay_s, stalls in product(delays_s, _SLOW_STEPS)
+    ]
+
+
+SEARCHES = {
+    "the holder is drained": standby_drains_after(drain_of("n0", 5.0), (0.1, 1.0, 2.5)),
+    "the holder has died": standby_drains_after(Incident(5.0, "n0", Kind.CRASH), (9.0,)),
+}
+
+
+@pytest.mark.parametrize("name", SEARCHES)
+def test_the_last_standby_is_not_drained_while_the_service_needs_it(name: str, monkeypatch) -> None:
+    assert not any(map(loses_the_service, SEARCHES[name]))
+    shipped = Drain._relief
+
+    def only_beside_drained_holders(self, session, tenures):
+        obstacle = shipped(self, session, tenures)
+        is_alive = all(it.status == "alive" for it in session.members())
+        return obstacle if obstacle and "is leaving" in obstacle.text and is_alive else None
+
+    monkeypatch.setattr(Drain, "_relief", only_beside_drained_holders)
+    assert any(map(loses_the_service, SEARCHES[name]))
+
+
+def crossed_drains_succeed(delay_s: float) -> bool:
+    """Each node holds one service and stands by for the other's. Each is undrained 3 s after its drain."""
+    runs = [
+        service(node, 1.0 + 2.0 * (node != first), role=role)
+        for role, first in ((SERVICE, "n0"), ("second", "n1"))
+        for node in ("n0", "n1")
+    ]
+    stalls = (Stall("elect", 1.0), Stall("elect", 1.0, is_after=True))
+    drains = [
+        drain_of(node, at_s, limit_s=50.0, undo_s=3.0, stalls=stalls)
+        for node, at_s in (("n0", 6.0), ("n1", 6.0 + delay_s))
+    ]
+    simulation = simulate(script_of(*runs, *drains, shape="5", span_s=60.0))
+    return all(it.has_succeeded for it in simulation.operators[:2])
+
+
+def test_two_drains_at_once_do_not_wait_for_each_other(monkeypatch) -> None:
+    assert all(map(crossed_drains_succeed, (0.0, 0.5, 1.5)))
+    shipped = Drain._relief
+    monkeypatch.setattr(
+        Drain, "_relief", lambda self, *rest: None if self._new_term else shipped(self, *rest)
+    )
+    assert not crossed_drains_succeed(0.0)
+
+
+def test_a_renewal_that_one_voter_has_missed_is_no_sign_of_life(monkeypatch) -> None:
+    place = Place("n1", 0, 7, 0)
+    monkeypatch.setattr(standbys, "queue_of", lambda *_, **__: SimpleNamespace(places=[place]))
+    monkeypatch.setattr(standbys, "_ask", lambda *_: None)
+    monkeypatch.setattr(standbys, "monotonic", lambda: 0.0)
+    watch = standbys.Standbys("web")
+
+    def is_ready(**left_s: int) -> bool:
+        leases = [Lease(b"", it.encode(), b"", 0, "n1", place.ticket, left_s[it], 0) for it in left_s]
+        session = SimpleNamespace(
+            has_agent=True, members=lambda: [Node("n1", "alive", True)], place_leases=lambda *_, **__: leases
+        )
+        return watch.is_one_ready(session, ())
+
+    assert [is_ready(a=60, b=60), is_ready(a=60, c=85), is_ready(b=90, c=90)] == [False, False, True]

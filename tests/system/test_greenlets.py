@@ -1,0 +1,54 @@
+"""Under gevent, polity's threads stay behind at a fork as real threads do, and it sees a hang-up."""
+
+import subprocess
+import sys
+from importlib.util import find_spec
+
+import pytest
+
+from tests.support.needs import demand
+
+START = """
+import gevent.monkey; gevent.monkey.patch_all()
+import os, select, socket, time
+from polity_cli.system.greenlets import native_poll
+from polity_cli.system.threads import start_thread_atomically
+"""
+
+
+def output(body):
+    demand(None if find_spec("gevent") else "gevent is not installed")
+    command = [sys.executable, "-u", "-c", START + body]
+    return subprocess.check_output(command, stderr=subprocess.STDOUT, text=True, timeout=60)
+
+
+@pytest.mark.parametrize("switches", range(4))
+def test_a_thread_does_not_run_in_a_forked_child_however_far_it_has_come(switches):
+    body = f"""
+parent = os.getpid()
+def work():
+    while os.getpid() == parent:
+        time.sleep(0.001)
+    time.sleep(0.001)  # one step is allowed
+    print("survived")
+start_thread_atomically("work", work)
+for _ in range({switches}):
+    time.sleep(0)
+if not os.fork():
+    time.sleep(0.05)
+    os._exit(0)
+print(os.wait()[1])
+"""
+    said = output(body).split()  # `threading` complains of any thread that was just starting
+    assert ("survived" in said, said[-1]) == (False, "0")
+
+
+def test_a_hang_up_is_seen():
+    body = """
+near, far = socket.socketpair()
+far.shutdown(socket.SHUT_WR)
+poll = native_poll()
+poll.register(near, select.POLLRDHUP)
+print(len(poll.poll(0)))
+"""
+    assert output(body) == "1\n"

@@ -1,0 +1,177 @@
+"""The same tests on the fake and on real agents, so that the fake cannot drift."""
+
+import asyncio
+import inspect
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import polity_cli as lib
+from polity_cli import Polity
+from polity_cli.library.backend import Backend
+from polity_cli.testing import AgentCluster, FakeCluster
+from polity_cli.testing.fake import FakeBackend
+
+REAL = pytest.param(AgentCluster, marks=[pytest.mark.serf, pytest.mark.slow])
+
+
+@pytest.fixture(scope="module", params=[FakeCluster, REAL])
+def nodes(request):
+    with request.param() as made:
+        yield made
+
+
+def test_elections_transfers_recalls_and_the_log(nodes):
+    n1, n2 = nodes.connect(), nodes.connect("n2")
+    assert n1.run_election("a", reason="first").result().term == 1
+    with pytest.raises(lib.LostElection, match=r"^n1 holds a \(term 1\)$"):
+        n2.run_election("a").result()
+    with pytest.raises(lib.GuardFailed):
+        n2.run_recall_election("a", term=7).result()
+    with pytest.raises(lib.BadInput):
+        n2.run_transfer("a", "n9").result()
+    assert n1.run_transfer("a", "n2").result() == n2.tenure("a") == n1.roles()["a"]
+    assert nodes.revoke("a").term == 4
+    log = [(it.term, it.holder, it.reason) for it in n1.query_log("a")]
+    assert log == [(4, None, ""), (3, "n2", ""), (1, "n1", "first")]
+    n1.forget("a").result()
+    assert "a" not in n1.roles()
+
+
+def test_a_program_that_connects_by_itself_is_on_n1(nodes):
+    with Polity() as plain, Polity.connect(vote=False) as connected, plain.hold("b") as held:
+        assert (connected.node, connected.query_role("b"), held.term) == ("n1", "n1", 1)
+        with pytest.raises(lib.LostElection):
+            nodes.connect("n2").hold("b", wait=False).acquire()
+        with ThreadPoolExecutor() as pool, pytest.raises(lib.Busy, match="another block or run of b") as busy:
+            pool.submit(connected.hold("b", wait=False).acquire).result()
+        assert "wait=True" in busy.value.hint
+
+
+def test_a_waiter_starts_only_when_the_block_that_lost_has_ended(nodes):
+    n1, n2 = nodes.connect(), nodes.connect("n2")
+    first = n1.hold("c").acquire()
+    with ThreadPoolExecutor() as pool, n2:
+        second = pool.submit(n2.hold("c").acquire)
+        nodes.wait_for(lambda: n1.waiters("c") == ["n2"])
+        nodes.revoke("c")
+        assert first.lost.wait(30)
+        nodes.wait_for(lambda: n1.query_role("c") == "n2")
+        with pytest.raises(TimeoutError):
+            second.result(0.2)
+        first.release()
+        assert second.result(30).term == 3
+        second.result().release()
+
+
+@pytest.mark.usefixtures("unhurried_holds")
+def test_a_grant_cancels_an_async_block_and_a_wait_has_its_limit(nodes):
+    polity = nodes.connect()
+
+    async def work():
+        async with polity.hold("d"):
+            nodes.grant("d", "n2")
+            await asyncio.sleep(30)
+
+    with pytest.raises(lib.RoleLost, match=r"n2 holds it \(term 3\)"):
+        asyncio.run(work())
+    with pytest.raises(lib.LostElection):
+        polity.hold("d", wait=0.1).acquire()
+    nodes.grant("d")
+    with polity.hold("d") as held:
+        assert held.term == 7
+
+
+def test_seats(nodes):
+    n1, n2, n3 = map(nodes.connect, nodes.nodes)
+    with n1.hold("e", max=2) as first, n2.hold("e", max=2) as second:
+        assert {first.role, second.role} == {"e", "e#2"}
+        with pytest.raises(lib.LostElection, match="all 2 seats of e are taken"):
+            n3.hold("e", max=2, wait=False).acquire()
+
+
+def test_slots_and_the_status(nodes):
+    polity = nodes.connect()
+    with pytest.raises(KeyError), polity.hold("f", slot="2"):
+        raise KeyError
+    with pytest.raises(lib.SlotTaken):
+        polity.hold("f", slot="2").acquire()
+    assert [(it.role, it.kind) for it in polity.status().problems] == [("f", "failed")]
+    with polity.hold("f", slot="3"):
+        pass
+    assert [(it.role, it.state) for it in polity.status().jobs] == [("f", "done")]
+
+
+def test_a_watch_reports_each_change(nodes):
+    nodes.grant("g", "n2")
+    with nodes.connect().watch("g") as watch:
+        assert next(watch).holder == "n2"
+        nodes.revoke("g")
+        nodes.grant("g", "n3")
+        assert [(it.term, it.holder) for it in (next(watch), next(watch))] == [(2, None), (3, "n3")]
+
+
+def test_a_pause_waits_for_a_block_or_stops_it_and_keeps_others_out(nodes):
+    polity = nodes.connect()
+    with pytest.raises(lib.RoleUnfilled):
+        polity.pause("p")
+    held = polity.hold("p").acquire()
+    with pytest.raises(lib.StillWorking, match="p is not paused: n1 still runs it"):
+        polity.pause("p", timeout_s=0.1)
+    assert held.valid
+    with pytest.raises(lib.StillWorking, match="p is paused, but its work on n1 may still run"):
+        polity.pause("p", reason="repairs", force=True, timeout_s=0.1)
+    assert held.lost.wait(30)
+    held.release()
+    polity.pause("p")
+    for seats in (1, 2):
+        with pytest.raises(lib.Paused):
+            polity.hold("p", wait=False, max=seats).acquire()
+    assert [it[:2] for it in polity.status().paused] == [("p", "repairs")]
+    assert (polity.query_role("p"), polity.resume("p"), polity.resume("p")) == (None, True, False)
+    polity.hold("p").acquire().release()
+
+
+def test_a_drain_moves_a_block_to_its_waiter(nodes):
+    n1, n2 = nodes.connect(), nodes.connect("n2")
+    held = n1.hold("q").acquire()
+    held.on_loss(held.release)
+    with pytest.raises(lib.StillWorking, match="q has no other standby") as caught:
+        n1.drain(timeout_s=0.1)
+    assert "force=True" in caught.value.hint
+    with n1.hold("step", wait=False) as step:  # a step of the work that the drain waits for
+        assert step.valid
+    with ThreadPoolExecutor() as pool, n2:
+        successor = pool.submit(n2.hold("q").acquire)
+        assert n1.drain() == ["q"]
+        with pytest.raises(lib.Drained):
+            n1.hold("r", wait=False).acquire()
+        with pytest.raises(lib.Drained):
+            n2.run_transfer("q", "n1").result()
+        successor.result(30).release()
+    with pytest.raises(lib.StillWorking, match="the other voters are no quorum"):
+        n1.drain("n2", timeout_s=0.1)
+    assert [it.name for it in n1.status().drained] == ["n1"]
+    assert (n1.undrain(), n1.undrain()) == (True, False)
+    n1.hold("r").acquire().release()
+
+
+def test_without_a_quorum_a_block_is_lost_and_queries_fail(nodes):
+    polity = nodes.connect()
+    held = polity.hold("h", lease_s=4).acquire()
+    nodes.lose_quorum()
+    assert held.lost.wait(30)
+    with pytest.raises(lib.NoQuorum):
+        polity.tenure("h", timeout_s=0.5)
+    nodes.restore_quorum()
+    held.release()
+    with nodes.connect("n2").hold("h") as successor:
+        assert successor.term > held.term
+
+
+def test_the_fake_has_the_real_methods_and_replaces_the_whole_backend():
+    fake = FakeCluster().connect()
+    for name, method in inspect.getmembers(Polity, inspect.isfunction):
+        assert name == "_open_backend" or getattr(type(fake), name) is method
+    methods = {name for name, it in vars(Backend).items() if inspect.isfunction(it)}
+    assert methods <= vars(FakeBackend).keys()

@@ -1,0 +1,52 @@
+"""What `polity service` refuses before it asks systemd. tests/samples/test_service.py has the rest."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+from polity_cli.errors import BadInput, Unfit
+from polity_cli.system import systemd
+from polity_cli.units import cgroup
+from polity_cli.units.inspection import check_systemd
+from polity_cli.units.tie import Tie, command_line
+
+
+@pytest.mark.parametrize(
+    ("name", "complaint"),
+    [
+        ("", "no name of a unit"),
+        ("web*", "no name of a unit"),
+        ("../web", "no name of a unit"),
+        ("web\n", "no name of a unit"),
+        ("w%h", "no name of a unit"),
+        ("w" * 240, "characters"),
+        ("web.socket", "is no service"),
+        ("web@", "is a template"),
+    ],
+)
+def test_a_name_that_cannot_be_tied_is_refused(name: str, complaint: str) -> None:
+    with pytest.raises(BadInput, match=complaint):
+        Tie.of(name)
+
+
+def test_a_dot_in_a_name_is_no_type() -> None:
+    assert Tie.of("php8.2-fpm") == Tie.of("php8.2-fpm.service") == Tie("php8.2-fpm.service")
+
+
+def test_no_word_of_a_command_can_start_another_line_or_command() -> None:
+    words = ["run", ";", "", "a\nUser=%u", "$x\\", os.fsdecode(b"\xff")]
+    assert command_line(words) == r'run ";" "" "a\x0aUser=%%u" "$$x\\" "\xff"'
+
+
+def test_it_needs_systemd_and_root(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cgroup, "mount", lambda: "/sys/fs/cgroup")
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    monkeypatch.setattr(systemd, "is_running", lambda: False)
+    with pytest.raises(Unfit, match="systemd does not run"):
+        check_systemd(as_root=False)
+    monkeypatch.setattr(systemd, "is_running", lambda: True)
+    check_systemd(as_root=False)
+    with pytest.raises(Unfit, match="only root"):
+        check_systemd(as_root=True)
