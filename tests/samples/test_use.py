@@ -17,8 +17,12 @@ from tests.samples.recipe_pages import commands
 from tests.support.needs import demand
 
 NO, NO_QUORUM, NO_SERF = 3, 5, 7
-SERF_LEAVE_LIMIT_S = 3.0
-"""Serf exits with 1 if its leave takes this long. It needs 1.8 s, so a stall of the machine is enough."""
+# `serf monitor` also streams events, so Serf would crash if that command ended while a hook runs.
+AWAIT_ERROR = """/opt/polity/bin/python -c '
+from polity_cli.serf.client import SerfClient
+with SerfClient() as serf:
+    assert any("Failed to stream" in line for line in serf.monitor("err"))
+'"""
 JOB = """#!/bin/sh
 echo "$(date +%s) $POLITY_TERM $POLITY_SLOT $*" >>/var/log/jobs
 """
@@ -103,17 +107,14 @@ def test_with_the_serf_sample_hooks_vote(cron: Site) -> None:
 @pytest.mark.slow
 def test_commands_leave_no_error_in_the_log_of_serf(site: Site) -> None:
     host = site["db3"]
-    host.do("systemd-run --unit=monitor sh -c 'serf monitor -log-level=err >/run/errors'")
     host.do("polity elect quiet --wait --timeout 60", timeout_s=90)
-    wait_for(lambda: "Failed to stream" in host.read("/run/errors"), 60, "Serf to report the query")
+    host.do(AWAIT_ERROR)
     with without_cron(host):
-        began = time.monotonic()
-        host.do("systemctl stop monitor serf")
-        has_given_up = time.monotonic() - began >= SERF_LEAVE_LIMIT_S
-        ending = host.property("serf", "Result"), host.property("serf", "ExecMainStatus")
+        host.do("systemctl stop serf")
+        result = host.property("serf", "Result")
         host.do("systemctl start serf")
         wait_until_together(site)
-    assert ending == ("success", "0") or (ending == ("exit-code", "1") and has_given_up), host.log()
+    assert result == "success", f"{result}: {host.log()}"
     assert "Gracefully shutting down" in host.log()
     assert "Failed to stream" not in host.log()
 
