@@ -89,7 +89,6 @@ _LONGEST = tuple(
         "samples/test_debian.py",
         "samples/test_postgresql.py",
         "samples/test_rejoining.py",
-        "samples/test_rejoining.py",
         "cluster/test_run.py",
     )
 )
