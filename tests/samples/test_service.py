@@ -313,11 +313,12 @@ def test_a_stop_that_fails_does_not_release_the_role(site: Site) -> None:
     install(site, "busy.service", f"[Service]\n{lines}\n")
     first, second, _ = site.hosts
     for host in (first, second):
-        assert "only its ExecStop=" in host.do("polity service add busy --lease 3 2>&1")
+        assert "only its ExecStop=" in host.do("polity service add busy --lease 10 2>&1")
     stopped_s = time.monotonic()
     first.do("systemctl stop busy")
     running(site, "busy", not_on=first)
-    assert time.monotonic() - stopped_s > 3, "the successor has not waited for the lease"
+    # The lease counts from the last renewal, and a unit runs for at most 6 s after that.
+    assert time.monotonic() - stopped_s > 10 - 6, "the successor has not waited for the lease"
     assert "busy.service did not end cleanly" in first.log()
     assert "busy.service was stopped" in first.run("polity doctor").stdout
     on_all(site, "polity service remove busy")
