@@ -31,6 +31,7 @@ BUSY_S = 1.5
 
 
 @pytest.mark.slow
+@pytest.mark.alone
 def test_no_command_of_a_paused_node_runs_beside_another(networks: None, tmp_path: Path) -> None:
     nodes_of = {role: (name,) if role == "watchdog" else (name, "n2") for role, name in HOLDERS.items()}
     env = config(tmp_path, nodes_of, TAKEOVER_S)
