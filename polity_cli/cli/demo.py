@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from datetime import datetime
-from queue import Empty, SimpleQueue
+from queue import Empty, Queue
 from time import monotonic
 from typing import IO, TextIO
 from urllib.parse import urlsplit
@@ -115,7 +115,7 @@ class Service:
 
     def __init__(self, node: DevNode, process: subprocess.Popen[str]) -> None:
         self.node = node
-        self.lines: SimpleQueue[str] = SimpleQueue()
+        self.lines: Queue[str] = Queue()
         """The lines of stdout and stderr, as they arrive."""
         self._pid = process.pid
         self._readers = [start_thread("demo", self._read, pipe) for pipe in (process.stdout, process.stderr)]

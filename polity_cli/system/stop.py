@@ -1,11 +1,30 @@
 """A request to stop, which wakes those who wait."""
 
-import queue
+import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from math import inf
 from typing import Any
+
+
+class Wakeup:
+    """Ends the sleep of one thread, or else its next sleep. A signal handler or a finalizer may call `wake`.
+
+    `threading.Event.set` takes a lock. And before Python 3.13, `queue.SimpleQueue.get` sleeps for ever if
+    its timeout passes while the thread waits for the processor.
+    """
+
+    def __init__(self) -> None:
+        self._asleep = threading.Lock()
+        self._asleep.acquire()
+
+    def wake(self, *_: object) -> None:
+        with suppress(RuntimeError):  # woken already
+            self._asleep.release()
+
+    def sleep(self, timeout_s: float) -> None:
+        self._asleep.acquire(timeout=-1 if timeout_s == inf else max(0.0, timeout_s))
 
 
 class Stop:
@@ -40,10 +59,10 @@ class Stop:
 
     def wait(self, timeout_s: float = inf, *, until: Future[Any] | None = None) -> bool:
         """Sleep until the stop is set, the time is over, or the future is done. Returns `is_set`."""
-        woken: queue.SimpleQueue[object] = queue.SimpleQueue()  # gevent may have replaced the class
+        wakeup = Wakeup()
         if until is not None:
-            until.add_done_callback(woken.put)
-        with self.waking(lambda: woken.put(None)), suppress(queue.Empty):
+            until.add_done_callback(wakeup.wake)
+        with self.waking(wakeup.wake):
             if timeout_s > 0 and not self.is_set():
-                woken.get(timeout=None if timeout_s == inf else timeout_s)
+                wakeup.sleep(timeout_s)
         return self.is_set()

@@ -7,7 +7,6 @@ away from the voters while its turn is far.
 """
 
 import os
-import queue
 import select
 import threading
 import weakref
@@ -21,7 +20,7 @@ from time import monotonic
 from polity_cli.consensus.places import KEY_LENGTH, Place, key_of
 from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.system.clock import DAY_S, backoff_s
-from polity_cli.system.stop import Stop
+from polity_cli.system.stop import Stop, Wakeup
 from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.direct import AgentLink
 
@@ -108,7 +107,7 @@ class Subscription:
         self.served: set[str] = set()
         self.changed: dict[str, int] = {}
         """The newest term of each changed role; MAX_TERM if it is unknown, or this node holds the role."""
-        self.woken: queue.SimpleQueue[None] = queue.SimpleQueue()
+        self.wakeup = Wakeup()
 
     def request(self, role: str) -> bytes:
         return SUBSCRIBE + (key_of(role) + self._rank).encode()
@@ -185,8 +184,7 @@ class News:
                 if self._reader is subscription and link is not None:
                     self._read(link, left_s)
                 else:
-                    with suppress(queue.Empty):
-                        subscription.woken.get(timeout=left_s)
+                    subscription.wakeup.sleep(left_s)
                 if not left_s:
                     break
         with self._lock:
@@ -217,8 +215,7 @@ class News:
         """Takes no lock, because `Stop.set` calls it."""
         if self._reader is subscription and self._bell >= 0:
             os.eventfd_write(self._bell, 1)
-        if subscription.woken.empty():
-            subscription.woken.put(None)
+        subscription.wakeup.wake()
 
     def _connect(self) -> None:
         with self._lock:

@@ -2,6 +2,7 @@
 
 import os
 import shlex
+import signal
 import subprocess
 import sys
 import time
@@ -19,7 +20,7 @@ from tests.cluster.commands import OK, founded
 def started(stack, node, *words):
     """Start `polity run WORDS` as cron does, without a terminal."""
     run = subprocess.Popen(
-        [sys.executable, "-m", "polity_cli", "run", *words],
+        [sys.executable, "-X", "faulthandler", "-m", "polity_cli", "run", *words],
         env=node.env,
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
@@ -29,6 +30,15 @@ def started(stack, node, *words):
     stack.callback(run.communicate)
     stack.callback(run.kill)
     return run
+
+
+def result_of(run, limit_s):
+    """The output and the exit code. A run that hangs fails the test with the stacks of its threads."""
+    try:
+        return *run.communicate(timeout=limit_s), run.returncode
+    except subprocess.TimeoutExpired:
+        run.send_signal(signal.SIGABRT)
+        pytest.fail(f"{run.args} hangs:\n{run.communicate(timeout=20)[1]}")
 
 
 def minutes_ago(count):
@@ -52,7 +62,7 @@ def test_many_jobs_at_the_same_second_run_once_each_without_a_mail(cluster, tmp_
     line = (*minutes_ago(1), "--timeout", limit, "--conflict-exit-code", "0", "--", "/bin/sh", "-c", write)
     with ExitStack() as stack:
         runs = [started(stack, node, name, *line) for name in names for node in nodes]
-        ended = [(*run.communicate(timeout=120), run.returncode) for run in runs]
+        ended = [result_of(run, 120) for run in runs]
     assert set(ended) == {("", "", OK)}
     ran = (tmp_path / "runs").read_text().splitlines()
     assert sorted(text.split()[0] for text in ran) == sorted(names)
@@ -120,7 +130,7 @@ def test_the_manuals_two_lines_run_one_after_the_other_without_a_mail(cluster, t
         busy.write_text("end\n")
         wait_for(lambda: "prune" in done.read_text(), 30, "the second command")
         busy.write_text("end\n")
-        assert {(*run.communicate(timeout=60), run.returncode) for run in runs} == {("", "", OK)}
+        assert {result_of(run, 60) for run in runs} == {("", "", OK)}
     assert done.read_text().split() == ["run-backup", "end", "run-prune", "end"]
 
 
@@ -131,7 +141,7 @@ def test_with_hooks_a_job_is_retried_on_another_node_and_one_node_reports(cluste
     work = ("--timeout", "60", "--", "/bin/sh", "-c", "echo $POLITY_ATTEMPT; exit 7")
     with ExitStack() as stack:
         runs = [started(stack, node, *line, *work) for node in nodes]
-        first, last = sorted((*run.communicate(timeout=120), run.returncode) for run in runs)
+        first, last = sorted(result_of(run, 120) for run in runs)
     assert first == ("1\n", "", OK)
     assert (last[0], last[2]) == ("2\n", 7)
     assert last[1].startswith("polity: attempt 2 for the slot 20")

@@ -8,11 +8,16 @@ import pytest
 
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
+from tests.support.delays import ends_although_delayed
 
 
 @pytest.mark.parametrize("timeout_s", [-1.0, 0.0, 0.01])
 def test_a_wait_ends_with_its_time(timeout_s):
     assert not Stop().wait(timeout_s)
+
+
+def test_a_wait_ends_if_its_time_passes_while_the_thread_is_delayed():
+    assert ends_although_delayed(lambda timeout_s, stop: stop.wait(timeout_s))
 
 
 def test_a_stop_wakes_all_who_wait_for_it_or_for_its_descendants():

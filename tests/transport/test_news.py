@@ -5,6 +5,7 @@ import socket
 import threading
 from concurrent.futures import wait
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from math import inf
 from time import monotonic
 
@@ -18,6 +19,7 @@ from polity_cli.system.threads import run_in_thread
 from polity_cli.transport import news as news_module
 from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.news import News, Subscribers, Subscription
+from tests.support.delays import ends_although_delayed
 from tests.transport.agents import FakeSerf, agents, hanging_agent
 
 LIMIT_S = 20
@@ -89,6 +91,10 @@ def waiting(news, subscription, stop=None):
     future = run_in_thread("wait", lambda: set(news.wait(subscription, inf, stop or Stop())))
     assert not wait([future], 0.02).done
     return future
+
+
+def test_a_wait_without_an_agent_ends_if_its_time_passes_while_the_thread_is_delayed(news):
+    assert ends_although_delayed(partial(news.wait, subscribe(news, "job")))
 
 
 def test_the_first_waiter_and_all_observers_are_woken(news, agent):

@@ -8,7 +8,7 @@ next commit without waiting for the event loop.
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from queue import Empty, SimpleQueue
+from queue import Empty, Queue
 from time import monotonic, sleep
 from typing import Protocol
 
@@ -47,7 +47,7 @@ class VoterThread:
         self._per_commit = per_commit
         self._most_queued = most_queued
         self._voter: BatchVoter | None = None
-        self._requests: SimpleQueue[_Request | None] = SimpleQueue()
+        self._requests: Queue[_Request | None] = Queue()
         self._is_started = False
         self._bytes_put = self._bytes_taken = 0
         """Two counters, so that each has only one thread that writes it."""
