@@ -6,6 +6,7 @@ import re
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 
 import pytest
 
@@ -24,7 +25,7 @@ with SerfClient() as serf:
     assert any("Failed to stream" in line for line in serf.monitor("err"))
 '"""
 JOB = """#!/bin/sh
-echo "$(date +%s) $POLITY_TERM $POLITY_SLOT $*" >>/var/log/jobs
+echo "$POLITY_TERM $POLITY_SLOT $*" >>/var/log/jobs
 """
 WEB = """#!/bin/sh
 # It needs longer to end than Serf needs to leave the cluster.
@@ -36,11 +37,9 @@ wait
 
 
 def jobs(site: Site) -> list[str]:
-    """Term, slot and arguments of the jobs that ran since the last call, on all hosts."""
-    lines = "".join(
-        on_all(site, "touch /var/log/jobs; mv /var/log/jobs /run/jobs; cat /run/jobs")
-    ).splitlines()
-    return [line.split(maxsplit=1)[1].strip() for line in sorted(lines)]
+    """Term, slot and arguments of the jobs that have run on all hosts, in the order of their terms."""
+    lines = [line for host in site.hosts for line in host.read("/var/log/jobs").splitlines()]
+    return sorted((line.strip() for line in lines), key=lambda line: int(line.split()[0]))
 
 
 @contextmanager
@@ -149,27 +148,30 @@ def test_one_node_handles_an_event(agents: Site) -> None:
     for host in agents.hosts:
         host.install("/usr/local/bin/run-deploy", JOB, mode=0o755)
     on_all(agents, installation("Serf event"))
-    found: list[str] = []
+    on_all(agents, "rm -f /var/log/jobs")
 
-    def is_idle() -> bool:
-        found.extend(jobs(agents))
-        units = on_all(agents, "systemctl list-units --plain --no-legend 'deploy-*'")
-        return not any("deploy" in text for text in units)
+    def units() -> str:
+        return "".join(on_all(agents, "systemctl list-units --plain --no-legend 'deploy-*'"))
 
     def is_deployed(release: str) -> bool:
-        if is_idle() and release not in str(found):
+        if release in str(jobs(agents)):
+            return not units()
+        if not units():
             # Serf drops the event until it has reloaded its handlers, which sometimes takes seconds.
             agents["db2"].do(f"serf event -coalesce=false deploy {release}")
-            return False
-        return is_idle() and release in str(found)  # an earlier event may have been under way
+        return False
+
+    def seen() -> str:
+        return f"{jobs(agents)}\n{units()}{agents['db1'].run('polity log deploy').stdout}"
 
     for release in ("2026.9", "2026.48"):
-        wait_for(lambda: is_deployed(release), 30, f"{release} to be deployed", seen=lambda: str(found))  # noqa: B023
+        wait_for(partial(is_deployed, release), 30, f"{release} to be deployed", seen=seen)
     # A repeated release, an older one, and an invalid one.
     for release in ("2026.48", "2026.10", "'2026.49; reboot'"):
         agents["db3"].do(f"serf event -coalesce=false deploy {release}")
-    wait_for(lambda: is_deployed("2027.1"), 30, "the last one to be deployed", seen=lambda: str(found))
-    assert [job.split()[1:] for job in found] == [[name, name] for name in ("2026.9", "2026.48", "2027.1")]
+    wait_for(partial(is_deployed, "2027.1"), 30, "the last one to be deployed", seen=seen)
+    deployed = [job.split()[1:] for job in jobs(agents)]
+    assert deployed == [[name, name] for name in ("2026.9", "2026.48", "2027.1")]
 
 
 @pytest.mark.slow
@@ -238,7 +240,7 @@ def test_a_unit_tied_to_a_role_runs_on_one_node_and_moves_when_stopped(agents: S
 def test_the_cron_line_runs_on_one_node_each_minute_and_sends_no_mail(cron: Site) -> None:
     def slots() -> list[str]:
         lines = [line for host in cron.hosts for line in host.read("/var/log/cron-jobs").splitlines()]
-        return [line.split()[2] for line in lines]
+        return [line.split()[1] for line in lines]
 
     wait_for(slots, 70, "cron to run it", seen=lambda: "\n".join(host.log() for host in cron.hosts))
     on_all(cron, "systemctl stop cron")
@@ -259,7 +261,7 @@ def test_the_timer_runs_its_job_once_even_if_nodes_catch_up_later(agents: Site) 
         host.install("/etc/systemd/system/backup.service.d/soon.conf", "[Service]\nRestartSec=1\n")
         host.do("systemctl stop cron || true; rm -f /etc/cron.d/backup")
         host.do("touch -d '2 days ago' /var/lib/systemd/timers/stamp-backup.timer")
-    jobs(agents)
+    on_all(agents, "rm -f /var/log/jobs")
     install = installation("systemd timer")
     on_all(agents, "systemctl stop polity serf")
     db1.do(install)  # the host was off at three, so the job starts at once
@@ -277,21 +279,14 @@ def test_the_timer_runs_its_job_once_even_if_nodes_catch_up_later(agents: Site) 
     assert jobs(agents) == []
     for host in others:
         host.do("systemctl start serf polity")
-    found: list[str] = []
-
-    def is_done() -> bool:
-        found.extend(jobs(agents))
-        return bool(found)
-
-    wait_for(is_done, 60, "the job to be done", seen=db1.log)
+    wait_for(partial(jobs, agents), 60, "the job to be done", seen=db1.log)
     for host in others:
         host.do(install)
     on_all(agents, "systemctl start backup")
     for host in agents.hosts:
         wait_for(is_over(host), 30, "the unit to end", seen=host.log)
-    assert jobs(agents) == []
-    assert len(found) == 1
-    assert found[0].split()[1].endswith("T03:00Z")
+    (job,) = jobs(agents)
+    assert job.split()[1].endswith("T03:00Z")
     assert all(host.property("backup", "Result") == "success" for host in agents.hosts)
     # The next run is at three.
     assert "03:00:00" in db1.property("backup.timer", "NextElapseUSecRealtime")
