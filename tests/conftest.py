@@ -87,7 +87,6 @@ _LONGEST = tuple(
     Path(__file__).parent / name
     for name in (
         "samples/test_debian.py",
-        "samples/test_postgresql.py",
         "samples/test_rejoining.py",
         "cluster/test_run.py",
     )

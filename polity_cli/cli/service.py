@@ -106,6 +106,9 @@ def service() -> None:
 def add(job: Job, dry_run: bool, as_json: bool, location: Location) -> int:
     """Run the systemd service UNIT only while this node holds its role. Give the same line on each node.
 
+    Never tie a unit that uses a shared disk: polity keeps only processes apart, so two nodes would mount the
+    disk, which can destroy its file system.
+
     This writes a drop-in for UNIT, and the unit polity-service@UNIT, which stands by from now on and after
     each boot. If UNIT runs, it is stopped first. On a node without the role, starting UNIT does nothing. Its
     sockets, and units with BindsTo= and After= on it, move with it.

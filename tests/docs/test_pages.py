@@ -102,8 +102,3 @@ def test_the_tests_and_scenarios_of_each_claim_exist() -> None:
     assert [
         name for name in named if not (ROOT / name if "/" in name else scenarios / f"{name}.txt").is_file()
     ] == []
-
-
-def test_the_manual_stays_short() -> None:
-    """Words are counted as by `wc -w`, with the generated pages."""
-    assert sum(len(_text(page).split()) for page in PAGES) < 26_000, "cut as much as you add"

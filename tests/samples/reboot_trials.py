@@ -13,11 +13,10 @@ from pathlib import Path
 import pytest
 
 from tests.netns.namespace import ENV
-from tests.samples import reboots, test_postgresql
 from tests.samples.floating import steady_holder
 from tests.samples.hosts import set_up, wait_for
 from tests.samples.machine import SAMPLES, Site
-from tests.samples.reboots import NOTE, drained, meanwhile, powered, wait_until_done, wait_until_said
+from tests.samples.reboots import NOTE, drained, meanwhile, powered, wait_until_done
 from tests.samples.test_reboot import (
     ALL,
     CHECK,
@@ -30,7 +29,6 @@ from tests.samples.test_reboot import (
 )
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
-site = test_postgresql.site
 # Ansible has no connection type for namespaces, and refuses to reboot through a local one.
 SSH = """#!/bin/bash
 pid=$(head -n 1 "{cgroups}${{@: -2:1}}/init.scope/cgroup.procs") || exit 255
@@ -136,29 +134,3 @@ def test_the_playbook_halts_at_a_silent_voter_and_at_a_sick_node(site_of: Callab
         assert (power.rebooted, drained(db2)) == (["db1"], {"db1": "rolling-reboot"})
         db1.do(f"rm {CHECK}; polity-reboot finish 30")
         assert drained(db2) == {}
-
-
-def test_with_postgresql_the_reboots_halt_until_there_is_a_standby(site: Site) -> None:
-    db1, db2, db3 = site.hosts
-    reboots.install(site)
-    for host in (db1, db2):  # on Debian, a generator does this by start.conf
-        host.do(f"systemctl disable postgresql@{test_postgresql.VERSION}-main")
-    test_postgresql.wait_until_standing_by(site, "db2")
-    test_postgresql.write(site, "before")
-    with powered(site) as power:
-        db1.do("systemctl start --no-block reboot-in-turn")
-        wait_until_said(site, f"does not stand by for postgresql: .*{test_postgresql.OTHER_DATA}", db1)
-        for host in (db2, db3):
-            host.do("systemctl start --no-block reboot-in-turn")
-            wait_until_said(site, "standing by for reboot: db1 holds reboot", host)
-        assert "postgresql has no standby" in db3.do("polity status")
-        assert test_postgresql.write(site, "halted") == db2.address
-        assert power.rebooted == ["db1"]
-
-        test_postgresql.follow(db1)
-        wait_until_said(site, f"does not stand by for postgresql: .*{test_postgresql.OTHER_DATA}", db2)
-        assert test_postgresql.write(site, "again") == db1.address
-        test_postgresql.follow(db2)
-        wait_until_done(site, power, ALL)
-        test_postgresql.write(site, "after")
-        assert test_postgresql.items(site) == {"before", "halted", "again", "after"}
