@@ -7,6 +7,7 @@ Nodes with the same line and the same time zone get the same slot, even if they 
 
 import os
 import re
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta, tzinfo
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
@@ -25,7 +26,9 @@ _NICKNAMES = {
     "@hourly": "0 * * * *",
 }
 _UNTIL_SUNDAY = re.compile(r"\b([1-6]|mon|tue|wed|thu|fri|sat)-(?:0|sun)\b", re.IGNORECASE)
-_MINUTE = timedelta(minutes=1)
+_MINUTE, _DAY = timedelta(minutes=1), timedelta(days=1)
+_SEARCHED_YEARS = 50
+"""As in CronSim. A line may name only times that the clock skips."""
 _ZONE_FILE = "/etc/localtime"
 _CRONIE = "/usr/sbin/crond"
 """Debian's daemon is /usr/sbin/cron."""
@@ -40,20 +43,7 @@ def slot_of(line: str, now: datetime | None = None) -> str:
     `line` has the five fields of crontab(5), or is a nickname such as `@daily`. `now` has a time zone; by
     default it is the present time in the zone of cron.
     """
-    schedule = _schedule_of(line)
-    now = now or datetime.now(cron_zone())
-    # Add in UTC, because sums of local times are wrong around the repeated hour.
-    end = (now.astimezone(UTC) + _MINUTE).replace(second=0, microsecond=0)
-    last = end
-    # Cron runs a daily job only in the first of two repeated hours. So during the second hour, also search
-    # back from the end of that hour, where local time is unambiguous again.
-    while last.astimezone(now.tzinfo).fold:
-        last += _MINUTE
-    try:
-        found = [next(CronSim(schedule, start.astimezone(now.tzinfo), reverse=True)) for start in {end, last}]
-    except (CronSimError, StopIteration):  # each field is valid by itself
-        raise _never_runs(line) from None
-    return max(utc for time in found if (utc := time.astimezone(UTC)) < end).strftime(_SLOT)
+    return _nearest_slot(line, now or datetime.now(cron_zone()), is_past=True)
 
 
 def latest_slots(line: str, count: int) -> list[str]:
@@ -67,10 +57,38 @@ def latest_slots(line: str, count: int) -> list[str]:
 
 def next_slot(line: str, now: datetime) -> str:
     """The first time of `line` after `now`, which has the line's time zone. Raises BadInput."""
-    try:
-        return next(CronSim(_schedule_of(line), now)).astimezone(UTC).strftime(_SLOT)
-    except (CronSimError, StopIteration):
-        raise _never_runs(line) from None
+    return _nearest_slot(line, now, is_past=False)
+
+
+def _nearest_slot(line: str, now: datetime, *, is_past: bool) -> str:
+    """CronSim gets no time zone, because its search never ends at some clock changes within an hour."""
+    schedule, zone, now = _schedule_of(line), now.tzinfo, now.astimezone(UTC)
+    is_fixed = not any(field.startswith("*") for field in schedule.split()[:2])
+    # Near a repeated hour, the clock has shown later times already, or will show earlier times again.
+    shown = [(now + step).astimezone(zone).replace(tzinfo=None) - step for step in (-_DAY, 0 * _DAY, _DAY)]
+    start = max(shown) + _MINUTE if is_past else min(shown)
+    found = []
+    with suppress(CronSimError):  # each field is valid by itself
+        for local in CronSim(schedule, start, reverse=is_past):
+            times = _firing_times(local.replace(tzinfo=zone), is_fixed=is_fixed)
+            fitting = [time for time in times if (time <= now) == is_past]
+            found += fitting
+            if times and fitting == times:
+                return (max if is_past else min)(found).strftime(_SLOT)
+            if abs(local.year - now.year) > _SEARCHED_YEARS:
+                break
+    raise _never_runs(line)
+
+
+def _firing_times(local: datetime, *, is_fixed: bool) -> list[datetime]:
+    """When cron fires for a local time, in UTC. A line with a fixed time fires exactly once (cron(8))."""
+    while True:
+        first, second = (local.replace(fold=fold).astimezone(UTC) for fold in (0, 1))
+        if first <= second:  # otherwise the clock skips this time (PEP 495)
+            return [first] if is_fixed else [first, second]
+        if not is_fixed:
+            return []
+        local += _MINUTE
 
 
 def times_of(line: str) -> str:
