@@ -173,9 +173,15 @@ class BeatVoter:
         return writer
 
     def adopt(self, writer: Ledger, reader: Ledger) -> None:
-        """Start to answer. An earlier agent may have renewed each noted lease until just now."""
+        """Start to answer. An earlier agent may have renewed each noted lease until just now.
+
+        The next commit turns these leases into plain rows, which age. If the notes stayed, each crash would
+        give a dead holder its whole lease again. A living holder gets a new note with its next beat.
+        """
         notes, left_ms = writer.noted_leases()
         self.memory.kept = {it.role: Kept(it, _now_ms() + min(it.left_ms, left_ms)) for it in notes}
+        for kept in self.memory.kept.values():
+            kept.is_open = False
         self._reader = reader
 
     def _abandon(self) -> None:

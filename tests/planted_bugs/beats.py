@@ -165,6 +165,19 @@ def a_starting_agent_answers_with_the_bound(patch):
     _after_adopting(patch, lambda note, bound_ms: bound_ms)
 
 
+@bug(
+    _cut_off_at(
+        9.0,
+        service(1.0, "n1", 20, role="other", seconds=30.0),
+        *(step for at_s in range(10, 30, 3) for step in new_agents(at_s, ("n2",))),
+        breaks="T5",
+        due=(9.0, 17.0),
+    )
+)
+def restarts_of_an_agent_add_up(patch):
+    _after_adopting(patch, lambda note, bound_ms: min(note.left_ms, bound_ms))
+
+
 def _after_adopting(patch, left_ms):
     shipped = BeatVoter.adopt
 

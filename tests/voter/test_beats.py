@@ -307,7 +307,18 @@ def test_after_a_reboot_a_lease_counts_as_just_renewed(agent, start_agent, hook,
     again = start_agent()
     machine.now_s += 1
     assert (again.ledger.lease("job"), hook.lease("job")) == (("n1", 3, 9, 0), ("n1", 3, 10, 0))
+    again.keep(JOB)
     assert again.beat(JOB) == [True]
+
+
+def test_crashes_of_the_agent_give_a_silent_holder_its_lease_only_once(agent, start_agent, machine):
+    agent.keep(JOB)
+    left_s = []
+    for _ in range(4):
+        machine.now_s += 4
+        (again := start_agent()).tend()
+        left_s.append(again.ledger.lease("job").left_s)
+    assert left_s == [10, 6, 2, 0]
 
 
 def test_aging_keeps_the_note_and_the_real_lease_under_the_bound(agent, hook, machine):
