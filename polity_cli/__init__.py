@@ -71,9 +71,9 @@ _MODULES = {
     "Election": "polity_cli.library.election",
     "Watch": "polity_cli.watch.iterator",
     "RoleChange": "polity_cli.watch.outbox",
-    "Hold": "polity_cli.run.hold",
-    "Held": "polity_cli.run.standby",
-    "Standby": "polity_cli.run.standby",
+    "Hold": "polity_cli.library.hold",
+    "Held": "polity_cli.library.standby",
+    "Standby": "polity_cli.library.standby",
     "SerfClient": "polity_cli.serf.client",
     "QuorumPercentage": "polity_cli.consensus.quorum",
     "SimpleMajority": "polity_cli.consensus.quorum",
@@ -133,8 +133,8 @@ if TYPE_CHECKING:  # type checkers and editors cannot follow `__getattr__`
         WorkNotDone,
     )
     from polity_cli.library.election import Election
-    from polity_cli.run.hold import Hold
-    from polity_cli.run.standby import Held, Standby
+    from polity_cli.library.hold import Hold
+    from polity_cli.library.standby import Held, Standby
     from polity_cli.serf.client import SerfClient
     from polity_cli.serf.lamport import LamportWindow
     from polity_cli.status.work import Level, Maintenance, Problem, ScheduledJob, Service, Work

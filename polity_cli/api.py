@@ -39,12 +39,12 @@ from polity_cli.errors import (
 )
 from polity_cli.library.backend import Backend, Place
 from polity_cli.library.election import Election as Election
+from polity_cli.library.hold import Hold, lose_all
+from polity_cli.library.standby import Held, Standby, close_all
 from polity_cli.maintenance.drain import undrain
 from polity_cli.maintenance.patience import TIMEOUT_S, Patience
 from polity_cli.membership.first_election import elect_or_found
-from polity_cli.run.hold import Hold, lose_all
 from polity_cli.run.job import Bounds, Job
-from polity_cli.run.standby import Held, Standby, close_all
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Event
 from polity_cli.status.work import Work

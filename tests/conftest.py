@@ -68,7 +68,7 @@ settings.load_profile("seeded")
 @pytest.fixture
 def unhurried_holds(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let a hold with a short wait hear the voters' answer, however busy the machine is."""
-    monkeypatch.setattr("polity_cli.run.hold.OVERTIME_S", 60.0)
+    monkeypatch.setattr("polity_cli.library.hold.OVERTIME_S", 60.0)
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -91,7 +91,15 @@ def violations(package, source):
 )
 def test_a_package_imports_only_from_packages_below_it(path):
     package = path.relative_to(PACKAGE).parts[0].removesuffix(".py")
+    if package == "run" and path.read_text().startswith('"""The former name of'):
+        package = "edges"
     assert violations("cli" if package == "__main__" else package, path.read_text()) == []
+
+
+def test_the_holder_has_no_clock_and_no_input_or_output():
+    modules = set(imports(ast.parse((PACKAGE / "run" / "holder.py").read_text())))
+    records = {"polity_cli.consensus.tenure", "polity_cli.errors", "polity_cli.run.job"}
+    assert modules - PURE - records == {"logging"}, "only for the numbers of its levels"
 
 
 def test_modules_import_each_other_in_no_circle():

@@ -1,37 +1,68 @@
-"""Writes to stderr without blocking, even on a stopped terminal (Ctrl-S) or a full pipe.
+"""Writes to stderr in a thread, so that no full pipe, stopped terminal or hung disk holds up a holder.
 
-There is no writer thread, because `polity run` forks its watchdog, which is unsafe with threads.
+poll(2) would not do: it calls each file writable. The thread takes no lock that the watchdog or the checker
+needs, so the process may still fork them.
 """
 
+import _thread
 import os
 import select
+import signal
+from collections import deque
 from contextlib import suppress
-from time import monotonic
+
+from polity_cli.system.stop import Wakeup
 
 _MAX_QUEUED = 1000
 """New texts are dropped while the queue is this long."""
+_IN_ORDER_S = 0.05
+"""A twentieth of the shortest lease. Waiting this long keeps a line ahead of the command's later output."""
 
 
 class StderrWriter:
-    """Writes texts to stderr in order. A text that would block is queued until the next `put` or `flush`."""
+    """Writes texts to stderr in order. A signal handler may call `put`, so nothing here waits for a lock."""
 
     def __init__(self) -> None:
-        self._texts: list[bytes] = []
-        self._poll = select.poll()
-        self._poll.register(2, select.POLLOUT)
+        self._texts: deque[tuple[bytes, Wakeup]] = deque()
+        self._has_texts = Wakeup()
+        self._has_thread = _thread.allocate_lock()
 
     def put(self, text: bytes) -> None:
-        """Write a text, or queue it. A signal handler may call this."""
+        """Queue a text. Waits a moment for it to be written, unless stderr lags behind already."""
         if len(self._texts) < _MAX_QUEUED:
-            # A writable pipe accepts PIPE_BUF bytes without blocking.
-            self._texts += [text[at : at + select.PIPE_BUF] for at in range(0, len(text), select.PIPE_BUF)]
-        self.flush(0.0)
+            self._queue(text, 0.0 if self._texts else _IN_ORDER_S)
 
     def flush(self, limit_s: float) -> None:
-        """Write the queued texts. Gives up after `limit_s` seconds if stderr is blocked."""
-        until_s = monotonic() + limit_s
-        while self._texts and self._poll.poll(max(0.0, until_s - monotonic()) * 1000):
-            with suppress(OSError, IndexError):  # a signal handler may just have written the last text
-                text = self._texts.pop(0)
-                if rest := text[os.write(2, text) :]:
-                    self._texts.insert(0, rest)
+        """Wait until the queued texts are written, but for `limit_s` at most."""
+        if self._texts and not self._queue(b"", limit_s):
+            self._write_all()  # the last lines may say that threads have run out
+
+    def _queue(self, text: bytes, limit_s: float) -> bool:
+        """Returns False if no thread can be started."""
+        self._texts.append((text, written := Wakeup()))
+        if self._has_thread.acquire(blocking=False):
+            try:
+                _thread.start_new_thread(self._serve, ())  # `Thread.start` takes locks
+            except RuntimeError:
+                self._has_thread.release()
+                return False
+        self._has_texts.wake()
+        written.sleep(limit_s)
+        return True
+
+    def _serve(self) -> None:
+        # A signal must interrupt the main thread, which runs its handler.
+        signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+        while True:
+            self._write_all()
+            self._has_texts.sleep(float("inf"))
+
+    def _write_all(self) -> None:
+        while self._texts:
+            text, written = self._texts[0]
+            with suppress(OSError):
+                while text:
+                    select.select([], [2], [])  # the command may have made stderr non-blocking
+                    text = text[os.write(2, text) :]
+            self._texts.popleft()
+            written.wake()

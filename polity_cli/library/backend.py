@@ -12,10 +12,10 @@ from polity_cli.client.waiters import queue_of, waiting_nodes
 from polity_cli.config import environment, settings
 from polity_cli.consensus.operation import Outcome
 from polity_cli.errors import NoQuorum
+from polity_cli.library.hold import Hold
 from polity_cli.library.voting import start_voting
 from polity_cli.maintenance.drain import Drain
 from polity_cli.maintenance.pause import Pause, resume
-from polity_cli.run.hold import Hold
 from polity_cli.run.job import Job
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Event

@@ -15,7 +15,7 @@ from polity_cli.run.job import Job
 from polity_cli.run.reasons import RUN_STARTS, lease_over
 from polity_cli.run.slots.runs import known_as_done, not_run, slot_paused
 from polity_cli.run.slots.slot_user import noted
-from polity_cli.run.takeover import Holder, HolderWatch
+from polity_cli.run.takeover import HolderState, HolderWatch
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.run_locks import RunLock
 
@@ -128,20 +128,22 @@ class Candidacy:
         if is_new:
             self._watches[job.role] = HolderWatch(held.term, job.bounds)
         if may_spare_slot and is_new:
-            holder = Holder.UNKNOWN  # most holders use their slot in a moment, so a question would be wasted
+            holder = (
+                HolderState.UNKNOWN
+            )  # most holders use their slot in a moment, so a question would be wasted
         elif may_take or (may_spare_slot and not job.wait):
             holder = self._watches[job.role].judge(session, job.role, held, Deadline(job.query_timeout_s))
         else:
-            holder = Holder.STAYS
-        if holder is Holder.LAPSED and may_take:
+            holder = HolderState.STAYS
+        if holder is HolderState.LAPSED and may_take:
             return self._take_over(session, job, lock, held)
         if job.is_block and not job.wait and not may_spare_slot:
             # A later hold takes over once the lease is over. Only a dead holder without one needs patience.
             is_alive = any((it.name, it.status) == (held.holder, "alive") for it in session.last_members)
             if is_alive or self._watches[job.role].has_seen_lease:
-                holder = Holder.STAYS
+                holder = HolderState.STAYS
         self.lost_in = held
-        raise lost_to(session, job, lost, HolderInDoubt if holder is Holder.UNKNOWN else LostElection)
+        raise lost_to(session, job, lost, HolderInDoubt if holder is HolderState.UNKNOWN else LostElection)
 
     def _take_over(self, session: Session, job: Job, lock: RunLock, held: Tenure) -> Tenure | None:
         """Transfer the role to this node. Returns None if its term or its slot has changed meanwhile."""

@@ -40,10 +40,15 @@ _Key = tuple[Client, str, bytes]
 class Confirmer:
     """Calls `on_answer` in other threads, with the time of each query, and the resulting tenure or error.
 
-    Answers may overtake each other.
+    Answers may overtake each other. The confirmer stops by itself once `renews` of the holder says no.
     """
 
-    def __init__(self, held: HeldRole, on_answer: Callable[[float, Tenure | PolityError], None]) -> None:
+    def __init__(
+        self,
+        held: HeldRole,
+        on_answer: Callable[[float, Tenure | PolityError], None],
+        renews: Callable[[float], bool],
+    ) -> None:
         self.held = held
         self.bounds = held.job.bounds
         self.lease = RunningLease(held.job.role, held.node, held.tenure.term, 1000 * self.bounds.lease_s)
@@ -53,6 +58,7 @@ class Confirmer:
         self.late_s = self.due_s + self.bounds.patience_s
         """The time at which the role gets a renewer."""
         self._on_answer = on_answer
+        self._renews = renews
         self._confirmed_s = held.confirmed_s
         self._took_s = max(0.0, boottime_s() - held.confirmed_s)
         self._failures = 0
@@ -91,9 +97,11 @@ class Confirmer:
     def _key(self) -> _Key:
         return self.held.client, self.held.node, self.held.electorate.polity
 
-    @property
-    def is_stopped(self) -> bool:
-        return self._stopped.is_set()
+    def goes_on(self) -> bool:
+        """Ask the holder before each renewal, because a holder that is stuck cannot call `stop`."""
+        if not self._renews(boottime_s()):
+            self.stop()
+        return not self._stopped.is_set()
 
     @property
     def has_renewer(self) -> bool:
@@ -127,7 +135,14 @@ class Confirmer:
             self._renewer.hurry()
             return
         held = self.held._replace(confirmed_s=self._confirmed_s)
-        renewer = Renewer(held, self._on_answer, self._stopped, took_s=self._took_s, limiter=self._limiter)
+        renewer = Renewer(
+            held,
+            self._on_answer,
+            self._stopped,
+            took_s=self._took_s,
+            limiter=self._limiter,
+            goes_on=self.goes_on,
+        )
         self.late_s = boottime_s() + self.bounds.patience_s
         with suppress(RuntimeError):  # this user has reached the limit of threads
             self.held.client.dialer.start_thread("polity renewer", renewer.run)
@@ -216,7 +231,7 @@ class _Beater:
         asked_s = boottime_s()
         is_answered = False
         for _ in range(2):
-            if beaten := [role for role in beaten if not role.is_stopped]:
+            if beaten := [role for role in beaten if role.goes_on()]:
                 beat = self._sender.send(electorate, [role.lease for role in beaten])
                 kept, is_answered = set(self._await(beat, asked_s, follower)), beat.has_quorum
                 beaten = [role for role in beaten if role.lease in kept]

@@ -12,6 +12,7 @@ from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Outcome, Pace, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import BadConfiguration, NoQuorum, OutcomeUnknown
+from polity_cli.run.holder import Holder
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
@@ -73,6 +74,9 @@ class HeldRole(NamedTuple):
             f"nothing was started for {self.job.role}: {why}",
             hint=f"the slot {self.job.slot} may count as used now; the same command starts if it does not",
         )
+
+    def new_holder(self, stop_s: float | None = None) -> Holder:
+        return Holder(self.job, self.node, self.tenure.term, self.confirmed_s, stop_s)
 
     def is_held_in(self, tenure: Tenure) -> bool:
         """Whether this node still holds the role for this run, given that `tenure` is the current tenure."""

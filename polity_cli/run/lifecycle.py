@@ -5,7 +5,7 @@
    it back if a quorum then shows that the node is drained.
 3. Wait until the earlier command, on this or another node, has ended (`handover.py`).
 4. Record a lease, and have a quorum confirm the role (`held_role.py`).
-5. Start the work, and stop it if a quorum no longer confirms the role (`runner.py`).
+5. Start the work, and stop it if a quorum no longer confirms the role (`holder.py`).
 6. Give the role back.
 
 A run that loses the role before step 5 starts over. A job that may wait also retries after a lost election or

@@ -21,7 +21,7 @@ class Renewer:
     """`run` asks at once, and then every `check_s` seconds, until it is stopped or `stop` is set.
 
     It calls `on_answer` with the time of each query, and the resulting tenure or error. Each query waits
-    until it can enter `limiter`.
+    until it can enter `limiter`, and is sent only if `goes_on` agrees.
     """
 
     def __init__(
@@ -32,7 +32,9 @@ class Renewer:
         *,
         took_s: float,
         limiter: AbstractContextManager[object] | None = None,
+        goes_on: Callable[[], bool] = lambda: True,
     ) -> None:
+        self._goes_on = goes_on
         self._limiter = limiter or nullcontext()
         self._held = held
         self._on_answer = on_answer
@@ -55,7 +57,7 @@ class Renewer:
             self._hurried, self._asked_s = Stop(self._stopped), boottime_s()
             try:
                 with self._limiter:
-                    if self._stopped.is_set():
+                    if self._stopped.is_set() or not self._goes_on():
                         return
                     tenure, pause_s = self._ask(), self._pause_s()
                 self._on_answer(self._asked_s, tenure)

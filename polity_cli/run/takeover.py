@@ -38,7 +38,7 @@ _UNMARKED_FIRST_LEASE_S = 5.0
 """For a holder without the mark. It is never deposed, but may be a run of an earlier version."""
 
 
-class Holder(Enum):
+class HolderState(Enum):
     UNKNOWN = "ask again later"
     STAYS = "it renews its lease, or needs none"
     LAPSED = "it is a run, and its lease is over"
@@ -78,7 +78,7 @@ class HolderWatch:
         self._renewals: Counter[bytes] = Counter()
         self._idle_since_s: float | None = None
 
-    def judge(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> Holder:
+    def judge(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> HolderState:
         """Ask a quorum for the leases. A quorum must just have named `tenure`. Raises NoQuorum, SerfError."""
         asked_s = boottime_s()
         leases = session.leases(role, deadline=deadline)
@@ -89,15 +89,15 @@ class HolderWatch:
             self._renewals.update(lease.voter for lease in own if self._is_renewed(lease, asked_s))
             is_alive = any((it.name, it.status) == (tenure.holder, "alive") for it in session.last_members)
             is_renewing = max(self._renewals.values(), default=0) >= (1 if is_alive else 2)
-            return Holder.STAYS if is_renewing else Holder.UNKNOWN
+            return HolderState.STAYS if is_renewing else HolderState.UNKNOWN
         if own:
-            return Holder.LAPSED if lease_is_over(tenure, leases) else Holder.STAYS
+            return HolderState.LAPSED if lease_is_over(tenure, leases) else HolderState.STAYS
         if self._idle_since_s is None:
             self._idle_since_s = boottime_s()
         patience_s = self._first_lease_s if tenure.is_leased else _UNMARKED_FIRST_LEASE_S
         if asked_s - self._idle_since_s < patience_s:
-            return Holder.UNKNOWN
-        return Holder.LAPSED if tenure.is_leased else Holder.STAYS
+            return HolderState.UNKNOWN
+        return HolderState.LAPSED if tenure.is_leased else HolderState.STAYS
 
     def _is_renewed(self, lease: Lease, asked_s: float) -> bool:
         if is_joint_epoch(lease.epoch):
@@ -120,4 +120,4 @@ class Lapses:
     def has_lapsed(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
         """Raises NoQuorum, SerfError."""
         watch = self._watches.setdefault((role, tenure.term), HolderWatch(tenure.term, Bounds()))
-        return watch.judge(session, role, tenure, deadline) is Holder.LAPSED
+        return watch.judge(session, role, tenure, deadline) is HolderState.LAPSED

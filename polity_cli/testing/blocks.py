@@ -14,9 +14,9 @@ from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import RoleUse
 from polity_cli.errors import Busy, ElectionAborted, NoQuorum, PolityError, RoleTaken, SlotTaken
+from polity_cli.library.hold import Hold
 from polity_cli.run.candidacy import run_under_way
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.hold import Hold
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Ended
 from polity_cli.run.reasons import NOT_STARTED, RUN_STARTS

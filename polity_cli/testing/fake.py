@@ -11,7 +11,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import drained_in, mark_of, roles_in
 from polity_cli.consensus.operation import Outcome
 from polity_cli.library.backend import Backend
-from polity_cli.run.hold import Hold
+from polity_cli.library.hold import Hold
 from polity_cli.run.job import Job
 from polity_cli.run.slots.runs import slot_runs
 from polity_cli.status.judge import judge

@@ -1,6 +1,6 @@
 """Runs a unit for one term: for as long as a quorum confirms that this node holds the role.
 
-The limits are those of a command (`run/runner.py`): the stop begins `grace_s` after the last confirmation at
+The limits are those of a command (`run/holder.py`): the stop begins `grace_s` after the last confirmation at
 the latest, and KILL follows `kill_grace_s` after that time. A stop that begins earlier has the rest of the
 grace too, because a database needs it. systemd takes the place of the watchdog process (`tie.py`).
 """
@@ -12,13 +12,11 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 
-from polity_cli.consensus.tenure import Tenure
-from polity_cli.errors import PolityError
-from polity_cli.run.confirmer import Confirmer
-from polity_cli.run.health import Health
 from polity_cli.run.held_role import HeldRole
+from polity_cli.run.holder import Order
 from polity_cli.run.lifecycle import Ended
 from polity_cli.run.process.checker import Checker
+from polity_cli.run.renewals import Renewals, log_notices
 from polity_cli.run.runner import ROLE_LOST, UNHEALTHY
 from polity_cli.system import files
 from polity_cli.system.clock import boottime_s
@@ -45,10 +43,7 @@ class Term:
         self._notify = notify
         self._stop = stop
         self._bounds = held.job.bounds
-        self._deadline_s = held.confirmed_s + self._bounds.grace_s
-        self._answers: list[tuple[float, Tenure | PolityError]] = []
-        self._doubt = ""
-        """Why the last query has not confirmed the role."""
+        self._holder = held.new_holder(self._bounds.longest_s)
         self.has_ended = True
         """Whether no process of the unit is left after `run`."""
 
@@ -57,17 +52,16 @@ class Term:
         held, tie = self._held, self._group.tie
         # The unit may outlive this process for a moment, so the next run here must not take it for ended.
         held.note_survivors()
-        if boottime_s() >= self._deadline_s:
-            why = "its last confirmation is too old"
-            return Ended(ROLE_LOST, lost=why, unstarted=why)
-        self._set_watchdog(self._deadline_s)
+        if self._holder.step(boottime_s()) is not Order.GO_ON:
+            return Ended(ROLE_LOST, lost=self._holder.lost, unstarted=self._holder.lost)
+        self._set_watchdog(self._holder.deadline_s)
         self._group.list_members()
         with ExitStack() as undo:
             files.replace(tie.permit, _environment_file(self._environment()), 0o644)
             logger.info("%s holds %s (term %d), and starts %s", *self._names, tie.unit)
             ended = self._hold(undo)
         os.unlink(tie.permit)
-        kill_at_s = self._deadline_s + self._bounds.kill_grace_s
+        kill_at_s = self._holder.kill_at_s
         with suppress(OSError):  # the earlier time stands
             self._set_watchdog(kill_at_s)
         if ended.lost:
@@ -87,54 +81,34 @@ class Term:
 
     def _hold(self, undo: ExitStack) -> Ended:
         """Returns when the unit must end, or has ended."""
-        job, over = self._held.job, Stop()
+        job, holder, over = self._held.job, self._holder, Stop()
         waker = undo.enter_context(closing(Waker()))
         undo.enter_context(self._stop.waking(waker.wake))
-        checker = health = None
+        checker = None
         if job.health is not None:
-            checker, health = Checker(job.health, self._environment()), Health(job.role, job.health)
+            checker = Checker(job.health, self._environment())
             undo.callback(run_in_thread, "polity checker", partial(os.waitpid, checker.pid, 0))
             undo.callback(checker.close)
-        confirmer = Confirmer(self._held, partial(self._pass_answer, waker))
-        confirmer.start()
-        undo.callback(confirmer.stop)
+        renewals = Renewals(self._held, holder, waker.wake)
+        renewals.confirmer.start()
+        undo.callback(renewals.confirmer.stop)
         undo.callback(over.set)
         unit = run_in_thread("polity unit", partial(self._group.run, over))
         unit.add_done_callback(waker.wake)
-        while not self._stop.is_set():
-            has_results = waker.sleep_until(self._deadline_s, *([checker.results] if checker else []))
-            if lost := self._why_lost():
-                return Ended(ROLE_LOST, lost=lost)
-            if unit.done():
-                return Ended(UNHEALTHY, unhealthy=unit.result()) if unit.result() else STOPPED
-            if checker and health and has_results:
-                if (results := checker.read()) is None:
-                    return Ended(UNHEALTHY, unhealthy="the process that runs the checks was killed")
-                if failure := next(filter(health.is_lost_by, results), ""):
-                    return Ended(UNHEALTHY, unhealthy=failure)
-        return STOPPED
-
-    def _pass_answer(self, waker: Waker, asked_s: float, answer: Tenure | PolityError) -> None:
-        """Called in the confirmer's threads."""
-        self._answers.append((asked_s, answer))
-        waker.wake()
-
-    def _why_lost(self) -> str:
-        """Extend the deadline by the latest answers. Returns "" while the role is held."""
-        while self._answers:
-            asked_s, answer = self._answers.pop(0)
-            if isinstance(answer, PolityError):
-                self._doubt = f" ({answer})"
-            elif self._held.is_held_in(answer):
-                self._deadline_s, self._doubt = max(self._deadline_s, asked_s + self._bounds.grace_s), ""
-                with suppress(OSError):  # the earlier time stands
-                    self._set_watchdog(self._deadline_s)
-            else:
-                holder = f"{answer.holder} holds it" if answer.holder else "it is vacant"
-                return f"{holder} (term {answer.term})"
-        if boottime_s() >= self._deadline_s:
-            return f"no quorum has confirmed it for {self._bounds.grace_s:g} s{self._doubt}"
-        return ""
+        holder.on_start(boottime_s())
+        while renewals.step() is Order.GO_ON:
+            with suppress(OSError):  # the earlier time stands
+                self._set_watchdog(holder.deadline_s)
+            log_notices(holder)
+            if self._stop.is_set() or (unit.done() and not unit.result()):
+                holder.stop(boottime_s())
+            elif unit.done():
+                holder.fail(unit.result(), boottime_s())
+            elif waker.sleep_until(holder.wake_s, *([checker.results] if checker else [])) and checker:
+                holder.on_checks(checker.read(), boottime_s())
+        if holder.lost:
+            return Ended(ROLE_LOST, lost=holder.lost)
+        return Ended(UNHEALTHY, unhealthy=holder.unhealthy) if holder.unhealthy else STOPPED
 
     def _set_watchdog(self, at_s: float) -> None:
         """Have systemd kill this process soon after this time. Raises OSError."""

@@ -4,11 +4,12 @@ import os
 import pty
 import subprocess
 import sys
+import threading
 from types import SimpleNamespace
 
 import pytest
 
-from polity_cli.cli.stderr import StderrWriter
+from polity_cli.cli import stderr
 from polity_cli.cli.terminal import printable
 from tests.support.commands import environment, listener, shell
 from tests.support.terminals import read_to_end
@@ -85,16 +86,23 @@ def test_the_status_line_is_shown_and_removed() -> None:
     assert error.startswith("polity: ")
 
 
-def test_a_signal_handler_may_write_the_text_that_another_call_is_about_to_write() -> None:
-    writer = StderrWriter()
+def test_a_file_whose_disk_hangs_holds_up_no_caller(monkeypatch) -> None:
+    is_back, written = threading.Event(), []
 
-    def interrupted(_: float) -> bool:
-        writer._texts.clear()
-        return True
+    def write(_, text):
+        is_back.wait()
+        written.append(text[:2])
+        return len(written[-1])
 
-    writer._poll = SimpleNamespace(poll=interrupted)
-    writer.put(b"a line")
-    assert writer._texts == []
+    monkeypatch.setattr(stderr, "os", SimpleNamespace(write=write))
+    writer = stderr.StderrWriter()
+    writer.put(b"one, ")
+    writer.put(b"two")
+    writer.flush(0.01)
+    assert written == []
+    is_back.set()
+    writer.flush(60)
+    assert b"".join(written) == b"one, two"
 
 
 def test_texts_are_queued_in_order_while_the_pipe_is_full_and_too_many_are_dropped() -> None:
@@ -112,7 +120,7 @@ for text in (b"a", b"b", b"c", b"dropped"):
     writer.put(text)
 writer.flush(0.01)
 os.read(reader, filled)
-writer.flush(1)
+writer.flush(20)
 os.write(1, os.read(reader, 100))
 """
     assert subprocess.check_output([sys.executable, "-c", program], timeout=30) == b"abc"

@@ -32,7 +32,7 @@ class Link:
         return self.answers.pop(0) if self.answers else None
 
 
-class Holder:
+class HolderState:
     def __init__(self):
         self.links, self.serials = [], {}
         self.sender = BeatSender(self._connect, Dialer().randomness(), self._learn)
@@ -60,7 +60,7 @@ class Holder:
 
 @pytest.fixture
 def holder():
-    return Holder()
+    return HolderState()
 
 
 def test_each_lease_needs_a_quorum_of_its_own(holder):

@@ -29,7 +29,7 @@ NOBODY = 65534
 HOLDS = """
 import os, resource, select, sys
 from polity_cli import Polity
-import polity_cli.run.hold
+import polity_cli.library.hold
 resource.setrlimit(resource.RLIMIT_NOFILE, (1024, 1024))
 user, count, lease_s = map(int, sys.argv[2:])
 os.setuid(user)  # after the imports, since only root may be able to read the source

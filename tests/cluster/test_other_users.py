@@ -17,7 +17,7 @@ TIMEOUT_S = 30
 BLOCK = f"""
 import os, sys
 from polity_cli import Polity
-import polity_cli.run.hold
+import polity_cli.library.hold
 if sys.argv[2] != "root":  # after the imports, since only root may be able to read the source
     os.setgroups([]); os.setgid(65534); os.setuid(65534)
 with Polity.connect(vote=False) as polity, polity.hold(sys.argv[1], lease_s={LEASE_S}) as held:

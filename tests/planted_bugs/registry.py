@@ -53,6 +53,7 @@ def all_bugs() -> dict[str, Bug]:
         "horizon",
         "ways",
         "beats",
+        "holder",
     ):
         import_module(f"tests.planted_bugs.{module}")
     return _BUGS

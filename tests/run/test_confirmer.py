@@ -62,7 +62,9 @@ class World(Dialer, NoNews):
         confirmed_s = []
         job = self.held.job._replace(role=role, bounds=bounds)
         held = self.held._replace(job=job, confirmed_s=self.clock())
-        made = Confirmer(held, lambda asked_s, _: confirmed_s.append(round(asked_s - self._start_s, 2)))
+        made = Confirmer(
+            held, lambda asked_s, _: confirmed_s.append(round(asked_s - self._start_s, 2)), lambda _: True
+        )
         self.confirmers.append(made)
         made.start()
         return confirmed_s

@@ -32,6 +32,11 @@ BRIEF = Bounds(check_s=0.2, grace_s=3.0, kill_grace_s=0.5)
 """Limits for commands that soon lose their role. On a busy machine a command takes over a second to start."""
 
 
+def hear(runner, asked_s, answer):
+    runner._renewals.put(asked_s, answer)
+    runner._obey()
+
+
 @pytest.mark.parametrize("when", ["before", "meanwhile"])
 def test_a_signal_before_the_start_cancels_it(caplog, tmp_path: Path, when: str) -> None:
     def cancelled_by() -> int:
@@ -277,8 +282,8 @@ def test_nothing_is_started_after_the_deadline(tmp_path: Path) -> None:
 
 def test_the_lease_is_not_renewed_once_the_role_is_lost(tmp_path: Path) -> None:
     runner = make_runner(tmp_path, "/bin/true")
-    runner._lose("n2 holds it (term 3)")
-    assert runner._confirmer.is_stopped
+    runner._holder.lose("n2 holds it (term 3)", boottime_s())
+    assert not runner._renewals.confirmer.goes_on()
 
 
 def test_a_watchdog_that_reads_no_orders_does_not_block_the_runner(tmp_path: Path) -> None:
@@ -301,7 +306,7 @@ def test_the_command_is_ended_before_the_message(
     done = []
     runner = make_runner(tmp_path, "/bin/true")
     monkeypatch.setattr(runner._watchdog, "order", lambda line: done.append((line, len(caplog.messages))))
-    runner._apply(boottime_s(), Tenure(9, "n2", b"claim---"))
+    hear(runner, boottime_s(), Tenure(9, "n2", b"claim---"))
     assert (done, len(caplog.messages)) == ([("stop", 0)], 1)
 
 
@@ -311,9 +316,9 @@ def test_the_grace_counts_from_the_question(tmp_path: Path, monkeypatch: pytest.
     runner = make_runner(tmp_path, "/bin/true", ago_s=9.0)
     monkeypatch.setattr(runner._watchdog, "order", orders.append)
     asked_s = boottime_s() - 4.0
-    runner._apply(asked_s, runner._held.tenure)
-    runner._apply(asked_s - 1, runner._held.tenure)  # an answer that was overtaken
-    assert orders == [f"until {asked_s + Bounds().grace_s}"] * 2
+    hear(runner, asked_s, runner._held.tenure)
+    hear(runner, asked_s - 1, runner._held.tenure)  # an answer that was overtaken
+    assert orders == [f"until {asked_s + Bounds().grace_s}"]
 
 
 def test_the_first_renewal_of_a_short_lease_comes_in_time(tmp_path: Path, monkeypatch) -> None:
@@ -329,11 +334,13 @@ def test_the_first_renewal_of_a_short_lease_comes_in_time(tmp_path: Path, monkey
 
 
 def test_a_watchdog_that_hangs_does_not_let_the_command_outlive_a_short_lease(tmp_path, monkeypatch) -> None:
-    """It is not stopped, but obeys no deadline. Errors keep arriving, so the runner is never idle."""
+    """It is not stopped, but obeys no order. Errors keep arriving, so the runner is never idle."""
     runner = make_runner(tmp_path, "sleep", "5", bounds=Bounds.of_lease(2))
     order = runner._watchdog.order
     monkeypatch.setattr(
-        runner._watchdog, "order", lambda line: order("until 1e9" if "until" in line else line)
+        runner._watchdog,
+        "order",
+        lambda line: order("until 1e9" if line.startswith(("until", "stop")) else line),
     )
     assert runner._latest_end_s() - runner._held.confirmed_s < 2 * 0.9 / 1.1
     ended = run(runner)
@@ -341,11 +348,11 @@ def test_a_watchdog_that_hangs_does_not_let_the_command_outlive_a_short_lease(tm
 
 
 def test_a_quorum_that_comes_and_goes_does_not_flood_the_log(caplog, tmp_path: Path, monkeypatch) -> None:
-    runner = make_runner(tmp_path, "true", bounds=Bounds.of_lease(2))
+    runner = make_runner(tmp_path, "true")
     monkeypatch.setattr(runner._watchdog, "order", lambda _: None)
     for _ in range(100):
         for answer in (NoQuorum("silence"), NoQuorum("silence"), runner._held.tenure):
-            runner._apply(boottime_s(), answer)
+            hear(runner, boottime_s(), answer)
     assert [record.levelname for record in caplog.records] == 7 * ["WARNING", "INFO"]
 
 
@@ -359,7 +366,7 @@ def test_the_stop_signal_replaces_term_even_if_polity_ignores_it(tmp_path: Path,
     if cause == "TERM":
         os.kill(os.getpid(), signal.SIGTERM)
     else:
-        runner._apply(boottime_s(), Tenure(9, "n2", b"claim---"))
+        hear(runner, boottime_s(), Tenure(9, "n2", b"claim---"))
     ended = runner.wait()
     runner._watchdog.close()
     assert (ended.code, bool(ended.lost)) == (42, cause != "TERM")

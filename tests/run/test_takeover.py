@@ -159,7 +159,7 @@ def test_a_lease_that_a_change_hands_on_late_is_no_renewal(cluster, looks_while_
         if looks_while_joint:
             seen.add(look())
     alter(cluster, n1.electorate(), roll(1, 2, 3, 4))
-    assert {*seen, look()} == {takeover.Holder.UNKNOWN}
+    assert {*seen, look()} == {takeover.HolderState.UNKNOWN}
 
 
 @pytest.mark.parametrize(("lease_s", "patience_s"), [(2, 1.2), (10, 6.0), (51, 15.0)])

@@ -8,8 +8,8 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from polity_cli import Busy, ElectionAborted, NoQuorum, RoleLost
-from polity_cli.run import hold as holds
-from polity_cli.run.validity import Validity
+from polity_cli.library import hold as holds
+from polity_cli.library.validity import Validity
 from polity_cli.testing import FakeCluster
 from polity_cli.testing.blocks import FakeHold, FakeRun
 

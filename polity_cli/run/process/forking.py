@@ -13,8 +13,8 @@ Mask = Collection[int]
 def fork(serve: Callable[[Mask], object], keep: Collection[int], drop: int) -> int:
     """Call `serve` in a child with its own process group, and return the child's ID. Raises OSError.
 
-    Starting a new interpreter would take ten times as long. Only a process without threads may fork:
-    otherwise the child could inherit a lock that nobody releases.
+    Starting a new interpreter would take ten times as long. `serve` must take no lock of another thread,
+    such as that of the log: in the child nobody would release it.
 
     The child must not run the handlers of this process, so all its signals are blocked. `serve` sets its own
     handlers, and then the mask that it is given. Of the descriptors that exec(2) would close, the child has

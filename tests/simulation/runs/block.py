@@ -1,15 +1,15 @@
-"""One simulated block of Python, with the shipped `Run` and `Confirmer`. `Hold` itself needs real threads."""
+"""One simulated block of Python, with the shipped `Run` and `Holder`. `Hold` itself needs real threads."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
 from polity_cli.client.client import Client
-from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
-from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.frontend import Frontend
+from polity_cli.run.holder import Order
 from polity_cli.run.lifecycle import Ended, Run, Work
+from polity_cli.run.renewals import Renewals
 from polity_cli.system.stop import Stop
 from tests.judges.runs import Event
 from tests.simulation.runs.call import Call
@@ -27,9 +27,6 @@ class Block(Call):
         super().__init__(*arguments)
         self._stop = Stop()
         self._held: HeldRole | None = None
-        self._lost = ""
-        self._valid_until_s = 0.0
-        """By the true clock."""
 
     @property
     def is_working(self) -> bool:
@@ -37,7 +34,7 @@ class Block(Call):
 
     def may_work(self) -> bool:
         """As `Validity.may_work`."""
-        return self._held is not None and self._environment.net.now_s < self._last_s(self._held)
+        return self._held is not None and self._environment.net.now_s < self._last_s()
 
     @property
     def is_stopped(self) -> bool:
@@ -61,44 +58,34 @@ class Block(Call):
 
     def _work(self, held: HeldRole) -> Ended:
         net = self._environment.net
-        self._extend(held, held.confirmed_s)
-        if net.now_s >= self._valid_until_s:
-            return Ended(0, unstarted="its confirmation is too old")
-
-        def on_answer(asked_s: float, answer: Tenure | PolityError) -> None:
-            if isinstance(answer, Tenure) and not held.is_held_in(answer):
-                self._lost = f"the term is {answer.term}"
-                self.process.wake()
-            elif isinstance(answer, Tenure) and net.now_s < self._valid_until_s and not self._lost:
-                self._extend(held, asked_s)
-
-        confirmer = Confirmer(held, on_answer)
-        confirmer.start()
+        holder = self._holder = held.new_holder()
+        self._booted_s = self._environment.machines.booted_s[held.node]
+        renewals = Renewals(held, holder, self.process.wake)
+        if renewals.step() is not Order.GO_ON:
+            return Ended(0, unstarted=holder.lost)
+        holder.on_start(self._environment.machines.boottime_s())
+        renewals.confirmer.start()
         self._held, ends_s = held, net.now_s + self.plan.seconds
         self._record(held, "start")
-        while net.now_s < min(ends_s, self._valid_until_s) and not (self._lost or self._stop.is_set()):
-            self.process.sleep_until(min(ends_s, self._valid_until_s))
-        confirmer.stop()
-        if net.now_s >= self._valid_until_s:
-            self._lost = "no quorum has confirmed it for too long"
-        ends_s = min(ends_s, net.now_s + self.plan.obeys_s, self._last_s(held))
+        while renewals.step() is Order.GO_ON and net.now_s < ends_s and not self._stop.is_set():
+            self.process.sleep_until(min(ends_s, self._true_s(holder.wake_s) + 1e-6))
+        renewals.confirmer.stop()
+        ends_s = min(ends_s, net.now_s + self.plan.obeys_s, self._last_s())
         while net.now_s < ends_s:
             self.process.sleep_until(ends_s)
         self._end()
-        return Ended(0, lost=self._lost)
+        return Ended(0, lost=holder.lost)
 
-    def _extend(self, held: HeldRole, asked_s: float) -> None:
-        machines, node = self._environment.machines, self.plan.node
-        until_s = machines.booted_s[node] + (asked_s + held.job.bounds.grace_s) / machines.rate(node)
-        self._valid_until_s = max(self._valid_until_s, until_s)
+    def _true_s(self, own_s: float) -> float:
+        return self._booted_s + own_s / self._environment.machines.rate(self.plan.node)
 
-    def _last_s(self, held: HeldRole) -> float:
-        return self._valid_until_s + held.job.bounds.kill_grace_s / self._environment.machines.rate(held.node)
+    def _last_s(self) -> float:
+        return self._true_s(self._holder.covered_until_s)
 
     def _end(self) -> None:
         """A block on a paused node has done nothing since."""
         if (held := self._held) is not None:
-            self._held, at_s = None, min(self._environment.net.now_s, self._last_s(held))
+            self._held, at_s = None, min(self._environment.net.now_s, self._last_s())
             self._note(
                 Event("end", held.job.role, held.tenure.term, held.node, self.name, at_s, held.job.slot)
             )

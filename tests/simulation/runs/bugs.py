@@ -15,6 +15,7 @@ from polity_cli.run import left_over, lifecycle
 from polity_cli.run.candidacy import Candidacy
 from polity_cli.run.handover import Wait
 from polity_cli.run.held_role import HeldRole
+from polity_cli.run.holder import Holder
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.runner import Runner
 from polity_cli.voter import leases
@@ -72,18 +73,25 @@ def a_lease_does_not_replace_an_older_one_of_its_term(patch: Patch) -> None:
 
 @bug
 def a_command_goes_on_in_a_later_term_of_its_node(patch: Patch) -> None:
-    patch.setattr(HeldRole, "is_held_in", lambda self, tenure: tenure.holder == self.node)
+    shipped = Holder.on_answer
+
+    def on_answer(self, asked_s, answer, now_s):
+        shipped(
+            self, asked_s, answer._replace(term=self._term) if isinstance(answer, Tenure) else answer, now_s
+        )
+
+    patch.setattr(Holder, "on_answer", on_answer)
 
 
 @bug
 def the_end_is_noted_before_the_command_has_ended(patch: Patch) -> None:
-    shipped = Runner._lose
+    shipped = Runner._report_loss
 
-    def lose(self: Runner, *why: str) -> None:
-        shipped(self, *why)
+    def lose(self: Runner) -> None:
+        shipped(self)
         self._held.note_end()
 
-    patch.setattr(Runner, "_lose", lose)
+    patch.setattr(Runner, "_report_loss", lose)
 
 
 @bug

@@ -78,6 +78,7 @@ class Call:
         job = Job(plan.role, (name,), plan.bounds, plan.slot, connection_options=options.location.words())
         job = job._replace(timeout_s=plan.timeout_s, wait=plan.wait, keep=plan.keep)
         job = job._replace(takes_over=plan.takes_over, wait_for_s=plan.wait_for_s, seats=plan.seats)
+        job = job._replace(health=plan.health, max_runtime_s=plan.max_runtime_s)
         self.stall = Stalls(environment, name, plan.stalls)
         self._run = None
         self._signal = 0
@@ -127,6 +128,7 @@ class Call:
             self._interruption.set()
         if self.watchdog is not None:
             self.watchdog.obey("signal")
+            self.runner.unstick()
 
     def lose_patience(self) -> None:
         if self.watchdog is None and not self.is_over:

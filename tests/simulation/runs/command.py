@@ -1,6 +1,6 @@
 """Simulates the watchdog and the command of a run, for the shipped runner.
 
-The shipped code asks a quorum and applies the answers (`run/runner.py`). The simulated watchdog keeps the
+The shipped code asks a quorum and drives the holder (`run/runner.py`). The simulated watchdog keeps the
 deadline like the real one (`run/process/watchdog.py`), and continues while its node is paused. It gives the
 role back by the shipped command with the arguments that the runner gave it.
 """
@@ -12,6 +12,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from polity_cli.cli.resign import resign
+from polity_cli.run.holder import Order
 from polity_cli.run.lifecycle import Ended
 from polity_cli.run.process.watchdog_link import duty_of
 from polity_cli.run.runner import Runner
@@ -41,7 +42,7 @@ class FakeWatchdog:
         self._held = held
         self._rate = environment.machines.rate(plan.node)
         self._booted_s = environment.machines.booted_s[plan.node]
-        self._plan = plan
+        self.plan = plan
         self._record = record
         self._deadline_s = 0.0
         self._runner = current()
@@ -60,6 +61,8 @@ class FakeWatchdog:
     def obey(self, order: str, until_s: str = "") -> None:
         if order == "until":
             self._deadline_s = self._booted_s + float(until_s) / self._rate
+        if order == "end" and self.is_running:
+            self._report("ending")
         self._orders.add(order)
         self.process.wake()
 
@@ -86,15 +89,16 @@ class FakeWatchdog:
             return
         self.is_running = True
         self._record("start")
-        ends_s = self._net.now_s + self._plan.seconds
-        is_asked = self._await({"stop", "orphan", "signal"}, lambda: min(ends_s, self._deadline_s))
+        self._report("started 1")
+        ends_s = self._net.now_s + self.plan.seconds
+        is_asked = self._await({"stop", "end", "orphan", "signal"}, lambda: min(ends_s, self._deadline_s))
         if self._net.now_s < ends_s:
             if not is_asked:
                 self._report("stopping")
             killed_s = (
                 min(self._net.now_s, self._deadline_s) + self._held.job.bounds.kill_grace_s / self._rate
             )
-            ends_s = min(killed_s, self._net.now_s + self._plan.obeys_s, ends_s)
+            ends_s = min(killed_s, self._net.now_s + self.plan.obeys_s, ends_s)
             self._await(set(), lambda: ends_s)
         self._end()
 
@@ -134,7 +138,7 @@ class FakeLink:
 
 
 class FakeRunner(Runner):
-    """Uses the shipped runner to apply a quorum's answers. `make_watchdog` starts the simulated watchdog."""
+    """The shipped runner, without its pipes and signals. `make_watchdog` starts the simulated watchdog."""
 
     def __init__(
         self,
@@ -150,45 +154,53 @@ class FakeRunner(Runner):
         self._node = node
         self._make_watchdog = make_watchdog
         self.watchdog: FakeWatchdog | None = None
+        self._process = current()
+        self._may_stick = True
+        self._is_stuck = False
 
     def start(self, cancelled_by: Callable[[], int]) -> None:
         self.watchdog = self._link.watchdog = self._make_watchdog(self._held)
         if cancelled_by():
             self._ended = Ended(128 + signal.SIGTERM, unstarted="interrupted")
             return
-        self._link.order(f"until {self._deadline_s}")
-        self._link.order("go")
-        self._pid = 1
-        self._process = current()
-        self._confirmer.start()
+        self._order(f"until {self._holder.deadline_s}")
+        self._order("go")
+        self._renewals.confirmer.start()
 
     def wait(self) -> Ended:
+        machines, plan = self._environment.machines, self.watchdog.plan
+        clock = machines.boottime_s
+        started_s = clock()
+        check_s = started_s + plan.health.interval_s if plan.health else inf
         while self._ended is None:
+            while self._may_stick and clock() >= started_s + plan.stuck_after_s:
+                self._is_stuck = True
+                machines.sleep(inf)
+            self._is_stuck = False
             self._read_reports()
-            while self._answers:
-                self._apply(*self._answers.pop(0))
+            if clock() >= check_s:
+                self._holder.on_checks(["sick" if clock() >= started_s + plan.sick_after_s else ""], clock())
+                check_s = clock() + plan.health.interval_s
             if self._ended is None:
-                current().sleep_until(inf)
-        self._confirmer.stop()
+                wake_s = min(self._holder.wake_s, check_s) if self._obey() is Order.GO_ON else inf
+                machines.sleep(0 if self.watchdog.events else wake_s - clock())
+        self._renewals.confirmer.stop()
         return self._ended
 
-    def _pass_answer(self, *answer) -> None:
-        self._answers.append(answer)
+    def unstick(self) -> None:
+        self._may_stick = False
+        if self._is_stuck:
+            self._wake_up()
+
+    def _wake_up(self) -> None:
         self._process.wake()
 
     def _read_reports(self) -> None:
         """Take the events of the simulated watchdog."""
-        assert self.watchdog is not None
-        for event in self.watchdog.events:
-            match event:
-                case "late":
-                    self._lose("its last confirmation is too old")
-                    self._ended = Ended(0, self._lost)
-                case "stopping":
-                    self._lose("no quorum has confirmed it for too long")
-                case "ended":
-                    self._ended = Ended(128 + signal.SIGTERM if self._lost else 0, self._lost)
-        self.watchdog.events.clear()
+        while self.watchdog.events:
+            if (event := self.watchdog.events.pop(0)) == "ended":
+                event += f" {signal.SIGTERM if self._holder.lost else 0:d}"
+            self._handle_event(*event.split())
         if self.watchdog.process.is_over:
             self._lose("the watchdog of its command was killed")
-            self._ended = Ended(128 + signal.SIGKILL, self._lost, may_run_on=True)
+            self._ended = Ended(128 + signal.SIGKILL, self._holder.lost, may_run_on=True)

@@ -15,7 +15,7 @@ from random import Random
 from typing import NamedTuple
 
 from polity_cli.config.failover import FailoverPolicy
-from polity_cli.run.job import Bounds
+from polity_cli.run.job import Bounds, HealthCheck
 from polity_cli.wire import codec
 from tests.simulator.electorates import ROLE
 from tests.simulator.faults import Parcel
@@ -52,6 +52,9 @@ class RunPlan(NamedTuple):
     ledger. If it `is_old`, it behaves like a run of 290e780: it marks no tenure, and knows of no queue.
     Unless it `beats`, it confirms and waits like a run of 4a22099b. If it `is_healthy`, nothing may stop it.
     If it `is_block`, it is a block of Python in a program.
+
+    With `health`, the checks fail from `sick_after_s` after the start. From `stuck_after_s` on, the runner's
+    main thread hangs until it gets TERM, while its other threads go on.
     """
 
     at_s: float
@@ -80,6 +83,10 @@ class RunPlan(NamedTuple):
     beats: bool = True
     is_healthy: bool = False
     is_block: bool = False
+    health: HealthCheck | None = None
+    sick_after_s: float = inf
+    max_runtime_s: float = inf
+    stuck_after_s: float = inf
 
 
 class Kind(Enum):
@@ -205,12 +212,25 @@ def draw(seed: int) -> Schedule:
         if rng.random() < 0.7:  # users and agents would seldom leave a role to a taker
             incidents = [it for it in incidents if it.kind not in _RECALLS]
             schedule = schedule._replace(policy=None)
+    limits = Random(f"limits {seed}")
     return schedule._replace(
-        runs=tuple(runs),
+        runs=tuple(_with_limits(limits, plan) for plan in runs),
         incidents=tuple(sorted(incidents, key=lambda incident: incident.at_s)),
         rates=tuple(rng.choice((0.9, 1.0, 1.1)) for _ in nodes),
         old_voters=tuple(node for node in nodes if rng.random() < old_share),
         has_survivor=takes_over,
+    )
+
+
+def _with_limits(rng: Random, plan: RunPlan) -> RunPlan:
+    if plan.is_old or rng.random() < 0.7:
+        return plan
+    check = HealthCheck("check", rng.choice((0.5, 2.0)), 1.0, rng.choice((1, 3)), rng.choice((0.0, 3.0)))
+    return plan._replace(
+        health=rng.choice((None, check)),
+        sick_after_s=rng.choice((0.0, 4.0, inf)),
+        max_runtime_s=rng.choice((0.5, 5.0, inf)),
+        stuck_after_s=rng.choice((2.0, inf, inf, inf)),
     )
 
 

@@ -2,6 +2,7 @@
 
 - Safety: no two commands of a role run at once, and no slot is run twice (`tests/judges/runs.py`).
 - Leases: the voters cover each command (`cover.py`), and a healthy command runs to its end (B2).
+- Limits: a command that is unhealthy, or has reached its time limit, is stopped (H).
 - Liveness: a role without a run becomes free. At the end all faults are over, all runs have ended, and the
   agents have given back what was left. Then the next run must get the role. This is checked only for
   schedules in which nobody gives the role to a node by hand.
@@ -345,6 +346,11 @@ class Simulation:
         for call in self.calls:
             if call.plan.is_healthy and lasted_s.get(call.name, 0.0) < call.plan.seconds - 1e-6:
                 raise Violation(f"B2: {call.name} is healthy, but its command did not run to its end")
+            is_paused = any(
+                (it.kind, it.node) == (Kind.PAUSE, call.plan.node) for it in self.schedule.incidents
+            )
+            if not is_paused and lasted_s.get(call.name, 0.0) > _longest_s(call.plan):
+                raise Violation(f"H: the command of {call.name} is unhealthy or over its time, but runs on")
         if (due := self.schedule.due) is not None:
             starts = [span.began for span in spans(self.events) if span.role == ROLE and span.began > due[0]]
             if min(starts, default=inf) > due[1]:
@@ -387,6 +393,16 @@ class Simulation:
             if call.watchdog is not None:
                 call.watchdog.process.kill()
             call.kill()
+
+
+def _longest_s(plan: RunPlan) -> float:
+    """How long the command may run on the slowest clock."""
+    stop_s = plan.max_runtime_s
+    if check := plan.health:
+        stop_s = min(stop_s, max(plan.sick_after_s, check.start_period_s) + check.retries * check.interval_s)
+    if plan.stuck_after_s <= stop_s:
+        stop_s += plan.bounds.grace_s
+    return (stop_s + plan.bounds.kill_grace_s) / 0.9 + 0.01
 
 
 def _stands_by(call: Call) -> bool:

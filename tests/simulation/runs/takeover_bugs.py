@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.run import lifecycle, runner, takeover
+from polity_cli.run import lifecycle, takeover
 from polity_cli.run.candidacy import Candidacy
 from polity_cli.run.handover import Wait
 from polity_cli.run.held_role import HeldRole
+from polity_cli.run.holder import Holder
 from polity_cli.run.job import Bounds
 from polity_cli.voter import leases
 from tests.model.takeover.rules import Bug
@@ -356,5 +357,5 @@ def _(patch: Patch) -> None:
     ),
 )
 def _(patch: Patch) -> None:
-    shipped = runner.Runner._apply
-    patch.setattr(runner.Runner, "_apply", lambda self, _, answer: shipped(self, runner.boottime_s(), answer))
+    shipped = Holder.on_answer
+    patch.setattr(Holder, "on_answer", lambda self, _, answer, now_s: shipped(self, now_s, answer, now_s))

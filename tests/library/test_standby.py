@@ -17,7 +17,7 @@ import pytest
 from polity_cli import ElectionAborted, Polity, RoleLost
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import BadInput, LedgerError
-from polity_cli.run import standby as standby_module
+from polity_cli.library import standby as standby_module
 from polity_cli.run.lifecycle import Run
 from polity_cli.testing import FakeCluster
 from tests.cluster.commands import founded

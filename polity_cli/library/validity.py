@@ -1,15 +1,19 @@
-"""Decides until when a block of Python may work under its role, and tells the block when that time is over.
+"""Drives the `Holder` of a block of Python, from any thread.
 
-For a command the watchdog does this. A block cannot be stopped, so it is told; or its process is killed.
+A block cannot be stopped, so it is told; or its process is killed.
 """
 
 import logging
 import os
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from math import inf
 
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.errors import PolityError
 from polity_cli.run.held_role import HeldRole
+from polity_cli.run.holder import Holder, Order
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread, start_thread_atomically
@@ -33,12 +37,16 @@ class Validity:
         self._lock = threading.Lock()
         self._held: HeldRole | None = None
         self._timer: KillTimer | None = None
-        self._until_s = 0.0
+        self._holder: Holder | None = None
         self._callbacks: list[Callable[[], object]] = []
 
     def check_clock(self) -> None:
-        if (held := self._held) is not None and boottime_s() >= self._until_s:
-            self.lose(f"no quorum has confirmed it for {held.job.bounds.grace_s:g} s")
+        # Without the lock while all is well, because a signal handler may ask.
+        if not self.over.is_set() and self._holder is not None and not self.renews(boottime_s()):
+            self._drive(lambda holder: None)
+
+    def renews(self, now_s: float) -> bool:
+        return (holder := self._holder) is not None and holder.renews(now_s)
 
     @property
     def is_valid(self) -> bool:
@@ -48,44 +56,51 @@ class Validity:
     @property
     def may_work(self) -> bool:
         """Whether the block has not ended, and its lease still covers it: after a loss too."""
-        held = self._held
-        return held is not None and boottime_s() < self._until_s + held.job.bounds.kill_grace_s
+        return (holder := self._holder) is not None and boottime_s() < holder.covered_until_s
 
     def start(self, held: HeldRole, timer: KillTimer | None) -> None:
         """Start with the confirmation that `held` has. With a `timer`, a loss kills the process."""
+        holder = held.new_holder()
+        holder.on_start(boottime_s())
         with self._lock:
-            self._timer = timer
-            self._extend(held, held.confirmed_s)
-            self._held = held
-        _deadlines.add(self, self._until_s)
+            self._timer, self._holder, self._held = timer, holder, held
+        self._drive(lambda holder: None)
+        _deadlines.add(self, holder.wake_s)
 
     def start_without_deadline(self, held: HeldRole) -> None:
         """For `polity_cli.testing`, in which only `lose` ends a hold."""
-        self._held, self._until_s = held, inf
+        self._holder, self._held = Holder(held.job, held.node, held.tenure.term, inf), held
 
-    def confirm(self, asked_s: float) -> None:
-        """Record that a quorum has confirmed the role, in answer to a query that started at `asked_s`."""
-        if self.is_valid:
-            with self._lock:
-                if self._held is not None and not self.over.is_set():
-                    self._extend(self._held, asked_s)
+    def on_answer(self, asked_s: float, answer: Tenure | PolityError) -> None:
+        self._drive(lambda holder: holder.on_answer(asked_s, answer, boottime_s()))
 
     def lose(self, why: str) -> None:
+        self._drive(lambda holder: holder.lose(why, boottime_s()))
+
+    def _drive(self, event: Callable[[Holder], None]) -> None:
+        """Pass an event to the holder, and obey its order."""
         with self._lock:
-            held = self._held
-            if held is None or self.over.is_set():
+            held, holder = self._held, self._holder
+            if held is None or holder is None or self.over.is_set():
                 return
+            event(holder)
+            order, notices = holder.step(boottime_s()), holder.take_notices()
             if self._timer is not None:
-                self._timer.set(min(self._until_s, boottime_s()) + held.job.bounds.kill_grace_s)
-            self.why = why
-            self.lost.set()
-            self.over.set()
+                self._timer.set(holder.kill_at_s)
+            if order is not Order.GO_ON:
+                self.why = holder.lost
+                self.lost.set()
+                self.over.set()
+        # Threads of their own: a slow callback or log must delay no renewal, and no deadline of another hold.
+        for notice in notices if self._log().isEnabledFor(logging.DEBUG) else ():
+            with suppress(RuntimeError):
+                start_thread_atomically("polity notice", self._log().debug, "%s", notice.text)
+        if order is not Order.GO_ON:
             callbacks, self._callbacks = self._callbacks, []
-        # A thread of its own: a slow callback or log must not delay the deadlines of other holds.
-        try:
-            start_thread_atomically("polity loss", self._report_loss, held, callbacks)
-        except RuntimeError:  # an error would end the caller, a thread that serves the other holds too
-            self._report_loss(held, callbacks)
+            try:
+                start_thread_atomically("polity loss", self._report_loss, held, callbacks)
+            except RuntimeError:  # an error would end the caller, a thread that serves the other holds too
+                self._report_loss(held, callbacks)
 
     def on_loss(self, callback: Callable[[], object]) -> None:
         with self._lock:
@@ -103,33 +118,28 @@ class Validity:
             self.over.set()
             if self._timer is not None:
                 self._timer.close()
-            self._held = self._timer = None
+            self._held = self._holder = self._timer = None
         _deadlines.discard(self)
 
     def lose_in_child(self) -> None:
         """After a fork, in the child. The old locks may belong to threads that do not exist here."""
         self._lock, self.lost, self.over = threading.Lock(), threading.Event(), Stop()
-        self._held = self._timer = None
+        self._held = self._holder = self._timer = None
         self.why = "this process is a fork of the process that holds it"
         self.lost.set()
         self.over.set()
 
     def check_deadlines(self) -> float | None:
         """Act on the time. Returns when to call this again, by `boottime_s`, or None if never."""
-        held = self._held
-        if held is None:
+        held, holder = self._held, self._holder
+        if held is None or holder is None:
             return None
         if self.is_valid:
-            return self._until_s
-        if boottime_s() < (latest_s := self._until_s + held.job.bounds.kill_grace_s):
-            return latest_s
+            return holder.wake_s
+        if boottime_s() < holder.covered_until_s:
+            return holder.covered_until_s
         start_thread("polity overrun", _report_overrun, self._log(), held)
         return None
-
-    def _extend(self, held: HeldRole, asked_s: float) -> None:
-        self._until_s = max(self._until_s, asked_s + held.job.bounds.grace_s)
-        if self._timer is not None:
-            self._timer.set(self._until_s + held.job.bounds.kill_grace_s)
 
     def _report_loss(self, held: HeldRole, callbacks: list[Callable[[], object]]) -> None:
         for callback in callbacks:

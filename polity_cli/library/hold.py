@@ -1,0 +1,478 @@
+"""`Hold`: a block of Python that works under a role, by the steps of `polity run` (`run/lifecycle.py`).
+
+A signal handler may raise an exception between any two instructions of the program's thread. So that thread
+takes no step itself: it starts a thread that wins the role, later one that ends the hold, and waits for them.
+"""
+
+import asyncio
+import logging
+import os
+import sys
+import threading
+import weakref
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from math import inf
+from types import TracebackType
+from typing import Self
+
+from polity_cli.client.client import Client
+from polity_cli.client.library_words import library_words
+from polity_cli.consensus.names import composed
+from polity_cli.errors import (
+    BadConfiguration,
+    BadInput,
+    Busy,
+    ElectionAborted,
+    NoQuorum,
+    PolityError,
+    RoleLost,
+)
+from polity_cli.library.validity import Validity
+from polity_cli.run.confirmer import Confirmer
+from polity_cli.run.frontend import Frontend
+from polity_cli.run.held_role import HeldRole
+from polity_cli.run.holder import Order
+from polity_cli.run.job import Job
+from polity_cli.run.lifecycle import Ended, Run, Work
+from polity_cli.system.arguments import checks_types
+from polity_cli.system.callers import Callers
+from polity_cli.system.clock import boottime_s
+from polity_cli.system.exits import exit_of, traceable_exit
+from polity_cli.system.log import logger
+from polity_cli.system.loop import wait_for_stop
+from polity_cli.system.stop import Stop
+from polity_cli.system.threads import start_thread_atomically
+from polity_cli.system.timers import KillTimer
+
+OVERTIME_S = 1.0
+"""How long after the limit of its wait a hold may take to finish an attempt, and to leave the queue."""
+HOOKS_OVERTIME_S = 10.0
+"""Hooks need seconds to grant even a free role, so an attempt that nothing has refused gets this too."""
+RELEASE_S = 30.0
+"""How long `release` waits: longer than voters may take. A signal handler may block the end by a lock that
+the interrupted code has, and must return then."""
+
+_open_holds: "set[Hold]" = set()
+"""The holds of this process that wait for their role or have it."""
+
+
+@checks_types
+class Hold:
+    """A role for the length of a `with` or `async with` block; `Polity.hold` makes it. It is used once.
+
+    No other block and no `polity run` works under the role meanwhile, on any node, unless this block ignores
+    a loss. A block learns of a loss by `wait`, `check`, `valid`, `lost` or `on_loss`. An `async with` block
+    is cancelled too. Leaving the block gives the role back, and raises RoleLost if the role was lost and no
+    other exception is under way.
+
+    The cancellation stops neither `asyncio.to_thread` nor tasks that the block has started, so these may run
+    beside the successor. For work in a thread, enter a plain `with` block in that thread.
+
+    If the process freezes, other nodes take over after the lease. On its own node only another block does so,
+    never `polity run`, and only if the frozen hold has recorded its first lease.
+    """
+
+    def __init__(
+        self,
+        job: Job,
+        client: Client,
+        closed: Stop,
+        *,
+        kill: bool = False,
+        log: Callable[[], logging.Logger] = lambda: logger,
+    ) -> None:
+        self._job = job
+        self._key = client.settings.rpc_addr, client.settings.namespace, composed(job.role)
+        self._closed = closed
+        self._kills = kill
+        self._pid = 0
+        self._frontend = Frontend(Stop(closed), log)
+        self._run = Run(job, Work(), client, self._frontend)
+        self._validity = Validity(log)
+        self._confirmer: Confirmer | None = None
+        self._held: HeldRole | None = None
+        self._error: BaseException | None = None
+        self._decided, self._ended = Stop(), Stop()
+        self._winning, self._ending = threading.Lock(), threading.Lock()
+        """Each is taken for good by the first thread that comes to do this."""
+        self._verdict: dict[str, bool] = {}
+        self._callers: Callers | None = None
+        self._has_exit = False
+        """Whether the hold was entered as a context manager, whose exit gives the role back."""
+        self._exit: object = None
+        self._thread: threading.Thread | None = None
+        self._task: asyncio.Task[object] | None = None
+        self._is_in_block = False
+        self._is_leaving = False
+        """Whether the hold is to end. Its thread or task may then wait for the role again."""
+        self._has_cancelled = False
+        self._earlier_cancellations = 0
+
+    @property
+    def role(self) -> str:
+        """The name of the role; with `max`, that of the seat once it is held."""
+        return self._job.role if self._held is None else self._held.job.role
+
+    @property
+    def term(self) -> int:
+        """The fencing token, which no other block or command has. It is 0 until the role is held."""
+        return 0 if self._held is None else self._held.tenure.term
+
+    @property
+    def seat(self) -> int:
+        """The number of the seat, from 1 to `max`. It is 0 until the role is held."""
+        return 0 if self._held is None else self._held.job.seat
+
+    @property
+    def valid(self) -> bool:
+        """Whether the role is held, not lost, and recently confirmed. Each access reads the clock."""
+        return self._validity.is_valid and not self._is_leaving
+
+    @property
+    def lost(self) -> threading.Event:
+        """Set when the role is lost. A loss is final."""
+        self._validity.check_clock()  # gevent runs no thread of polity while the program computes
+        return self._validity.lost
+
+    def wait(self, seconds: float | None = None) -> bool:
+        """Sleep for `seconds`, or without end. Returns False as soon as the role is lost or given back."""
+        if self.valid:
+            self._validity.over.wait(inf if seconds is None else seconds)
+        return self.valid
+
+    def check(self) -> None:
+        """Raise RoleLost unless the hold is `valid`."""
+        if not self.valid:
+            raise self._loss()
+
+    def on_loss(self, callback: Callable[[], object]) -> None:
+        """Call `callback` once at a loss, in a thread of polity; at once if it is lost already."""
+        self._validity.on_loss(callback)
+
+    def acquire(self) -> Self:
+        """Wait for the role, as entering the block does. For frameworks with a start and a stop hook.
+
+        Raises LostElection or Busy if the role cannot be had in time, SlotTaken, NotFit, ElectionAborted if
+        `release` is called or the `Polity` is closed, and the errors of an election.
+        """
+        self._check_new(None)
+        return self._enter()
+
+    def release(self) -> None:
+        """Give the role back, as leaving the block does. Call this only after the work has stopped.
+
+        This also ends the wait of an `acquire`, or of a later one. Any thread and any signal handler may call
+        it, and more than once. A failure is logged, and left to this node's voter.
+
+        If another thread or task is inside the block, this is a loss for that block, which gives the role
+        back when it ends. A signal handler counts as the code that it interrupts.
+        """
+        if self._settle(starts=False) and self._has_exit and not (self._is_leaving or self._is_own_call()):
+            self._validity.lose("another thread or task has called `release`")
+        else:
+            self._release(0, RELEASE_S)
+
+    def __enter__(self) -> Self:
+        self._check_new(None)
+        self._has_exit = True
+        if (leave := exit_of(self)) is not None:
+            self._exit = weakref.ref(leave, lambda _: self._leave(1))
+            del leave  # a traceback would keep it alive
+        return self._enter()
+
+    @traceable_exit
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self._release(0 if kind is None else 1)
+        if kind is None and self.lost.is_set():
+            raise self._loss()
+
+    async def __aenter__(self) -> Self:
+        task = asyncio.current_task()
+        assert task is not None
+        self._check_new(task)
+        self._has_exit = True
+        try:
+            self._begin(task)
+            for wait_s in self._waits_s():
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(None if wait_s == inf else wait_s):
+                        await wait_for_stop(self._decided)
+            if not (late := self._give_up_if_undecided()):
+                self._outcome()
+        except GeneratorExit:  # the coroutine may not wait any more
+            self._leave(None)
+            raise
+        except BaseException:
+            self._leave(None)
+            await wait_for_stop(self._ended)
+            raise
+        if late:
+            raise late
+        self._is_in_block, self._earlier_cancellations = True, task.cancelling()
+        self.on_loss(lambda: self._cancel_soon(task))
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        assert self._task is not None
+        self._is_in_block = False
+        self._leave(0 if kind is None else 1)
+        self._validity.finish()
+        is_own = self._has_cancelled and self._task.uncancel() <= self._earlier_cancellations
+        await wait_for_stop(self._ended)
+        if self.lost.is_set() and (kind is None or (is_own and kind is asyncio.CancelledError)):
+            raise self._loss() from error
+
+    def _check_new(self, task: "asyncio.Task[object] | None") -> None:
+        """Raises BadInput for a used hold, and Busy if the caller would wait for itself."""
+        if self._thread is not None:
+            raise BadInput(f"this hold of {self.role} was used already", hint="call `hold` for each block")
+        own = [hold for hold in list(_open_holds) if hold._key == self._key and hold._is_around(task)]
+        if len(own) >= self._job.seats:
+            raise Busy(
+                f"this {'thread' if task is None else 'task'} holds {self.role} already",
+                hint="a hold is not re-entrant: leave the outer block first",
+            )
+        outer = [
+            it._validity for it in list(_open_holds) if it._key[:2] == self._key[:2] and it._is_around(task)
+        ]
+        self._run.is_nested = lambda: any(it.may_work for it in outer)
+
+    def _is_around(self, task: "asyncio.Task[object] | None") -> bool:
+        """Whether this hold cannot end while the calling thread, or this task of it, waits."""
+        if self._thread is not threading.current_thread() or self._is_leaving:
+            return False
+        if self._task is not None:
+            return task in (None, self._task)
+        if self._thread is threading.main_thread():
+            return True
+        # A thread of a pool may have entered this hold for other work, which any thread will finish.
+        return (callers := self._callers) is not None and callers.have_moved_on()
+
+    def _is_own_call(self) -> bool:
+        """Whether the caller is the thread or the task that has entered this hold."""
+        if self._thread is not threading.current_thread():
+            return False
+        return self._task is None or self._task is asyncio.current_task(self._task.get_loop())
+
+    def _settle(self, *, starts: bool) -> bool:
+        """Whether the work starts. The first caller decides, in one step that needs no lock."""
+        return self._verdict.setdefault("starts", starts)
+
+    def _waits_s(self) -> Iterator[float]:
+        """How long the caller waits for the thread that wins the role."""
+        limit_s = self._job.wait_for_s + OVERTIME_S
+        yield limit_s if limit_s < threading.TIMEOUT_MAX else inf
+        if self._run.uses_hooks and self._run.why_waiting is None:
+            yield HOOKS_OVERTIME_S
+
+    def _enter(self) -> Self:
+        try:
+            if threading.current_thread() is not threading.main_thread():
+                self._callers = Callers(skipping=__name__)
+            self._begin(None)
+            for wait_s in self._waits_s():
+                self._decided.wait(wait_s)
+            if not (late := self._give_up_if_undecided()):
+                return self._outcome()
+        except BaseException:
+            self._release(None)
+            raise
+        raise late
+
+    def _give_up_if_undecided(self) -> PolityError | None:
+        """Return the error of a wait that is over. Polity's thread cleans up without the caller."""
+        if self._decided.is_set():
+            return None
+        why = self._run.why_waiting or NoQuorum(
+            f"the voters have not granted {self.role} within {self._job.wait_for_s:g} s",
+            hint="wait longer, or see `polity doctor`",
+        )
+        self._leave(None)
+        with suppress(PolityError), library_words():
+            raise why
+        return why
+
+    def _begin(self, task: "asyncio.Task[object] | None") -> None:
+        self._thread, self._task, self._pid = threading.current_thread(), task, os.getpid()
+        start_thread_atomically(f"polity hold {self.role}", self._decide)
+
+    def _decide(self) -> None:
+        if not self._winning.acquire(blocking=False):
+            return
+        _open_holds.add(self)
+        try:
+            self._acquire()
+        except BaseException as error:  # noqa: BLE001 - the caller raises it
+            self._error = error
+        self._decided.set()
+
+    def _outcome(self) -> Self:
+        if self._error is not None:
+            raise self._error
+        if self._held is None or not self._settle(starts=True):
+            raise self._aborted()
+        return self
+
+    def _aborted(self) -> ElectionAborted:
+        return ElectionAborted(f"the wait for {self.role} was aborted", may_take_effect=False)
+
+    @library_words()
+    def _acquire(self) -> Self:
+        timer = None
+        try:
+            timer = _kill_timer() if self._kills else None
+            held = self._win()
+            self._validity.start(held, timer)
+            timer = None
+            self._confirmer = Confirmer(held, self._validity.on_answer, self._validity.renews)
+            self._confirmer.start()
+            self._held = held
+        except BaseException as error:
+            self._finish()
+            if timer is not None:
+                timer.close()
+            if self._pid != os.getpid():  # gevent's threads survive a fork, and the role is the parent's
+                raise
+            try:
+                self._run.abandon()
+            finally:
+                self._close()
+            if isinstance(error, PolityError) and self._frontend.stop.is_set():
+                raise self._aborted() from None
+            raise
+        if self._closed.is_set():
+            self._validity.lose(_CLOSED)
+        return self
+
+    def _win(self) -> HeldRole:
+        """Acquire the role, with a confirmation that is still valid. Raises PolityError."""
+        grace_s = self._job.bounds.grace_s
+        limit_s = boottime_s() + (self._job.wait_for_s if self._job.wait else 0)
+        held = self._run.acquire()
+        # The lease may be over already, and a successor at work.
+        while held.new_holder().step(boottime_s()) is not Order.GO_ON:
+            took_s = boottime_s() - held.confirmed_s
+            late = NoQuorum(
+                f"the voters took {took_s:.1f} s to confirm {self.role}, and the grace is {grace_s:g} s",
+                hint="if this repeats, give a longer lease_s",
+            )
+            if boottime_s() >= limit_s:
+                raise late
+            self._frontend.report(str(late), hint=late.hint, is_urgent=True)
+            held = self._run.acquire()
+        return held
+
+    def _release(self, code: int | None, limit_s: float = inf) -> None:
+        if sys.is_finalizing():  # no other thread runs any more; this node's voter gives the role back
+            return
+        try:
+            self._leave(code)
+        except BaseException:  # from a signal handler, perhaps before the thread has started
+            self._leave(code)
+            raise
+        self._ended.wait(limit_s)
+
+    def _leave(self, code: int | None) -> None:
+        """Have the hold end. `code` is the exit code of the block, or None if the block has not started."""
+        if not self._settle(starts=False):
+            code = None
+        self._is_leaving = True
+        self._frontend.stop.set()
+        if not (self._ending.locked() or self._ended.is_set() or sys.is_finalizing()):
+            try:
+                start_thread_atomically(f"polity release {self.role}", self._end, code)
+            except RuntimeError:  # threads have run out, or the interpreter exits
+                self._end(code)
+
+    def _end(self, code: int | None) -> None:
+        if not self._ending.acquire(blocking=False):
+            return
+        try:
+            if self._winning.acquire(blocking=False):
+                self._decided.set()
+            self._decided.wait()
+            if self._held is not None:
+                self._give_back(self._held, code)
+        finally:
+            self._callers = self._exit = None
+            self._ended.set()
+
+    def _give_back(self, held: HeldRole, code: int | None) -> None:
+        try:
+            self._finish()
+            if code is None:
+                self._run.abandon()
+            else:
+                self._run.release(held, Ended(code, self._validity.why, is_endless=self._job.is_service))
+        finally:
+            self._close()
+
+    def _finish(self) -> None:
+        self._validity.finish()
+        if self._confirmer is not None:
+            self._confirmer.stop()
+
+    def _close(self) -> None:
+        try:
+            self._run.close()
+        finally:
+            _open_holds.discard(self)  # last, so that a child forked before closes its copy of the lock
+
+    def _cancel_soon(self, task: "asyncio.Task[object]") -> None:
+        def cancel() -> None:
+            if self._is_in_block:
+                self._has_cancelled = task.cancel()
+
+        with suppress(RuntimeError):  # the loop is closed
+            task.get_loop().call_soon_threadsafe(cancel)
+
+    def _loss(self) -> RoleLost:
+        why = self._validity.why or "the block is not running"
+        return RoleLost(f"{self.role} (term {self.term}) was lost: {why}", why=why)
+
+    def _disown(self) -> None:
+        """After a fork: otherwise the child would keep the role locked after its parent's death."""
+        self._settle(starts=False)
+        self._is_leaving, self._decided, self._ended = True, Stop(), Stop()
+        self._decided.set()
+        self._ended.set()
+        self._validity.lose_in_child()
+        self._frontend.stop.set()  # under gevent, a thread may take one more step before it ends
+        if self._confirmer is not None:
+            self._confirmer.stop()
+        with suppress(OSError):  # another thread was closing a socket; the other holds must follow
+            self._run.close_inherited()
+
+
+_CLOSED = "its Polity was closed"
+
+
+def lose_all(closed: Stop) -> None:
+    """Signal a loss to the blocks of the `Polity` that has set `closed`. They keep their roles."""
+    for hold in list(_open_holds):
+        if hold._closed is closed:
+            hold._validity.lose(_CLOSED)
+
+
+def _kill_timer() -> KillTimer:
+    try:
+        return KillTimer()
+    except OSError as error:
+        raise BadConfiguration(
+            f"kill=True needs a timer of the kernel, which is refused: {error.strerror}",
+            hint="allow timer_create(2) and raise `ulimit -i`, or leave out kill=True",
+        ) from error
+
+
+def _disown_all() -> None:
+    while _open_holds:
+        _open_holds.pop()._disown()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_disown_all)

@@ -1,0 +1,184 @@
+"""The rule that keeps two holders apart, as a state machine without input or output.
+
+A *driver* passes in a quorum's answers, the results of health checks and the time. It then obeys `step`. The
+drivers are `runner.py` for a command, `units/term.py` for a unit, and `library/validity.py` for a block.
+
+- An answer that names this tenure extends the *deadline* to `grace_s` after the query.
+- The role is lost at the deadline, or at once if an answer names another tenure. A loss is final.
+- The work must stop after a loss, when it is unhealthy, and at its time limit.
+- The work is killed `kill_grace_s` after the deadline at the latest. The next holder waits that long
+  (`handover.py`).
+- The lease is renewed only before the deadline. A driver that is stuck extends no deadline, so its lease
+  ends.
+"""
+
+from enum import Enum
+from logging import INFO, WARNING
+from math import inf
+from typing import NamedTuple
+
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.errors import PolityError
+from polity_cli.run.job import Job
+
+TOO_OLD = "its last confirmation is too old"
+"""The reason of a loss before the work has started."""
+
+
+class Order(Enum):
+    GO_ON = "go on"
+    STOP = "stop"
+    KILL = "kill"
+
+
+class Notice(NamedTuple):
+    """A line for the log. `occurrence` counts the lines of its kind."""
+
+    level: int
+    text: str
+    occurrence: int
+
+
+class Holder:
+    """The work of one tenure, which a quorum has confirmed as of `confirmed_s`. All times are by one clock.
+
+    A stop may take `stop_s`, by default the kill grace, as far as the lease covers that.
+    """
+
+    def __init__(
+        self, job: Job, node: str, term: int, confirmed_s: float, stop_s: float | None = None
+    ) -> None:
+        self.deadline_s = confirmed_s + job.bounds.grace_s
+        self.lost = ""
+        """Why the role was lost."""
+        self.unhealthy = ""
+        """The failure for which the work must stop."""
+        self._job = job
+        self._node = node
+        self._term = term
+        self._stop_s = job.bounds.kill_grace_s if stop_s is None else stop_s
+        self._started_s = self._stopped_s = inf
+        self._notices: list[Notice] = []
+        self._is_doubtful = self._has_passed_check = False
+        self._doubts = 0
+        self._failed_checks = 0
+        """How many health checks in a row have failed."""
+        self._failed_rows = 0
+
+    def step(self, now_s: float) -> Order:
+        """Say what to do now. Call this after each event, and at `wake_s`."""
+        self._expire(now_s)
+        if now_s >= self._started_s + self._job.max_runtime_s:
+            self.stop(now_s)
+        if now_s >= self.kill_at_s:
+            return Order.KILL
+        return Order.STOP if self.is_stopping else Order.GO_ON
+
+    def renews(self, now_s: float) -> bool:
+        """Whether to renew the lease. This changes nothing, so any thread may ask."""
+        return not self.lost and now_s < self.deadline_s
+
+    @property
+    def is_stopping(self) -> bool:
+        return self._stopped_s < inf
+
+    @property
+    def covered_until_s(self) -> float:
+        """Until this time the next holder certainly waits."""
+        return self.deadline_s + self._job.bounds.kill_grace_s
+
+    @property
+    def kill_at_s(self) -> float:
+        """When the work must be killed, unless a confirmation comes first."""
+        return min(self.covered_until_s, self._stopped_s + self._stop_s)
+
+    @property
+    def wake_s(self) -> float:
+        """When the order changes without any event."""
+        if self.is_stopping:
+            return self.kill_at_s
+        return min(self.deadline_s, self._started_s + self._job.max_runtime_s)
+
+    def take_notices(self) -> list[Notice]:
+        notices, self._notices = self._notices, []
+        return notices
+
+    def on_start(self, now_s: float) -> None:
+        """The time limit and the start period of the health checks count from here."""
+        self._started_s = now_s
+
+    def on_answer(self, asked_s: float, answer: Tenure | PolityError, now_s: float) -> None:
+        """Take the result of a confirmation that began at `asked_s`. Answers may overtake each other."""
+        self._expire(now_s)
+        if self.lost:
+            return
+        if isinstance(answer, PolityError):
+            self._doubt(answer, self.deadline_s - now_s)
+        elif (answer.holder, answer.term) == (self._node, self._term):
+            self.deadline_s = max(self.deadline_s, asked_s + self._job.bounds.grace_s)
+            if self._is_doubtful:
+                text = f"a quorum confirms again that {self._node} holds {self._job.role}"
+                self._notices.append(Notice(INFO, text, self._doubts))
+            self._is_doubtful = False
+        else:
+            holder = f"{answer.holder} holds it" if answer.holder else "it is vacant"
+            self.lose(f"{holder} (term {answer.term})", now_s)
+
+    def on_checks(self, failures: list[str] | None, now_s: float) -> None:
+        """Take why each new health check has failed, with "" for a success. None if the checker is dead."""
+        if failures is None:
+            self.fail("the process that runs the checks was killed", now_s)
+        for failure in failures or ():
+            if not self.is_stopping:
+                self._count_check(failure, now_s)
+
+    def stop(self, now_s: float) -> None:
+        """Have the work stop. Renewals go on until it has ended."""
+        self._stopped_s = min(self._stopped_s, now_s)
+
+    def fail(self, why: str, now_s: float) -> None:
+        """Have the work stop as unhealthy. Work that is being stopped may well fail, which does not count."""
+        if not self.is_stopping:
+            self.unhealthy = why
+        self.stop(now_s)
+
+    def lose(self, why: str, now_s: float) -> None:
+        self.lost = self.lost or why
+        self.stop(now_s)
+
+    def on_deadline(self, now_s: float) -> None:
+        """A watchdog may act on a deadline before it hears of the next deadline."""
+        silence = f"no quorum has confirmed it for {self._job.bounds.grace_s:g} s"
+        self.lose(silence if self._started_s < inf else TOO_OLD, now_s)
+
+    def _expire(self, now_s: float) -> None:
+        if now_s >= self.deadline_s:
+            self.on_deadline(now_s)
+
+    def _doubt(self, error: PolityError, left_s: float) -> None:
+        if not self._is_doubtful:
+            self._doubts += 1
+            work = self._job.unit or ("the block" if self._job.is_block else "the command")
+            text = (
+                f"no quorum confirms that {self._node} still holds {self._job.role}: {error}. Without a "
+                f"confirmation {work} will be stopped in {round(left_s, 1 if left_s < 2 else 0):g} s"
+            )
+            self._notices.append(Notice(WARNING, text, self._doubts))
+        self._is_doubtful = True
+
+    def _count_check(self, failure: str, now_s: float) -> None:
+        """These are Docker's rules."""
+        role, check = self._job.role, self._job.health
+        assert check is not None
+        if not failure:
+            if self._failed_checks:
+                self._notices.append(Notice(INFO, f"{role} passes its health check again", self._failed_rows))
+            self._failed_checks, self._has_passed_check = 0, True
+        elif self._has_passed_check or now_s >= min(now_s, self._started_s) + check.start_period_s:
+            self._failed_checks += 1
+            if self._failed_checks >= check.retries:
+                self.fail(failure, now_s)
+            elif self._failed_checks == 1:
+                self._failed_rows += 1
+                text = f"{role} has failed a health check, and is stopped if {check.retries} fail in a row"
+                self._notices.append(Notice(WARNING, f"{text}: {failure}", self._failed_rows))
