@@ -10,6 +10,7 @@ from polity_cli.cli.options import Command, Options, with_options
 from polity_cli.cli.results import sentence
 from polity_cli.cli.terminal import printable
 from polity_cli.client.local import open_ledger
+from polity_cli.consensus.work_locks import LOST_LOCKS
 from polity_cli.errors import BadInput
 from polity_cli.membership import dissolve as dissolution
 from polity_cli.membership.dissolve import Inventory, rows
@@ -42,7 +43,7 @@ def dissolve(yes: bool, options: Options) -> int:
                 "When no node of its old polity is left, run `polity voters sync` on a node of the other one."
             )
         elif not yes:
-            outcome, text, hint = "planned", _describe(inventory), _consequences(inventory)
+            outcome, text, hint = "planned", _describe(inventory), f"{_consequences(inventory)}. {LOST_LOCKS}"
             error = BadInput("nothing was done: this cannot be undone, so it needs --yes", hint=hint)
         else:
             with closing(

@@ -3,15 +3,18 @@
 import click
 from click.core import ParameterSource
 
+from polity_cli.cli import terminal
 from polity_cli.cli.answer import Answer
 from polity_cli.cli.electorate_text import founded
 from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, Percent, with_options
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule
+from polity_cli.consensus.work_locks import LOST_LOCKS
 from polity_cli.errors import BadInput, FoundingRefused
 from polity_cli.membership import founding
 from polity_cli.membership.fault_tolerance import advice
+from polity_cli.units.tie import Tie
 
 
 @click.command(
@@ -86,6 +89,8 @@ def found(
             "hint": advice(electorate),
             "seconds": invocation.seconds(),
         }
+        if is_new and Tie.all():
+            terminal.say(f"warning: {LOST_LOCKS}")
         return invocation.report(Answer(data, founded(electorate, is_new=is_new), note=advice(electorate)))
 
 

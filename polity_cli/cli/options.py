@@ -123,9 +123,9 @@ class Percent(click.FloatRange):
         return super().convert(number, param, ctx)
 
 
-def above_zero(_: click.Context, __: click.Parameter, value: float) -> float:
+def above_zero(_: click.Context, __: click.Parameter, value: float | None) -> float | None:
     """Return `value`. Raises BadParameter for 0 or less, for NaN, and for a million seconds or more."""
-    if not 0 < value < 1e6:
+    if value is not None and not 0 < value < 1e6:
         raise click.BadParameter("give a number of seconds above 0, such as 15")
     return value
 

@@ -1,247 +1,297 @@
-"""`polity service add` and `remove`, and the command of the unit that `add` writes."""
+"""`polity service add`, `remove` and `unblock`, and the command of the unit that `add` writes."""
 
 import os
-import sys
-from functools import wraps
+from contextlib import closing, suppress
+from functools import partial, wraps
 from typing import Any
 
 import click
 
-from polity_cli.cli import terminal
+from polity_cli.cli import service_add, terminal
 from polity_cli.cli.answer import Answer
-from polity_cli.cli.invocation import Invocation, open_invocation
+from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import (
     Command,
     CommandGroup,
     Function,
     Location,
     Options,
+    Seconds,
     SecondsRange,
+    above_zero,
     add_options,
     json_option,
     max_option,
     with_location,
+    with_options,
 )
 from polity_cli.cli.run_options import health_of, health_options, whole_seconds
-from polity_cli.client.seats import check_seats
-from polity_cli.config.environment import variable
-from polity_cli.config.paths import expanded
+from polity_cli.client.client import Client
+from polity_cli.client.seats import check_seats, split_seat
+from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus.shell import shell_word
-from polity_cli.errors import BadInput, Unfit
+from polity_cli.consensus.tenure import check_role
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.errors import BadInput
+from polity_cli.run import work_lock
 from polity_cli.run.job import Bounds, Job
-from polity_cli.system import systemd
-from polity_cli.system.clock import DAY_S, Deadline
+from polity_cli.system import files, systemd
+from polity_cli.system.clock import DAY_S
 from polity_cli.system.signals import StopSignal
 from polity_cli.units import inspection, install
-from polity_cli.units.group import sockets_of
-from polity_cli.units.supervisor import RUNS, STANDS_BY, Supervisor
+from polity_cli.units.addresses import Address
+from polity_cli.units.custody import Node
+from polity_cli.units.definition import Definition, Fence
+from polity_cli.units.group import Group
+from polity_cli.units.supervisor import Supervisor
 from polity_cli.units.term import SHORTEST_LEASE_S
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import Tie, unit_named
+from polity_cli.units.waker import Waker
+from polity_cli.units.watchdog import Watchdog
 
 _LEASE_S = 10
 """The shortest lease that hooks can renew. It leaves a unit over 4 s to stop."""
-_LOOK_S = 0.1
-"""How often `add` looks whether the node has won the role or stands by. Each look costs a process."""
-_VARIABLES = Location(
-    "SERF_RPC_ADDR", "POLITY_RPC_AUTH_FILE", "POLITY_STATE_DIR", "POLITY_NAMESPACE", "POLITY_CONFIG"
-)
-_HEALTH = ("health_cmd", "health_interval", "health_timeout", "health_retries", "health_start_period")
-_PATHS = ("rpc_auth_file", "state_dir", "config")
 
 _dry_run_option = click.option("--dry-run", is_flag=True, help="Show the changes, and make none.")
 
 
 def _with_job(function: Function) -> Function:
-    """Add UNIT and the options that describe its run, passed as one `job`. Its role may be empty."""
+    """Add the members and the options of a tie, passed as `job` and `definition`. The role may be empty."""
 
     @wraps(function)
-    def wrapped(*, unit: str, role: str | None, lease: int, seats: int, **given: Any) -> Any:
-        health = health_of(*(given.pop(name) for name in _HEALTH))
+    def wrapped(
+        *, units: tuple[str, ...], ip: tuple[str, ...], role: str | None, lease: int, seats: int, **given: Any
+    ) -> Any:
+        health = health_of(*(given.pop(name) for name in service_add.HEALTH))
         if role is not None:
             check_seats(role, seats)
+        addresses = tuple({address.ip: str(address) for address in map(Address, ip)}.values())
+        definition = Definition(
+            role or "",
+            tuple(map(unit_named, units)),
+            addresses,
+            given.pop("fence"),
+            given.pop("stop_timeout"),
+        )
+        _check(definition, lease, seats)
         job = Job(role or "", (), Bounds.of_lease(lease), wait=True, takes_over=True, health=health)
-        return function(job=job._replace(seats=seats, unit=Tie.of(unit).unit), **given)
+        return function(job=job._replace(seats=seats, unit=definition.text), definition=definition, **given)
 
     return add_options(
         wrapped,
-        click.argument("unit"),
-        click.option("--role", metavar="ROLE", help="The role [the unit's name without .service]."),
+        click.argument("units", nargs=-1, metavar="[UNIT]..."),
+        click.option(
+            "--role", metavar="ROLE", help="The role [the name of the last service, without .service]."
+        ),
+        click.option(
+            "--ip",
+            metavar="ADDRESS/PREFIX",
+            multiple=True,
+            help="A floating IPv4 or IPv6 address, set before the units start. May be repeated.",
+        ),
+        click.option(
+            "--fence",
+            type=click.Choice([*map(str, Fence)]),
+            help="What lets another node start while the holder is silent: a reset of the holder by its "
+            "watchdog device, a person's word, or just the end of the lease [none; a mount needs a choice].",
+        ),
+        click.option(
+            "--stop-timeout",
+            type=Seconds(),
+            metavar="SECONDS",
+            callback=above_zero,
+            help="How long a stop may take before KILL, while a quorum answers [each unit's TimeoutStopSec=; "
+            "about half of --lease for one service without --ip or --fence].",
+        ),
         click.option(
             "--lease",
-            type=SecondsRange(SHORTEST_LEASE_S, DAY_S),
+            type=SecondsRange(SHORTEST_LEASE_S - 1, DAY_S),
             metavar="SECONDS",
             default=_LEASE_S,
             show_default=True,
             callback=whole_seconds,
-            help="The time after which another node takes over if this node dies. A unit that loses its "
-            "role has about half of it to stop.",
+            help="The time after which another node takes over if this node dies. With --fence watchdog "
+            "that takes about 4 s more.",
         ),
         max_option,
-        health_options("UNIT", "and give the role back"),
+        health_options("the members", "and give the role back"),
     )
+
+
+def _check(definition: Definition, lease_s: int, seats: int) -> None:
+    if not definition.text:
+        raise BadInput("there is nothing to tie", hint="name a unit, or give --ip")
+    if definition.units and lease_s < SHORTEST_LEASE_S:
+        raise BadInput(
+            f"a unit needs a --lease of at least {SHORTEST_LEASE_S} s", hint="give a longer --lease"
+        )
+    if definition.mounts and definition.fence is None:
+        raise BadInput(
+            f"{definition.mounts[0]} needs a --fence, because a node that is silent may still write to the "
+            "disk",
+            hint="with --fence watchdog such a node resets itself, and with --fence manual the role waits "
+            "for a person. --fence none is only for a file system that several nodes may mount",
+        )
+    if seats > 1 and (definition.addresses or (definition.mounts and definition.fence != Fence.NONE)):
+        raise BadInput("--max would put an address or a disk on several nodes", hint="leave out --max")
 
 
 @click.group(
     cls=CommandGroup,
-    short_help="Tie a systemd unit to a role, or untie it.",
+    short_help="Tie services, mounts and addresses to a role.",
     exits=(2,),
     example="polity service add nginx",
     no_args_is_help=False,
 )
 def service() -> None:
-    """Tie a systemd unit to a role, so that it runs on one node, or untie it."""
+    """Tie services, mounts and addresses to a role, so that they are on one node."""
 
 
 @service.command(
     cls=Command,
-    short_help="Run UNIT only while this node holds its role.",
+    short_help="Run units and addresses only while this node holds their role.",
     exits=(2, 5, 7, 8, 130),
-    meanings={8: "no systemd, not root, or the unit does not start"},
+    meanings={8: "no systemd, not root, no watchdog device, or a member does not start"},
     example="polity service add nginx --lease 3 --health-cmd 'curl -fsS localhost'",
 )
 @_with_job
+@click.option(
+    "--timeout",
+    type=Seconds(),
+    metavar="SECONDS",
+    default=DEFAULT_TIMEOUT_S,
+    show_default=True,
+    callback=above_zero,
+    help="How long to wait for the voters, and for the start. A slower start goes on.",
+)
 @_dry_run_option
 @json_option
 @with_location
-def add(job: Job, dry_run: bool, as_json: bool, location: Location) -> int:
-    """Run the systemd service UNIT only while this node holds its role. Give the same line on each node.
+def add(
+    job: Job, definition: Definition, timeout: float, dry_run: bool, as_json: bool, location: Location
+) -> int:
+    """Run services and mounts only while this node holds their role. Give the same line on each node.
 
-    Never tie a unit that uses a shared disk: polity keeps only processes apart, so two nodes would mount the
-    disk, which can destroy its file system.
+    The units start in the order given, and stop in reverse. If one fails, or is stopped on the holder, the
+    role moves on; a restart keeps the role. The next node starts once this node has seen that all members are
+    gone. Name a shared disk as a member, or nothing keeps two nodes from mounting it:
 
-    This writes a drop-in for UNIT, and the unit polity-service@UNIT, which stands by from now on and after
-    each boot. If UNIT runs, it is stopped first. On a node without the role, starting UNIT does nothing. Its
-    sockets, and units with BindsTo= and After= on it, move with it.
+    \b
+      polity service add srv-data.mount postgresql@15-main --fence watchdog
 
-    If UNIT fails, or is stopped on the holder, the role moves on. A restart keeps the role. A second `add`
-    replaces all options, and stops UNIT only if they differ.
+    This writes a drop-in for each UNIT, and the unit polity-service@NAME, which stands by from now on and
+    after each boot. Units that run are stopped first. On a node without the role, starting a UNIT does
+    nothing. Its sockets, and units with BindsTo= and After= on it, move with it. A second `add` replaces all
+    options, and stops the members only if the options differ.
 
     A failure shows in `polity log`, not in `systemctl --failed`. Only --health-cmd notices a start that
     hangs, or the end of what a Type=oneshot unit has started. Never use `systemctl freeze` on
-    polity-service@UNIT: that also freezes the command that kills UNIT.
+    polity-service@NAME: that also freezes the command that kills the services.
     """
-    with open_invocation("service add", Options(as_json=as_json, location=location)) as invocation:
-        inspection.check_systemd(as_root=not dry_run)
-        tie, state = inspection.find(job.unit)
-        inspection.check_unit(tie, state)
-        job = job._replace(unit=tie.unit, role=job.role or tie.stem)
-        check_seats(job.role, job.seats)
-        if (other := install.tie_of_role(job.role)) not in (None, tie):
-            raise BadInput(
-                f"{other and other.unit} has the role {job.role} already, and a role runs one unit",
-                hint=f"choose another --role, or give {tie.unit} BindsTo= and After= on that unit",
-            )
-        wanted = tie.files(
-            _supervisor_command(job, location),
-            sockets_of(state),
-            kill_grace_s=job.bounds.kill_grace_s,
-            is_oneshot=state["Type"] == "oneshot",
-        )
-        changes = install.plan(tie, wanted)
-        data = {"unit": tie.unit, "role": job.role, "files": changes.paths}
-        stops = bool(changes.paths) and state["ActiveState"] not in ("inactive", "failed")
-        for caveat in inspection.caveats(tie, state):
-            terminal.say(caveat)
-        if dry_run:
-            then = [f"would stop {tie.unit}"] * stops + [f"would enable and start {tie.supervisor}"]
-            return invocation.report(_preview(data, changes, then))
-        # Without a quorum the unit would stop, and start nowhere.
-        session = invocation.connect()
-        session.tenure_of(job.role, deadline=invocation.deadline)
-        node = session.node
-        invocation.close()
-        if stops:
-            terminal.say(f"stopping {tie.unit}, which starts again where {job.role} is held")
-        install.add(tie, changes)
-        for path in changes.written:
-            terminal.say(f"wrote {path}")
-        outcome, text = _wait_for_outcome(invocation, tie, job.role, node)
-        return invocation.report(Answer({"outcome": outcome, **data}, text))
+    with open_invocation("service add", Options(timeout, as_json=as_json, location=location)) as invocation:
+        return invocation.report(service_add.carry_out(invocation, job, definition, dry_run=dry_run))
 
 
 @service.command(
     cls=Command,
-    short_help="Stop UNIT on this node, and untie it from its role.",
+    short_help="Stop the members of a role on this node, and untie them.",
     exits=(2, 8, 130),
-    meanings={8: "no systemd, or not root"},
+    meanings={8: "no systemd, not root, or a member cannot be stopped"},
     example="polity service remove nginx",
 )
-@click.argument("unit")
+@click.argument("name")
 @_dry_run_option
 @json_option
-def remove(unit: str, dry_run: bool, as_json: bool) -> int:
-    """Undo `polity service add` on this node: stop UNIT, give its role back, and delete polity's files.
+def remove(name: str, dry_run: bool, as_json: bool) -> int:
+    """Undo `polity service add` on this node: stop the members, give the role back, delete polity's files.
 
-    UNIT stays stopped. If it is enabled, the next boot starts it, whichever node holds the role.
+    NAME is any member, or the role. The units stay stopped. If one is enabled, the next boot starts it with
+    the mounts that it needs, whichever node holds the role.
     """
     with open_invocation("service remove", Options(as_json=as_json)) as invocation:
-        Tie.of(unit)
+        tie = next(iter(install.ties_with(name, f"{name}.service")), None) or install.tie_of_role(name)
+        names = [] if tie else [unit_named(name)]
         inspection.check_systemd(as_root=not dry_run)
-        tie, state = inspection.find(unit)
-        changes = install.plan(tie, {})
-        data = {"unit": tie.unit, "files": changes.paths}
+        if tie is None:
+            (unit,) = inspection.find(names)  # it may be an alias
+            tie = next(iter(install.ties_with(unit)), Tie.of(unit))
+        definition, changes = tie.definition(), install.plan(tie, {})
+        data = {**service_add.facts_of(definition), "files": changes.paths}
         if not changes.paths:
-            return invocation.report(Answer({"outcome": "not_tied", **data}, f"{tie.unit} has no role here"))
+            return invocation.report(Answer({"outcome": "not_tied", **data}, f"{name} has no role here"))
         if dry_run:
-            return invocation.report(_preview(data, changes, [f"would leave {tie.unit} stopped"]))
+            return invocation.report(
+                service_add.preview(data, changes, [f"would leave {definition.text} stopped"])
+            )
         install.remove(tie, changes)
-        text = f"{tie.unit} is stopped, and has no role on this node any more."
-        if state["UnitFileState"] == "enabled":
+        text = f"{definition.text} is stopped, and has no role on this node any more."
+        for unit, state in inspection.find(definition.units).items():
+            if state["UnitFileState"] == "enabled":
+                text += (
+                    f" {unit} is enabled, so the next boot starts it, even if another node runs it. To "
+                    f"prevent that: `systemctl disable {shell_word(unit)}`."
+                )
+        for unit in definition.mounts:
             text += (
-                " It is enabled, so the next boot starts it, even if another node runs it. To prevent that: "
-                f"`systemctl disable {shell_word(tie.unit)}`"
+                f" Any unit that needs {unit} now mounts it, even if another node has the disk. To prevent "
+                "that, remove the mount from /etc/fstab, or delete its unit."
             )
         return invocation.report(Answer({"outcome": "removed", **data}, text))
+
+
+@service.command(
+    cls=Command,
+    short_help="Give your word that the work of a blocked role is gone.",
+    exits=(2, 5, 6, 7, 8, 130),
+    example="polity service unblock db",
+)
+@click.argument("role")
+@click.option("--yes", is_flag=True, help="Really do it.")
+@with_options
+def unblock(role: str, yes: bool, options: Options) -> int:
+    """Let another node start ROLE, although the last holder has not seen its work end.
+
+    First switch that node off, or see for yourself that its mounts, addresses and containers are gone. If you
+    err, two nodes do the work, which destroys a shared disk. Without --yes this only names the node.
+
+    A node that is up then forgets its failed stop commands. If it still sees a member, it keeps stopping that
+    member, and with --fence watchdog it is reset.
+    """
+    with open_invocation("service unblock", options) as invocation:
+        session, name, deadline = invocation.connect(), lock_of(check_role(role)), invocation.deadline
+        lock = invocation.with_retries(partial(work_lock.blocking, session, role, deadline))
+        tie = install.blocked_tie(split_seat(role)[0])
+        node = lock.holder if lock else session.node if tie else None
+        data = {"role": role, "node": node}
+        if node is not None and not yes:
+            raise BadInput(
+                f"nothing was done: the work of {role} may still be on {node}. If another node starts beside "
+                "that work, both have its address, and a shared disk is destroyed",
+                hint=f"switch {node} off, or see there that the work is gone. Only then add --yes",
+            )
+        is_done = lock is not None and work_lock.unblock(session, name, lock, deadline)
+        if tie is not None and node == session.node:
+            inspection.check_systemd(as_root=not is_done)
+            with suppress(OSError):  # the supervisor has just ended
+                files.replace(tie.unblock_file, b"", 0o644)
+                is_done = True
+        text = f"{role} no longer waits for {node}" if is_done else f"{role} is not blocked"
+        return invocation.report(Answer({"outcome": "unblocked" if is_done else "not_blocked", **data}, text))
 
 
 @service.command(hidden=True)
 @_with_job
 @with_location
-def supervise(job: Job, location: Location) -> int:
+def supervise(job: Job, definition: Definition, location: Location) -> int:
     """The command of the unit that `polity service add` writes. Those units outlive upgrades."""
     terminal.log_to_terminal(prefix="")
     terminal.never_wait_for_stderr()
-    Supervisor(job, location.settings, StopSignal()).serve()
+    address = os.environ.pop("NOTIFY_SOCKET", "")  # it is not for the checks, nor for `systemctl`
+    tie = next((it for it in Tie.all() if it.runtime_folder == os.environ.get("RUNTIME_DIRECTORY")), None)
+    if not address or tie is None:
+        raise BadInput("only systemd may start this command", hint="use `polity service add`")
+    with closing(Client(location.settings())) as client:
+        group, notify = Group(tie, definition), partial(systemd.notify, address)
+        node = Node(job, definition, client, group, Watchdog(tie.stem), Waker(), notify, StopSignal())
+        Supervisor(node, location.settings).serve()
     return 0
-
-
-def _supervisor_command(job: Job, location: Location) -> list[str]:
-    """systemd passes on neither the environment nor the working directory of `add`."""
-    script = os.path.abspath(sys.argv[0])
-    program = [script] if os.path.basename(script) == "polity" else [sys.executable, "-P", "-m", "polity_cli"]
-    values: dict[str, object] = {"role": job.role, "lease": job.bounds.lease_s, "max": job.seats}
-    if job.health is not None:
-        values |= dict(zip(_HEALTH, job.health, strict=True))
-    for name, given, name_of_variable in zip(Location._fields, location, _VARIABLES, strict=True):
-        if value := given or variable(os.environ, str(name_of_variable)):
-            values[name] = os.path.abspath(expanded(value)) if name in _PATHS else value
-    options = (f"--{name.replace('_', '-')}={value}" for name, value in values.items())
-    return [*program, "service", "supervise", *options, "--", job.unit]
-
-
-def _preview(data: dict[str, Any], changes: install.Changes, then: list[str]) -> Answer:
-    lines = []
-    for path, text in changes.written.items():
-        lines += [f"would write {path}:", *(f"  {line}" for line in text.splitlines() if line)]
-    lines += [f"would delete {path}" for path in changes.deleted]
-    return Answer({"outcome": "dry_run", **data}, "\n".join([*lines, *then]))
-
-
-def _wait_for_outcome(invocation: Invocation, tie: Tie, role: str, node: str) -> tuple[str, str]:
-    """Wait until the unit runs or the node stands by. Returns the outcome and its text. Raises Unfit."""
-    deadline, has_held = Deadline(invocation.options.timeout), False
-    while True:
-        own, unit = systemd.show([tie.supervisor, tie.unit], ["StatusText", "ActiveState"])
-        status = own["StatusText"]
-        holds = status.startswith(RUNS)
-        if holds and unit["ActiveState"] == "active":
-            return "running", f"{node} holds {role}, and runs {tie.unit}"
-        if status.startswith(STANDS_BY) and not has_held:
-            return "standing_by", f"{node} is {status}"
-        if (has_held and not holds) or not deadline.left_s() or invocation.interruption.wait(_LOOK_S):
-            break
-        has_held |= holds
-    if own["ActiveState"] == "active" and status and (holds or not has_held):
-        return "waiting", f"{tie.unit} is tied to {role}, and does not run yet; polity says: {status}"
-    units = f"-u {shell_word(tie.unit)} -u {shell_word(tie.supervisor)}"
-    raise Unfit(f"{tie.unit} is tied to {role}, but does not start", hint=f"`journalctl {units}` says why")

@@ -9,6 +9,7 @@ from polity_cli.cli.options import Command, Location, Options, json_option, with
 from polity_cli.cli.terminal import printable
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.rescue import TERM_JUMP
+from polity_cli.consensus.work_locks import LOST_LOCKS
 from polity_cli.errors import BadInput
 from polity_cli.membership import rescue as rescuing
 from polity_cli.membership.rescue import Memory, Remembered, Rescued
@@ -69,7 +70,8 @@ def rescue(
             lost = ", ".join(e.node for e in memory.electorate.voters if e.node != name) or "no other node"
             raise BadInput(
                 f"nothing was done: a rescue loses all decisions that {lost} made without {name}, and if "
-                "these nodes ever come back, there are two polities, each with its own holders",
+                "these nodes ever come back, there are two polities, each with its own holders. "
+                + LOST_LOCKS,
                 hint=f"if `polity voters` finds no quorum and these nodes are lost for ever, add {_FLAG}. "
                 "First compare the survivors with --show, and rescue the one that knows most",
             )
@@ -129,7 +131,7 @@ def _rescued(done: Rescued) -> Answer:
     note = (
         "Now run `polity dissolve --yes` on every other node that has a ledger of the old polity "
         f"{before.me.polity.hex()}; then `polity voters add` adds the node. Check `polity roles`: "
-        "decisions made without this node are missing there."
+        "decisions made without this node are missing there. " + LOST_LOCKS
     )
     return Answer(data, "\n".join(lines), note=note)
 

@@ -9,6 +9,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus import drain_marks
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.tenure import VACANT, Tenure
+from polity_cli.consensus.work_locks import check_no_lock
 from polity_cli.errors import BadInput, Drained
 from polity_cli.system.clock import Deadline
 
@@ -17,7 +18,8 @@ _AGENTS_S, _HOOKS_S = 10.0, 30.0
 
 
 def check_unreserved(role: str) -> str:
-    """Return `role`. Raises BadInput for the name of a mark."""
+    """Return `role`. Raises BadInput for the name of a mark or of a work lock."""
+    check_no_lock(role)
     if drain_marks.is_mark(role):
         raise BadInput(
             f"role names that start with {drain_marks.PREFIX} are reserved",

@@ -9,7 +9,7 @@ from functools import partial
 
 from polity_cli.client.resolver import Resolver
 from polity_cli.config.paths import file_of
-from polity_cli.consensus import drain_marks, uses
+from polity_cli.consensus import drain_marks, uses, work_locks
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry, merged
 from polity_cli.consensus.messages import NO_POLITY
@@ -97,7 +97,7 @@ def _resolver(ledger: Ledger) -> Resolver:
 
 def known_roles(ledger: Ledger) -> tuple[str, ...]:
     """Every role of the users in the ledger."""
-    hidden = uses.PREFIX, drain_marks.PREFIX
+    hidden = uses.PREFIX, drain_marks.PREFIX, work_locks.PREFIX
     return tuple(role for role in ledger.roles(limit=-1) if not role.startswith(hidden))
 
 

@@ -37,6 +37,7 @@ from polity_cli.consensus.tenure import (
     leased_claim,
     usable_reason,
 )
+from polity_cli.consensus.work_locks import check_no_lock
 from polity_cli.errors import BadInput, LedgerError
 from polity_cli.system.clock import Deadline
 from polity_cli.transport import outcomes
@@ -81,6 +82,7 @@ class Session:
         self.voters = voters
         self.records = ElectorateRecords(voters, ledger, holding.electorate if holding else None)
         self.names = RoleNames(voters, self.records, ledger, self.node)
+        self._changes_work_locks = False
         self._network = connections.network
         self._network.serial_entries = voters.rollbacks.serial_entries
         if os.path.exists(counts := self.file_of("counts")):
@@ -173,6 +175,15 @@ class Session:
             yield
         finally:
             self.voters.ignores_other_polities = before
+
+    @contextmanager
+    def changing_work_locks(self) -> Iterator[None]:
+        """Outside of this block, an operation that would change a work lock raises BadInput."""
+        self._changes_work_locks = True
+        try:
+            yield
+        finally:
+            self._changes_work_locks = False
 
     def electorate(self, *, deadline: Deadline | None = None) -> Electorate:
         """Return the current record of the electorate."""
@@ -504,6 +515,8 @@ class Session:
     ) -> Outcome:
         """Run an order whose role and holder are spelt as a user typed them."""
         deadline = deadline or Deadline(DEFAULT_TIMEOUT_S)
+        if order.purpose is not Purpose.QUERY and not self._changes_work_locks:
+            check_no_lock(order.role)
         if order.holder is not None:
             order = order._replace(holder=self._node_named(order.holder))
         forgets = order.purpose is Purpose.FORGET

@@ -7,6 +7,7 @@ import hashlib
 from collections.abc import Mapping
 
 from polity_cli.consensus.tenure import MAX_ROLE_BYTES, Tenure
+from polity_cli.consensus.work_locks import is_lock
 
 PREFIX = "polity:drained:"
 
@@ -23,6 +24,11 @@ def is_mark(name: str) -> bool:
     return name.startswith(PREFIX)
 
 
+def is_reserved(name: str) -> bool:
+    """Whether a role is polity's own, and so is left out of users' lists."""
+    return is_mark(name) or is_lock(name)
+
+
 def drained_in(tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
     """The drained nodes in a list of registers, each with the tenure of its mark."""
     held = ((name, it.holder, it) for name, it in tenures.items() if is_mark(name))
@@ -31,4 +37,4 @@ def drained_in(tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
 
 def roles_in(tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
     """The users' roles in a list of registers."""
-    return {name: it for name, it in tenures.items() if not (it.is_unused or is_mark(name))}
+    return {name: it for name, it in tenures.items() if not (it.is_unused or is_reserved(name))}

@@ -19,14 +19,16 @@ from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.places import is_place
 from polity_cli.consensus.tenure import ELECTORATE, MAX_NODE_BYTES, VACANT, Tenure, check_name
 from polity_cli.consensus.uses import Kind, uses_in
+from polity_cli.consensus.work_locks import is_lock, lock_of
 from polity_cli.errors import BadInput, NoQuorum, StillWorking
-from polity_cli.maintenance.patience import Obstacle, Patience, decided, soon
+from polity_cli.maintenance.patience import Obstacle, Patience, blocked, decided, soon
 from polity_cli.maintenance.standbys import Standbys
 from polity_cli.membership.voters import voter_list
 from polity_cli.run import reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.nesting import enclosing_run
 from polity_cli.run.takeover import FIRST_LEASE_S, Lapses
+from polity_cli.run.work_lock import node_with_work
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 
@@ -180,7 +182,8 @@ class Drain:
         with suppress(NoQuorum):  # voters of earlier versions list no leases
             listed = [it for leases in session.list_leases(deadline=Deadline(ANSWER_S)) for it in leases]
         named = [it for it in listed or () if it.role != ELECTORATE]
-        self._seen |= {(it.role, it.term) for it in named if it.node == self.node and not is_place(it.role)}
+        own = (it for it in named if it.node == self.node)
+        self._seen |= {(it.role, it.term) for it in own if not (is_place(it.role) or is_lock(it.role))}
         if named == listed:
             return
         # A list that does not fit into a message loses the shortest leases, and those are the ones sought.
@@ -190,6 +193,20 @@ class Drain:
                 leases = session.leases(role, deadline=soon())
                 self._seen |= {(role, it.term) for it in leases if it.node == self.node and it.left_s}
                 self._asked.add((role, tenure.term))
+
+    def _blocked(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
+        """Not even --force frees a work lock."""
+        seats = {lock_of(role): role for role in roles_in(tenures)}
+        for name in filter(is_lock, tenures):
+            is_kept = self.kept is not None and name == lock_of(self.kept[0])
+            may_be_here = tenures[name].holder == self.node or not tenures[name].released
+            if (
+                may_be_here
+                and not is_kept
+                and node_with_work(session, name, tenures[name], soon()) == self.node
+            ):
+                return blocked(seats.get(name, name), self.node)
+        return None
 
     def _empty(self, session: Session, *, has_looked: bool = False) -> Obstacle | None:
         """Move one role at a time. Finish when two looks in a row find the mark and no work of the node.
@@ -212,6 +229,8 @@ class Drain:
         }
         self._seen |= {(role, it.term) for role, it in held.items()}
         if not held:
+            if obstacle := self._blocked(session, tenures):
+                return obstacle
             self._note_stopping(session, tenures)
             for role, term in sorted(self._seen - self._ended - {self.kept}):
                 self._moves[role] = _Move(term)

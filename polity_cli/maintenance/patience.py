@@ -28,6 +28,13 @@ class Obstacle(NamedTuple):
     hint: str = ""
 
 
+def blocked(seat: str, node: str) -> Obstacle:
+    return Obstacle(
+        f"the work of {seat} may still be on {node}",
+        hint="wait longer with --timeout. `polity status` shows what is left there",
+    )
+
+
 class Patience:
     """Each try has a session of its own, so a long wait outlasts a restart of Serf or of the agent.
 

@@ -14,11 +14,13 @@ from polity_cli.client.waiters import queue_of, waiting_nodes
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, PAUSED, Tenure, check_role
 from polity_cli.consensus.uses import Kind
+from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, StillWorking
-from polity_cli.maintenance.patience import Obstacle, Patience, decided, soon
+from polity_cli.maintenance.patience import Obstacle, Patience, blocked, decided, soon
 from polity_cli.run import reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.takeover import Lapses
+from polity_cli.run.work_lock import node_with_work
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 
@@ -102,6 +104,9 @@ class Pause:
                     f"{seat} is paused, but its command{where} may still run",
                     hint="wait longer with --timeout",
                 )
+            lock = session.tenure_of(lock_of(seat), deadline=soon())
+            if node := node_with_work(session, lock_of(seat), lock, soon()):
+                return blocked(seat, node)
         if any(session.tenure_of(seat, deadline=soon()) != it for seat, it in self.paused.items()):
             raise StillWorking(f"{self.role} was resumed meanwhile", hint="`polity status` shows its work")
         return None

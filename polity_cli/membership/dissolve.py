@@ -14,7 +14,7 @@ from typing import NamedTuple
 from polity_cli.client import own_voter
 from polity_cli.client.electorate import roll_call
 from polity_cli.client.session import Session
-from polity_cli.consensus.drain_marks import is_mark
+from polity_cli.consensus.drain_marks import is_reserved
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import LedgerError, NoQuorum, Unfit
@@ -135,7 +135,7 @@ def _roles(session: Session, deadline: Deadline, *, ask: bool) -> tuple[RoleStat
         for role in session.roles(deadline=deadline) if ask else ():
             tenure = session.tenure_of(role, deadline=deadline)
             found.pop(role, None)
-            if tenure.term and not is_mark(role):
+            if tenure.term and not is_reserved(role):
                 found[role] = RoleState(role, tenure, "quorum")
     except NoQuorum:
         pass  # other nodes have left already, so only this node's ledger knows the rest

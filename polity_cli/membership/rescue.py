@@ -29,7 +29,7 @@ from polity_cli.client.broadcast import SystemRandomness
 from polity_cli.client.local import known_roles
 from polity_cli.consensus import rescue as rules
 from polity_cli.consensus.acceptor import VoterIdentity
-from polity_cli.consensus.drain_marks import is_mark
+from polity_cli.consensus.drain_marks import is_reserved
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Randomness
 from polity_cli.consensus.messages import NO_POLITY, Register
@@ -218,9 +218,9 @@ def _read_memory(ledger: Ledger, node: str) -> Memory:
             hint="rescue on another node",
         )
     roles = []
-    # A drain outlasts a rescue, and would keep a lone survivor idle without a word.
+    # A drain or a work lock outlasts a rescue, and would keep a lone survivor idle without a word.
     marks = [
-        it for it in ledger.roles(limit=-1) if is_mark(it) and rules.newest(ledger.register(it))[0].holder
+        it for it in ledger.roles(limit=-1) if is_reserved(it) and rules.newest(ledger.register(it))[0].holder
     ]
     for role in (*known_roles(ledger), *marks):
         register = ledger.register(role)

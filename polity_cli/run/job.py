@@ -25,6 +25,8 @@ class Bounds(NamedTuple):
     kill_grace_s: float = 10.0
     given_lease_s: int = 0
     """The lease that the other bounds were derived from; 0 if the lease is derived from them."""
+    added_lease_s: int = 0
+    """Other nodes wait this much longer, for a reset of the machine."""
 
     @staticmethod
     def of_lease(lease_s: int) -> "Bounds":
@@ -74,7 +76,7 @@ class Bounds(NamedTuple):
     @property
     def lease_s(self) -> int:
         """How long other nodes wait for the command. Their clocks may run faster than this one."""
-        return self.given_lease_s or ceil(self.longest_s * CLOCKS_DIFFER) + 2
+        return (self.given_lease_s or ceil(self.longest_s * CLOCKS_DIFFER) + 2) + self.added_lease_s
 
     def check(self) -> None:
         """Raise BadInput if these bounds would stop a healthy command."""
@@ -139,7 +141,7 @@ class Job(NamedTuple):
     start_within_s: float = inf
     """How long after the time of its slot the command may start."""
     unit: str = ""
-    """The systemd unit that is the work, in place of a command. A unit that fails counts as unhealthy."""
+    """The members of a tie, which are the work in place of a command. A failure counts as unhealthy."""
 
     @property
     def plain_slot(self) -> str:

@@ -17,7 +17,7 @@ class Renewals:
 
     def __init__(self, held: HeldRole, holder: Holder, wake: Callable[[], object]) -> None:
         self.confirmer = Confirmer(held, self.put, holder.renews)
-        self._holder = holder
+        self.holder = holder
         self._wake = wake
         self._answers: deque[tuple[float, Tenure | PolityError]] = deque()
 
@@ -27,8 +27,8 @@ class Renewals:
 
     def step(self) -> Order:
         while self._answers:
-            self._holder.on_answer(*self._answers.popleft(), boottime_s())
-        return self._holder.step(boottime_s())
+            self.holder.on_answer(*self._answers.popleft(), boottime_s())
+        return self.holder.step(boottime_s())
 
 
 def log_notices(holder: Holder) -> None:

@@ -107,12 +107,15 @@ def _forgotten(
 
 def _judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Problem]]:
     role = facts.role
-    working = [seat for seat in facts.seats if seat.is_held and not seat.idle]
+    working = [seat for seat in facts.seats if seat.is_held and not (seat.idle or seat.left_on)]
     unfinished = [seat for seat in facts.seats if seat.tenure.is_vacant and seat.tenure.exit_code != 0]
     problems = list(_stuck_holders(facts, Level.ERROR))
     crashes = max((_crashes(seat, now_s) for seat in facts.seats), key=len)
     is_paused = not working and any(seat.tenure.is_paused for seat in facts.seats)
-    if any(seat.idle for seat in facts.seats):
+    stopping = [seat for seat in facts.seats if seat.left_on]
+    if blocked := [it for it in stopping if it.left_on in facts.unfit or _age_s(it, now_s) >= _HAND_OVER_S]:
+        state, problems = "blocked", [_blocked(facts, seat) for seat in blocked]
+    elif any(seat.idle for seat in facts.seats):
         state = "idle"
     elif is_paused:
         state = "paused"
@@ -125,6 +128,8 @@ def _judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Proble
         )
     elif working:
         state = "running"
+    elif any(seat.is_held for seat in stopping):
+        state = "starting"
     elif not unfinished:
         state = "finished"
     elif facts.waiting and any(_age_s(seat, now_s) < _HAND_OVER_S for seat in unfinished):
@@ -142,9 +147,22 @@ def _judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Proble
         text = f"only {len(working)} of the {seats} seats of {role} work"
         problems.append(Problem(Level.WARNING, "vacant_seat", role, text, _why_none_starts(facts, stuck[0])))
     for node, why in facts.unfit.items():
-        text = f"{node} is unfit to take {role} over: {why}"
-        problems.append(Problem(Level.WARNING, "unfit", role, text, f"run its `only_if` by hand on {node}"))
+        if all(seat.left_on != node for seat in blocked):
+            text = f"{node} is unfit to take {role} over: {why}"
+            hint = f"run `polity doctor` on {node}, or the role's `only_if` by hand"
+            problems.append(Problem(Level.WARNING, "unfit", role, text, hint))
     return _row(facts, state), problems
+
+
+def _blocked(facts: RoleFacts, seat: SeatFacts) -> Problem:
+    node = str(seat.left_on)
+    why = f": {facts.unfit[node]}" if node in facts.unfit else ""
+    text = f"{seat.name} is blocked, because its work may still be on {node}{why}"
+    hint = (
+        f"it goes on once {node} sees that work gone. If {node} cannot, as when it is switched off, "
+        f"`polity service unblock {shell_word(seat.name)}` says what to do"
+    )
+    return Problem(Level.ERROR, "blocked", facts.role, text, hint)
 
 
 def _down(facts: RoleFacts, seat: SeatFacts) -> Problem:

@@ -10,7 +10,10 @@ from polity_cli.client.waiters import unfit_by_role, waiting_by_role
 from polity_cli.consensus.drain_marks import drained_in, mark_of, roles_in
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind, uses_in
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.errors import NoQuorum
 from polity_cli.run.reasons import DRAINED
+from polity_cli.run.work_lock import node_with_work
 from polity_cli.status.changes import RecentChanges
 from polity_cli.status.idle import IdleRoles
 from polity_cli.status.leases import Leases, read_leases
@@ -72,7 +75,15 @@ class Survey:
         for name, tenure in tenures.items():
             log, runs = self.changes.log(name), self.changes.runs(name)
             seats[role_of[name]].append(
-                SeatFacts(name, tenure, gone_word(tenure, members), idle.get(name), log, runs)
+                SeatFacts(
+                    name,
+                    tenure,
+                    gone_word(tenure, members),
+                    idle.get(name),
+                    log,
+                    runs,
+                    _left_on(session, name, listed) if may_ask else None,
+                )
             )
         facts = []
         for role, found in seats.items():
@@ -84,3 +95,14 @@ class Survey:
                 RoleFacts(role, uses.get(role), found, standbys, failures, sorted(ready & drained.keys()))
             )
         return facts
+
+
+def _left_on(session: Session, seat: str, listed: Mapping[str, Tenure]) -> str | None:
+    """A node that has both the role and its work lock costs no query."""
+    lock = listed.get(lock_of(seat))
+    if lock is None or lock.holder in (None, listed[seat].holder):
+        return None
+    try:
+        return node_with_work(session, lock_of(seat), lock, Deadline(_IDLE_S))
+    except NoQuorum:
+        return lock.holder

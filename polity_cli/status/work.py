@@ -23,6 +23,8 @@ class SeatFacts(NamedTuple):
     idle: str | None = None
     log: Sequence[HistoryEntry] = ()
     runs: Sequence[SlotRun] = ()
+    left_on: str | None = None
+    """A node without the role, on which the work of an earlier term may still be."""
 
     @property
     def is_held(self) -> bool:
@@ -61,7 +63,7 @@ class Problem(NamedTuple):
 
 
 class Service(NamedTuple):
-    """`state` is running, starting, finished, paused, down, idle or crashing; held if there is no record."""
+    """`state` is running, starting, finished, paused, down, idle, crashing, blocked, or else held."""
 
     role: str
     state: str

@@ -1,4 +1,4 @@
-"""The IP addresses of this machine, as the kernel lists them; see rtnetlink(7)."""
+"""The IP addresses of this machine, as the kernel lists and changes them; see rtnetlink(7)."""
 
 import fcntl
 import os
@@ -6,20 +6,23 @@ import socket
 import struct
 from collections.abc import Iterator
 from contextlib import suppress
-from ipaddress import ip_address
+from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
 from typing import NamedTuple
 
 _HEADER = struct.Struct("=IHHII")  # length, type, flags, sequence number, port
 _ADDRESS = struct.Struct("=BBBBI")  # family, prefix length, flags, scope, interface
 _ATTRIBUTE = struct.Struct("=HH")  # length, type
-_RTM_NEWADDR, _RTM_GETADDR = 20, 22
+_ERROR, _RTM_NEWADDR, _RTM_DELADDR, _RTM_GETADDR = 2, 20, 21, 22
+_ACKNOWLEDGED_REQUEST, _CREATE_OR_REPLACE = 0x5, 0x500
+_IFA_CACHEINFO, _IFA_FLAGS = 6, 8
+_NO_DAD, _PERMANENT, _NO_PREFIX_ROUTE = 0x02, 0x80, 0x200
 _DUMP_REQUEST = 0x301
 _IFA_ADDRESS, _IFA_LOCAL, _IFA_LABEL = 1, 2, 3
 _SECONDARY, _DAD_FAILED, _DEPRECATED = 0x01, 0x08, 0x20
 """In IPv6 the first flag means temporary."""
 _SCOPE_LINK = 253
 _SIOCGIFFLAGS = 0x8913
-_IFF_UP = 0x1
+_IFF_UP, _IFF_RUNNING = 0x1, 0x40
 _ANY_PORT = 9
 
 
@@ -37,6 +40,63 @@ class OwnAddress(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.host} ({self.interface})"
+
+
+class Assigned(NamedTuple):
+    """An address on the interface with the index `card`."""
+
+    address: IPv4Interface | IPv6Interface
+    card: int
+    is_permanent: bool = False
+
+
+def assigned() -> list[Assigned]:
+    """Return all addresses, also those of interfaces that are down. Raises OSError."""
+    found = []
+    for message in _dump():
+        family, prefix, flags, _, index = _ADDRESS.unpack_from(message)
+        if family in (socket.AF_INET, socket.AF_INET6):
+            attributes = dict(_records(message[_ADDRESS.size :], _ATTRIBUTE))
+            address = ip_interface((attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS], prefix))
+            found.append(Assigned(address, index, bool(flags & _PERMANENT)))
+    return found
+
+
+def assign(address: IPv4Interface | IPv6Interface, card: int, lifetime_s: int) -> None:
+    """Add an address that is usable at once, or renew its lifetime. Raises OSError.
+
+    The machine's own connections must not come from it. So it gets no route, and in IPv6 it is deprecated.
+    """
+    preferred_s, flags = (0, _NO_DAD) if address.version == 6 else (lifetime_s, 0)
+    attributes = {
+        _IFA_CACHEINFO: struct.pack("=II8x", preferred_s, lifetime_s),
+        _IFA_FLAGS: struct.pack("=I", flags | _NO_PREFIX_ROUTE),
+    }
+    _change(_RTM_NEWADDR, _CREATE_OR_REPLACE, Assigned(address, card), attributes)
+
+
+def unassign(it: Assigned) -> None:
+    """Raises OSError."""
+    _change(_RTM_DELADDR, 0, it, {})
+
+
+def has_link(card: int) -> bool:
+    return bool(_name_if_up(card, _IFF_RUNNING))
+
+
+def _change(kind: int, flags: int, it: Assigned, attributes: dict[int, bytes]) -> None:
+    family = socket.AF_INET6 if it.address.version == 6 else socket.AF_INET
+    body = _ADDRESS.pack(family, it.address.network.prefixlen, 0, 0, it.card)
+    for key, value in {_IFA_LOCAL: it.address.packed, **attributes}.items():
+        body += _ATTRIBUTE.pack(_ATTRIBUTE.size + len(value), key) + value
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
+        kernel.send(_HEADER.pack(_HEADER.size + len(body), kind, flags | _ACKNOWLEDGED_REQUEST, 1, 0) + body)
+        _check(kernel.recv(65536)[_HEADER.size :])
+
+
+def _check(answer: bytes) -> None:
+    if number := -struct.unpack_from("=i", answer)[0]:
+        raise OSError(number, os.strerror(number))
 
 
 def own_addresses() -> list[OwnAddress]:
@@ -92,7 +152,9 @@ def _dump() -> Iterator[bytes]:
         kernel.send(_HEADER.pack(size, _RTM_GETADDR, _DUMP_REQUEST, 1, 0) + bytes(_ADDRESS.size))
         while True:
             for kind, message in _records(kernel.recv(65536), _HEADER):
-                if kind != _RTM_NEWADDR:  # the end, or an error
+                if kind == _ERROR:
+                    _check(message)
+                if kind != _RTM_NEWADDR:
                     return
                 yield message
 
@@ -124,9 +186,9 @@ def _parse(message: bytes) -> OwnAddress | None:
     )
 
 
-def _name_if_up(index: int) -> str:
+def _name_if_up(index: int, flag: int = _IFF_UP) -> str:
     with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:  # it may just have gone
         name = socket.if_indextoname(index)
         answer = fcntl.ioctl(sock, _SIOCGIFFLAGS, os.fsencode(name).ljust(40, b"\0"))
-        return name if struct.unpack_from("=H", answer, 16)[0] & _IFF_UP else ""
+        return name if struct.unpack_from("=H", answer, 16)[0] & flag else ""
     return ""

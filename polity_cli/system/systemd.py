@@ -4,7 +4,7 @@ import os
 import re
 import socket
 import subprocess
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -13,6 +13,18 @@ from polity_cli.errors import Unfit
 _PROPERTIES = ("LoadState", "SubState", "MainPID", "UnitFileState", "ExecStart", "User")
 _TIMEOUT_S = 120
 """Longer than systemd itself waits for a unit to stop."""
+FOLDER = "/etc/systemd/system"
+_COMMAND = re.compile(r"argv\[\]=(.*?) ; ignore_errors=(\w+) ; .*? ; code=(\S+) ; status=(\d+)", re.DOTALL)
+
+State = dict[str, str]
+"""The properties of a unit."""
+
+
+class Command(NamedTuple):
+    """A line of ExecStart= or the like, without its quotes. `has_succeeded` is about the unit's last run."""
+
+    line: str
+    has_succeeded: bool
 
 
 class Unit(NamedTuple):
@@ -52,13 +64,54 @@ def find_unit(name: str) -> Unit | None:
     return None
 
 
-def show(names: Sequence[str], properties: Collection[str]) -> list[dict[str, str]]:
+def show(names: Sequence[str], properties: Collection[str]) -> list[State]:
     """Return these properties of each unit, with "" for those that a unit lacks. Raises Unfit."""
-    blocks = systemctl("show", f"--property=Id,{','.join(properties)}", "--", *names).split("\n\n")
+    if not names:
+        return []
+    output = systemctl("show", f"--property=Id,{','.join(properties)}", "--", *names)
+    output = _COMMAND.sub(lambda found: found[0].replace("\n", " "), output)
+    states = []
+    for block in output.split("\n\n"):
+        states.append(state := dict.fromkeys(properties, ""))
+        for key, _, value in (line.partition("=") for line in block.split("\n") if line):
+            state[key] = f"{state[key]} {value}" if state.get(key) else value  # each command has a line
+    return states
+
+
+def closure(names: Iterable[str], relations: Collection[str], more: Collection[str] = ()) -> dict[str, State]:
+    """These units, and all that chains of these relations lead to, with `more` properties. Raises Unfit."""
+    found, new = dict[str, State](), sorted(names)
+    while new:
+        found |= zip(new, states := show(new, [*relations, *more]), strict=True)
+        new = sorted(
+            {it for state in states for key in relations for it in names_in(state[key])} - found.keys()
+        )
+    return found
+
+
+def commands_in(value: str) -> list[Command]:
     return [
-        dict.fromkeys(properties, "") | dict(line.partition("=")[::2] for line in block.splitlines())
-        for block in blocks
+        Command(line, code == "exited" and (status == "0" or ignores_errors == "yes"))
+        for line, ignores_errors, code, status in _COMMAND.findall(value)
     ]
+
+
+def settings(unit: str, section: str) -> list[tuple[str, str]]:
+    """The keys and values of a section, as a unit's files have them (systemd.syntax(7)). Raises Unfit."""
+    text = re.sub(r"(?m)^[ \t]*[#;].*\n", "", systemctl("cat", "--", unit))
+    found, current = [], ""
+    for line in map(str.strip, text.replace("\\\n", " ").split("\n")):
+        if line.startswith("["):
+            current = line
+        elif current == f"[{section}]" and "=" in line:
+            key, _, value = line.partition("=")
+            found.append((key.strip(), value.strip()))
+    return found
+
+
+def unit_folder(wanted: str) -> str:
+    """Return `wanted` if systemd reads units there, and else the administrator's folder. Raises Unfit."""
+    return wanted if wanted in systemctl("show", "--property=UnitPath", "--value").split() else FOLDER
 
 
 def names_in(value: str) -> list[str]:
@@ -74,20 +127,21 @@ def notify(address: str, state: str) -> None:
 
 def systemctl(*words: str) -> str:
     """Run systemctl and return its output. Raises Unfit."""
-    return _run("systemctl", *words)
+    return run("systemctl", *words)
 
 
 def journal(unit: str) -> list[str]:
     """Return the last lines that a unit has logged since the boot; none if this user cannot read them."""
     with suppress(Unfit):
-        return _run("journalctl", "--unit", unit, "--boot", "--lines=40", "--output=cat", "-q").splitlines()
+        return run("journalctl", "--unit", unit, "--boot", "--lines=40", "--output=cat", "-q").splitlines()
     return []
 
 
-def _run(*words: str) -> str:
+def run(*words: str, timeout_s: float | None = _TIMEOUT_S) -> str:
+    """Run a program and return its output. Raises Unfit."""
     try:
         done = subprocess.run(
-            words, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", timeout=_TIMEOUT_S
+            words, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", timeout=timeout_s
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise Unfit(f"`{' '.join(words)}` failed: {error}") from None

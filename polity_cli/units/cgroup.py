@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from polity_cli.system import processes
 
+STOP_VARIABLE = "SERVICE_RESULT"
 _MOUNTS = ("/sys/fs/cgroup", "/sys/fs/cgroup/systemd")
 """Where systemd keeps its groups: with version 2 of cgroups, and with version 1."""
 
@@ -27,11 +28,20 @@ def processes_in(groups: Iterable[str]) -> set[int]:
     return found
 
 
-def send(groups: Iterable[str], number: int) -> None:
-    """Send a signal to each process once. KILL also reaches those that are forked meanwhile."""
-    groups, done = list(groups), {0}  # 0 stands for a process that this PID namespace cannot see
-    while new := processes_in(groups) - done:
-        processes.signal_all(new, number)
-        done |= new
-        if number != signal.SIGKILL:
-            break
+def kill(groups: Iterable[str]) -> set[int]:
+    """Kill the processes, also those that are forked meanwhile, but no stop command. Returns the killed."""
+    groups, killed = list(groups), set[int]()
+    # 0 stands for a process that this PID namespace cannot see.
+    while new := {pid for pid in processes_in(groups) - killed - {0} if not is_stop_command(pid)}:
+        processes.signal_all(new, signal.SIGKILL)
+        killed |= new
+    return killed
+
+
+def is_stop_command(pid: int) -> bool:
+    """Only ExecStop= and ExecStopPost= get this variable (systemd.exec(5)). Each leads its own session."""
+    for member in (pid, processes.session_of(pid)):
+        with suppress(OSError), open(f"/proc/{member}/environ", "rb") as file:
+            if f"\0{STOP_VARIABLE}=".encode() in b"\0" + file.read():
+                return True
+    return False

@@ -1,105 +1,198 @@
-"""The process of a tie's own unit: it stands by, runs the unit for a term, and stands by again at once."""
+"""The process of a tie's own unit: it stands by, runs the members for a term, and stands by again at once.
 
-import os
+It stands by only while no member is on its node, and the node is fit to run them.
+"""
+
 from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
+from logging import DEBUG, ERROR, INFO, WARNING
 
-from polity_cli.client.client import Client
 from polity_cli.config.settings import Settings
-from polity_cli.errors import BadInput, PolityError, Unfit
+from polity_cli.errors import NotFounded, PolityError, Unfit
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import Job
+from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.run.lifecycle import Ended, Run, Work
-from polity_cli.system import processes, systemd
+from polity_cli.run.unfit import UnfitStandby
+from polity_cli.run.work_lock import WorkLock
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.units.group import PATIENCE_S, Group
-from polity_cli.units.term import STOPPED, Term
-from polity_cli.units.tie import Tie
+from polity_cli.units.custody import RETRY_S, Custody, Node
+from polity_cli.units.definition import Fence
+from polity_cli.units.term import Term
 from polity_cli.voter.run_locks import showing_command
 
+# `add` and `doctor` read these words in the supervisor's status, also across versions. They must not change.
 RUNS = "runs"
-"""The first word of the supervisor's status in systemd while its node holds the role."""
+"""The first word while its node holds the role and the lock."""
 STANDS_BY = "standing by"
-"""The first words of that status once a quorum has named another holder, or a reason to wait."""
+"""The first words once a quorum has named another holder, or a reason to wait."""
+UNFIT = "does not stand by"
+BLOCKED = "blocked"
 WAS_STOPPED = "was stopped, so this node does not stand by until `systemctl start` or a boot"
-"""The last words of that status after a stop of the unit, by a user or by a unit that it requires."""
-_LOOK_FOR_START_S = 1.0
-"""How soon a node stands by again after `systemctl start`. Each look costs a process."""
+"""The last words after a person has stopped a member, or a unit that a member requires."""
+_PATROL_S = 2.0
+"""How soon a standby finds a member that somebody has started. Each look costs a process."""
 
 
 class Supervisor(Frontend, Work):
-    """Raises BadInput unless systemd has started this process as the supervisor of the job's unit."""
-
-    def __init__(self, job: Job, load_settings: Callable[[], Settings], stop: Stop) -> None:
-        super().__init__(stop)
-        self._job = job
+    def __init__(self, node: Node, load_settings: Callable[[], Settings]) -> None:
+        super().__init__(node.ending)
+        self._node = node
         self._load_settings = load_settings
-        self._group = Group(Tie(job.unit))
-        address = os.environ.pop("NOTIFY_SOCKET", "")  # it is not for the checks, nor for `systemctl`
-        if not address or os.environ.get("RUNTIME_DIRECTORY") != self._group.tie.runtime_folder:
-            raise BadInput("only systemd may start this command", hint="use `polity service add`")
-        self._notify = partial(systemd.notify, address)
-        self._has_ended = False
-        """Whether no process of the unit is left."""
+        self._unfit = UnfitStandby(self)
+        self._status = self._noted = ""
+        self._timeout_s = 0
+        self._term: Term | None = None
+        self._patrolled = Stop()
 
     def serve(self) -> None:
-        """Work until the stop is set. Raises PolityError."""
-        with closing(Client(self._load_settings())) as client:
-            self._end_unit(PATIENCE_S)
-            while not self.stop.is_set():
-                run = Run(self._job, self, client, self, self._load_settings)
-                try:
-                    with closing(run):
-                        ended = run.execute()
-                except PolityError:
-                    if self.stop.is_set():
-                        return
-                    raise
-                self._end_unit(0)
-                if ended._replace(may_run_on=False) == STOPPED and not self.stop.is_set():
+        """Work until the node's `ending` is set. Raises PolityError, also if a member is still here then."""
+        node = self._node
+        with node.ending.waking(node.waker.wake):
+            self._clear()
+            while self._wait_until_fit():
+                term = self._stand_by()
+                if term is None or not term.is_clear:
+                    self._clear()
+                node.group.tidy_up()
+                self._note("")
+                if term is not None and term.was_stopped:
                     self._wait_for_start()
 
+    def _clear(self) -> None:
+        """End what is here without a term, and then free any lock that this node has."""
+        node = self._node
+        lock = self._end_members()
+        while True:
+            try:
+                with suppress(NotFounded):
+                    lock.clear()
+                return
+            except PolityError as error:
+                self._show(f"waits for the voters: {error}", level=INFO)
+            self._rest()
+            if node.ending.is_set():
+                return
+
+    def _end_members(self) -> WorkLock:
+        node, claim = self._node, self._node.watchdog.claim
+        custody = Custody(node, claim.timeout_s if claim else 0)
+        # With a claim, the earlier supervisor has died at work, and the reset is near.
+        if not custody.end(boottime_s() + (0 if claim else node.job.bounds.longest_s), self._on_blocked):
+            raise self._still_here()
+        node.group.tidy_up()
+        return custody.lock
+
+    def _wait_until_fit(self) -> bool:
+        """Returns False if the supervisor must end."""
+        while not self._node.ending.is_set():
+            try:
+                self._timeout_s = self._check_fit()
+                break
+            except Unfit as error:
+                self._show(f"{UNFIT}: {error}; {error.hint}", level=WARNING)
+                self._note(str(error))
+                self._rest()
+        self._note("")
+        return not self._node.ending.is_set()
+
+    def _check_fit(self) -> int:
+        """Return the time-out of the watchdog device, or 0 if the tie needs none. Raises Unfit."""
+        self._node.group.check_cards()
+        return self._node.watchdog.timeout_s() if self._node.definition.fence == Fence.WATCHDOG else 0
+
+    def _stand_by(self) -> Term | None:
+        """Returns when a term is over, or with None when this node must stand by no longer."""
+        node = self._node
+        self.stop, self._patrolled, self._term = Stop(node.ending), Stop(node.ending), None
+        node.in_background("patrol", partial(self._patrol, self.stop, self._patrolled))
+        try:
+            with closing(Run(node.job, self, node.client, self, self._load_settings)) as run:
+                ended = run.execute()
+        except PolityError:
+            if not self.stop.is_set():
+                raise
+            return None
+        finally:
+            self._patrolled.set()
+        if ended.may_run_on:
+            raise self._still_here()
+        return self._term
+
+    def _patrol(self, standing_by: Stop, over: Stop) -> None:
+        with suppress(Unfit):
+            while not over.wait(_PATROL_S) and self._check_fit() == self._timeout_s:
+                if (stray := self._node.group.find_stray(over)) and not over.is_set():
+                    self._report_stray(stray)
+                    break
+        if not over.is_set():
+            standing_by.set()
+
     def run(self, held: HeldRole) -> Ended:
-        self._show(f"{RUNS} {self._job.unit} for {held.job.role} (term {held.tenure.term})")
-        term = Term(held, self._group, self._notify, self.stop)
+        node, tenure = self._node, f"{held.job.role} (term {held.tenure.term})"
+        # Members may outlive this process, so the next run here must not take them for ended.
+        held.note_survivors()
+        term = self._term = Term(held, node, Custody(node, self._timeout_s))
+        lock = term.take_lock(self.stop, lambda why: self._show(f"holds {tenure}, but {why}", level=INFO))
+        if isinstance(lock, Ended):
+            return lock
+        self._patrolled.set()
+        self._show(f"{RUNS} {node.definition.text} for {tenure}")
         with showing_command(held.lock.name, held.tenure.term):
-            ended = term.run()
-        self._has_ended = term.has_ended
-        self._show(f"has stopped {self._job.unit}")
+            ended = term.run(lock, self._on_blocked)
+        if not ended.may_run_on:
+            self._show(f"has stopped {node.definition.text}")
         return ended
 
     def report(self, text: str, *, hint: str = "", is_urgent: bool = False) -> None:
         (logger.warning if is_urgent else logger.info)("%s%s", text, hint and f"; {hint}")
         self._show(text)
 
-    def _end_unit(self, patience_s: float) -> None:
-        """A node must not stand by while it runs the unit: it would give the role back as released."""
-        while not self._has_ended and not self.stop.is_set():
-            self._has_ended = self._group.end(boottime_s() + patience_s)
-            if not self._has_ended:
-                left = processes.describe(self._group.survivors()) or "systemd does not report its end"
-                self.report(f"cannot end {self._job.unit}: {left}", is_urgent=True)
-                patience_s = PATIENCE_S
-        if self._has_ended:  # not in the term, where the successor would wait for it
-            self._group.reset_failed()
-
     def _wait_for_start(self) -> None:
-        """After `systemctl stop`, the unit stays stopped on this node until it is asked to start."""
-        text = f"{self._job.unit} {WAS_STOPPED}"
-        self._show(text)
-        while not self.stop.is_set():
-            with suppress(Unfit):
-                if self._group.was_asked_to_start():
-                    return
-            if not self.stop.wait(_LOOK_FOR_START_S) and text:  # a shutdown needs no such message
+        """After `systemctl stop`, the members stay stopped on this node until one is asked to start."""
+        self._show(text := f"{self._node.definition.text} {WAS_STOPPED}")
+        while not (self._node.ending.is_set() or self._node.group.was_asked_to_start()):
+            self._rest()
+            if text and not self._node.ending.is_set():  # a shutdown needs no such message
                 logger.warning("%s", text)
                 text = ""
 
-    def _show(self, status: str) -> None:
-        """Set the line that `systemctl status` shows."""
-        with suppress(OSError):
-            self._notify(f"STATUS={' '.join(status.split())}")
+    def _rest(self) -> None:
+        """A node that does not stand by must not run a member either."""
+        node = self._node
+        if not node.ending.wait(RETRY_S) and (stray := node.group.find_stray(node.ending)):
+            self._report_stray(stray)
+            self._end_members()
+
+    def _report_stray(self, found: str) -> None:
+        text = f"{found}, although this node does not hold {self._node.job.role}"
+        logger.error("%s. Stopping it", text)
+        self._node.group.note_stray(text)
+
+    def _on_blocked(self, left: str) -> None:
+        self._show(f"{BLOCKED}: {left}", level=ERROR)
+        self._note(left)
+
+    def _still_here(self) -> Unfit:
+        return Unfit(f"{self._node.definition.text} may still be on this node: {self._noted}")
+
+    def _note(self, why: str) -> None:
+        """Tell `polity status` why this node does not stand by; "" if it does."""
+        earlier, self._noted = self._noted, why
+        if why or self._unfit.is_noted:
+            with suppress(PolityError), self._node.client.session(limit_s=QUERY_TIMEOUT_S) as session:
+                if why != earlier or not why:
+                    self._unfit.withdraw(session)
+                if why:
+                    self._unfit.on_unfit(session, self._node.job, why)
+
+    def _show(self, status: str, level: int = DEBUG) -> None:
+        """Set the line that `systemctl status` shows, and log it if it is new."""
+        if status != self._status:
+            self._status = status
+            logger.log(level, "%s", status)
+            with suppress(OSError):
+                self._node.notify(f"STATUS={' '.join(status.split())}")

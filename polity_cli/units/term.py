@@ -1,123 +1,149 @@
-"""Runs a unit for one term: for as long as a quorum confirms that this node holds the role.
+"""Runs the members of a tie for one term of its role, in the order that keeps their work on one node.
 
-The limits are those of a command (`run/holder.py`): the stop begins `grace_s` after the last confirmation at
-the latest, and KILL follows `kill_grace_s` after that time. A stop that begins earlier has the rest of the
-grace too, because a database needs it. systemd takes the place of the watchdog process (`tie.py`).
+1. No member is here (`supervisor.py`), and the role is won. Win the work lock, and check the role again.
+2. Arm the watchdog device. Only then allow the first member to start.
+3. When the role or the lock is lost, or a member fails: stop the members in reverse order.
+4. Check that each member is gone. Until then keep the lock, and keep trying (`custody.py`).
+5. Disarm, which needs no quorum. Then give back the lock, and the role.
+
+So while a quorum confirms the lock, a stop may take as long as it needs, and resets nothing if it fails.
 """
 
 import os
-import re
 import signal
 from collections.abc import Callable
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, nullcontext, suppress
 from functools import partial
+from math import inf
 
+from polity_cli.errors import PolityError, Unfit
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.holder import Order
+from polity_cli.run.holder import Holder, Order
 from polity_cli.run.lifecycle import Ended
 from polity_cli.run.process.checker import Checker
 from polity_cli.run.renewals import Renewals, log_notices
 from polity_cli.run.runner import ROLE_LOST, UNHEALTHY
-from polity_cli.system import files
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
-from polity_cli.units.group import Group
-from polity_cli.units.waker import Waker
+from polity_cli.units.custody import Custody, Node
 
 SHORTEST_LEASE_S = 3
 """systemd's timers may be a quarter of a second late, and its kill takes a shell and `systemctl`."""
-STOPPED = Ended(0, stopped_by=signal.SIGTERM)
+_STOPPED = Ended(0, stopped_by=signal.SIGTERM)
 """The end of a unit that a user or a shutdown has stopped. Its work is not finished."""
-_WATCHDOG_LATE_SHARE = 0.05
-"""For this share of the lease, systemd waits for polity to act on a deadline."""
 
 
 class Term:
-    """`notify` sends a state to systemd, and raises OSError. `stop` asks the supervisor to end."""
+    """Any exception must end this process, so that systemd ends the units."""
 
-    def __init__(self, held: HeldRole, group: Group, notify: Callable[[str], None], stop: Stop) -> None:
+    def __init__(self, held: HeldRole, node: Node, custody: Custody) -> None:
         self._held = held
-        self._group = group
-        self._notify = notify
-        self._stop = stop
-        self._bounds = held.job.bounds
-        self._holder = held.new_holder(self._bounds.longest_s)
-        self.has_ended = True
-        """Whether no process of the unit is left after `run`."""
+        self._node = node
+        self._custody = custody
+        self._holder = held.new_holder(inf)
+        self._renewals = Renewals(held, self._holder, node.waker.wake)
+        self._has_role = True
+        self._expected_s = inf
+        self.was_stopped = False
+        """Whether a person has stopped a member."""
+        self.is_clear = False
+        """Whether the lock was given back."""
 
-    def run(self) -> Ended:
-        """Start the unit, and end it. Any exception must end this process, so that systemd ends the unit."""
-        held, tie = self._held, self._group.tie
-        # The unit may outlive this process for a moment, so the next run here must not take it for ended.
-        held.note_survivors()
-        if self._holder.step(boottime_s()) is not Order.GO_ON:
-            return Ended(ROLE_LOST, lost=self._holder.lost, unstarted=self._holder.lost)
-        self._set_watchdog(self._holder.deadline_s)
-        self._group.list_members()
+    def take_lock(self, stop: Stop, on_wait: Callable[[str], None]) -> HeldRole | Ended:
+        """Take step 1. Returns the lock, or how the term has ended."""
+        node, holder, over = self._node, self._holder, Stop(stop)
+        self._renewals.confirmer.start()
+        taking = node.in_background(
+            "lock", partial(self._custody.lock.take, self._held.job.role, over, on_wait)
+        )
+        while self._renewals.step() is Order.GO_ON and not taking.done():
+            node.waker.sleep_until(holder.wake_s)
+        over.set()
+        if (lock := node.result_of(taking)) and not (holder.lost or stop.is_set()):
+            return lock
+        self._renewals.confirmer.stop()
+        return Ended(ROLE_LOST, lost=holder.lost) if holder.lost else _STOPPED
+
+    def run(self, lock: HeldRole, on_blocked: Callable[[str], None]) -> Ended:
+        """Take steps 2 to 5, except that the caller gives the role back."""
+        holder, definition = self._holder, self._node.definition
         with ExitStack() as undo:
-            files.replace(tie.permit, _environment_file(self._environment()), 0o644)
-            logger.info("%s holds %s (term %d), and starts %s", *self._names, tie.unit)
-            ended = self._hold(undo)
-        os.unlink(tie.permit)
-        kill_at_s = self._holder.kill_at_s
-        with suppress(OSError):  # the earlier time stands
-            self._set_watchdog(kill_at_s)
-        if ended.lost:
-            logger.warning("%s has lost %s (term %d): %s. Stopping %s", *self._names, ended.lost, tie.unit)
-        elif ended.unhealthy:
+            try:
+                self._work(self._custody.hold(lock), undo)
+            except (Unfit, OSError) as error:
+                holder.fail(str(error), boottime_s())
+        ended = _STOPPED
+        if holder.lost:
+            ended = Ended(ROLE_LOST, lost=holder.lost)
+            logger.warning(
+                "%s has lost %s (term %d): %s. Stopping %s", *self._names, ended.lost, definition.text
+            )
+        elif holder.unhealthy:
+            ended = Ended(UNHEALTHY, unhealthy=holder.unhealthy)
             logger.error("%s gives %s (term %d) back: %s", *self._names, ended.unhealthy)
-        self.has_ended = self._group.end(kill_at_s, on_kill=self._stop_watchdog)
-        self._stop_watchdog()
-        if not self.has_ended:
-            return ended._replace(may_run_on=True)
-        with suppress(FileNotFoundError):
-            os.unlink(tie.members_file)
-        unclean = self._group.unclean()
-        for name in unclean:
-            logger.error("%s did not end cleanly: what it set up may remain on %s", name, held.node)
-        return ended._replace(may_run_on=bool(unclean))
+        kill_at_s = holder.kill_at_s if definition.is_plain else boottime_s() + definition.patience_s
+        is_gone = self._custody.end(
+            kill_at_s, partial(self._on_blocked, ended, on_blocked), self._renewals.step
+        )
+        self._renewals.confirmer.stop()
+        if is_gone:
+            with suppress(PolityError):  # the supervisor tries again
+                self._custody.lock.give_back(lock)
+                self.is_clear = True
+        return ended._replace(may_run_on=not is_gone)
 
-    def _hold(self, undo: ExitStack) -> Ended:
-        """Returns when the unit must end, or has ended."""
-        job, holder, over = self._held.job, self._holder, Stop()
-        waker = undo.enter_context(closing(Waker()))
-        undo.enter_context(self._stop.waking(waker.wake))
-        checker = None
-        if job.health is not None:
-            checker = Checker(job.health, self._environment())
+    def _work(self, lock: Holder, undo: ExitStack) -> None:
+        """Returns when the members must stop. Raises Unfit, OSError."""
+        node, job, holder = self._node, self._held.job, self._holder
+        self._custody.arm(lock)
+        if not self._may_go_on(lock):
+            return
+        units = node.group.start(self._environment())
+        units.add_done_callback(node.waker.wake)
+        holder.on_start(boottime_s())
+        logger.info("%s holds %s (term %d), and starts %s", *self._names, node.definition.text)
+        if checker := job.health and Checker(job.health, self._environment()):
             undo.callback(run_in_thread, "polity checker", partial(os.waitpid, checker.pid, 0))
             undo.callback(checker.close)
-        renewals = Renewals(self._held, holder, waker.wake)
-        renewals.confirmer.start()
-        undo.callback(renewals.confirmer.stop)
-        undo.callback(over.set)
-        unit = run_in_thread("polity unit", partial(self._group.run, over))
-        unit.add_done_callback(waker.wake)
-        holder.on_start(boottime_s())
-        while renewals.step() is Order.GO_ON:
-            with suppress(OSError):  # the earlier time stands
-                self._set_watchdog(holder.deadline_s)
+        while self._may_go_on(lock):
             log_notices(holder)
-            if self._stop.is_set() or (unit.done() and not unit.result()):
+            if node.ending.is_set() or (units.done() and not units.result()):
+                self.was_stopped = True
                 holder.stop(boottime_s())
-            elif unit.done():
-                holder.fail(unit.result(), boottime_s())
-            elif waker.sleep_until(holder.wake_s, *([checker.results] if checker else [])) and checker:
-                holder.on_checks(checker.read(), boottime_s())
-        if holder.lost:
-            return Ended(ROLE_LOST, lost=holder.lost)
-        return Ended(UNHEALTHY, unhealthy=holder.unhealthy) if holder.unhealthy else STOPPED
+            elif units.done():
+                holder.fail(units.result(), boottime_s())
+            else:
+                sources = [checker.results] if checker else []
+                if node.waker.sleep_until(min(holder.wake_s, lock.wake_s), *sources) and checker:
+                    holder.on_checks(checker.read(), boottime_s())
 
-    def _set_watchdog(self, at_s: float) -> None:
-        """Have systemd kill this process soon after this time. Raises OSError."""
-        left_s = at_s + _WATCHDOG_LATE_SHARE * self._bounds.lease_s - boottime_s()
-        self._notify(f"WATCHDOG_USEC={max(1, int(left_s * 1e6))}")
+    def _may_go_on(self, lock: Holder) -> bool:
+        if self._renewals.step() is not Order.GO_ON:
+            return False
+        self._expect_life(lock)
+        self._custody.step(is_working=True)
+        self._expect_life(lock)
+        if lock.lost:
+            self._holder.lose(f"its work lock is lost: {lock.lost}", boottime_s())
+        return not lock.lost
 
-    def _stop_watchdog(self) -> None:
-        with suppress(OSError):  # systemd then restarts the supervisor
-            self._notify("WATCHDOG_USEC=0")
+    def _expect_life(self, lock: Holder) -> None:
+        """Nothing starts without systemd's watchdog. Later, the earlier time stands after an error."""
+        if (at_s := min(self._holder.deadline_s, lock.deadline_s)) != self._expected_s:
+            with suppress(OSError) if self._expected_s < inf else nullcontext():
+                self._node.expect_life_by(at_s)
+                self._expected_s = at_s
+
+    def _on_blocked(self, ended: Ended, report: Callable[[str], None], left: str) -> None:
+        """The role goes back early, because a node that holds it seems to do its work."""
+        report(left)
+        self._renewals.confirmer.stop()
+        if self._has_role:
+            with suppress(PolityError):
+                self._held.give_back(released=False, reason=ended.reason)
+                self._has_role = False
 
     @property
     def _names(self) -> tuple[str, str, int]:
@@ -127,9 +153,3 @@ class Term:
         node, role, term = self._names
         seat = self._held.job.seat
         return {"POLITY_ROLE": role, "POLITY_NODE": node, "POLITY_TERM": str(term), "POLITY_SEAT": str(seat)}
-
-
-def _environment_file(variables: dict[str, str]) -> bytes:
-    """The content for EnvironmentFile=, see systemd.exec(5)."""
-    escaped = partial(re.sub, r'["\\`$]', r"\\\g<0>")
-    return "".join(f'{name}="{escaped(value)}"\n' for name, value in variables.items()).encode()

@@ -1,50 +1,82 @@
-"""The files that tie a unit to a role, and the part of the safety that they leave to systemd.
+"""The files that tie units to a role, and the part of the safety that they leave to systemd.
 
 - The *supervisor* is a unit of polity's own, which stands by for the role on each node (`supervisor.py`).
-- The *permit* is a file that exists only while the node may run the unit. A drop-in makes it a condition of
-  the unit and of its sockets, so any start without the role succeeds and does nothing.
-- The unit is bound to the supervisor. If the supervisor dies or misses its watchdog's time, systemd stops the
-  unit, and the supervisor's ExecStopPost= kills what is left, whatever the unit says about its own stop.
+- The *permit* is a file that exists only while the node may run the members. A drop-in makes it a condition
+  of each named unit, of its sockets and of the check of its disk. So a start without the role does nothing.
+- Services are bound to the supervisor. If the supervisor dies or misses its watchdog's time, its
+  ExecStopPost= removes the addresses and kills the services' processes. The next supervisor ends and checks
+  the rest.
+- Mounts have no order with the supervisor, which would make a cycle with local-fs.target.
 """
 
 import os
 import re
-from collections.abc import Iterable, Sequence
+import sys
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.errors import BadInput
+from polity_cli.system.systemd import FOLDER
+from polity_cli.units import cgroup, watchdog, watchdog_owner
+from polity_cli.units.definition import Definition, Fence, is_mount
 
-FOLDER = "/etc/systemd/system"
+LASTING_FOLDER = "/usr/local/lib/systemd/system"
+"""`systemctl revert` deletes drop-ins in /etc, but not here."""
+OWNER_FILE = f"{FOLDER}/{watchdog.UNIT}"
+_HEAD = "# Written by `polity service add`. `polity service remove` deletes it.\n"
 DROP_IN = "zz-polity.conf"
 """systemd reads drop-ins in the order of their names, and the last one wins."""
 _SUPERVISOR = "polity-service@"
 _LONGEST_NAME = 255 - len(f"{_SUPERVISOR}.d")
-_OTHER_TYPES = ("socket", "target", "device", "mount", "automount", "swap", "timer", "path", "slice", "scope")
+_OTHER_TYPES = ("socket", "target", "device", "automount", "swap", "timer", "path", "slice", "scope")
+
+
+def unit_named(name: str) -> str:
+    """The whole name of a unit as a user types it. Raises BadInput."""
+    unit = name if name.endswith((".service", ".mount")) else f"{name}.service"
+    if not re.fullmatch(r"[\w:.\\-]+(@[\w:.\\@-]*)?\.(service|mount)", unit, re.ASCII):
+        hint = (
+            "the mount at /srv/data is srv-data.mount"
+            if "/" in name
+            else "`systemctl list-unit-files` has the names"
+        )
+        raise BadInput(f"{name!r} is no name of a unit", hint=hint)
+    if len(unit.removesuffix(".service") + ".service") > _LONGEST_NAME:
+        raise BadInput(f"the name of the unit has over {_LONGEST_NAME} characters", hint="rename the unit")
+    if "." in name and name.rpartition(".")[2] in _OTHER_TYPES:
+        raise BadInput(
+            f"{name} is no service and no mount",
+            hint="name the service: its sockets, and units bound to it, follow it",
+        )
+    if unit.partition("@")[2] == ".service":
+        raise BadInput(f"{unit} is a template", hint="name one of its instances, after the @")
+    return unit
+
+
+class Traits(NamedTuple):
+    """What the files of a tie depend on, for one named unit. `gated` are units that need the permit too."""
+
+    is_oneshot: bool = False
+    gated: Sequence[str] = ()
+    uses_docker: bool = False
 
 
 class Tie(NamedTuple):
-    """The names and paths that belong to a unit, such as web.service."""
+    """The names and paths of a tie. `unit` is what follows the @ in the name of its supervisor."""
 
     unit: str
 
     @staticmethod
     def of(name: str) -> "Tie":
-        """The tie of a unit as a user names it. Raises BadInput."""
-        unit = name if name.endswith(".service") else f"{name}.service"
-        if not re.fullmatch(r"[\w:.\\-]+(@[\w:.\\@-]*)?\.service", unit, re.ASCII):
-            raise BadInput(f"{name!r} is no name of a unit", hint="`systemctl list-unit-files` has the names")
-        if len(unit) > _LONGEST_NAME:
-            raise BadInput(
-                f"the name of the unit has over {_LONGEST_NAME} characters", hint="rename the unit"
-            )
-        if "." in name and name.rpartition(".")[2] in _OTHER_TYPES:
-            raise BadInput(
-                f"{name} is no service",
-                hint="name the service: its sockets, and units bound to it, follow it",
-            )
-        if unit.partition("@")[2] == ".service":
-            raise BadInput(f"{unit} is a template", hint="name one of its instances, after the @")
-        return Tie(unit)
+        """The tie that is named after this unit. Raises BadInput."""
+        return Tie(f"{unit_named(name).removesuffix('.service')}.service")
+
+    @staticmethod
+    def named_after(definition: Definition) -> "Tie":
+        """Its last service names a tie, or else its last mount, or else its first address."""
+        units = definition.services or definition.mounts
+        return Tie.of(units[-1] if units else definition.addresses[0].partition("/")[0])
 
     @staticmethod
     def all() -> list["Tie"]:
@@ -80,42 +112,100 @@ class Tie(NamedTuple):
         return f"{self.runtime_folder}/units"
 
     @property
+    def unblock_file(self) -> str:
+        """Tells the supervisor of `polity service unblock` on its own node."""
+        return f"{self.runtime_folder}/unblock"
+
+    @property
+    def stray_file(self) -> str:
+        """Says what the supervisor has last found on its node without the role."""
+        return f"{self.runtime_folder}/stray"
+
+    def _arguments(self) -> tuple[list[str], list[str]]:
+        """The options and the units in the supervisor's command, which is the one record of a tie."""
+        words = words_of(read(self.supervisor_file).partition("\nExecStart=")[2].partition("\n")[0])
+        if "--" not in words:
+            return [], [self.unit]
+        return [it for it in words[: words.index("--")] if it.startswith("--")], words[
+            words.index("--") + 1 :
+        ]
+
+    def options(self) -> list[str]:
+        return self._arguments()[0]
+
+    def definition(self) -> Definition:
+        options, units = self._arguments()
+        pairs = [option.partition("=")[::2] for option in options]
+        given, addresses = dict(pairs), tuple(value for name, value in pairs if name == "--ip")
+        timeout_s = float(given["--stop-timeout"]) if "--stop-timeout" in given else None
+        return Definition(
+            given.get("--role", self.stem), tuple(units), addresses, given.get("--fence"), timeout_s
+        )
+
+    @property
     def condition(self) -> str:
         return f"ConditionPathExists={self.permit}\n"
 
     def files(
-        self, command: Sequence[str], sockets: Sequence[str], *, kill_grace_s: float, is_oneshot: bool
+        self,
+        definition: Definition,
+        traits: Mapping[str, Traits],
+        command: Sequence[str],
+        *,
+        kill_grace_s: float,
+        folder: str,
     ) -> dict[str, str]:
-        """The text of each file by its path. `command` starts the supervisor."""
-        head = "# Written by `polity service add`. `polity service remove` deletes it.\n"
-        return {
-            self.supervisor_file: head + self._supervisor_text(command, kill_grace_s),
-            drop_in_of(self.unit): head + self._drop_in_text(sockets, is_oneshot),
-            **{drop_in_of(socket): f"{head}[Unit]\n{self.condition}" for socket in sockets},
-        }
+        """The text of each file by its path. `command` starts the supervisor. Drop-ins go into `folder`."""
+        uses_docker = any(it.uses_docker for it in traits.values())
+        found = {self.supervisor_file: self._supervisor_text(definition, command, kill_grace_s, uses_docker)}
+        for unit, its in traits.items():
+            found[drop_in_of(unit, folder)] = self._drop_in_text(definition, unit, its)
+            found |= {drop_in_of(other, folder): f"[Unit]\n{self.condition}" for other in its.gated}
+        if definition.fence == Fence.WATCHDOG:
+            found[OWNER_FILE] = _owner_text()
+        return {path: _HEAD + text for path, text in found.items()}
 
-    def _supervisor_text(self, command: Sequence[str], kill_grace_s: float) -> str:
+    def _last_resort(self, definition: Definition, kill_grace_s: float) -> str:
+        """Python would start too slowly. Like `cgroup.kill`, this spares stop commands."""
+        flushes = "".join(f"ip address flush to {it.partition('/')[0]}; " for it in definition.addresses)
         # Without a permit the supervisor had begun the stop, so the time for it may be over.
-        last_resort = (
-            f"cd {self.runtime_folder}; test -e units || exit 0; units=$(cat units); "
+        return (
+            f"{flushes}cd {self.runtime_folder}; test -s units || exit 0; units=$(cat units); "
             f"test -e permit && rm permit && timeout {kill_grace_s:g} systemctl stop -- $units; "
-            "systemctl kill --signal=KILL -- $units; systemctl stop --no-block -- $units"
+            "systemctl kill --kill-who=main --signal=KILL -- $units 2>/dev/null & "
+            f"groups=$(systemctl show --value -p ControlGroup -- $units | "
+            f"sed -n 's,^/.,{cgroup.mount()}&,p'); "
+            "for _ in ${groups:+1 2 3}; do find $groups -name cgroup.procs -exec cat {} + | "
+            f"sed 's,.*,/proc/&/environ,' | xargs -r grep -Lz ^{cgroup.STOP_VARIABLE}= | cut -d/ -f3 | "
+            "while read -r pid; do kill -9 $pid; done; done 2>/dev/null; wait; "
+            "systemctl stop --no-block --job-mode=ignore-dependencies -- $units"
         )
+
+    def _supervisor_text(
+        self, definition: Definition, command: Sequence[str], kill_grace_s: float, uses_docker: bool
+    ) -> str:
+        more = "".join(
+            f"{'After' if unit in definition.before_mounts else 'Before'}={unit}\n"
+            for unit in definition.services
+        )
+        if definition.fence == Fence.WATCHDOG:
+            more += f"Wants={watchdog.UNIT}\nAfter={watchdog.UNIT}\n"
+        if uses_docker:  # only the engine can tell that a container is gone
+            more += "Wants=docker.service\nAfter=docker.service\n"
         return f"""[Unit]
 Description=polity: runs {self.stem} while this node holds its role
-# At a shutdown the unit stops first, and then the role is given back while Serf still runs.
+# At a shutdown the services stop first, and then the role is given back while Serf still runs.
 After=serf.service polity.service
-Before={self.unit}
-ConditionFileIsExecutable={command[0].replace("%", "%%")}
+{more}ConditionFileIsExecutable={command[0].replace("%", "%%")}
 StartLimitIntervalSec=0
 
 [Service]
 Type=exec
 ExecStart={command_line(command)}
-# polity sets systemd's watchdog to the end of its lease. If polity hangs or dies, systemd ends the unit.
+# polity sets systemd's watchdog to the end of its lease. If polity hangs or dies, systemd ends the services.
 NotifyAccess=main
 WatchdogSignal=SIGKILL
-ExecStopPost=-{command_line(["/bin/sh", "-c", last_resort])}
+ExecStopPost=-{command_line(["/bin/sh", "-c", self._last_resort(definition, kill_grace_s)])}
 # A health check that cannot be killed must not delay that.
 KillMode=process
 RuntimeDirectory={self.runtime_folder.removeprefix("/run/")}
@@ -127,29 +217,71 @@ RestartSec=1
 WantedBy=multi-user.target
 """
 
-    def _drop_in_text(self, sockets: Sequence[str], is_oneshot: bool) -> str:
-        wants = "".join(f"Wants={socket}\n" for socket in sockets)
+    def _drop_in_text(self, definition: Definition, unit: str, traits: Traits) -> str:
+        if is_mount(unit):
+            return f"[Unit]\n{self.condition}StartLimitIntervalSec=0\n\n[Mount]\nLazyUnmount=no\n"
+        more = "".join(f"After={earlier}\n" for earlier in definition.units[: definition.units.index(unit)])
+        more += "".join(f"Wants={socket}\n" for socket in traits.gated)
+        if unit not in definition.before_mounts:  # systemd would stop those before the supervisor unmounts
+            more += f"BindsTo={self.supervisor}\nAfter={self.supervisor}\n"
         return f"""[Unit]
-{self.condition}BindsTo={self.supervisor}
-After={self.supervisor}
-{wants}StartLimitIntervalSec=0
+{self.condition}{more}StartLimitIntervalSec=0
 
 [Service]
 EnvironmentFile=-{self.permit}
 # A unit that ends by itself waits for a restart that never comes. So polity can tell that from a stop.
-Restart={"on-failure" if is_oneshot else "always"}
+Restart={"on-failure" if traits.is_oneshot else "always"}
 RestartSec=infinity
 RestartPreventExitStatus=
 """
 
 
-def drop_in_of(unit: str) -> str:
-    return f"{FOLDER}/{unit}.d/{DROP_IN}"
+def _owner_text() -> str:
+    return f"""[Unit]
+Description=polity: owns the watchdog device for --fence watchdog
+# While this node works under that fence, a stop of this unit resets the machine.
+RefuseManualStop=yes
+DefaultDependencies=no
+IgnoreOnIsolate=yes
+After=sysinit.target
+StartLimitIntervalSec=0
+
+[Service]
+Type=notify
+ExecStart={command_line([sys.executable, "-P", "-m", watchdog_owner.__name__])}
+RuntimeDirectory={watchdog_owner.FOLDER.removeprefix("/run/")}
+RuntimeDirectoryPreserve=yes
+OOMScoreAdjust=-1000
+Nice=-20
+Restart=always
+"""
+
+
+def drop_in_of(unit: str, folder: str) -> str:
+    return f"{folder}/{unit}.d/{DROP_IN}"
+
+
+def read(path: str) -> str:
+    with suppress(OSError), open(path, "rb") as file:
+        return os.fsdecode(file.read())
+    return ""
 
 
 def command_line(words: Iterable[str]) -> str:
     """Words for ExecStart=, in which systemd expands nothing. See systemd.service(5)."""
     return " ".join(map(_quoted, words))
+
+
+def words_of(line: str) -> list[str]:
+    """The reverse of `command_line`."""
+
+    def plain(found: re.Match[bytes]) -> bytes:
+        return bytes.fromhex(found[1].decode()) if found[1] else found[0][1:]
+
+    words = re.findall(rb'"((?:[^"\\]|\\.)*)"|(\S+)', os.fsencode(line))
+    return [
+        os.fsdecode(bare or re.sub(rb"\\x([0-9a-f]{2})|\\.|%%|\$\$", plain, quoted)) for quoted, bare in words
+    ]
 
 
 def _quoted(word: str) -> str:

@@ -4,6 +4,7 @@ import select
 import socket
 from contextlib import suppress
 
+from polity_cli.system.clock import DAY_S, boottime_s
 from polity_cli.system.timers import Alarm
 
 
@@ -21,7 +22,7 @@ class Waker:
 
     def sleep_until(self, at_s: float, *fds: int) -> set[int]:
         """Sleep until this time, by `boottime_s`, or until any of `fds` is readable. Returns those."""
-        self._alarm.set(at_s)
+        self._alarm.set(min(at_s, boottime_s() + DAY_S))
         ready = select.poll()
         for fd in (self._alarm.fileno(), self._ear.fileno(), *fds):
             ready.register(fd, select.POLLIN)

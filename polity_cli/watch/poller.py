@@ -20,7 +20,7 @@ from polity_cli.client.addresses import Contact
 from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
-from polity_cli.consensus.drain_marks import is_mark
+from polity_cli.consensus.drain_marks import is_reserved
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import Announce
 from polity_cli.consensus.names import as_seen, composed
@@ -222,7 +222,7 @@ class Poller:
 
     def _is_new(self, role: str, term: int) -> bool:
         is_named = bool({composed(role), as_seen(role)} & (self._roles or set()))
-        is_watched = is_named or not (self._roles or is_mark(role))
+        is_watched = is_named or not (self._roles or is_reserved(role))
         return is_watched and term > (self._outbox.last_term(self._outbox.polity, role) or 0)
 
     def _log_failure(self, error: PolityError) -> None:
@@ -255,7 +255,7 @@ def _read_roles(session: Session, roles: frozenset[str] | None, last_term: LastT
     polity = electorate.polity.hex()
     tenures = session.holders(roles, deadline=Deadline(DEFAULT_TIMEOUT_S))
     if roles is None:
-        tenures = {role: tenure for role, tenure in tenures.items() if not is_mark(role)}
+        tenures = {role: tenure for role, tenure in tenures.items() if not is_reserved(role)}
     if not tenures:
         yield Reading(polity, "", 0, None)
     for role, tenure in tenures.items():

@@ -1,0 +1,37 @@
+"""The role of a tie says who *should* run. Its *work lock* says where the work *may still be*.
+
+The lock is an ordinary role, which users can neither list nor change. Its tenure has the mark of a run if the
+lock lapses with its lease. With `--fence manual` the tenure lacks that mark, like a tenure of `--keep`.
+"""
+
+import hashlib
+
+from polity_cli.consensus.names import composed
+from polity_cli.consensus.tenure import MAX_ROLE_BYTES
+from polity_cli.errors import BadInput
+
+PREFIX = "polity:work:"
+LOST_LOCKS = (
+    "A new polity may not know where the work of `polity service add` still is. If nodes share a disk, "
+    "switch off each node on which you cannot see that the disk is unmounted."
+)
+
+
+def lock_of(seat: str) -> str:
+    """The name is ASCII, because other names cost further queries. No role's name starts with a blank."""
+    name = PREFIX + seat
+    if name.isascii() and len(name) <= MAX_ROLE_BYTES:
+        return name
+    return f"{PREFIX} {hashlib.sha256(composed(seat).encode()).hexdigest()}"
+
+
+def check_no_lock(name: str) -> None:
+    if is_lock(name):
+        raise BadInput(
+            f"role names that start with {PREFIX} are reserved",
+            hint="choose another name. For a blocked role, see `polity service unblock --help`",
+        )
+
+
+def is_lock(name: str) -> bool:
+    return name.startswith(PREFIX)

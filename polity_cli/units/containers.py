@@ -1,0 +1,63 @@
+"""Finds the container that a unit starts. A container may live outside of the unit's control group."""
+
+import re
+import shlex
+from contextlib import suppress
+from typing import NamedTuple
+
+from polity_cli.errors import Unfit
+from polity_cli.system import systemd
+from polity_cli.system.systemd import State
+
+_NAME = r"(\w[\w.-]*)(?= |$)"
+_START = re.compile(
+    r"((?:/\S*/)?(?:docker|podman)) (?:container )?"
+    rf"(?:run (?:.*? )??--name[= ]{_NAME}|start (?:-\S+ )*{_NAME})"
+)
+_REVIVING = "always|unless-stopped|on-failure"
+_DOWN = ("created", "configured", "initialized", "exited", "stopped", "dead")
+
+
+class Container(NamedTuple):
+    engine: str
+    name: str
+
+    @staticmethod
+    def of(state: State) -> "Container | None":
+        """None also if the container has no plain name, or if root would ask another engine than the unit."""
+        is_elsewhere = re.search(r"\b(DOCKER|CONTAINER)_(HOST|CONTEXT)=", state["Environment"])
+        for command in systemd.commands_in(state["ExecStart"]):
+            if (found := _START.search(command.line)) and not is_elsewhere:
+                is_rootless = found[1].endswith("podman") and state["User"] not in ("", "root")
+                return None if is_rootless else Container(found[1], found[2] or found[3])
+        return None
+
+    def presence(self) -> str:
+        """Returns "" if the container does not run. Raises Unfit if the engine does not tell."""
+        status = self._inspect("State.Status")
+        return "" if status is None or status in _DOWN else f"the container {self.name} is {status}"
+
+    def end(self, *, kills: bool) -> None:
+        """Raises Unfit."""
+        systemd.run(self.engine, "kill" if kills else "stop", self.name)
+
+    def revival(self, state: State) -> tuple[str, str] | None:
+        """The problem and a hint, if the engine would start the container by itself."""
+        problem = f"the container {self.name} has a restart policy, so its engine may start it on a standby"
+        if re.search(f"--restart[= ]({_REVIVING})", state["ExecStart"]):
+            return problem, f"remove --restart from {state['Id']}"
+        with suppress(Unfit):
+            if re.fullmatch(_REVIVING, self._inspect("HostConfig.RestartPolicy.Name") or ""):
+                update = shlex.join([self.engine, "update", "--restart=no", self.name])
+                return problem, f"run `{update}`, or create the container again without --restart"
+        return None
+
+    def _inspect(self, field: str) -> str | None:
+        try:
+            return systemd.run(
+                self.engine, "container", "inspect", f"--format={{{{.{field}}}}}", self.name
+            ).strip()
+        except Unfit as error:
+            if re.search("no such (container|object)", str(error), re.IGNORECASE):
+                return None
+            raise Unfit(f"{self.engine} does not tell whether {self.name} runs") from error

@@ -1,0 +1,72 @@
+"""What `polity service add` has tied to a role, and the time limits that follow from its fence."""
+
+from enum import StrEnum
+from math import ceil, inf
+from typing import NamedTuple
+
+from polity_cli.run.job import CLOCKS_DIFFER, Bounds
+
+
+class Fence(StrEnum):
+    """What lets another node start while the holder is silent."""
+
+    WATCHDOG = "watchdog"
+    MANUAL = "manual"
+    NONE = "none"
+
+
+class Definition(NamedTuple):
+    """The `addresses` start first, and then the `units` in order. An option that was not given is None."""
+
+    role: str
+    units: tuple[str, ...]
+    addresses: tuple[str, ...] = ()
+    fence: str | None = None
+    stop_timeout_s: float | None = None
+
+    @property
+    def mounts(self) -> list[str]:
+        return [unit for unit in self.units if is_mount(unit)]
+
+    @property
+    def services(self) -> list[str]:
+        return [unit for unit in self.units if not is_mount(unit)]
+
+    @property
+    def before_mounts(self) -> list[str]:
+        """The services that a later mount may need, so that they must outlast it."""
+        return [it for it in self.services if any(map(is_mount, self.units[self.units.index(it) :]))]
+
+    @property
+    def text(self) -> str:
+        return ", ".join((*self.addresses, *self.units))
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether standbys may be of a version that ignores the work lock, and waits only for the role."""
+        return self == Definition(self.role, tuple(self.services[:1]))
+
+    @property
+    def patience_s(self) -> float:
+        """How long a stop may take with a quorum, unless the tie is plain."""
+        return inf if self.stop_timeout_s is None else self.stop_timeout_s
+
+
+def is_mount(unit: str) -> bool:
+    return unit.endswith(".mount")
+
+
+def fenced_bounds(role: Bounds, timeout_s: int) -> Bounds:
+    """The bounds of a work lock on a node whose watchdog device has this time-out.
+
+    After the grace, a stop gets 0.3 of the role's lease, and KILL comes after two thirds of that. The lock
+    outlasts the reset by one more time-out, because the kernel feeds the device when its owner is killed.
+    """
+    stop_s = max(timeout_s, 0.3 * role.lease_s)
+    lease_s = ceil(CLOCKS_DIFFER * (role.grace_s + stop_s + timeout_s))
+    return role._replace(kill_grace_s=2 * stop_s / 3, added_lease_s=max(0, lease_s - role.lease_s))
+
+
+def fed_for_s(lock: Bounds, timeout_s: int) -> float:
+    """How long after a confirmation of the lock the device may be fed."""
+    return lock.lease_s / CLOCKS_DIFFER - 2 * timeout_s

@@ -1,0 +1,148 @@
+"""The members of a tie on this machine: its addresses, its named units, and the units that follow those.
+
+Sockets and units with BindsTo= follow a named unit. Each call of `systemctl` may hang while systemd is busy,
+so the thread that keeps the deadlines uses none of the methods that make such calls.
+"""
+
+import signal
+import threading
+from collections.abc import Iterator
+from contextlib import suppress
+
+from polity_cli.errors import Unfit
+from polity_cli.system import files, processes, systemd
+from polity_cli.system.systemd import State
+from polity_cli.units import cgroup, stop_commands
+from polity_cli.units.addresses import Address
+from polity_cli.units.containers import Container
+from polity_cli.units.definition import Definition, is_mount
+from polity_cli.units.mounts import Mount
+from polity_cli.units.tie import Tie
+
+_PROPERTIES = (
+    *("ActiveState", "SubState", "Job", "MainPID", "ControlGroup", "NRestarts", "FragmentPath", "Where"),
+    *("BoundBy", "TriggeredBy", "Wants", "ActiveEnterTimestampMonotonic", "ConditionTimestampMonotonic"),
+    *("ExecStart", "User", "Environment", *stop_commands.PROPERTIES),
+)
+
+
+class Members:
+    def __init__(self, tie: Tie, definition: Definition) -> None:
+        self.tie = tie
+        self.definition = definition
+        self.addresses = [Address(text) for text in definition.addresses]
+        self.changing_addresses = threading.Lock()
+        """Or the renewal of a lifetime could bring back an address that was just removed."""
+        self.states: dict[str, State] = {}
+        """Of the latest look."""
+        self.stages: list[list[str]] = [[unit] for unit in definition.units]
+        """Each named unit, and then its followers."""
+        self._cgroups: dict[str, str] = {}
+        self._mounts: dict[str, Mount] = {}
+
+    @property
+    def names(self) -> list[str]:
+        return [name for stage in self.stages for name in stage]
+
+    def look(self) -> dict[str, State]:
+        """The state of each unit. Raises Unfit."""
+        while names := self.names:
+            states = self.states = dict(zip(names, systemd.show(names, _PROPERTIES), strict=True))
+            groups = {name: it["ControlGroup"] for name, it in states.items() if not is_mount(name)}
+            self._cgroups = self._cgroups | {name: it for name, it in groups.items() if it not in ("", "/")}
+            self.stages = list(self._stages(states))[::-1]
+            if self.names == names:
+                return states
+        return {}
+
+    def _stages(self, states: dict[str, State]) -> Iterator[list[str]]:
+        """The last stage first, because a unit that follows two named units must stop before both."""
+        seen = set(self.definition.units)
+        for unit in reversed(self.definition.units):
+            stage = [unit]
+            for state in (states[name] for name in stage if name in states):
+                new = sorted({*sockets_of(state), *systemd.names_in(state["BoundBy"])} - seen)
+                seen.update(new)
+                stage += new
+            yield stage
+
+    def mount(self, name: str) -> Mount:
+        """Of several mounts of one device, the first answers for the device. Raises Unfit, OSError."""
+        if name not in self._mounts:
+            state = self.states[name]
+            mount = Mount.of(name) if state["FragmentPath"] else Mount(state["Where"])
+            earlier = filter(is_mount, self.names[: self.names.index(name)])
+            is_first = all(self.mount(other).device != mount.device for other in earlier)
+            self._mounts[name] = mount if is_first else Mount(mount.point)
+        return self._mounts[name]
+
+    def reread_mounts(self) -> None:
+        """Call this only while nothing is mounted: a stop must check the device that was mounted."""
+        self._mounts = {}
+
+    def presence(self, name: str, state: State) -> str:
+        """What shows that a unit is still here; "" if nothing does. No answer means that it is here."""
+        try:
+            if is_mount(name) and (found := self.mount(name).presence()):
+                return found
+            if not is_down(state):
+                return f"{name} is {state['ActiveState']}"
+            if left := self.processes_of(name):
+                return f"{name} has left {processes.describe(left)}"
+            return container.presence() if (container := Container.of(state)) else ""
+        except (Unfit, OSError) as error:
+            return f"cannot check {name}: {error}"
+
+    def address_presence(self) -> str:
+        """Raises OSError."""
+        return next((f"the address {it} is still set" for it in self.addresses if it.present()), "")
+
+    def remove_addresses(self) -> None:
+        with self.changing_addresses:
+            for address in self.addresses:
+                address.remove()
+
+    def processes_of(self, name: str) -> set[int]:
+        return cgroup.processes_in([self._cgroups[name]] if name in self._cgroups else [])
+
+    def kill(self) -> bool:
+        """Kill the processes of all services, but no stop command. Returns whether there were any."""
+        killed = cgroup.kill(self._cgroups.values())
+        # PAMName= moves a main process to the control group of a session.
+        mains = {int(state["MainPID"] or 0) for state in self.states.values()} - {0}
+        processes.signal_all(mains, signal.SIGKILL)
+        return bool(killed or mains)
+
+    def list_for_last_resort(self) -> None:
+        """Tell the supervisor's ExecStopPost= which units to end. Raises OSError."""
+        early = self.definition.before_mounts
+        names = (name for name in self.names if not is_mount(name) and name not in early)
+        files.replace(self.tie.members_file, "\n".join(names).encode(), 0o644)
+
+    def reset_failed(self) -> None:
+        """After a stop: the role's log has these failures, and a standby that shows them would seem sick.
+
+        A bound job, as of a timer, keeps its failure, which that log lacks.
+        """
+        states = self.states
+        own = {
+            *self.definition.units,
+            *(it for state in states.values() for it in systemd.names_in(state["Wants"])),
+        }
+        if failed := [name for name in own & states.keys() if states[name]["ActiveState"] == "failed"]:
+            with suppress(Unfit):
+                systemd.systemctl("reset-failed", "--", *failed)
+
+
+def sockets_of(state: State) -> list[str]:
+    return sorted(name for name in systemd.names_in(state["TriggeredBy"]) if name.endswith(".socket"))
+
+
+def is_down(state: State) -> bool:
+    return state["ActiveState"] in ("inactive", "failed")
+
+
+def has_lost_its_daemon(state: State) -> bool:
+    """With RemainAfterExit=, which most SysV scripts get, systemd keeps such a unit active."""
+    has_exited = state["Type"] != "oneshot" and state["SubState"] == "exited"
+    return has_exited and not cgroup.processes_in({state["ControlGroup"]} - {""})

@@ -1,0 +1,189 @@
+"""Stops the members of a tie in reverse order, and keeps trying until each of them was seen to be gone.
+
+One thread looks and decides. Each command that may take long has a thread of its own.
+"""
+
+import os
+import signal
+from collections import Counter
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from functools import partial
+from time import monotonic
+
+from polity_cli.errors import Unfit
+from polity_cli.system import processes, systemd
+from polity_cli.system.clock import backoff_s
+from polity_cli.system.log import logger
+from polity_cli.system.stop import Stop, Wakeup
+from polity_cli.system.systemd import State
+from polity_cli.system.threads import run_in_thread
+from polity_cli.units import stop_commands
+from polity_cli.units.containers import Container
+from polity_cli.units.definition import is_mount
+from polity_cli.units.members import Members, is_down
+from polity_cli.units.monitor import pause_since
+
+_FIRST_RETRY_S, _LONGEST_RETRY_S = 0.1, 5.0
+"""Killed processes need a moment to let go of a mount. A blocked role goes on soon after a repair."""
+_BUSY_LOOK_S = 0.2
+"""The longest pause while a stop is under way, which each planned move and each race with a reset pays."""
+_TERM_S = 0.5
+"""From TERM to KILL, for processes that keep a mount busy. A shell ignores TERM, and a move waits for it."""
+
+
+class Removal:
+    """`left` says what is still here. The permit must be gone, or a member could start again.
+
+    `wait_for_starts` returns once no other thread can ask for a start.
+    """
+
+    def __init__(self, members: Members, wait_for_starts: Callable[[], object] = lambda: None) -> None:
+        self.left = "systemd has not answered yet"
+        self._members = members
+        self._is_hurried = self._is_killed = self._is_forgiven = False
+        self._is_stopping = True
+        self._debts: dict[str, stop_commands.Debt | None] = {}
+        """These stay if somebody runs `systemctl reset-failed`."""
+        self._tasks: dict[tuple[str, str], tuple[Future[object], float]] = {}
+        """By unit and action: the latest try, and the earliest time of the next try."""
+        self._tries: Counter[tuple[str, str]] = Counter()
+        self._termed_s: dict[str, float] = {}
+        self._closed, self._wakeup = Stop(), Wakeup()
+        self.gone = run_in_thread("polity stop", partial(self._run, wait_for_starts))
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether all that was tried has failed, so that waiting does not help."""
+        return not self._is_stopping
+
+    def hurry(self) -> None:
+        """Wait no longer for units that depend on a member, and stop all services at once."""
+        if not self._is_hurried:
+            self._is_hurried = True
+            self._wakeup.wake()
+
+    def kill(self) -> None:
+        """Kill the work and drop its addresses now. This needs no answer of systemd."""
+        if not self._is_killed:
+            self._is_hurried = self._is_killed = True
+            has_killed = self._members.kill()
+            self._members.remove_addresses()
+            self._wakeup.wake()
+            if has_killed:
+                logger.warning("%s did not stop in time, and was killed", self._members.definition.text)
+
+    def forgive(self) -> None:
+        """Take a person's word in place of the stop commands. All that can be seen is still checked."""
+        self._is_forgiven = True
+        self._wakeup.wake()
+
+    def close(self) -> None:
+        self._closed.set()
+
+    def _run(self, wait_for_starts: Callable[[], object]) -> bool:
+        wait_for_starts()
+        changed_s = monotonic()
+        while not self._closed.is_set():
+            with suppress(FileNotFoundError):
+                os.unlink(self._members.tie.unblock_file)
+                self._is_forgiven = True
+            try:
+                left = self._sweep(self._members.look())
+            except (Unfit, OSError) as error:
+                left, self._is_stopping = str(error), False
+            if not left:
+                return True
+            changed_s, self.left = changed_s if left == self.left else monotonic(), left
+            pause_s = pause_since(changed_s)
+            self._wakeup.sleep(pause_s if self.is_stuck else min(pause_s, _BUSY_LOOK_S))
+        return False
+
+    def _sweep(self, states: dict[str, State]) -> str:
+        """Take the next step for each member whose turn it is. Returns what is left."""
+        members, left, has_mount = self._members, list[str](), False
+        if self._is_killed:
+            members.kill()
+        for stage in reversed(members.stages):
+            if has_mount or (left and not (self._is_killed if is_mount(stage[0]) else self._is_hurried)):
+                break
+            found = [
+                why
+                for name in reversed(stage)
+                if name in states and (why := self._remove(name, states[name]))
+            ]
+            left, has_mount = left + found, bool(found) and is_mount(stage[0])
+        is_trying = any(self._tries[key] == 1 and not task.done() for key, (task, _) in self._tasks.items())
+        self._is_stopping = is_trying or any(_is_stopping(*it) for it in states.items())
+        if left:
+            return left[0]
+        members.remove_addresses()
+        return members.address_presence()
+
+    def _remove(self, name: str, state: State) -> str:
+        # A second stop would cancel a restart, whose caller then fails. Without a permit that starts nothing.
+        if not is_down(state) and state["ActiveState"] != "deactivating":
+            self._ask_systemd(name)
+        container = Container.of(state)
+        if why := self._members.presence(name, state):
+            if name in self._members.definition.mounts:
+                self._evict(name, state)
+            elif container and (is_down(state) or self._is_killed):
+                self._try(name, f"engine {self._is_killed}", partial(container.end, kills=self._is_killed))
+            if is_down(state) and not is_mount(name) and name not in self._termed_s:  # KillMode= spared them
+                self._termed_s[name] = monotonic()
+                processes.signal_all(self._members.processes_of(name), signal.SIGTERM)
+            if is_down(state) and monotonic() > self._termed_s.get(name, monotonic()) + _LONGEST_RETRY_S:
+                processes.signal_all(self._members.processes_of(name), signal.SIGKILL)
+            return why
+        # The engine's word is better than an exit code: `docker stop` fails if the container is gone.
+        return "" if container or not name.endswith(".service") else self._settle_debt(name, state)
+
+    def _ask_systemd(self, name: str) -> None:
+        """This is repeated, because a start cancels a stop that still waits for other units."""
+        stop = partial(systemd.systemctl, "stop", "--no-block")
+        task = self._try(name, "stop", partial(stop, "--", name))
+        if task.done() and (self._is_hurried or name in self._members.definition.before_mounts):
+            self._try(name, "stop now", partial(stop, "--job-mode=ignore-dependencies", "--", name))
+
+    def _evict(self, name: str, state: State) -> None:
+        """systemd tries first, because it stops the units that use the mount in their own way."""
+        has_failed = is_down(state) or (state["Result"] != "success" and self._tries[name, "stop"] > 1)
+        if has_failed or self._is_hurried:
+            is_late = self._is_killed or monotonic() > self._termed_s.setdefault(name, monotonic()) + _TERM_S
+            number = signal.SIGKILL if is_late else signal.SIGTERM
+            self._try(name, f"evict {number}", partial(self._members.mount(name).evict, number))
+
+    def _settle_debt(self, name: str, state: State) -> str:
+        if (debt := self._debts.get(name) or stop_commands.debt_of(state)) is None:
+            return ""
+        self._debts[name] = debt
+        task, _ = self._tasks.get((name, "undo"), (None, 0.0))
+        has_ended = task is not None and task.done()
+        if self._is_forgiven or (task and has_ended and not (task.exception() and debt.must_succeed)):
+            if state["Result"] != "success":  # or the next supervisor would find the same debt
+                systemd.systemctl("reset-failed", "--", name)
+            return ""
+        if task is None or has_ended:
+            self._try(name, "undo", partial(stop_commands.run, state, debt))
+        return f"{debt.keys[0]}= of {name} has not succeeded"
+
+    def _try(self, name: str, action: str, work: Callable[[], object]) -> Future[object]:
+        """Start `work`, unless its last try still runs or was too recent. Returns the latest try."""
+        task, due_s = self._tasks.get(key := (name, action), (None, 0.0))
+        if task is None or (task.done() and monotonic() >= due_s):
+            self._tries[key] += 1
+            task = run_in_thread(f"polity {action}", work)
+            task.add_done_callback(self._wakeup.wake)
+            self._tasks[key] = (
+                task,
+                monotonic() + backoff_s(self._tries[key], _FIRST_RETRY_S, _LONGEST_RETRY_S),
+            )
+        return task
+
+
+def _is_stopping(name: str, state: State) -> bool:
+    """At a shutdown, the job of a mount waits for the supervisor."""
+    is_queued = bool(state["Job"]) and not (is_down(state) or is_mount(name))
+    return is_queued or state["ActiveState"] == "deactivating"
