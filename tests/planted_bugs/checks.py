@@ -18,6 +18,7 @@ from tests.model.parallel import Case, space_of
 from tests.model.search import explore
 from tests.simulation.random_schedule import Ledgers, run_schedule
 from tests.simulation.random_script import run_script
+from tests.simulation.runs import ties
 from tests.simulation.runs.plan import Schedule
 from tests.simulation.runs.schedule import simulate
 from tests.simulation.scripted import Scenario
@@ -148,10 +149,20 @@ class Runs:
 
     def run(self, *, with_trace: bool = True) -> Finding:
         try:
-            simulate(self.schedule.seed, self.schedule)
+            self.play()
         except Violation as violation:
             return Finding("one schedule", str(violation), tuple(violation.__notes__[0].splitlines()))
         return Finding("one schedule")
+
+    def play(self) -> None:
+        simulate(self.schedule.seed, self.schedule)
+
+
+class TiedRuns(Runs):
+    """Simulates a written script of `polity service`."""
+
+    def play(self) -> None:
+        ties.play(self.schedule)
 
 
 @dataclass(frozen=True)

@@ -54,6 +54,7 @@ def all_bugs() -> dict[str, Bug]:
         "ways",
         "beats",
         "holder",
+        "ties",
     ):
         import_module(f"tests.planted_bugs.{module}")
     return _BUGS

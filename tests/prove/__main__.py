@@ -31,7 +31,7 @@ from tests.model.takeover.space import check as check_takeover
 from tests.planted_bugs.checks import Finding, RandomRuns, RandomScripts
 from tests.planted_bugs.registry import all_bugs
 from tests.simulation.campaign import CHANGES, campaign, explain
-from tests.simulation.runs import maintenance, maintenance_bugs, retry_bugs, status, status_bugs
+from tests.simulation.runs import maintenance, maintenance_bugs, retry_bugs, status, status_bugs, ties
 from tests.simulation.runs.beats import DRAWS
 from tests.simulation.runs.retries import failure_of
 
@@ -63,6 +63,7 @@ def main() -> int:
     parser.add_argument(
         "--drains", type=int, default=50, help="random drains and pauses (default %(default)s)"
     )
+    parser.add_argument("--ties", type=int, default=100, help="random faults of ties (default %(default)s)")
     parser.add_argument("--brief", action="store_true", help="do not print how each bug shows itself")
     parser.add_argument("--without-bugs", action="store_true", help="plant no bugs; the test suite does")
     parser.add_argument(
@@ -82,6 +83,7 @@ def main() -> int:
         schedules("S1-S3, S5, L1: random reconfigurations", args.changes, jobs=args.jobs, shape=CHANGES),
         scripts(args.scripts),
         beats(args.beats, jobs=args.jobs),
+        tied_work(args.ties, jobs=args.jobs),
         outages(args.status, with_bugs=not args.without_bugs, jobs=args.jobs),
         drains(args.drains, with_bugs=not args.without_bugs, jobs=args.jobs),
     ):
@@ -170,6 +172,15 @@ def beats(count: int, *, jobs: int) -> Iterator[Row]:
                 print(*found.trace, found.violation, sep="\n")
             result = "BROKEN" if found.violation else "kept"
             yield Row(f"S6, T2-T5: random runs with beats, {name}", found.effort, result, not found.violation)
+
+
+def tied_work(count: int, *, jobs: int) -> Iterator[Row]:
+    with multiprocessing.get_context("fork").Pool(jobs) as pool:
+        failure = next(filter(None, pool.imap(ties.failure_of, range(count))), "")
+    if failure:
+        print(failure)
+    result = "BROKEN" if failure else "kept"
+    yield Row("G1-G4: work that outlives its process", f"{count:,} schedules", result, not failure)
 
 
 def bugs(*, jobs: int, brief: bool) -> Iterator[Row]:

@@ -431,10 +431,10 @@ class _Reaches:
         return () if isinstance(codec.decode_message(parcel.data), lost) else (parcel,)
 
 
-def simulate(seed: int, schedule: Schedule | None = None) -> Simulation:
+def simulate(seed: int, schedule: Schedule | None = None, make=Simulation) -> Simulation:
     """Simulate the schedule of this seed, or another one. Raises Violation with the whole log."""
     with TemporaryDirectory(dir=IN_MEMORY if os.path.isdir(IN_MEMORY) else None) as folder:
-        simulation = Simulation(schedule or draw(seed), folder)
+        simulation = make(schedule or draw(seed), folder)
         try:
             simulation.run()
         except Exception as error:

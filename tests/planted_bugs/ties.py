@@ -1,0 +1,133 @@
+"""A bug for each step of `polity_cli/units/term.py`, and for each way in which a work lock could be freed."""
+
+from polity_cli.client import session
+from polity_cli.maintenance import drain, pause
+from polity_cli.run import work_lock
+from polity_cli.run.handover import Wait
+from polity_cli.run.work_lock import WorkLock
+from polity_cli.system.clock import Deadline
+from polity_cli.units import custody
+from polity_cli.units.custody import Custody
+from polity_cli.units.supervisor import Supervisor
+from polity_cli.units.term import Term
+from polity_cli.units.watchdog_owner import Owner
+from tests.planted_bugs.checks import TiedRuns
+from tests.planted_bugs.registry import bug
+from tests.simulation.runs.plan import Incident, Kind
+from tests.simulation.runs.ties import Act, Script
+
+MANUAL = {"fences": ("manual", "manual")}
+CUT = Incident(6.0, "n0", Kind.PART, ("n0",))
+RECALL = Incident(6.0, "n2", Kind.RECALL)
+
+
+def _finds(breaks, *incidents, **options):
+    return TiedRuns(Script(incidents, **options), breaks)
+
+
+def _before(patch, owner, name, first):
+    shipped = getattr(owner, name)
+    patch.setattr(owner, name, lambda *arguments: (first(*arguments), shipped(*arguments))[1])
+
+
+@bug(_finds("G1", Incident(6.0, "n0", Kind.KILL_RUNNER), **MANUAL))
+def a_new_supervisor_assumes_that_nothing_is_here(patch):
+    patch.setattr(Supervisor, "_end_members", lambda self: Custody(self._node, 0).lock)
+
+
+@bug(_finds("G1", RECALL))
+def each_node_has_a_work_lock_of_its_own(patch):
+    shipped = WorkLock.take
+    patch.setattr(WorkLock, "take", lambda it, seat, *rest: shipped(it, it._client.settings.rpc_addr, *rest))
+
+
+@bug(_finds("G3", RECALL, Incident(19.0, "n1", Act.PAUSE), Incident(30.0, "n1", Kind.PAUSE, ("12",))))
+def the_role_is_not_checked_after_the_lock(patch):
+    def take_lock(self, stop, on_wait):
+        lock = self._custody.lock.take(self._held.job.role, stop, on_wait)
+        self._holder.deadline_s = lock.new_holder().deadline_s
+        self._renewals.confirmer.start()
+        return lock
+
+    patch.setattr(Term, "take_lock", take_lock)
+
+
+@bug(_finds("G1", CUT))
+def the_watchdog_is_not_armed(patch):
+    patch.setattr(Custody, "arm", lambda *_: None)
+
+
+@bug(_finds("G1", CUT))
+def the_owner_feeds_an_overdue_claim(patch):
+    shipped = Owner.step
+    patch.setattr(Owner, "step", lambda it, claims: shipped(it, [c._replace(until_s=1e9) for c in claims]))
+
+
+@bug(_finds("G1", CUT, kills_owners=True, rates=(0.9, 1.1, 1.1)))
+def the_lease_covers_one_timeout_of_the_device(patch):
+    shipped = custody.fed_for_s
+    patch.setattr(custody, "fed_for_s", lambda bounds, timeout_s: shipped(bounds, timeout_s) + timeout_s)
+
+
+@bug(_finds("G1", CUT, kills_owners=True))
+def a_new_owner_opens_the_device_at_once(patch):
+    _before(patch, Owner, "step", lambda it, _: setattr(it, "_device", it._device or it._open_device()))
+
+
+@bug(_finds("G4", RECALL, stops_s=(0.1,), fences=("manual",)))
+def a_lost_role_stops_nothing(patch):
+    def may_go_on(self, lock):
+        self._custody.step(is_working=True)
+        self._holder.deadline_s = lock.deadline_s
+        return not lock.lost
+
+    patch.setattr(Term, "_may_go_on", may_go_on)
+
+
+@bug(_finds("G1", RECALL, **MANUAL))
+def the_lock_is_given_back_before_the_check(patch):
+    _before(patch, Custody, "end", lambda it, *_: it.held and it.lock.give_back(it.held))
+
+
+@bug(_finds("G1", CUT))
+def the_watchdog_is_disarmed_before_the_check(patch):
+    _before(patch, Custody, "end", lambda it, *_: it._node.watchdog.disarm())
+
+
+@bug(_finds("G2", CUT, stops_s=(0.1,)))
+def disarming_needs_a_quorum(patch):
+    def ask_first(it, *_):
+        watchdog, disarm = it._node.watchdog, type(it._node.watchdog).disarm
+        watchdog.disarm = lambda: (it.lock.clear(), disarm(watchdog))
+
+    _before(patch, Custody, "end", ask_first)
+
+
+@bug(_finds("G1", CUT, **MANUAL))
+def a_manual_lock_lapses(patch):
+    _before(patch, WorkLock, "take", lambda it, *_: setattr(it, "_lapses", True))
+
+
+@bug(_finds("G4", Incident(6.0, "n0", Kind.CRASH, ("15",)), **MANUAL))
+def a_manual_lock_stays_after_a_boot(patch):
+    patch.setattr(WorkLock, "clear", lambda _: None)
+
+
+@bug(_finds("G1", RECALL, Incident(18.0, "n0", Act.UNBLOCK)))
+def a_free_lock_needs_no_wait_for_its_lease(patch):
+    patch.setattr(work_lock, "wait_for_runs", lambda *_, **__: Wait())
+
+
+@bug(_finds("G1", CUT, Incident(8.0, "n0", Act.MEDDLE), **MANUAL))
+def a_recall_frees_a_work_lock(patch):
+    patch.setattr(session, "check_no_lock", lambda _: None)
+
+
+@bug(_finds("G3", Incident(6.0, "n0", Act.DRAIN)))
+def a_drain_ignores_the_work_lock(patch):
+    patch.setattr(drain, "node_with_work", lambda *_: None)
+
+
+@bug(_finds("G3", Incident(6.0, "n0", Act.PAUSE)))
+def a_pause_ignores_the_work_lock(patch):
+    patch.setattr(pause, "node_with_work", lambda *_: None)

@@ -1,0 +1,218 @@
+"""Simulates ties with work that outlives its process: `python -m tests.simulation.runs.ties SEED`.
+
+G1  with the fence watchdog or manual, the work is never on two nodes
+G2  a node is reset only with the fence watchdog, and while its work is there or its supervisor has failed
+G3  after a drain has succeeded the work is not on that node, and during a pause on none
+G4  once all faults are over, the work runs, on the holder of the role
+"""
+
+import sys
+from enum import Enum
+from itertools import cycle
+from random import Random
+from typing import NamedTuple
+
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.run import work_lock
+from polity_cli.system.clock import Deadline
+from tests.judges.operation import Violation
+from tests.simulation.runs.maintenance_plan import Order, Verb
+from tests.simulation.runs.operators import Operator
+from tests.simulation.runs.plan import Incident, Kind, Schedule
+from tests.simulation.runs.schedule import Simulation, simulate
+from tests.simulation.runs.tied_machine import Machine
+from tests.simulator.electorates import ROLE
+
+HOLDER = "the holder"
+"""In an incident: the node on which the work has last started."""
+_RECOVERY_S = 240.0
+
+
+class Act(Enum):
+    FAIL = "a member fails"
+    DRAIN = "a user drains it with --force, and undrains it later"
+    PAUSE = "a user pauses the role, and resumes it later"
+    UNBLOCK = "a user unblocks the role if its node is off, or has a watchdog"
+    MEDDLE = "a user tries to recall the work lock"
+
+
+class Script(NamedTuple):
+    """`fences` are those of the first nodes. The stops take `stops_s` in turn."""
+
+    incidents: tuple[Incident, ...]
+    fences: tuple[str, ...] = ("watchdog", "watchdog")
+    stops_s: tuple[float, ...] = (30.0,)
+    lease_s: int = 10
+    rates: tuple[float, ...] = ()
+    kills_owners: bool = False
+    shape: str = "3"
+    has_direct_way: bool = True
+    seed: int = 0
+
+
+class Ties(Simulation):
+    def __init__(self, script, schedule, folder):
+        super().__init__(schedule, folder)
+        self.script, self.span_s = script, max(it.at_s for it in script.incidents) + 25.0
+        self.starts, self.resets, self.is_over, self._is_paused = [], [], False, False
+        self._operators = []
+        self.next_stop_s = cycle(script.stops_s).__next__
+        self._machines = {
+            f"n{i}": Machine(self, f"n{i}", fence, script.lease_s) for i, fence in enumerate(script.fences)
+        }
+        for turn, machine in enumerate(self._machines.values()):
+            self.environment.net.call_at(0.5 + turn, machine.start_supervisor)
+
+    def on_start(self, machine):
+        self.starts.append((machine.node, self.environment.net.now_s))
+        if self._holders() != [machine.node]:
+            raise Violation(f"G1: the work is on {' and '.join(self._holders())}")
+        if self._is_paused:
+            raise Violation(f"G3: the work starts on {machine.node} during a pause")
+
+    def on_reset(self, machine):
+        if self.script.fences[int(machine.node[1:])] != "watchdog" or not (
+            machine.has_work or machine.has_failed
+        ):
+            raise Violation(f"G2: {machine.node} is reset without need")
+        self.resets.append(machine.node)
+        self.environment.tell(machine.node, "its watchdog resets it")
+        self._apply_incident(Incident(0.0, machine.node, Kind.CRASH, ("5",)))
+
+    def _holders(self):
+        return [node for node, machine in self._machines.items() if machine.has_work]
+
+    def _later(self, after_s, work, *argument):
+        self.environment.net.call_at(self.environment.net.now_s + after_s, work, *argument)
+
+    def _apply_incident(self, incident):
+        """For a crash and a pause of a node, `to` has the seconds until the node is back."""
+        node = incident.node if incident.node != HOLDER else self.starts[-1][0] if self.starts else "n0"
+        machine, kind = self._machines.get(node), incident.kind
+        other = "n1" if node == "n2" else "n2"
+        super()._apply_incident(incident._replace(node=node))
+        if back := {Kind.CRASH: Kind.RESTART, Kind.PAUSE: Kind.RESUME}.get(kind):
+            self._later(float(incident.to[0]), self._apply_incident, Incident(0.0, node, back))
+        match kind:
+            case Kind.CRASH if machine:
+                machine.lose_power()
+            case Kind.RESTART if machine:
+                machine.start_supervisor()
+            case Kind.PAUSE if machine:
+                machine.has_failed = True
+            case Kind.KILL_RUNNER if machine:
+                machine.kill_supervisor()
+            case Kind.STOP if machine and machine.ending:
+                machine.ending.set()
+            case Act.FAIL if machine and machine.running and not machine.running.done():
+                machine.running.set_result("it has crashed")
+            case Act.DRAIN:
+                self._order(Verb.DRAIN, other, node)
+            case Act.PAUSE if not any(it.order.verb is Verb.PAUSE for it in self._operators):
+                self._order(Verb.PAUSE, other, ROLE)
+            case Act.UNBLOCK:
+                self._ask(other, self._unblock)
+            case Act.MEDDLE:
+                self._ask(other, lambda session: session.recall(lock_of(ROLE)))
+
+    def _order(self, verb, by, target):
+        if verb is Verb.RESUME:
+            self._is_paused = False
+        if not self.is_over:
+            order = Order(at_s=0.0, node=by, verb=verb, target=target, force=True, limit_s=20.0)
+            name = f"{verb.name.lower()} {len(self._operators)} on {by}"
+            self._operators.append(Operator(self.environment, order, name, self._on_order_end))
+            self._helpers.append(self._operators[-1].process)
+
+    def _on_order_end(self, operator):
+        verb, target = operator.order.verb, operator.order.target
+        undo = {Verb.DRAIN: Verb.UNDRAIN, Verb.PAUSE: Verb.RESUME}.get(verb)
+        if undo or not operator.has_succeeded:
+            self._later(12.0, lambda _: self._order(undo or verb, operator.order.node, target))
+        is_undone = any(it.order.verb is undo and it.ended_s > operator.began_s for it in self._operators)
+        if undo and operator.has_succeeded and not is_undone:
+            self._is_paused |= verb is Verb.PAUSE
+            if left := [node for node in self._holders() if verb is Verb.PAUSE or node == target]:
+                raise Violation(f"G3: {operator.name} has succeeded, but the work is on {left[0]}")
+
+    def _unblock(self, session):
+        lock = work_lock.blocking(session, ROLE, Deadline(5))
+        if lock and (lock.is_leased or not self.environment.net.is_up(lock.holder)):
+            work_lock.unblock(session, lock_of(ROLE), lock, Deadline(5))
+
+    def _finish(self):
+        net = self.environment.net
+        self._calm.set()
+        self._apply_incident(Incident(0.0, "all", Kind.CLEAR))
+
+        def is_at_work():
+            return any(
+                it.is_at_work and self._judge_of_takeovers.newest(ROLE).holder == it.node
+                for it in self._machines.values()
+            )
+
+        net.run(net.now_s + _RECOVERY_S, done=is_at_work)
+        if not is_at_work():
+            raise Violation("G4: the work does not come back")
+
+    def _kill_all(self):
+        self.is_over = True
+        for machine in self._machines.values():
+            machine.kill_supervisor()
+        super()._kill_all()
+
+
+def play(script):
+    """Raises Violation."""
+    schedule = Schedule(
+        script.seed, script.shape, (), script.incidents, False, None, script.has_direct_way, script.rates
+    )
+    return simulate(script.seed, schedule, lambda *arguments: Ties(script, *arguments))
+
+
+def draw(seed):
+    rng = Random(seed)
+    nodes = [f"n{i}" for i in range(5 if seed % 3 == 2 else 3)]
+    incidents, has_agents = [], rng.random() < 0.85
+    cuts = (Kind.ISOLATE_HOLDER, Kind.ISOLATE_HOLDER, Kind.CUT_OFF_HOLDER, Kind.SCATTER, Kind.LOSE)
+    others = (Kind.KILL_RUNNER, Kind.KILL_RUNNER, Kind.STOP, Kind.RECALL, Kind.GIVE_BACK, *Act)
+    for _ in range(rng.randrange(4, 12)):
+        at_s, lasts_s = rng.uniform(0.5, 45.0), rng.choice((1.0, 7.0, 22.0))
+        node = rng.choice((HOLDER, rng.choice(nodes)))
+        incidents += rng.choice(
+            (
+                [Incident(at_s, "n2", rng.choice(cuts)), Incident(at_s + lasts_s, "all", Kind.CLEAR)],
+                [Incident(at_s, node, rng.choice((Kind.CRASH, Kind.PAUSE)), (str(lasts_s),))],
+                [Incident(at_s, node, rng.choice(others))],
+                [Incident(at_s + after_s, node, rng.choice(others)) for after_s in (0.0, rng.random() ** 3)],
+                [Incident(at_s, node, Kind.TRANSFER, (rng.choice(nodes[:3]),))],
+            )
+        )
+    for _ in range(rng.randrange(1, 4) if nodes[3:] else 0):
+        incidents.append(
+            Incident(rng.uniform(1, 50), rng.choice(nodes), Kind.REPLACE, tuple(rng.sample(nodes, 3)))
+        )
+    return Script(
+        tuple(incidents),
+        fences=tuple(rng.choices(rng.choice((["watchdog"], ["manual"], ["watchdog", "manual"])), k=3)),
+        stops_s=tuple(rng.choices((0.1, 0.1, 2.0, 8.0, 40.0), k=5)),
+        lease_s=rng.choice((5, 10)) if has_agents else 10,
+        rates=tuple(rng.choice((0.9, 1.0, 1.1)) for _ in nodes),
+        kills_owners=rng.random() < 0.5,
+        shape=str(len(nodes)),
+        has_direct_way=has_agents,
+        seed=seed,
+    )
+
+
+def failure_of(seed):
+    """The log of this seed's script if it breaks a promise, or else ""."""
+    try:
+        play(draw(seed))
+    except Violation as violation:
+        return "\n".join([*violation.__notes__, str(violation)])
+    return ""
+
+
+if __name__ == "__main__":
+    print(*play(draw(int(sys.argv[1]))).environment.lines, sep="\n")
