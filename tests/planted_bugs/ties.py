@@ -5,7 +5,6 @@ from polity_cli.maintenance import drain, pause
 from polity_cli.run import work_lock
 from polity_cli.run.handover import Wait
 from polity_cli.run.work_lock import WorkLock
-from polity_cli.system.clock import Deadline
 from polity_cli.units import custody
 from polity_cli.units.custody import Custody
 from polity_cli.units.supervisor import Supervisor

@@ -1,0 +1,94 @@
+"""The rules about members that need no systemd. tests/samples/test_groups.py has the rest."""
+
+import os
+from collections import defaultdict
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from polity_cli.consensus.tenure import check_role
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.errors import BadInput
+from polity_cli.run.job import Bounds
+from polity_cli.units.addresses import Address
+from polity_cli.units.containers import Container
+from polity_cli.units.definition import fed_for_s, fenced_bounds
+from polity_cli.units.mounts import is_of_the_system
+from polity_cli.units.stop_commands import debt_of
+from polity_cli.units.tie import command_line, words_of
+
+
+def command(line, ending="(null) ; status=0/0", ignores="no"):
+    return (
+        f"{{ path=x ; argv[]={line} ; ignore_errors={ignores} ; start_time=[n/a] ; pid=0 ; code={ending} }}"
+    )
+
+
+@given(st.integers(2, 86400), st.integers(1, 120))
+def test_on_the_worst_clocks_the_reset_comes_after_the_kill_and_within_the_lease(lease_s, timeout_s):
+    lock = fenced_bounds(Bounds.of_lease(lease_s), timeout_s)
+    reset_s = fed_for_s(lock, timeout_s) + timeout_s
+    assert lock.longest_s < reset_s
+    assert (reset_s + timeout_s) / 0.9 <= lock.lease_s / 1.1 + 1e-6
+
+
+@given(st.lists(st.binary().map(os.fsdecode) | st.text('\\"x41%$ ')))
+def test_the_options_of_a_tie_are_read_as_they_were_written(words):
+    assert words_of(command_line(words)) == words
+
+
+def test_each_role_has_one_lock_with_a_usable_name():
+    locks = [check_role(lock_of(role)) for role in ("web", "web#2", "w" * 128, "\xe9", "e\u0301")]
+    assert (len(set(locks)), locks[-1]) == (4, locks[-2])
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["10.0.0.100", "web/24", "10.0.0.0/24", "10.0.0.255/24", "127.0.0.2/8", "fe80::1/64", "fd00::1%a;b/64"],
+)
+def test_an_address_that_no_service_can_have_is_refused(text):
+    with pytest.raises(BadInput):
+        Address(text)
+
+
+def test_the_mounts_of_the_system():
+    assert all(map(is_of_the_system, ("/", "/var", "/usr", "/boot/efi", "/dev/shm")))
+    assert not any(map(is_of_the_system, ("", "/srv", "/var/lib/postgresql", "/development")))
+
+
+@pytest.mark.parametrize(
+    ("line", "found"),
+    [
+        ("/usr/bin/docker run --rm --name web nginx --name other", ("/usr/bin/docker", "web")),
+        ("podman container run --name=a.b-c -d nginx", ("podman", "a.b-c")),
+        ("sh -c exec docker start -a web", ("docker", "web")),
+        ("docker run --name web-${N} nginx", None),
+        ("docker -H other run --name web nginx", None),
+        ("docker compose up", None),
+    ],
+)
+def test_a_container_is_known_only_by_a_plain_name(line, found):
+    assert Container.of(defaultdict(str, ExecStart=command(line))) == found
+
+
+@pytest.mark.parametrize(
+    ("kind", "stop", "has_crashed", "must_succeed"),
+    [
+        ("oneshot", command("undo"), True, True),
+        ("oneshot", command("undo", "exited ; status=1", "yes"), False, None),
+        ("oneshot", command("undo", "killed ; status=15/TERM", "yes"), False, True),
+        ("simple", command("undo"), True, False),
+        ("simple", command("undo", "exited ; status=0"), False, None),
+        ("forking", command("undo", "exited ; status=2"), True, None),
+        ("forking", command("undo", "exited ; status=2"), False, True),
+    ],
+)
+def test_a_stop_command_may_fail_only_after_a_crash(kind, stop, has_crashed, must_succeed):
+    state = defaultdict(str, Type=kind, RemainAfterExit="yes", Result="exit-code", ExecStop=stop)
+    state |= {
+        "ActiveExitTimestampMonotonic": "5",
+        "ExecMainExitTimestampMonotonic": "4" if has_crashed else "6",
+    }
+    debt = debt_of(state)
+    assert (debt and debt.must_succeed) == must_succeed
