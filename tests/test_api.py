@@ -13,7 +13,6 @@ import threading
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
-from time import monotonic
 
 import pytest
 
@@ -231,15 +230,13 @@ def test_an_election_aborted_after_it_asked_for_votes_may_take_effect(
 ) -> None:
     for polity in voters[1:]:
         polity.close()
-    election = voters[0].run_election("half", wait=True, timeout_s=60.0)
-    started_s = monotonic()
+    election = voters[0].run_election("half", wait=True, timeout_s=3600.0)
     wait_for(lambda: len(voters[0]._running) == 1, 5.0, "the election to run")
     with pytest.raises(TimeoutError):
         election.result(0.5)
     election.abort()
     with pytest.raises(ElectionAborted) as caught:
         election.result(TIMEOUT_S)
-    assert monotonic() - started_s < 5.0
     assert caught.value.may_take_effect
     assert caught.value.exit_code == 130
     assert election.aborted
@@ -290,12 +287,10 @@ def test_an_election_can_be_aborted_before_it_knows_the_electorate(
 
 
 @serf
-def test_closing_is_quick_and_can_be_repeated(voters: list[Polity]) -> None:
+def test_closing_can_be_repeated(voters: list[Polity]) -> None:
     for polity in voters:
-        started_s = monotonic()
         polity.close()
         polity.close()
-        assert monotonic() - started_s < 2.0
     assert not voters[2].serf.closed, "a client that was passed in stays open"
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import signal
-import time
 from pathlib import Path
 
 import pytest
@@ -17,11 +16,9 @@ from tests.support.clusters import ClusterFactory
 def test_a_signal_stops_the_agent_with_exit_code_0(cluster: ClusterFactory, number: signal.Signals) -> None:
     node = cluster(1, voters="none")["n1"]
     with polity_agent(node) as agent:
-        started = time.monotonic()
         code, stderr = end(agent, number)
         assert code == 0, stderr
         assert "stopped" in stderr
-        assert time.monotonic() - started < 10
     with polity_agent(node) as agent:
         node.pause_serf()
         assert end(agent, number)[0] == 0

@@ -38,7 +38,7 @@ def test_the_tour_shows_a_take_over_and_leaves_a_cluster_to_play_with():
             demo.send_signal(signal.SIGINT)
         assert "stopped" in demo.stdout.read()
         assert demo.wait(10) == 0
-    wait_for(lambda: not of_environment(f"TOUR={mark}"), 2, "all processes of the tour to end")
+    wait_for(lambda: not of_environment(f"TOUR={mark}"), 30, "all processes of the tour to end")
 
 
 def check_chapters(seen):

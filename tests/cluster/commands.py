@@ -173,7 +173,7 @@ def wait_until_all_know(cluster: DevCluster, role: str, term: int) -> None:
             node.polity("who", role)
         else:
             return
-    wait_for(recorded, 1.0, f"all voters to hear of term {term} of {role}")
+    wait_for(recorded, LIMIT_S, f"all voters to hear of term {term} of {role}")
 
 
 def ok(answer: Answer) -> Answer:

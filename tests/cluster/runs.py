@@ -10,6 +10,7 @@ from pathlib import Path
 
 from polity_cli.devcluster import DevNode, wait_for
 from polity_cli.system.processes import is_running
+from tests.support.forked_commands import run_on
 
 TIGHT = ("--check", "0.5", "--grace", "3", "--kill-grace", "1")
 
@@ -57,3 +58,21 @@ def last_alive(path: Path) -> float:
     pid = int(path.read_text())
     wait_for(lambda: not is_running(pid), 30, "the command to end")
     return Path(f"{path}.alive").stat().st_mtime
+
+
+def starts(path: Path) -> tuple[str, ...]:
+    """A command that writes its term and when it started, in seconds since 1970."""
+    return "/bin/sh", "-c", f'echo "$POLITY_TERM $(date +%s.%N)" >{path}'
+
+
+def start_in(path: Path) -> tuple[int, float]:
+    term, at = path.read_text().split()
+    return int(term), float(at)
+
+
+def start_of_successor(node: DevNode, role: str, path: Path) -> float:
+    """Recalls the role and runs a command for it as early as the voters allow. Returns when it started."""
+    for words in (("recall", role), ("run", role, "--wait", *TIGHT, "--", *starts(path))):
+        done = run_on(node, *words)
+        assert done.returncode == 0, done.stderr
+    return start_in(path)[1]

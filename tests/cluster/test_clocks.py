@@ -13,7 +13,7 @@ import pytest
 
 from polity_cli.devcluster import DevCluster, wait_for
 from tests.cluster.commands import LOST, NO, OK, ask
-from tests.cluster.runs import TIGHT, clock, end, last_alive, pid_in, running
+from tests.cluster.runs import TIGHT, clock, end, last_alive, pid_in, running, start_of_successor
 from tests.cluster.watchers import lines, watching
 from tests.support.clocks import HOUR_S, YEAR_S, step, steppable
 
@@ -66,7 +66,7 @@ def test_elections_and_recalls_work_with_wrong_clocks(nodes: DevCluster) -> None
 
 @pytest.mark.slow
 def test_polity_run_keeps_its_deadlines_when_clocks_jump(nodes: DevCluster, tmp_path: Path) -> None:
-    n1, n2, n3 = nodes.nodes
+    n1, n2, _ = nodes.nodes
     started = tmp_path / "started"
     with running(n1, "job", *TIGHT, "--", *clock(started)) as run:
         pid_in(started)
@@ -74,14 +74,11 @@ def test_polity_run_keeps_its_deadlines_when_clocks_jump(nodes: DevCluster, tmp_
             step(n1, off_s)
             with pytest.raises(subprocess.TimeoutExpired):
                 run.wait(2.5)
-        n2.kill()
-        n3.kill()
-        killed = time.time()
+        n1.kill()  # its agents: the run lives on, and reaches no voter
         step(n1, -10 * HOUR_S)
+        assert start_of_successor(n2, "job", tmp_path / "next") > last_alive(started)
         code, _, err = end(run)
     assert (code, "no quorum has confirmed it for 3 s" in err) == (LOST, True), err
-    # A query that was under way when the nodes died may still have been answered.
-    assert last_alive(started) - killed < 3 + 1 + 1
 
 
 @pytest.mark.slow
@@ -125,6 +122,7 @@ def test_a_watcher_retries_when_clocks_jump(nodes: DevCluster, tmp_path: Path) -
 def test_failover_waits_for_its_delay_when_clocks_jump(nodes: DevCluster) -> None:
     n1, n2, n3 = nodes.nodes
     assert ask(n1, "elect", "gone").code == OK
+    not_missed_s = time.monotonic()
     n1.kill()
     seen = f"gone: n1 holds it (term 1) and is failed in Serf; loses it in {TAKEOVER_S:g} s"
     done = "gone: recalled from n1"
@@ -132,8 +130,15 @@ def test_failover_waits_for_its_delay_when_clocks_jump(nodes: DevCluster) -> Non
     def is_logged(text: str) -> bool:
         return any(text in node.voter_log.read_text() for node in (n2, n3))
 
-    wait_for(lambda: is_logged(seen), 60, "n1 to be missed")
-    missed = time.monotonic()
+    def is_missed() -> bool:
+        nonlocal not_missed_s
+        now_s = time.monotonic()
+        if is_logged(seen):
+            return True
+        not_missed_s = now_s
+        return False
+
+    wait_for(is_missed, 60, "n1 to be missed")
     offs_s = itertools.cycle((6 * HOUR_S, -6 * HOUR_S))
 
     def recalled_while_clocks_jump() -> bool:
@@ -143,4 +148,4 @@ def test_failover_waits_for_its_delay_when_clocks_jump(nodes: DevCluster) -> Non
         return is_logged(done)
 
     wait_for(recalled_while_clocks_jump, TAKEOVER_S + 30, "the role to be recalled")
-    assert TAKEOVER_S - 0.6 < time.monotonic() - missed < TAKEOVER_S + 15
+    assert time.monotonic() - not_missed_s > TAKEOVER_S - 0.6

@@ -93,13 +93,13 @@ def test_threads_of_all_nodes_take_turns_each_in_a_term_of_its_own(polities, rol
 
 def test_after_a_transfer_the_successor_starts_only_when_the_block_is_left(nodes, polities, role):
     n1, n2, n3 = polities
-    held, called = n1.hold(role).acquire(), threading.Event()
+    held, called = n1.hold(role, check_s=600, grace_s=1800).acquire(), threading.Event()
     held.on_loss(called.set)
     with ThreadPoolExecutor() as pool:
         successor = pool.submit(n2.hold(role).acquire)
         wait_for(lambda: "n2" in waiting(nodes["n3"], role), 20, "n2 to stand by")
         n3.run_transfer(role, "n2").result()
-        assert (held.wait(3), called.wait(3), held.valid) == (False, True, False), "sooner than check_s"
+        assert (held.wait(30), called.wait(30), held.valid) == (False, True, False), "sooner than check_s"
         with pytest.raises(RoleLost, match="n2 holds it") as lost:
             held.check()
         time.sleep(0.5)

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from polity_cli.consensus.messages import Register
-from polity_cli.devcluster import DevCluster, DevNode, wait_for
+from polity_cli.devcluster import DevCluster, wait_for
 from tests.cluster.commands import (
     NO_QUORUM,
     OK,
@@ -24,30 +23,10 @@ from tests.cluster.commands import (
 from tests.support.clusters import ClusterFactory
 
 PATIENT = ("--timeout", "60")
-
-# Counted from when Serf calls most nodes failed, which takes 5 to 25 s. A command may then still wait for its
-# next attempt and ask twice, on a busy machine.
-SOON_S = 8.0
+ENDLESS = ("--timeout", "3600")
+"""A command with this limit ends only because Serf calls most voters failed."""
 
 DEAD = ("n3", "n4", "n5")
-
-
-def ask_timed(node: DevNode, *args: str) -> tuple[Answer, float]:
-    """The answer of a command, and its delay after Serf had called the killed nodes failed."""
-    with ThreadPoolExecutor(1) as pool:
-        noticed = pool.submit(when_serf_noticed, node)
-        answer = ask(node, *args)
-        ended = time.monotonic()
-        return answer, ended - noticed.result()
-
-
-def when_serf_noticed(node: DevNode) -> float:
-    def is_clear() -> bool:
-        view = node.members()
-        return not any(view[name] == "alive" for name in DEAD)
-
-    wait_for(is_clear, 50, "Serf to call the killed nodes failed")
-    return time.monotonic()
 
 
 def names_the_silent(answer: Answer) -> bool:
@@ -79,33 +58,31 @@ def test_a_minority_decides_nothing_until_the_others_return(
     kill_the_majority(nodes)
     with ThreadPoolExecutor() as pool:
         # Serf still believes the killed nodes alive, so the candidate stands and the living voters vote.
-        stands = pool.submit(ask_timed, alone, "elect", "fresh", *PATIENT)
-        recalls = pool.submit(ask_timed, other, "recall", "held", *PATIENT)
-        asks = pool.submit(ask_timed, other, "who", "held", *PATIENT)
-        rivals = pool.submit(ask_timed, other, "elect", "doubtful", *PATIENT)
+        stands = pool.submit(ask, alone, "elect", "fresh", *ENDLESS)
+        recalls = pool.submit(ask, other, "recall", "held", *ENDLESS)
+        asks = pool.submit(ask, other, "who", "held", *ENDLESS)
+        rivals = pool.submit(ask, other, "elect", "doubtful", *ENDLESS)
         stood, recalled, asked, rival = stands.result(), recalls.result(), asks.result(), rivals.result()
 
-    for (answer, took_s), code, outcome in (
+    for answer, code, outcome in (
         (stood, UNKNOWN, "unknown"),
         (rival, UNKNOWN, "unknown"),
         (recalled, NO_QUORUM, "no_quorum"),
         (asked, NO_QUORUM, "no_quorum"),
     ):
         assert (answer.code, answer.data["outcome"]) == (code, outcome), answer
-        assert took_s < SOON_S, f"{took_s:.1f} s: {answer}"
         assert names_the_silent(answer), answer
-    assert stood[0].data["may_take_effect"] is True
-    assert recalled[0].data["may_take_effect"] is False
-    assert "some voters may have recorded it" in stood[0].stderr, stood[0]
-    assert "polity who fresh" in stood[0].stderr, stood[0]
-    assert "try again" in recalled[0].stderr, recalled[0]
+    assert stood.data["may_take_effect"] is True
+    assert recalled.data["may_take_effect"] is False
+    assert "some voters may have recorded it" in stood.stderr, stood
+    assert "polity who fresh" in stood.stderr, stood
+    assert "try again" in recalled.stderr, recalled
 
     wait_until_shown_failed(nodes)
     for order in (["elect", "careful"], ["elect", "held"], ["recall", "held"], ["who", "held"], ["roles"]):
-        answer, took_s = ask_timed(alone, *order, *PATIENT)
+        answer = ask(alone, *order, *ENDLESS)
         assert answer.code == NO_QUORUM, answer
         assert all(name in answer.stderr for name in DEAD), answer
-        assert took_s < SOON_S, f"{took_s:.1f} s: {answer}"
     # The candidate saw that there was no quorum and did not stand, so no later operation can complete it.
     assert register_of(alone, "careful") == register_of(other, "careful") == Register()
     assert register_of(alone, "held").tenure.holder == "n1"

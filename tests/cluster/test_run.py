@@ -20,7 +20,17 @@ import pytest
 from polity_cli.devcluster import DevCluster, wait_for
 from polity_cli.system.processes import children, is_running
 from tests.cluster.commands import KINDS, LOST, NO, NO_QUORUM, OK, UNKNOWN, VACANT, ask, founded
-from tests.cluster.runs import TIGHT, clock, end, last_alive, pid_in, running
+from tests.cluster.runs import (
+    TIGHT,
+    clock,
+    end,
+    last_alive,
+    pid_in,
+    running,
+    start_in,
+    start_of_successor,
+    starts,
+)
 from tests.netns.supervised_runs import BEHIND_A_SHELL
 from tests.support.clusters import ClusterFactory
 from tests.support.privileges import AS_NOBODY
@@ -210,28 +220,17 @@ def test_runs_with_other_settings_on_the_same_node_exclude_each_other(
 def test_a_recall_ends_the_command_at_once(nodes: DevCluster, tmp_path: Path) -> None:
     n1, n2, _ = nodes.nodes
     started, report = tmp_path / "started", tmp_path / "report"
-    bounds = ("--check", "20", "--grace", "60", "--kill-grace", "1")
+    # The next query comes after the test's time-out, so the run must learn of the recall from its voter.
+    bounds = ("--check", "600", "--grace", "1800", "--kill-grace", "1")
     with running(n1, "job", *bounds, "--report", str(report), "--", *clock(started)) as run:
         pid_in(started)
         assert ask(n2, "recall", "job").code == OK
-        recalled = time.time()
         code, _, err = end(run)
     assert code == LOST
     assert "n1 has lost job (term 1): it is vacant (term 2). The command is being stopped" in err
-    # The node's voter learned of the recall, so the run need not wait for its next query.
-    assert last_alive(started) - recalled < 15.0
+    assert not is_running(pid_in(started))
     outcome = json.loads(report.read_text())
     assert (outcome["outcome"], outcome["given_back"]) == ("lost", False)
-
-
-def starts(path: Path) -> tuple[str, ...]:
-    """A command that writes its term and when it started, in seconds since 1970."""
-    return "/bin/sh", "-c", f'echo "$POLITY_TERM $(date +%s.%N)" >{path}'
-
-
-def start_in(path: Path) -> tuple[int, float]:
-    term, at = path.read_text().split()
-    return int(term), float(at)
 
 
 @pytest.mark.parametrize(
@@ -248,7 +247,9 @@ def test_the_command_starts_on_another_node_after_the_first_one_ended(
     first, second = tmp_path / "first", tmp_path / "second"
     line = ("job", "--wait", "--check", "0.5", "--grace", "60", "--", *starts(second))
     with ExitStack() as stack:
-        run = stack.enter_context(running(n1, "job", "--kill-grace", "3", "--", *clock(first)))
+        run = stack.enter_context(
+            running(n1, "job", "--grace", "600", "--kill-grace", "3", "--", *clock(first))
+        )
         pid_in(first)
         other = stack.enter_context(running(n2, *line))
         assert other.stderr is not None
@@ -258,9 +259,9 @@ def test_the_command_starts_on_another_node_after_the_first_one_ended(
         assert (code, end(run)[0]) == (OK, LOST), err
     assert "the command starts once the earlier one on n1 has ended" in err
     started = start_in(second)
-    # The first command ignores TERM, so it lives for three seconds. The second need not wait for a minute.
+    # The first command ignores TERM, so it lives for three seconds. The second does not wait for the lease.
     assert started[0] == term
-    assert 0 < started[1] - last_alive(first) < 20.0
+    assert last_alive(first) < started[1]
     assert ask(n3, "who", "job").code == VACANT
 
 
@@ -467,22 +468,21 @@ def test_the_end_of_one_run_is_not_taken_for_the_end_of_the_next(nodes: DevClust
     assert start_in(second)[1] > last_alive(first)
 
 
-def test_without_a_quorum_the_command_ends_in_time(nodes: DevCluster, tmp_path: Path) -> None:
+def test_without_a_quorum_the_command_ends(nodes: DevCluster, tmp_path: Path) -> None:
+    """`tests/netns/test_take_over.py` shows that it ends before a successor starts."""
     n1, n2, n3 = nodes.nodes
     started = tmp_path / "started"
     with running(n1, "job", *TIGHT, "--timeout", "4", "--", *clock(started)) as run:
         pid_in(started)
         n2.kill()
         n3.kill()
-        killed = time.time()
         assert run.stderr is not None
         assert "no quorum confirms that n1 still holds job" in run.stderr.readline()
         code, _, err = end(run)
         assert code == LOST
         assert "n1 has lost job (term 1): no quorum has confirmed it for 3 s" in err
         assert "job (term 1) is not given back yet: no quorum for job" in err
-    # A query that was under way when the nodes died may still have been answered.
-    assert last_alive(started) - killed < 3 + 1 + 1
+    assert not is_running(pid_in(started))
     assert ask(n1, "who", "job", "--cached").data["holder"] == "n1", "without a quorum the role cannot change"
 
 
@@ -540,13 +540,14 @@ def test_after_the_runner_is_killed_its_command_ends_and_the_role_is_given_back(
 ) -> None:
     n1, n2, _ = founded(cluster(3, voters=voters, env={"POLITY_TEND": "2"})).nodes
     started = tmp_path / "started"
-    with running(n1, "job", "--kill-grace", "1", "--", *BEHIND_A_SHELL, *clock(started)) as run:
+    bounds = ("--grace", "600", "--kill-grace", "1")  # it is not the deadline that ends the command
+    with running(n1, "job", *bounds, "--", *BEHIND_A_SHELL, *clock(started)) as run:
         pid_in(started)
         if victim == "runner and watchdog":
             os.kill(watchdog_of(run), signal.SIGKILL)
         run.kill()
         killed = time.time()
-        assert last_alive(started) - killed < 3.0
+        wait_for(lambda: not is_running(pid_in(started)), 30, "the command to end")
         if (voters, victim) == ("hook", "runner and watchdog"):
             # Hooks ignore lock files that were written a moment ago.
             for path in Path(n1.state_dir).glob("*.run"):
@@ -580,12 +581,11 @@ def test_the_command_of_a_paused_runner_is_ended(nodes: DevCluster, tmp_path: Pa
     with running(n1, "job", *TIGHT, "--", *clock(started)) as run:
         pid_in(started)
         run.send_signal(signal.SIGSTOP)
-        stopped = time.time()
-        assert last_alive(started) - stopped < 3 + 1 + 1
+        assert start_of_successor(n2, "job", tmp_path / "next") > last_alive(started)
         run.send_signal(signal.SIGCONT)
         code, _, err = end(run)
         assert code == LOST
-        assert "no quorum has confirmed it for 3 s" in err
+        assert "n1 has lost job (term 1)" in err
     assert ask(n2, "who", "job").code == VACANT
 
 

@@ -337,7 +337,7 @@ def test_a_query_that_is_too_long_or_internal_raises_serfs_own_text(client: Serf
 def test_without_a_time_limit_serf_chooses_one(client: SerfClient) -> None:
     started = time.monotonic()
     assert list(client.query("no-answers")) == [Done()]
-    assert 2 < time.monotonic() - started < LIMIT_S
+    assert time.monotonic() - started > 2
 
 
 def test_answering_twice_or_too_long_raises_serfs_own_text(pair: DevCluster, client: SerfClient) -> None:

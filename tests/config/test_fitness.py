@@ -30,7 +30,7 @@ def test_the_exit_code_decides_whether_a_node_is_fit(tmp_path: Path) -> None:
 def test_a_command_that_hangs_counts_as_unfit_and_is_killed_with_its_children(tmp_path: Path) -> None:
     started = tmp_path / "started"
     hanging = check("/bin/sh", "-c", f"sleep 60 & echo $! >{started}; wait", timeout_s=3.0)
-    wait_for(lambda: started.exists() and started.read_text().endswith("\n"), 3, "it to start")
+    wait_for(lambda: started.exists() and started.read_text().endswith("\n"), 30, "it to start")
     assert problem_of(hanging) == "only_if did not end within 3 s"
     stat = Path(f"/proc/{int(started.read_text())}/stat")
     wait_for(lambda: not stat.exists() or ") Z " in stat.read_text(), 10, "its child to end")

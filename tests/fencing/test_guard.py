@@ -8,7 +8,6 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 from pathlib import Path
 from typing import Any
 
@@ -122,9 +121,8 @@ def test_after_a_timeout_the_higher_term_stays_recorded(place: Place) -> None:
     assert "Term 9 is recorded" in hint
     assert first.poll() is None
     # The refusal comes at once, not after a wait.
-    started_s = time.monotonic()
-    assert place.run(7, "touch", str(place.log)).returncode == 3
-    assert time.monotonic() - started_s < 20
+    assert place.run(7, "touch", str(place.log), options=("--wait", "3600")).returncode == 3
+    assert first.poll() is None
     assert not place.log.exists()
     assert json_of(place.run(9, options=("--json", "--wait", "0")))["outcome"] == "busy"
 

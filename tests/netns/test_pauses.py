@@ -23,11 +23,8 @@ HOLDERS = {"machine": "n1", "runner": "n3", "watchdog": "n4", "serf": "n5", "age
 GRACE_S, KILL_GRACE_S, TAKEOVER_S = 6.0, 2.0, 10.0
 BOUNDS = ("--check", "1", "--grace", f"{GRACE_S}", "--kill-grace", f"{KILL_GRACE_S}")
 ASLEEP_S = 30.0
-HEARD_S = 1.0
-"""Time until the run notices an announcement that the node's voter received."""
-OBEYED_S = 1.0
-"""Time within which a watchdog must begin to stop the command, before the command's own grace."""
 BUSY_S = 1.5
+"""How long the judge excuses a command after its machine has woken up: less than the kill grace."""
 
 
 @pytest.mark.slow
@@ -54,7 +51,6 @@ def test_no_command_of_a_paused_node_runs_beside_another(networks: None, tmp_pat
         cluster["n6"].pause_voter()
         asleep_s = boottime_s()
         assert ask(cluster["n2"], "recall", "watchdog").code == OK
-        recalled_s = boottime_s()
         try:
             for role in ("machine", "serf"):
                 wait_for(lambda role=role: beats(role, "n2"), ASLEEP_S, f"n2 to take over {role}")
@@ -76,11 +72,11 @@ def test_no_command_of_a_paused_node_runs_beside_another(networks: None, tmp_pat
             print(runs.evidence())
             raise
 
-        assert beats("machine", "n1")[-1].at < woken_s + BUSY_S, "the grace must be over"
-        assert beats("runner", "n3")[-1].at < asleep_s + GRACE_S + KILL_GRACE_S + BUSY_S
+        successor_s = beats("machine", "n2")[0].at  # of a role with the same lease
+        assert beats("runner", "n3")[-1].at < successor_s, "the watchdog needs no runner"
         # The polity agent carries the renewals, until the failover table recalls the role.
         assert asleep_s + TAKEOVER_S < beats("serf", "n5")[-1].at < beats("serf", "n2")[0].at
-        assert beats("watchdog", "n4")[-1].at < recalled_s + HEARD_S + OBEYED_S + KILL_GRACE_S + BUSY_S
+        assert beats("watchdog", "n4")[-1].at < successor_s, "the runner needs no watchdog"
         assert not Path(f"/proc/{watchdog}").exists(), (
             "the watchdog must be killed with the command that it did not end"
         )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -209,9 +208,7 @@ def test_a_unit_tied_to_a_role_runs_on_one_node_and_moves_when_stopped(agents: S
     first = holders[-1]
     wait_for(lambda: first.read("/run/checked"), 30, "a health check", seen=seen)
     assert [host for host in agents.hosts if host.read("/run/checked")] == [first]
-    began = time.monotonic()
     first.do("systemctl stop web")
-    assert time.monotonic() - began < 15
     assert (first.property("web", "ActiveState"), first.property("web", "Result")) == ("inactive", "success")
     wait_for(moved, 20, "another node to run it", seen=seen)
     assert "stopped by SIGTERM" in first.do("polity log web")

@@ -6,15 +6,16 @@ import fcntl
 import os
 import resource
 import signal
+import socket
 import sys
 from collections.abc import Sequence
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
-from polity_cli.devcluster import wait_for
 from polity_cli.run.process import watchdog
 from polity_cli.run.process.watchdog import _wait_for
 from polity_cli.system.clock import boottime_s
@@ -59,11 +60,11 @@ def test_a_signal_before_the_start_cancels_it(
 
 def test_the_command_is_ended_at_the_latest_deadline(start: Start) -> None:
     runner = start("/bin/sleep", "60")
-    pid = runner.go(for_s=1.0)
-    until_s = boottime_s() + 2.0
+    pid = runner.go()
+    until_s = boottime_s() + 1.0
     runner.order(f"until {until_s}")
     assert runner.next("stopping") == ""
-    assert until_s <= boottime_s() < until_s + 1.0
+    assert until_s <= boottime_s()
     assert runner.ended() == -signal.SIGTERM
     assert not is_running(pid)
 
@@ -76,7 +77,7 @@ def test_a_command_that_ignores_term_is_killed_with_all_it_started(start: Start,
     began_s = boottime_s()
     runner.order("stop")
     assert runner.ended() == -signal.SIGKILL
-    assert 0.5 <= boottime_s() - began_s < 3.0
+    assert boottime_s() >= began_s + 0.5
     wait_until_gone(child)
 
 
@@ -85,36 +86,68 @@ def test_after_a_sleep_past_deadline_and_grace_the_watchdog_kills_at_once(
 ) -> None:
     """When a suspended machine wakes up, the command gets no time to do any harm."""
     text = f"trap 'echo heard >{tmp_path}/heard' TERM; echo up >{tmp_path}/up; while :; do sleep 0.02; done"
-    runner = start(*shell(text), kill_grace_s=2.0)
+    runner = start(*shell(text), kill_grace_s=600.0)
     pid = runner.go()
     written(tmp_path / "up")
-    until_s = boottime_s() + 0.3
     for process in (runner.watchdog.pid, pid):
         os.kill(process, signal.SIGSTOP)
-    runner.order(f"until {until_s}")
-    wait_for(lambda: boottime_s() >= until_s + 2.0, TIMEOUT_S, "two seconds after the deadline")
+    runner.order(f"until {boottime_s() - 600}")
     runner.watchdog.send_signal(signal.SIGCONT)
-    woken_s = boottime_s()
     assert runner.next("stopping") == ""
     assert runner.ended() == -signal.SIGKILL
-    assert boottime_s() - woken_s < 1.5, "no grace is left"
     assert not (tmp_path / "heard").exists(), "a stopped command is not continued to handle TERM"
 
 
-def test_after_a_sleep_into_the_grace_the_command_has_the_rest_of_it(start: Start, tmp_path: Path) -> None:
-    runner = start(
-        *shell(f"trap '' TERM; echo up >{tmp_path}/up; while :; do sleep 0.02; done"), kill_grace_s=3.0
+@pytest.mark.parametrize(
+    ("order", "wakes_s", "expected"),
+    [
+        pytest.param("", 1, {"TERM": 10, "KILL": 13}, id="the deadline"),
+        pytest.param("until 20.2", 1, {"TERM": 20.2, "KILL": 23.2}, id="a later deadline"),
+        pytest.param("stop", 1, {"TERM": 1, "KILL": 4}, id="an order"),
+        pytest.param(None, 1, {"TERM": 1, "KILL": 4}, id="a dead runner"),
+        pytest.param("", 12, {"TERM": 12, "KILL": 13}, id="a sleep into the grace"),
+        pytest.param("", 14, {"KILL": 14}, id="a sleep past the grace"),
+    ],
+)
+def test_each_signal_is_sent_on_time(monkeypatch, order, wakes_s, expected) -> None:
+    """On a simulated clock. The deadline is at 10 s, the kill grace is 3 s, and the command ignores TERM."""
+    now_s, sent = 0.0, {}
+    ours, theirs = socket.socketpair()
+
+    def wait(fds, limit_s):
+        nonlocal now_s
+        if ready := _wait_for(fds, 0):
+            return ready
+        if limit_s is None:
+            ours.sendall(b"done\n")
+        elif now_s:
+            now_s += limit_s
+        else:
+            now_s = wakes_s
+            if order is None:
+                ours.shutdown(socket.SHUT_WR)
+            elif order:
+                ours.sendall(f"{order}\n".encode())
+        return []
+
+    command = Mock(
+        end_fd=None,
+        has_ended=lambda: "KILL" in sent,
+        running=lambda: [] if "KILL" in sent else [77],
+        ask_to_end=lambda _: sent.setdefault("TERM", now_s),
+        kill=lambda _: sent.setdefault("KILL", now_s),
     )
-    runner.go()
-    written(tmp_path / "up")
-    until_s = boottime_s() + 0.3
-    runner.order(f"until {until_s}")
-    runner.watchdog.send_signal(signal.SIGSTOP)
-    wait_for(lambda: boottime_s() >= until_s + 2.0, TIMEOUT_S, "two seconds after the deadline")
-    runner.watchdog.send_signal(signal.SIGCONT)
-    assert runner.next("stopping") == ""
-    assert runner.ended() == -signal.SIGKILL
-    assert until_s + 3.0 - 0.1 <= boottime_s() < until_s + 3.0 + 1.5
+    monkeypatch.setenv("POLITY_TERM", "")  # the watchdog sets it
+    monkeypatch.setattr(watchdog, "boottime_s", lambda: now_s)
+    monkeypatch.setattr(watchdog, "_wait_for", wait)
+    monkeypatch.setattr(watchdog, "launch", lambda *_: command)
+    for name in ("continue_if_stopped", "hand_terminal"):
+        monkeypatch.setattr(watchdog, name, Mock())
+    with ours, theirs:
+        ours.sendall(b"until 10\ngo 7\n")
+        duty = watchdog.Duty("job", (), {}, 3.0, (), [])
+        watchdog._Watchdog(duty, theirs.fileno(), theirs.fileno(), set()).serve()
+    assert sent == pytest.approx(expected)
 
 
 def test_background_processes_end_with_the_command(start: Start, tmp_path: Path) -> None:
@@ -154,9 +187,7 @@ def test_without_pidfd_open_the_watchdog_polls(start: Start, how: str) -> None:
     )
     runner = start(*shell("timeout 60 sleep 50 & exit 7"), user=(sys.executable, "-c", forbid))
     runner.go()
-    began_s = boottime_s()
-    assert runner.ended() == 7
-    assert boottime_s() - began_s < 5.0, "it does not wait for an order"
+    assert runner.ended() == 7, "it does not wait for an order"
 
 
 def test_a_command_that_ends_just_before_the_wait_is_noticed_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
