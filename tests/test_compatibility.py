@@ -1,6 +1,6 @@
 """Promises to users of earlier versions: what they stored, typed and parsed keeps working.
 
-The files in `tests/data/` and the literals below were made by the code of that time. Do not change them: such
+The files in `tests/data/` and the literals below were made by the code of that time. Only add to them: such
 ledgers, messages and scripts exist out there.
 """
 
@@ -52,7 +52,7 @@ def test_a_command_has_all_its_former_options(words, options):
         command = command.get_command(click.Context(command), word)
     found = {}
     for parameter in command.params:
-        kind = parameter.type.to_info_dict().get("choices") or parameter.type.name
+        kind = list(parameter.type.to_info_dict().get("choices", ())) or parameter.type.name
         if (options.get(parameter.opts[0]), kind) == ("float", "float range"):
             kind = "float"  # --timeout always had to be above 0
         kind = "flag" if getattr(parameter, "is_flag", False) or getattr(parameter, "count", False) else kind

@@ -11,18 +11,16 @@ from contextlib import ExitStack
 import pytest
 
 from polity_cli.devcluster import DevCluster, wait_for
-from tests.support.releases import RELEASES, ROOT, export, install
+from tests.cluster.waiters import waiting
+from tests.support.releases import LATEST, RELEASES, ROOT, exported, install
 
 AGENT = 'PYTHONPATH=$(cat "$POLITY_STATE_DIR/../source") exec "$0" -m polity_cli agent'
 
 
-@pytest.fixture(params=RELEASES)
+@pytest.fixture(params=[pytest.param(it, marks=[pytest.mark.release] * (it != LATEST)) for it in RELEASES])
 def earlier(request, tmp_path_factory):
     """The source of a released version."""
-    folder = tmp_path_factory.mktemp("earlier")
-    if not export(request.param, folder):
-        pytest.skip(f"there is no commit {request.param} in this checkout")
-    return folder
+    return exported(request.param, tmp_path_factory.mktemp("earlier"))
 
 
 class Cluster:
@@ -82,7 +80,7 @@ def test_a_cluster_elects_at_each_step_of_an_upgrade(earlier, tmp_path):
         assert (entry["holder"], entry["reason"]) == ("n1", "before the upgrade")
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_run_that_stands_by_while_its_files_are_replaced_starts_its_command(earlier, tmp_path):
     with DevCluster(3, voters="agent") as cluster:
         holder, waiter, _ = cluster.nodes
@@ -104,7 +102,7 @@ def test_a_run_that_stands_by_while_its_files_are_replaced_starts_its_command(ea
         assert holder.polity("who", "web").returncode == 4, "the role was given back"
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_run_holds_through_the_upgrade_of_its_node_and_hands_over_to_a_new_run(earlier, tmp_path):
     """The new run stands by beside an agent of the earlier version."""
     work = f"echo $0 >>{tmp_path}/starts; until [ -e {tmp_path}/$0 ]; do sleep 0.05; done; exit 42"
@@ -149,3 +147,68 @@ def test_a_run_holds_through_the_upgrade_of_its_node_and_hands_over_to_a_new_run
             (tmp_path / name).touch()
             assert process.wait(60) == 42, (tmp_path / f"{name}.log").read_text()
         assert holder.polity("who", "web").returncode == 4, "the role was given back"
+
+
+WORK = """cd "$0"; exec 9>lock; flock -n 9 || touch overlap
+echo "$1" >>starts; until [ -e "$1" ]; do sleep 0.1; done; exit 42"""
+BLOCK = """
+import subprocess, sys
+from polity_cli import Polity
+
+with Polity() as polity, polity.hold("block", lease_s=20) as held:
+    code = subprocess.call(sys.argv[1:])
+    held.check()
+sys.exit(code)
+"""
+HOLDERS = {"run": ("-m", "polity_cli", "run", "run", "--wait", "--lease", "20", "--"), "block": ("-c", BLOCK)}
+"""Python's arguments for each kind of holder. The kind is also the name of its role."""
+
+
+@pytest.mark.slow
+def test_runs_and_blocks_of_the_latest_release_hold_and_stand_by_through_an_upgrade(cluster, tmp_path):
+    """Each role goes from the old holder to the old standby, and then to a standby of the current version."""
+    files = exported(LATEST, tmp_path)
+    n1, n2, n3 = nodes = cluster(
+        3, voters="agent", env={"PYTHONPATH": str(files), "PYTHONSAFEPATH": "1"}
+    ).nodes
+    assert n1.polity("found", "--expect", "3", "--min-votes", "2", "--wait").returncode == 0
+    processes = {}
+    for role in HOLDERS:
+        (tmp_path / role).mkdir()
+        (tmp_path / role / "starts").touch()
+
+    def starts():
+        return {" ".join((tmp_path / role / "starts").read_text().split()) for role in HOLDERS}
+
+    with ExitStack() as stack:
+
+        def start_on(node):
+            for role, words in HOLDERS.items():
+                command = [sys.executable, *words, "sh", "-c", WORK, tmp_path / role, node.name]
+                process = processes[role, node.name] = subprocess.Popen(command, env=node.env)
+                stack.enter_context(process)
+                stack.callback(process.kill)
+                stack.callback((tmp_path / role / node.name).touch)
+
+        def stand_by(node):
+            start_on(node)
+            wait_for(lambda: all(node.name in waiting(n3, role) for role in HOLDERS), 60, "the standbys")
+
+        start_on(n1)
+        wait_for(lambda: starts() == {"n1"}, 60, "the holders to start")
+        stand_by(n2)
+        shutil.rmtree(files / "polity_cli")
+        shutil.copytree(ROOT / "polity_cli", files / "polity_cli")
+        for node in nodes:
+            install(node, files)
+        stand_by(n3)
+        # This run waits for longer than a lease, so the old holders must renew with the new agents.
+        assert n3.polity("run", "run", "--wait-for", "21", "--lease", "20", "--", "true").returncode == 3
+        assert [process.poll() for process in processes.values()] == [None] * 6
+        assert starts() == {"n1"}
+        for (role, name), process in processes.items():
+            (tmp_path / role / name).touch()
+            assert process.wait(60) == 42, (role, name)
+    assert starts() == {"n1 n2 n3"}
+    assert not list(tmp_path.glob("*/overlap"))
+    assert [n1.polity("who", role).returncode for role in HOLDERS] == [4, 4], "the roles were given back"
