@@ -16,6 +16,8 @@ from polity_cli.devcluster.children import Children
 from tests.support.needs import demand
 from tests.support.pages import blocks
 
+pytestmark = pytest.mark.slow
+
 SETUP, WORK = blocks("fencing", "sql")
 STATEMENT = WORK.partition("BEGIN;")[2].partition(";")[0] + ";"
 SHOW_TERM = STATEMENT.partition(" AS (")[2].partition(")\n")[0] + ";"
@@ -33,7 +35,7 @@ def program(name: str) -> str | None:
 def server() -> Iterator[str]:
     """Start a server that listens only on a Unix socket, and return the folder of that."""
     if program("initdb") is None:
-        demand("there is no PostgreSQL here; `scripts/setup --dev` installs it as root")
+        demand("there is no PostgreSQL here; `scripts/setup --all` installs it as root")
     folder = Path(tempfile.mkdtemp(prefix="polity-sql-"))
     # PostgreSQL refuses to run as root.
     drop = ["setpriv", f"--reuid={USER}", f"--regid={USER}", "--init-groups"] if os.geteuid() == 0 else []

@@ -16,6 +16,8 @@ from tests.samples.page import installation
 from tests.samples.recipe_pages import commands
 from tests.support.needs import demand
 
+pytestmark = pytest.mark.slow
+
 NO, NO_QUORUM, NO_SERF = 3, 5, 7
 # `serf monitor` also streams events, so Serf would crash if that command ended while a hook runs.
 AWAIT_ERROR = """/opt/polity/bin/python -c '
@@ -76,7 +78,7 @@ def cron(site: Site) -> Site:
     """Like `site`. cron starts before the first test, because its jobs run once a minute."""
     for host in site.hosts:
         if host.run("test -x /usr/sbin/cron").returncode:
-            demand("there is no cron here; `scripts/setup --dev` installs it")
+            demand("there is no cron here; `scripts/setup --all` installs it")
         host.install("/usr/sbin/sendmail", "#!/bin/sh\ncat >>/var/log/mail\n", mode=0o755)
         host.install(
             "/usr/local/bin/run-backup", JOB.replace("/var/log/jobs", "/var/log/cron-jobs"), mode=0o755
@@ -102,7 +104,7 @@ def test_with_the_serf_sample_hooks_vote(cron: Site) -> None:
     wait_for(lambda: cron["db1"].run("polity elect first").returncode == NO, 60, "another node to lose")
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_commands_leave_no_error_in_the_log_of_serf(site: Site) -> None:
     host = site["db3"]
     host.do("polity elect quiet --wait --timeout 60", timeout_s=90)
@@ -117,7 +119,6 @@ def test_commands_leave_no_error_in_the_log_of_serf(site: Site) -> None:
     assert "Failed to stream" not in host.log()
 
 
-@pytest.mark.slow
 def test_the_agent_unit_is_active_when_it_votes_and_stops_cleanly(site: Site) -> None:
     start = "systemctl enable --now polity"
     install, _, without_hook = installation("Agent service").partition(f"{start}\n")
@@ -173,7 +174,6 @@ def test_one_node_handles_an_event(agents: Site) -> None:
     assert deployed == [[name, name] for name in ("2026.9", "2026.48", "2027.1")]
 
 
-@pytest.mark.slow
 def test_a_unit_tied_to_a_role_runs_on_one_node_and_moves_when_stopped(agents: Site) -> None:
     for host in agents.hosts:
         host.install("/usr/local/bin/run-web", WEB, mode=0o755)
@@ -249,7 +249,7 @@ def test_the_cron_line_runs_on_one_node_each_minute_and_sends_no_mail(cron: Site
     assert [host.read("/var/log/mail") for host in cron.hosts] == ["", "", ""]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_timer_runs_its_job_once_even_if_nodes_catch_up_later(agents: Site) -> None:
     db1, *others = agents.hosts
     for host in agents.hosts:
