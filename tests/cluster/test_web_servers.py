@@ -182,5 +182,7 @@ def test_one_job_runs_and_all_workers_serve_through_a_recall_a_drain_a_kill_and_
         assert [server.failures for server in servers.values()] == [[], []]
         assert "Traceback" not in (folder / "log").read_text()
         assert polity.tenure(ROLE).is_vacant
-        assert "its program has stopped it" in [entry.reason for entry in polity.query_log(ROLE, limit=6)]
+        # Each other worker may still win while it shuts down, which adds two entries.
+        entries = polity.query_log(ROLE, limit=2 * WORKERS * len(servers))
+        assert "its program has stopped it" in [entry.reason for entry in entries]
         print(sum(len(server.answers) for server in servers.values()), "requests")
