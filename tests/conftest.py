@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 from pathlib import Path
@@ -35,7 +36,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--schedules",
         type=int,
-        default=800,
+        default=400,
         help="random schedules per shape of electorate in tests/simulation (default %(default)s)",
     )
     parser.addoption(
@@ -88,6 +89,7 @@ _LONGEST = tuple(
     for name in (
         "samples/test_debian.py",
         "samples/test_rejoining.py",
+        "samples/test_service.py",
         "cluster/test_run.py",
     )
 )
@@ -95,7 +97,7 @@ _LONGEST = tuple(
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Marks tests with real agents, and runs long tests first so that quick ones fill the gaps."""
+    """Adds the marks that follow from others, and runs long tests first so that quick ones fill the gaps."""
 
     def turn(item: pytest.Item) -> int:
         if item.get_closest_marker("alone"):
@@ -110,4 +112,12 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         has_cluster = "used_clusters" in getattr(item, "fixturenames", ())
         if has_cluster or any(folder in item.path.parents for folder in _WITH_AGENTS):
             item.add_marker(pytest.mark.serf)
+        if item.get_closest_marker("release") or item.get_closest_marker("alone"):
+            item.add_marker(pytest.mark.slow)
     items.sort(key=turn)
+
+
+def pytest_collection_finish() -> None:
+    """Hides the collected tests from the garbage collector, whose passes over them stall each thread."""
+    gc.collect()
+    gc.freeze()

@@ -262,6 +262,7 @@ def test_a_hook_killed_at_any_time_leaves_a_valid_ledger_that_never_goes_back(fo
     assert unanswered, "no hook was killed in time"
 
 
+@pytest.mark.slow
 def test_a_hook_paused_at_any_time_overwrites_nothing_when_it_continues(founded: HookNode) -> None:
     rng = random.Random(20261)
     started = time.monotonic()

@@ -75,7 +75,7 @@ def test_serf_requires_the_right_token(cluster: ClusterFactory, tmp_path: Path) 
     assert "--rpc-auth-file" in done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_without_a_quorum_commands_name_the_silent_voters_soon(cluster: ClusterFactory) -> None:
     nodes = found_with_one_to_spare(cluster(3, voters="agent"))
     ask(nodes["n1"], "elect", "before", code=0)

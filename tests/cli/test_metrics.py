@@ -9,8 +9,8 @@ from tests.bench.changes import voters_with_roles
 from tests.support.commands import polity
 
 
+@pytest.mark.release
 @pytest.mark.serf
-@pytest.mark.slow
 @pytest.mark.alone
 def test_a_long_list_of_roles_is_not_mistaken_for_a_lost_quorum():
     slow = f"sleep 0.2; {shlex.quote(hook_path())}"

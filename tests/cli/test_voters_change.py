@@ -60,6 +60,7 @@ def test_concurrent_changes_enrol_both_nodes(cluster: ClusterFactory) -> None:
     assert set(enrolled(nodes.nodes[4])) == {"n1", "n2", "n3", "n4", "n5"}
 
 
+@pytest.mark.alone
 @pytest.mark.slow
 def test_sync_replaces_a_voter_that_lost_its_ledger(cluster: ClusterFactory) -> None:
     nodes = cluster(3, voters="hook")
@@ -84,7 +85,7 @@ def test_sync_replaces_a_voter_that_lost_its_ledger(cluster: ClusterFactory) -> 
     assert ask(n1, "elect", "leader").data["holder"] == "n3", "the node keeps its role"
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_sync_removes_nodes_that_left_and_keeps_failed_ones(cluster: ClusterFactory) -> None:
     nodes = cluster(5, voters="agent")
     ok(ask(nodes.nodes[0], "found", "--min-votes", "2"))
@@ -103,7 +104,7 @@ def test_sync_removes_nodes_that_left_and_keeps_failed_ones(cluster: ClusterFact
     assert set(enrolled(n2)) == {"n1", "n2", "n3"}
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_change_that_would_lose_the_quorum_is_refused(cluster: ClusterFactory) -> None:
     nodes = cluster(3, voters="agent")
     n1, n2, n3 = nodes.nodes

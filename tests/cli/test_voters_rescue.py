@@ -74,7 +74,7 @@ def test_the_last_of_three_voters_is_rescued_and_decides_alone(cluster: ClusterF
     assert ok(ask(n1, "elect", "leader")).data["votes"]["population"] == 1
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_after_a_rescue_other_survivors_can_join(cluster: ClusterFactory) -> None:
     nodes = founded(cluster(5, voters="agent"))
     n1, n2, n3, n4, n5 = nodes.nodes

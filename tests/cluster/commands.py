@@ -26,10 +26,8 @@ LOST = 122
 
 LIMIT_S = 30.0
 
-KINDS = ["agent", pytest.param("hook", marks=pytest.mark.slow)]
-"""Both kinds of voters."""
-CONTENDED_KINDS = ["agent", pytest.param("hook", marks=[pytest.mark.slow, pytest.mark.alone])]
-"""The same for many rivals. Their hooks fall behind unless they get both cores."""
+KINDS = ["agent", pytest.param("hook", marks=[pytest.mark.release, pytest.mark.alone])]
+"""Both kinds of voters. Hooks start a Python for each message, and fall behind unless they get both cores."""
 
 
 @dataclass(frozen=True, slots=True)

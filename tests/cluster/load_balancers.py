@@ -59,7 +59,7 @@ def serve(node, stack):
 def start(program, nodes, folder, children):
     """Start a load balancer with its sample, and return its port and its process."""
     if shutil.which(program, path=ENV["PATH"]) is None:
-        demand(f"there is no `{program}` here; `scripts/setup --dev` installs it")
+        demand(f"there is no `{program}` here; `scripts/setup --all` installs it")
     name, listens, _ = PROGRAMS[program]
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]

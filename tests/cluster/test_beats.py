@@ -136,6 +136,7 @@ def test_a_service_outlasts_agents_that_are_stopped_reloaded_or_killed_beside_a_
             assert not (tmp_path / "n2").exists()
 
 
+@pytest.mark.release
 def test_programs_without_the_agents_memory_cover_the_beats(nodes, tmp_path):
     """The holder's node stands still, and its successors ask only programs that never heard a beat."""
     n1, n2, n3 = nodes
@@ -161,6 +162,7 @@ def test_programs_without_the_agents_memory_cover_the_beats(nodes, tmp_path):
                 assert any("once the earlier one" in line for line in successor.stderr), "it has not waited"
 
 
+@pytest.mark.release
 def test_two_hundred_holds_outlast_a_restart_of_their_agent_and_a_change_of_the_voters(cluster):
     n1, n2, _ = founded(cluster(3, voters="agent"), "--min-votes", "2").nodes
     lease_s = 20

@@ -10,7 +10,7 @@ import pytest
 from polity_cli.devcluster import DevCluster, DevNode, wait_for
 from polity_cli.voter.ledger import Ledger
 from tests.cluster.commands import (
-    CONTENDED_KINDS,
+    KINDS,
     NO,
     OK,
     UNFIT,
@@ -61,6 +61,7 @@ def test_founding_twice_says_so_on_every_node(cluster: ClusterFactory) -> None:
     assert_one_polity(nodes, first.data["polity"])
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("how", ["dead voter", pytest.param("dead Serf agent", marks=pytest.mark.slow)])
 def test_founding_names_a_silent_voter_and_stops(cluster: ClusterFactory, how: str) -> None:
     nodes = cluster(4, voters="agent")
@@ -144,7 +145,7 @@ def test_two_of_three_voters_suffice_with_min_votes_2(cluster: ClusterFactory) -
     assert ask(nodes["n2"], "who", "leader").data["holder"] == "n1"
 
 
-@pytest.mark.parametrize("voters", CONTENDED_KINDS)
+@pytest.mark.parametrize("voters", KINDS)
 def test_first_elections_on_all_nodes_found_one_polity(cluster: ClusterFactory, voters: str) -> None:
     nodes = cluster(5, voters=voters)
     answers = ask_all(nodes.nodes, "elect", "leader", "--timeout", "90", "--verbose", timeout_s=120)
@@ -169,6 +170,7 @@ def test_founding_on_all_nodes_at_once_gives_one_polity(cluster: ClusterFactory)
 ROUNDS = 10
 
 
+@pytest.mark.release
 def test_the_next_founding_completes_or_adopts_a_killed_one(cluster: ClusterFactory) -> None:
     draw = random.Random(1)
     results = set()

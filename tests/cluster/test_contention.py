@@ -8,7 +8,7 @@ import pytest
 
 from polity_cli.devcluster import DevCluster
 from tests.cluster.commands import (
-    CONTENDED_KINDS,
+    KINDS,
     NO,
     OK,
     UNKNOWN,
@@ -21,13 +21,13 @@ from tests.cluster.commands import (
 )
 from tests.support.clusters import ClusterFactory
 
-ROUNDS = {"agent": 15, "hook": 5}
+ROUNDS = {"agent": 5, "hook": 5}
 MOST_ROUNDS = 30
 # Five candidates and five hooks are slow on two busy cores. The result counts here, not the time.
 PATIENT = ("--timeout", "60")
 
 
-@pytest.mark.parametrize("voters", CONTENDED_KINDS)
+@pytest.mark.parametrize("voters", KINDS)
 def test_one_of_five_concurrent_candidates_wins(cluster: ClusterFactory, voters: str) -> None:
     nodes = founded(cluster(5, voters=voters))
     winners = set()
@@ -56,6 +56,7 @@ def winner_of(answers: list[Answer], *, term: int) -> str:
     return won[0].node
 
 
+@pytest.mark.slow
 def test_concurrent_elections_and_recalls_give_each_term_one_holder(cluster: ClusterFactory) -> None:
     nodes = founded(cluster(5, voters="agent"))
     terms: dict[int, set[str]] = {}

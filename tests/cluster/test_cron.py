@@ -47,9 +47,10 @@ def minutes_ago(count):
     return "--slot", f"{at.minute} {at.hour} * * *"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("count", "roles", "runnable"),
-    [(1, 10, 0), pytest.param(5, 20, 100_000, marks=[pytest.mark.slow, pytest.mark.alone])],
+    [(1, 10, 0), pytest.param(5, 20, 100_000, marks=[pytest.mark.release, pytest.mark.alone])],
     ids=["idle", "starved"],
 )
 def test_many_jobs_at_the_same_second_run_once_each_without_a_mail(cluster, tmp_path, count, roles, runnable):
@@ -68,6 +69,7 @@ def test_many_jobs_at_the_same_second_run_once_each_without_a_mail(cluster, tmp_
     assert sorted(text.split()[0] for text in ran) == sorted(names)
 
 
+@pytest.mark.slow
 def test_only_the_run_for_the_latest_slot_waits_for_a_busy_role(cluster, tmp_path):
     n1, n2, _ = founded(cluster(3, voters="agent")).nodes
     busy = tmp_path / "busy"
@@ -113,6 +115,7 @@ def test_of_two_lines_with_one_role_and_minute_the_dropped_one_says_so(cluster, 
     assert f"of repo was used on {node.name} for another command" in said
 
 
+@pytest.mark.slow
 def test_the_manuals_two_lines_run_one_after_the_other_without_a_mail(cluster, tmp_path):
     nodes = founded(cluster(3, voters="agent")).nodes[:2]
     manual = (Path(__file__).parents[2] / "docs/running.md").read_text().splitlines()
@@ -134,7 +137,8 @@ def test_the_manuals_two_lines_run_one_after_the_other_without_a_mail(cluster, t
     assert done.read_text().split() == ["run-backup", "end", "run-prune", "end"]
 
 
-@pytest.mark.slow
+@pytest.mark.release
+@pytest.mark.alone
 def test_with_hooks_a_job_is_retried_on_another_node_and_one_node_reports(cluster):
     nodes = founded(cluster(3, voters="hook")).nodes[:2]
     line = ("job", *minutes_ago(1), "--retries", "1", "--retry-delay", "0", "--conflict-exit-code", "0")

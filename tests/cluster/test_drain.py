@@ -160,6 +160,7 @@ def test_a_voter_that_every_quorum_needs_is_refused_at_once(cluster, tmp_path):
     assert (code, answer["error"]) == (3, "n1 is drained, but must stay up: no quorum is possible without it")
 
 
+@pytest.mark.release
 def test_a_drain_waits_for_a_block_that_somebody_else_has_recalled(cluster, tmp_path):
     n1, n2, _ = configured(cluster, tmp_path).nodes
     with Polity(rpc_addr=n1.rpc_addr, state_dir=str(n1.state_dir)) as polity, polity.watch() as changes:
@@ -178,6 +179,7 @@ def test_a_drain_waits_for_a_block_that_somebody_else_has_recalled(cluster, tmp_
         assert {it.role for it in takewhile(lambda it: it.role != "reboot", changes)} <= {"web"}
 
 
+@pytest.mark.release
 def test_a_node_is_not_drained_while_an_earlier_drain_counts_on_its_standby(cluster, tmp_path):
     n1, n2, n3, *_ = configured(cluster, tmp_path, size=5).nodes
     with Workload(tmp_path, n3) as work:
@@ -267,6 +269,8 @@ def test_a_program_drains_and_its_blocks_obey(cluster, tmp_path):
         assert (first.undrain(), first.undrain()) == (True, False)
 
 
+@pytest.mark.alone
+@pytest.mark.release
 def test_hooks_move_a_service_and_a_standby_of_an_earlier_version_takes_it(cluster, tmp_path):
     n1, n2, n3 = cluster(3, voters="hook").nodes
     assert run_on(n1, "found", "--expect", "3", "--min-votes", "2", "--wait").returncode == 0

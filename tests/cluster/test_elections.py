@@ -29,7 +29,7 @@ from tests.support.shapes import mismatches
 
 
 @pytest.fixture(
-    params=[(5, "agent"), pytest.param((3, "hook"), marks=pytest.mark.slow)],
+    params=[(5, "agent"), pytest.param((3, "hook"), marks=[pytest.mark.release, pytest.mark.alone])],
     ids=["5 agents", "3 hooks"],
 )
 def nodes(request: pytest.FixtureRequest, shared_cluster: ClusterFactory) -> DevCluster:
@@ -173,6 +173,8 @@ def test_the_log_shows_holders_and_reasons(nodes: DevCluster) -> None:
 NAMES = ["two words", "x" * 128, "é" * 64, "漢" * 42 + "ab", "a/b: c=d 'e' \"f\" \\ $g", "-", "Δ", "'"]
 
 
+@pytest.mark.alone
+@pytest.mark.release
 def test_roles_may_have_long_and_unusual_names(nodes: DevCluster) -> None:
     for role in NAMES:
         won = ask(nodes["n3"], "elect", "--", role)

@@ -86,8 +86,8 @@ def test_one_silent_voter_causes_no_delay(cluster: ClusterFactory, silent: str) 
     assert ask(nodes["n2"], "elect", "leader").code == NO
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("blip", ["paused", "killed"])
-@pytest.mark.slow
 def test_an_agent_without_serf_uses_no_cpu(cluster: ClusterFactory, blip: str) -> None:
     nodes = founded(cluster(3, voters="agent"))
     node = nodes["n1"]

@@ -164,6 +164,7 @@ def test_a_block_in_the_thread_keeps_the_successor_waiting_although_its_task_is_
     asyncio.run(check())
 
 
+@pytest.mark.release
 def test_exceptions_of_a_signal_handler_leave_no_role_held_or_locked(nodes, role):
     """POLITY_TEST_INTERRUPTS=1000 raises more of them."""
     body = f"""

@@ -58,6 +58,7 @@ def test_requests_follow_the_role(nodes, children, tmp_path):
         assert "n3" not in names
 
 
+@pytest.mark.release
 def test_a_reload_of_haproxy_refuses_no_client_and_leaves_none_with_the_former_holder(
     nodes, children, tmp_path
 ):

@@ -20,8 +20,8 @@ def ok(answer: Answer) -> Answer:
     return answer
 
 
+@pytest.mark.release
 @pytest.mark.timeout(400)
-@pytest.mark.slow
 @pytest.mark.alone
 def test_commands_work_with_many_voters(request: pytest.FixtureRequest) -> None:
     size = request.config.getoption("--voters")

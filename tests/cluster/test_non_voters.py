@@ -74,6 +74,7 @@ def test_a_non_voter_follows_changes_and_can_become_a_voter(cluster):
     assert ask(nodes["n3"], "elect", "leader", "--timeout", "30").code == 0
 
 
+@pytest.mark.release
 def test_new_and_earlier_agents_serve_each_other(cluster, tmp_path):
     nodes, (old, new) = with_non_voters(cluster, 2)
     source = exported(BEFORE_BEATS, tmp_path)

@@ -16,7 +16,7 @@ def forget(node, role):
     return term
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_no_forgotten_term_repeats_while_old_and_new_versions_change_the_voters(cluster, tmp_path):
     if not export(WITH_HORIZONS, tmp_path):
         pytest.skip(f"there is no commit {WITH_HORIZONS} in this checkout")

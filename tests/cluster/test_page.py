@@ -58,6 +58,7 @@ def status(url):
     return found
 
 
+@pytest.mark.slow
 def test_status_reports_what_is_known_and_since_when(nodes, url):
     ask(nodes["n2"], "elect", "db", "--reason", "first")
     assert nodes["n3"].polity("run", "job", "--slot-id", "7", "--", "false").returncode == 1
@@ -139,7 +140,7 @@ def text_of(selector):
     return f"document.querySelector({selector!r}).innerText"
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_page_says_what_is_and_what_to_do(cluster, tmp_path):
     db1, db2, db3 = (nodes := cluster(3, **OPTIONS)).nodes
     with Browser(tmp_path / "profile") as browser:

@@ -92,6 +92,7 @@ def test_a_job_finishes_first_and_later_slots_are_skipped_in_silence(cluster, tm
     assert not ran.exists()
 
 
+@pytest.mark.release
 def test_a_table_that_recalls_leaves_a_pause_alone(cluster, tmp_path):
     n1, n2, _ = configured(cluster, tmp_path, "[roles.leader]\ntakeover_delay = 0\n").nodes
     wait_for(lambda: told(n1, "who", "leader")[0] == 0, PATIENCE_S, "a leader")
@@ -103,7 +104,12 @@ def test_a_table_that_recalls_leaves_a_pause_alone(cluster, tmp_path):
     wait_for(lambda: told(n1, "who", "leader")[0] == 0, PATIENCE_S, "a leader")
 
 
-def test_blocks_and_runs_of_all_earlier_versions_obey_a_pause(cluster, tmp_path):
+@pytest.mark.parametrize(
+    "commits",
+    [RELEASES[-1:], pytest.param(RELEASES[:-1], marks=pytest.mark.release)],
+    ids=["latest", "older"],
+)
+def test_blocks_and_runs_of_earlier_versions_obey_a_pause(cluster, tmp_path, commits):
     n1, _, old = configured(cluster, tmp_path).nodes
     with Polity(rpc_addr=n1.rpc_addr, state_dir=str(n1.state_dir)) as polity, ThreadPoolExecutor() as pool:
         with pytest.raises(RoleUnfilled):
@@ -116,7 +122,7 @@ def test_blocks_and_runs_of_all_earlier_versions_obey_a_pause(cluster, tmp_path)
         assert (polity.query_role("web"), polity.tenure("web").is_paused) == (None, True)
         with pytest.raises(Paused):
             polity.hold("web", wait=False).acquire()
-        for commit in RELEASES:
+        for commit in commits:
             use(old, exported(commit, tmp_path))
             assert old.polity("run", "web", "--", "true").returncode == 3, commit
         assert polity.resume("web")

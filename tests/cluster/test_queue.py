@@ -4,7 +4,7 @@ from itertools import pairwise
 
 import pytest
 
-from tests.cluster.commands import CONTENDED_KINDS, ask, founded
+from tests.cluster.commands import KINDS, ask, founded
 from tests.cluster.waiters import Waiters
 from tests.support.releases import BEFORE_TAKE_OVER, export, install
 
@@ -23,13 +23,13 @@ def check_order(cluster, folder, arrivals):
     assert all(earlier.ended_s < later.began_s for earlier, later in pairwise(turns)), turns
 
 
-@pytest.mark.parametrize("voters", CONTENDED_KINDS)
+@pytest.mark.parametrize("voters", KINDS)
 def test_waiters_are_served_in_the_order_of_their_arrival(cluster, tmp_path, voters):
     arrivals = ("n1", "n3", "n2", "n1", "n3", "n3", "n2") if voters == "agent" else ("n1", "n3", "n2", "n1")
     check_order(founded(cluster(3, voters=voters)), tmp_path, arrivals)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_voters_of_an_earlier_release_serve_the_queue(cluster, tmp_path):
     if not export(BEFORE_TAKE_OVER, tmp_path):
         pytest.skip(f"there is no commit {BEFORE_TAKE_OVER} in this checkout")

@@ -134,7 +134,7 @@ def serial_of(node: DevNode) -> int:
     return int(serial)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_rolled_back_ledger_is_noticed_after_later_elections(
     cluster: ClusterFactory, tmp_path: Path
 ) -> None:
@@ -182,7 +182,7 @@ def test_a_restarted_voter_is_not_taken_for_a_rolled_back_one(
         assert not any(row["set_back"] for row in ok(ask(node, "voters")).data["voters"])
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_copied_ledger_is_reported_until_its_node_gets_a_new_one(
     cluster: ClusterFactory,
 ) -> None:

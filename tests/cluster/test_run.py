@@ -46,6 +46,12 @@ def nodes(cluster: ClusterFactory) -> DevCluster:
     return founded(cluster(3, voters="agent"))
 
 
+@pytest.fixture
+def shared(shared_cluster: ClusterFactory) -> DevCluster:
+    """For tests that stop no node. Each has a role of its own."""
+    return founded(shared_cluster(3, voters="agent"))
+
+
 def read_until(fd: int, text: bytes) -> None:
     data = b""
     while text not in data:
@@ -73,15 +79,15 @@ def test_the_watchdog_waits_while_a_run_stands_but_not_while_it_stands_by(nodes:
         assert not any(children(run.pid))
 
 
-def test_a_command_receives_its_term_and_returns_its_exit_code(nodes: DevCluster, tmp_path: Path) -> None:
-    n1, n2, _ = nodes.nodes
+def test_a_command_receives_its_term_and_returns_its_exit_code(shared: DevCluster, tmp_path: Path) -> None:
+    n1, n2, _ = shared.nodes
     report = tmp_path / "report"
     text = 'echo "$POLITY_ROLE $POLITY_TERM $POLITY_NODE"; exit 7'
     with running(
-        n1, "job", "--reason", "nightly", "--report", str(report), "--", "/bin/sh", "-c", text
+        n1, "report", "--reason", "nightly", "--report", str(report), "--", "/bin/sh", "-c", text
     ) as run:
-        assert end(run) == (7, "job 1 n1\n", "")
-    reasons = [row["reason"] for row in ask(n2, "log", "job").data["tenures"]]
+        assert end(run) == (7, "report 1 n1\n", "")
+    reasons = [row["reason"] for row in ask(n2, "log", "report").data["tenures"]]
     assert reasons == ["nightly", "the command ended with 7"]
     outcome = json.loads(report.read_text())
     assert mismatches(outcome) == []
@@ -91,15 +97,15 @@ def test_a_command_receives_its_term_and_returns_its_exit_code(nodes: DevCluster
         7,
         True,
     )
-    assert ask(n2, "who", "job").code == VACANT
-    with running(n2, "job", "--keep", "--", "/bin/sh", "-c", "kill -TERM $$") as run:
+    assert ask(n2, "who", "report").code == VACANT
+    with running(n2, "report", "--keep", "--", "/bin/sh", "-c", "kill -TERM $$") as run:
         assert end(run)[0] == 128 + signal.SIGTERM
-    kept = ask(n1, "who", "job").data
+    kept = ask(n1, "who", "report").data
     assert (kept["holder"], kept["term"]) == ("n2", 3)
-    with running(n2, "job", "--", "/bin/sh", "-c", "echo $POLITY_TERM") as run:
+    with running(n2, "report", "--", "/bin/sh", "-c", "echo $POLITY_TERM") as run:
         assert end(run) == (0, "5\n", ""), "each run must have its own term"
     for program, code in (("none-such", 127), ("/etc/passwd", 126)):
-        with running(n1, "job", "--keep", "--report", str(report), "--", program) as run:
+        with running(n1, "report", "--keep", "--report", str(report), "--", program) as run:
             ended, _, err = end(run)
         assert (ended, err.count(program)) == (code, 1)
         outcome = json.loads(report.read_text())
@@ -108,36 +114,36 @@ def test_a_command_receives_its_term_and_returns_its_exit_code(nodes: DevCluster
             False,
             True,
         )
-        assert ask(n2, "who", "job").data["term"] == 6, "there must be no new election"
+        assert ask(n2, "who", "report").data["term"] == 6, "there must be no new election"
     script = tmp_path / "script"
     script.write_text("#!/etc/passwd")  # only the kernel finds that this is no program
     script.chmod(0o755)
-    with running(n1, "job", "--slot-id", "1", "--report", str(report), "--", str(script)) as run:
+    with running(n1, "report", "--slot-id", "1", "--report", str(report), "--", str(script)) as run:
         ended, _, err = end(run)
     assert (ended, "the slot 1 is still free" in err) == (126, True)
     assert json.loads(report.read_text())["given_back"]
-    with running(n2, "job", "--slot-id", "1", "--", "echo", "ran") as run:
+    with running(n2, "report", "--slot-id", "1", "--", "echo", "ran") as run:
         assert end(run) == (OK, "ran\n", ""), "the slot is free for others"
 
 
-def test_one_node_runs_the_command_and_others_exit_or_wait(nodes: DevCluster, tmp_path: Path) -> None:
-    n1, n2, _ = nodes.nodes
+def test_one_node_runs_the_command_and_others_exit_or_wait(shared: DevCluster, tmp_path: Path) -> None:
+    n1, n2, _ = shared.nodes
     started = tmp_path / "started"
-    with running(n1, "job", "--", *clock(started)) as first:
+    with running(n1, "single", "--", *clock(started)) as first:
         pid_in(started)
-        with running(n2, "job", "--", "true") as other:
+        with running(n2, "single", "--", "true") as other:
             code, _, err = end(other)
-        assert (code, "n1 holds job (term 1)" in err) == (NO, True)
-        with running(n2, "job", "--conflict-exit-code", "0", "--", "false") as other:
+        assert (code, "n1 holds single (term 1)" in err) == (NO, True)
+        with running(n2, "single", "--conflict-exit-code", "0", "--", "false") as other:
             assert end(other) == (0, "", "")
-        with running(n2, "job", "--conflict-exit-code", "75", "--", "true") as other:
+        with running(n2, "single", "--conflict-exit-code", "75", "--", "true") as other:
             assert end(other)[0] == 75
-        with running(n1, "job", "--", "true") as twin:
+        with running(n1, "single", "--", "true") as twin:
             code, _, err = end(twin)
-        assert (code, "another `polity run` of job is under way on n1" in err) == (NO, True)
-        with running(n2, "job", "--wait", "--check", "0.5", "--", "/bin/sh", "-c", "echo mine") as waiting:
+        assert (code, "another `polity run` of single is under way on n1" in err) == (NO, True)
+        with running(n2, "single", "--wait", "--check", "0.5", "--", "/bin/sh", "-c", "echo mine") as waiting:
             assert waiting.stderr is not None
-            assert waiting.stderr.readline() == "polity: standing by for job: n1 holds job (term 1)\n"
+            assert waiting.stderr.readline() == "polity: standing by for single: n1 holds single (term 1)\n"
             # The shell receives INT too, before or after it is killed.
             first.send_signal(signal.SIGINT)
             with suppress(ProcessLookupError):
@@ -147,18 +153,20 @@ def test_one_node_runs_the_command_and_others_exit_or_wait(nodes: DevCluster, tm
             assert (code, out) == (0, "mine\n")
 
 
-def test_the_role_is_given_back_after_a_second_signal(nodes: DevCluster, tmp_path: Path) -> None:
+def test_the_role_is_given_back_after_a_second_signal(shared: DevCluster, tmp_path: Path) -> None:
     """Like Ctrl-C pressed twice: the second signal is meant for the command."""
-    n1, n2, _ = nodes.nodes
+    n1, n2, _ = shared.nodes
     for _ in range(3):
         (tmp_path / "started").unlink(missing_ok=True)
-        with running(n1, "job", "--", "/bin/sh", "-c", f"echo $$ >{tmp_path}/started; exec sleep 60") as run:
+        with running(
+            n1, "twice", "--", "/bin/sh", "-c", f"echo $$ >{tmp_path}/started; exec sleep 60"
+        ) as run:
             pid = pid_in(tmp_path / "started")
             run.terminate()
             wait_for(lambda pid=pid: not is_running(pid), 20, "the command to end")
             run.terminate()
             assert end(run) == (128 + signal.SIGTERM, "", "")
-        assert ask(n2, "who", "job").code == VACANT
+        assert ask(n2, "who", "twice").code == VACANT
 
 
 def test_a_blocked_stderr_does_not_keep_a_run_from_ending(nodes: DevCluster, tmp_path: Path) -> None:
@@ -188,15 +196,15 @@ def test_a_blocked_stderr_does_not_keep_a_run_from_ending(nodes: DevCluster, tmp
             assert end(run_again)[:2] == (0, "again\n")
 
 
-def test_a_second_run_on_the_same_node_exits_at_once(nodes: DevCluster, tmp_path: Path) -> None:
+def test_a_second_run_on_the_same_node_exits_at_once(shared: DevCluster, tmp_path: Path) -> None:
     """Like on any other node. If it waited, the job would run twice."""
     text = f"echo $$ >{tmp_path}/started; until [ -e {tmp_path}/enough ]; do sleep 0.1; done"
-    with running(nodes["n1"], "job", "--", "/bin/sh", "-c", text) as first:
+    with running(shared["n1"], "twin", "--", "/bin/sh", "-c", text) as first:
         pid_in(tmp_path / "started")
         elsewhere = ("--state-dir", str(tmp_path / "another user's"))
         with (
-            running(nodes["n1"], "job", "--", "true") as twin,
-            running(nodes["n1"], "job", *elsewhere, "--", "true") as other,
+            running(shared["n1"], "twin", "--", "true") as twin,
+            running(shared["n1"], "twin", *elsewhere, "--", "true") as other,
         ):
             assert (end(twin)[0], end(other)[0]) == (NO, NO)
         (tmp_path / "enough").touch()
@@ -204,30 +212,30 @@ def test_a_second_run_on_the_same_node_exits_at_once(nodes: DevCluster, tmp_path
 
 
 def test_runs_with_other_settings_on_the_same_node_exclude_each_other(
-    nodes: DevCluster, tmp_path: Path
+    shared: DevCluster, tmp_path: Path
 ) -> None:
-    n1 = nodes["n1"]
+    n1 = shared["n1"]
     host, _, port = n1.rpc_addr.partition(":")
     other = ("--state-dir", str(tmp_path / "state"), "--rpc-addr", f"{int(IPv4Address(host))}:{port}")
-    with running(n1, "job", "--", *clock(tmp_path / "started")) as first:
+    with running(n1, "local", "--", *clock(tmp_path / "started")) as first:
         pid_in(tmp_path / "started")
-        with running(n1, "job", *other, "--", "true") as twin:
+        with running(n1, "local", *other, "--", "true") as twin:
             code, _, err = end(twin)
-        assert (code, "another `polity run` of job is under way on n1" in err) == (NO, True)
+        assert (code, "another `polity run` of local is under way on n1" in err) == (NO, True)
         assert first.poll() is None
 
 
-def test_a_recall_ends_the_command_at_once(nodes: DevCluster, tmp_path: Path) -> None:
-    n1, n2, _ = nodes.nodes
+def test_a_recall_ends_the_command_at_once(shared: DevCluster, tmp_path: Path) -> None:
+    n1, n2, _ = shared.nodes
     started, report = tmp_path / "started", tmp_path / "report"
     # The next query comes after the test's time-out, so the run must learn of the recall from its voter.
     bounds = ("--check", "600", "--grace", "1800", "--kill-grace", "1")
-    with running(n1, "job", *bounds, "--report", str(report), "--", *clock(started)) as run:
+    with running(n1, "ousted", *bounds, "--report", str(report), "--", *clock(started)) as run:
         pid_in(started)
-        assert ask(n2, "recall", "job").code == OK
+        assert ask(n2, "recall", "ousted").code == OK
         code, _, err = end(run)
     assert code == LOST
-    assert "n1 has lost job (term 1): it is vacant (term 2). The command is being stopped" in err
+    assert "n1 has lost ousted (term 1): it is vacant (term 2). The command is being stopped" in err
     assert not is_running(pid_in(started))
     outcome = json.loads(report.read_text())
     assert (outcome["outcome"], outcome["given_back"]) == ("lost", False)
@@ -375,6 +383,7 @@ def test_after_a_holder_died_the_next_run_waits_for_its_time_limits(
     assert start_in(second)[1] > last_alive(first)
 
 
+@pytest.mark.release
 def test_a_dead_holder_is_reported_despite_conflict_exit_code_0(
     cluster: ClusterFactory,
 ) -> None:
@@ -396,24 +405,24 @@ def test_a_dead_holder_is_reported_despite_conflict_exit_code_0(
     assert findings["roles"]["text"] == "n1 holds job (term 1), and is failed in Serf"
 
 
-def test_a_run_interrupted_before_its_start_gives_the_role_back(nodes: DevCluster, tmp_path: Path) -> None:
-    n1, n2, n3 = nodes.nodes
+def test_a_run_interrupted_before_its_start_gives_the_role_back(shared: DevCluster, tmp_path: Path) -> None:
+    n1, n2, n3 = shared.nodes
     before, started = tmp_path / "before", tmp_path / "started"
-    with running(n1, "job", "--check", "0.5", "--kill-grace", "120", "--", *clock(before)):
+    with running(n1, "early", "--check", "0.5", "--kill-grace", "120", "--", *clock(before)):
         pid_in(before)
-        assert ask(n2, "transfer", "job", "--to", "n2", "--force").code == OK
-        with running(n2, "job", "--", *starts(started)) as run:
+        assert ask(n2, "transfer", "early", "--to", "n2", "--force").code == OK
+        with running(n2, "early", "--", *starts(started)) as run:
             assert run.stderr is not None
-            assert "n2 holds job (term 5); the command starts once" in run.stderr.readline()
+            assert "n2 holds early (term 5); the command starts once" in run.stderr.readline()
             run.send_signal(signal.SIGTERM)
             code, _, err = end(run)
         assert (code, "interrupted; nothing was started" in err) == (128 + signal.SIGTERM, True), err
         assert not started.exists()
-        assert ask(n1, "who", "job").code == VACANT
+        assert ask(n1, "who", "early").code == VACANT
         # The first command still runs, so the next run has to wait as well.
-        with running(n3, "job", "--", *starts(started)) as run:
+        with running(n3, "early", "--", *starts(started)) as run:
             assert run.stderr is not None
-            assert "n3 holds job (term 7); the command starts once" in run.stderr.readline()
+            assert "n3 holds early (term 7); the command starts once" in run.stderr.readline()
             with pytest.raises(subprocess.TimeoutExpired):
                 run.wait(2)
             os.kill(pid_in(before), signal.SIGKILL)
@@ -421,28 +430,28 @@ def test_a_run_interrupted_before_its_start_gives_the_role_back(nodes: DevCluste
     assert start_in(started)[1] > last_alive(before)
 
 
-def test_without_an_earlier_run_the_command_starts_at_once(nodes: DevCluster) -> None:
-    n1, n2, _ = nodes.nodes
-    assert ask(n1, "elect", "job").code == OK
-    assert ask(n2, "transfer", "job", "--to", "n2").code == OK
-    with running(n2, "job", "--", "true") as run:
+def test_without_an_earlier_run_the_command_starts_at_once(shared: DevCluster) -> None:
+    n1, n2, _ = shared.nodes
+    assert ask(n1, "elect", "fresh").code == OK
+    assert ask(n2, "transfer", "fresh", "--to", "n2").code == OK
+    with running(n2, "fresh", "--", "true") as run:
         assert end(run) == (OK, "", "")
 
 
 def test_a_tenure_without_a_start_does_not_end_the_wait_for_an_earlier_run(
-    nodes: DevCluster, tmp_path: Path
+    shared: DevCluster, tmp_path: Path
 ) -> None:
-    n1, n2, n3 = nodes.nodes
+    n1, n2, n3 = shared.nodes
     first, second = tmp_path / "first", tmp_path / "second"
-    with running(n1, "job", "--check", "0.5", "--kill-grace", "6", "--", *clock(first)) as run:
+    with running(n1, "unused", "--check", "0.5", "--kill-grace", "6", "--", *clock(first)) as run:
         pid_in(first)
-        line = ("job", "--wait", "--check", "0.5", "--grace", "60", "--", *starts(second))
+        line = ("unused", "--wait", "--check", "0.5", "--grace", "60", "--", *starts(second))
         with running(n2, *line) as other:
             assert other.stderr is not None
             other.stderr.readline()
-            assert ask(n3, "transfer", "job", "--to", "n2").code == OK
+            assert ask(n3, "transfer", "unused", "--to", "n2").code == OK
             assert "the command starts once the earlier one on n1 has ended" in other.stderr.readline()
-            assert ask(n3, "recall", "job").code == OK
+            assert ask(n3, "recall", "unused").code == OK
             # n2 wins again. The previous holder is n2 itself, which has started nothing.
             code, _, err = end(other)
         assert (code, end(run)[0]) == (OK, LOST), err
@@ -450,19 +459,21 @@ def test_a_tenure_without_a_start_does_not_end_the_wait_for_an_earlier_run(
     assert (term, started > last_alive(first)) == (7, True)
 
 
-def test_the_end_of_one_run_is_not_taken_for_the_end_of_the_next(nodes: DevCluster, tmp_path: Path) -> None:
-    n1, n2, n3 = nodes.nodes
+def test_the_end_of_one_run_is_not_taken_for_the_end_of_the_next(shared: DevCluster, tmp_path: Path) -> None:
+    n1, n2, n3 = shared.nodes
     first, second = tmp_path / "first", tmp_path / "second"
-    assert ask(n2, "elect", "job").code == OK
-    assert ask(n2, "recall", "job").code == OK
-    with running(n1, "job", "--keep", "--", "true") as kept:
+    assert ask(n2, "elect", "relay").code == OK
+    assert ask(n2, "recall", "relay").code == OK
+    with running(n1, "relay", "--keep", "--", "true") as kept:
         assert end(kept)[0] == OK
-    with running(n1, "job", "--check", "0.5", "--kill-grace", "3", "--", *clock(first)) as run:
+    with running(n1, "relay", "--check", "0.5", "--kill-grace", "3", "--", *clock(first)) as run:
         pid_in(first)
-        with running(n2, "job", "--wait", "--check", "0.5", "--grace", "60", "--", *starts(second)) as other:
+        with running(
+            n2, "relay", "--wait", "--check", "0.5", "--grace", "60", "--", *starts(second)
+        ) as other:
             assert other.stderr is not None
-            assert "n1 holds job (term 5)" in other.stderr.readline()
-            assert ask(n3, "transfer", "job", "--to", "n2").code == OK
+            assert "n1 holds relay (term 5)" in other.stderr.readline()
+            assert ask(n3, "transfer", "relay", "--to", "n2").code == OK
             code, _, err = end(other)
         assert (code, end(run)[0]) == (OK, LOST), err
     assert start_in(second)[1] > last_alive(first)
@@ -510,6 +521,7 @@ def test_the_next_run_gives_back_a_role_that_the_last_one_could_not(
     assert ask(n2, "who", "job").code == VACANT
 
 
+@pytest.mark.release
 def test_a_second_polity_in_the_cluster_does_not_end_a_command(
     cluster: ClusterFactory, tmp_path: Path
 ) -> None:
@@ -575,34 +587,34 @@ def test_a_signal_ends_the_wait_for_a_quorum_to_give_the_role_back(nodes: DevClu
         assert run.wait(10) == 5
 
 
-def test_the_command_of_a_paused_runner_is_ended(nodes: DevCluster, tmp_path: Path) -> None:
-    n1, n2, _ = nodes.nodes
+def test_the_command_of_a_paused_runner_is_ended(shared: DevCluster, tmp_path: Path) -> None:
+    n1, n2, _ = shared.nodes
     started = tmp_path / "started"
-    with running(n1, "job", *TIGHT, "--", *clock(started)) as run:
+    with running(n1, "frozen", *TIGHT, "--", *clock(started)) as run:
         pid_in(started)
         run.send_signal(signal.SIGSTOP)
-        assert start_of_successor(n2, "job", tmp_path / "next") > last_alive(started)
+        assert start_of_successor(n2, "frozen", tmp_path / "next") > last_alive(started)
         run.send_signal(signal.SIGCONT)
         code, _, err = end(run)
         assert code == LOST
-        assert "n1 has lost job (term 1)" in err
-    assert ask(n2, "who", "job").code == VACANT
+        assert "n1 has lost frozen (term 1)" in err
+    assert ask(n2, "who", "frozen").code == VACANT
 
 
 def test_a_signal_to_the_runner_ends_the_command_and_gives_the_role_back(
-    nodes: DevCluster, tmp_path: Path
+    shared: DevCluster, tmp_path: Path
 ) -> None:
-    n1, n2, _ = nodes.nodes
+    n1, n2, _ = shared.nodes
     up = tmp_path / "up"
     text = f"trap 'exit 9' TERM; echo $$ >{up}; while :; do sleep 0.05; done"
-    with running(n1, "job", "--", "/bin/sh", "-c", text) as run:
+    with running(n1, "halted", "--", "/bin/sh", "-c", text) as run:
         pid_in(up)
         run.send_signal(signal.SIGTERM)
         assert end(run)[0] == 9
-    assert ask(n2, "who", "job").code == VACANT
+    assert ask(n2, "who", "halted").code == VACANT
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, pytest.param(signal.SIGHUP, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("number", [signal.SIGTERM, pytest.param(signal.SIGHUP, marks=pytest.mark.release)])
 def test_a_signal_before_the_start_prevents_it(
     nodes: DevCluster, tmp_path: Path, number: signal.Signals
 ) -> None:
@@ -706,13 +718,13 @@ def test_slot_ids_run_in_order_and_do_not_wait(nodes: DevCluster, tmp_path: Path
     assert (told.code, fates[-2:]) == (OK, [("2027-W1", "cut_off"), ("2027-W2", "ended")])
 
 
-def test_a_node_that_still_holds_the_role_can_run_the_next_slot(nodes: DevCluster) -> None:
-    n1, n2, _ = nodes.nodes
-    held = ask(n1, "elect", "job").data
-    with running(n1, "job", "--slot-id", "7", "--", "/bin/sh", "-c", "echo $POLITY_TERM") as run:
+def test_a_node_that_still_holds_the_role_can_run_the_next_slot(shared: DevCluster) -> None:
+    n1, n2, _ = shared.nodes
+    held = ask(n1, "elect", "kept").data
+    with running(n1, "kept", "--slot-id", "7", "--", "/bin/sh", "-c", "echo $POLITY_TERM") as run:
         code, out, _ = end(run)
     assert (code, int(out)) == (OK, held["term"] + 2)
-    with running(n2, "job", "--slot-id", "7", "--", "true") as run:
+    with running(n2, "kept", "--slot-id", "7", "--", "true") as run:
         assert end(run)[0] == NO
 
 

@@ -46,7 +46,7 @@ def test_the_sample_lets_one_of_three_voters_reboot_whatever_max_says(cluster, s
     assert codes == [0, 3, 3]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(300)
 @pytest.mark.alone
 def test_twenty_nodes_get_through_under_kills_while_the_seats_change(cluster, tmp_path):

@@ -5,6 +5,7 @@ import signal
 import pytest
 
 from polity_cli.devcluster import wait_for
+from tests.cluster.commands import KINDS
 from tests.support.commands import answer_of
 from tests.support.forked_commands import run_on
 from tests.support.releases import BEFORE_STATUS, BEFORE_TAKE_OVER, exported, use
@@ -19,7 +20,7 @@ def states(node, *options):
     return done.returncode, found | dict.fromkeys(work["vacant"], "vacant")
 
 
-@pytest.mark.parametrize("voters", ["agent", "hook"])
+@pytest.mark.parametrize("voters", KINDS)
 def test_a_service_that_crashed_everywhere_is_told_from_a_finished_job(cluster, voters, tmp_path):
     first, *others = nodes = cluster(3, voters=voters).nodes
     unfounded = run_on(first, "status")
@@ -49,6 +50,7 @@ def test_a_service_that_crashed_everywhere_is_told_from_a_finished_job(cluster, 
         assert (done.returncode, "there is no quorum" in done.stdout) == (5, True)
 
 
+@pytest.mark.release
 def test_earlier_versions_raise_no_alarm_and_see_no_record(cluster, tmp_path):
     new, old = cluster(2, voters="agent").nodes
     assert run_on(new, "found", "--expect", "2", "--min-votes", "2", "--wait").returncode == 0

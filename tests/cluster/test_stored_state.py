@@ -63,7 +63,9 @@ def test_uses_retries_drains_and_pauses_are_kept(node, upgrade):
     do(node, *job, "--retries", "1", "--retry-delay", "0", "--", "false", code=1)
     do(node, "run", "web", "--wait", "--lease", "20", "--", "true")
     do(node, "pause", "web", "--reason", "migration")
-    do(node, "drain", "--force", "--reason", "new kernel", code=NO)  # drained, but the only voter must stay up
+    do(
+        node, "drain", "--force", "--reason", "new kernel", code=NO
+    )  # drained, but the only voter must stay up
     upgrade()
     work = told(node, "status")[1]["work"]
     assert [(it["role"], it["state"]) for it in work["services"]] == [("web", "paused")]

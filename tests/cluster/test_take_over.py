@@ -70,7 +70,7 @@ def test_a_change_of_the_voters_does_not_make_a_service_wait_for_another_roles_l
     assert (code, out) == (OK, "ran\n"), err
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_only_roles_that_need_a_lease_are_taken_from_dead_nodes(cluster, tmp_path):
     if not export(BEFORE_TAKE_OVER, tmp_path):
         pytest.skip(f"there is no commit {BEFORE_TAKE_OVER} in this checkout")

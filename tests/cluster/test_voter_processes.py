@@ -28,6 +28,7 @@ POLITY = b"pol-ity1"
 # Several voter processes on one node
 
 
+@pytest.mark.alone
 @pytest.mark.slow
 def test_hook_and_agent_of_a_node_are_one_voter(cluster: ClusterFactory) -> None:
     nodes = founded(cluster(3, voters="hook"))
@@ -53,7 +54,7 @@ def test_hook_and_agent_of_a_node_are_one_voter(cluster: ClusterFactory) -> None
 # Disconnecting from Serf
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.alone
 def test_stopping_an_agent_during_many_queries_does_not_crash_serf(cluster: ClusterFactory) -> None:
     """Serf panics if a streaming client disconnects at the wrong moment; see `transport/subscription.py`."""
@@ -69,7 +70,7 @@ def test_stopping_an_agent_during_many_queries_does_not_crash_serf(cluster: Clus
     nodes.wait_for(lambda: ask(node, "elect", "afterwards").code == OK, 60, "Serf to finish the queries")
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.alone
 def test_closing_the_library_during_many_queries_does_not_crash_serf(
     cluster: ClusterFactory,

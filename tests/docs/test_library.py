@@ -24,7 +24,7 @@ def _examples() -> list[str]:
     return _EXAMPLE.findall(_PAGE.read_text(encoding="utf-8"))
 
 
-@pytest.fixture(scope="module", params=["this", pytest.param("newest", marks=pytest.mark.slow)])
+@pytest.fixture(scope="module", params=["this", pytest.param("newest", marks=pytest.mark.release)])
 def python(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The Python of the tests, or the newest one of conda-forge with polity in it."""
     if request.param == "this":

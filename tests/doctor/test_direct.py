@@ -144,6 +144,7 @@ def test_a_node_with_another_address_is_told_that_others_call_it_failed(cluster)
     assert "silent: n3 (failed)" in found(ask(n1, "doctor"), "quorum")["text"]
 
 
+@pytest.mark.slow
 def test_a_restart_of_an_agent_is_not_taken_for_a_closed_port(cluster):
     n1, _, n3 = three_agents(cluster)
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import base64
 import json
 
+import pytest
+
 from polity_cli.devcluster import wait_for
 from polity_cli.doctor.keys import check_keys
 from tests.cluster.commands import ask, wait_until_gossiped
@@ -12,6 +14,7 @@ from tests.doctor.on_nodes import TIMEOUT_S, found
 from tests.support.clusters import ClusterFactory
 
 
+@pytest.mark.slow
 def test_a_half_rotated_key_is_found_and_not_shown(cluster: ClusterFactory) -> None:
     old, new = (base64.b64encode(letter * 16).decode() for letter in (b"o", b"n"))
     made = cluster(2, voters="agent", serf_config={"encrypt_key": old})

@@ -257,6 +257,7 @@ def test_background_processes_of_a_command_keep_the_lock(place: Place) -> None:
     assert place.run(9, "true").returncode == 0
 
 
+@pytest.mark.slow
 def test_commands_of_many_guards_run_in_the_order_of_their_terms(place: Place) -> None:
     """Thirty guards start at once. Each command appends a line when it starts and when it exits."""
     rng = random.Random(7)

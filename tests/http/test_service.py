@@ -73,7 +73,7 @@ def test_one_node_says_that_it_holds_a_role(cluster):
     assert ask(n2, "/health") == (200, {"ok": True, "error": ""})
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_holder_of_many_roles_answers_after_a_restart_and_without_serf(cluster):
     n1, _, _ = cluster(3, voters="agent", agent_command=AGENT_WITH_HTTP).nodes
     assert n1.polity("found", "--expect", "3", "--min-votes", "2", "--wait").returncode == OK

@@ -78,7 +78,7 @@ def test_agents_remove_a_node_that_left_but_not_a_failed_one_though_serf_forgets
     assert set(enrolled(n1)) == {"n1", "n2", "n3", "n4", "n6"}
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.alone
 def test_hooks_remember_who_left_when_every_serf_has_forgotten(
     cluster: ClusterFactory, tmp_path: Path
@@ -136,7 +136,7 @@ def test_hooks_remember_who_left_when_every_serf_has_forgotten(
     assert enrolled(n1).keys() == {"n1", "n2", "n3", "n4", "n6"}
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_an_agent_that_missed_the_return_of_a_node_does_not_remove_it(cluster, tmp_path):
     config = tmp_path / "polity.toml"
     config.write_text("[voters]\nleave_grace_s = 15\n")

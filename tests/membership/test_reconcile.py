@@ -109,6 +109,7 @@ def test_a_grace_period_restarts_after_a_long_time_without_a_check():
 # On real agents
 
 
+@pytest.mark.slow
 def test_agents_enrol_new_voters_and_replace_one_that_lost_its_ledger(cluster: ClusterFactory) -> None:
     nodes = founded(cluster(3, voters="agent", env={"POLITY_TEND": "1"}))
     n1 = nodes.nodes[0]
@@ -187,7 +188,7 @@ def test_restarting_a_node_does_not_change_the_electorate(cluster: ClusterFactor
     assert (enrolled(n1), ask(n1, "voters").data["epoch"]) == (before, 1)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.alone
 def test_without_agents_commands_keep_the_voters_in_line_with_the_cluster(
     cluster: ClusterFactory, tmp_path: Path
@@ -216,8 +217,9 @@ def test_without_agents_commands_keep_the_voters_in_line_with_the_cluster(
     wait_for(is_in_line, 2 * TIMEOUT_S, "n4 to be enrolled anew, and n5 to be removed")
 
 
+@pytest.mark.alone
+@pytest.mark.release
 @pytest.mark.parametrize("command", ["voters", "doctor"])
-@pytest.mark.slow
 def test_with_hooks_listing_the_voters_enrols_one_that_lost_its_ledger(cluster, command):
     nodes = cluster(3, voters="hook", env={"POLITY_TEND": "1"})
     n1, _, n3 = nodes.nodes

@@ -44,7 +44,7 @@ def obstacle() -> str | None:
         return "network namespaces need root"
     for tool in ("serf", "ip", "nft", "nsenter", "unshare"):
         if shutil.which(tool, path=ENV["PATH"]) is None:
-            return f"there is no `{tool}` here; `scripts/setup --dev` installs it"
+            return f"there is no `{tool}` here; `scripts/setup --all` installs it"
     for step in (["ip", "link", "add", "br0", "type", "bridge"], ["nft", "-f", "-"]):
         done = subprocess.run(
             ["unshare", "--net", *step],

@@ -45,7 +45,7 @@ def test_obstacle_names_missing_root_or_tools(monkeypatch: pytest.MonkeyPatch) -
     assert obstacle() == "network namespaces need root"
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.setitem(namespace.ENV, "PATH", "/nowhere")
-    assert obstacle() == "there is no `serf` here; `scripts/setup --dev` installs it"
+    assert obstacle() == "there is no `serf` here; `scripts/setup --all` installs it"
 
 
 def test_missing_tools_skip_tests_but_fail_in_ci() -> None:

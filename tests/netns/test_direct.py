@@ -40,7 +40,10 @@ def connected(field, *asking):
     return it
 
 
-@pytest.mark.parametrize("fault", [*FAULTS, *(pytest.param(f, marks=pytest.mark.slow) for f in MORE_FAULTS)])
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "fault", [*FAULTS, *(pytest.param(f, marks=pytest.mark.release) for f in MORE_FAULTS)]
+)
 def test_one_of_five_candidates_wins(field, fault):
     it = connected(field)
     role = it.role()
@@ -62,7 +65,8 @@ def test_doctor_names_the_port_that_a_firewall_closes(field):
     assert str(DEFAULT_PORT) in blocked["advice"]
 
 
-@pytest.mark.parametrize("verb", ["kill_serf", pytest.param("pause_serf", marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("verb", ["kill_serf", pytest.param("pause_serf", marks=pytest.mark.release)])
 def test_a_voter_needs_no_serf_to_answer(field, verb):
     it = connected(field, "n1", "n2")
     role = it.role()

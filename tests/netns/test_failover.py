@@ -33,7 +33,7 @@ def hold(node: NetNode, role: str) -> int:
     return term
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_only_roles_of_the_minority_are_taken_over(networks: None, tmp_path: Path) -> None:
     config = tmp_path / "polity.toml"
     config.write_text(ROLES)

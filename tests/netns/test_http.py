@@ -57,7 +57,7 @@ def test_a_holder_that_is_cut_off_says_503_before_another_says_200(networks, tmp
     assert first.held[-1][0] < second.held[0][1], "n1 still said 200 when n2 had said so"
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_haproxy_leaves_a_holder_that_is_paused_or_cut_off(networks, tmp_path):
     config = tmp_path / "polity.toml"
     config.write_text('[http]\nlisten = "0.0.0.0:7380"\n')

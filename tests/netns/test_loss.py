@@ -11,7 +11,7 @@ ROUNDS = 4
 DECIDED = (OK, NO, VACANT)
 
 
-@pytest.mark.parametrize("percent", [5, 20])
+@pytest.mark.parametrize("percent", [pytest.param(5, marks=pytest.mark.release), 20])
 @pytest.mark.slow
 def test_elections_work_with_packet_loss(field: RecordedClusters, percent: int) -> None:
     it = field(5)
@@ -31,7 +31,7 @@ def test_elections_work_with_packet_loss(field: RecordedClusters, percent: int) 
     assert term >= 1, "no node was ever elected"
 
 
-@pytest.mark.parametrize("way", ["to", pytest.param("from", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("way", ["to", pytest.param("from", marks=pytest.mark.release)])
 def test_elections_work_if_one_node_loses_half_of_its_packets(field: RecordedClusters, way: str) -> None:
     it = field(5)
     others = ["n2", "n3", "n4", "n5"]

@@ -25,7 +25,7 @@ def decides_nothing(answer: Answer, beyond: list[str]) -> None:
     assert answer.data["term"] is None, answer
 
 
-@pytest.mark.parametrize("split", ["3|2", pytest.param("4|3", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("split", ["3|2", pytest.param("4|3", marks=pytest.mark.release)])
 def test_cut_before_an_election(field: RecordedClusters, split: str) -> None:
     size, few_count = SPLITS[split]
     it = field(size)
@@ -53,7 +53,7 @@ def test_cut_before_an_election(field: RecordedClusters, split: str) -> None:
     assert it.agree(held) == (few[0], 1)
 
 
-@pytest.mark.parametrize("split", SPLITS)
+@pytest.mark.parametrize("split", ["3|2", pytest.param("4|3", marks=pytest.mark.release)])
 @pytest.mark.slow
 def test_cut_during_an_election_between_its_two_phases(field: RecordedClusters, split: str) -> None:
     size, few_count = SPLITS[split]
@@ -83,8 +83,8 @@ def test_cut_during_an_election_between_its_two_phases(field: RecordedClusters, 
     assert again.code == (OK if holder == few[0] else NO), again
 
 
-@pytest.mark.parametrize("split", SPLITS)
-@pytest.mark.slow
+@pytest.mark.release
+@pytest.mark.parametrize("split", ["3|2", pytest.param("4|3", marks=pytest.mark.release)])
 def test_cut_after_an_election_with_the_holder_on_the_smaller_side(
     field: RecordedClusters, split: str
 ) -> None:
@@ -115,7 +115,7 @@ def test_cut_after_an_election_with_the_holder_on_the_smaller_side(
     assert it.ask(few[0], "elect", role).code == NO
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_two_halves_decide_nothing_and_agree_after_the_cut(field: RecordedClusters) -> None:
     it = field(6)
     left, right = sides(it, 3)
@@ -138,7 +138,7 @@ def test_two_halves_decide_nothing_and_agree_after_the_cut(field: RecordedCluste
     assert it.agree(held) == ("n1", 1)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_nodes_that_only_share_a_neighbour_still_elect(field: RecordedClusters) -> None:
     it = field(5)
     left, right = ["n1", "n2"], ["n4", "n5"]
@@ -155,8 +155,8 @@ def test_nodes_that_only_share_a_neighbour_still_elect(field: RecordedClusters) 
     assert it.agree(it.role("0")) == (None, 2)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("way", ["receives nothing", "sends nothing"])
-@pytest.mark.slow
 def test_a_node_with_one_way_messages_decides_nothing(field: RecordedClusters, way: str) -> None:
     it = field(5)
     others = ["n2", "n3", "n4", "n5"]

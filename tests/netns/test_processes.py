@@ -12,8 +12,9 @@ SHORT = ("--timeout", "2")
 OTHER_VERBS = ("pause", "kill_voter", "pause_voter")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    "verb", ["kill", *(pytest.param(verb, marks=pytest.mark.slow) for verb in OTHER_VERBS)]
+    "verb", ["kill", *(pytest.param(verb, marks=pytest.mark.release) for verb in OTHER_VERBS)]
 )
 def test_two_of_five_voters_may_fail_but_not_three(field: RecordedClusters, verb: str) -> None:
     it = field(5)
@@ -60,8 +61,8 @@ def resume(it: RecordedCluster) -> None:
         node.resume()
 
 
-@pytest.mark.parametrize("halt", [pytest.param("before:accept", marks=pytest.mark.slow), "after:accept"])
-@pytest.mark.parametrize("command", ["elect", pytest.param("recall", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("halt", [pytest.param("before:accept", marks=pytest.mark.release), "after:accept"])
+@pytest.mark.parametrize("command", ["elect", pytest.param("recall", marks=pytest.mark.release)])
 def test_an_operation_killed_between_its_phases_takes_full_effect_or_none(
     field: RecordedClusters, command: str, halt: str
 ) -> None:
@@ -104,8 +105,8 @@ def test_a_candidate_paused_between_its_phases_does_not_replace_its_successor(
     assert it.agree(role) == ("n4", successor.data["term"]), describe([successor, answer])
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("halt", ["before:accept", "after:accept"])
-@pytest.mark.slow
 def test_a_recall_paused_between_its_phases_does_not_recall_the_next_holder(
     field: RecordedClusters, halt: str
 ) -> None:

@@ -8,10 +8,11 @@ from tests.cluster.commands import NO, NO_QUORUM, OK
 from tests.netns.conftest import RecordedClusters
 from tests.netns.recorded_cluster import RecordedCluster
 
+pytestmark = pytest.mark.release
+
 MISSED = 30
 
 
-@pytest.mark.slow
 def test_a_node_isolated_for_thirty_terms_catches_up(field: RecordedClusters) -> None:
     it = field(5)
     role = it.role()
@@ -29,7 +30,6 @@ def test_a_node_isolated_for_thirty_terms_catches_up(field: RecordedClusters) ->
     assert it.agree(role) == ("n5", last + 2)
 
 
-@pytest.mark.slow
 def test_a_node_down_for_thirty_terms_wins_with_its_outdated_ledger(
     field: RecordedClusters,
 ) -> None:
@@ -55,8 +55,7 @@ def play(it: RecordedCluster, role: str, first: int, last: int) -> int:
     return last
 
 
-@pytest.mark.parametrize("voters", ["agent", "hook"])
-@pytest.mark.slow
+@pytest.mark.parametrize("voters", ["agent", pytest.param("hook", marks=pytest.mark.alone)])
 def test_killing_all_nodes_at_once_loses_nothing(field: RecordedClusters, voters: str) -> None:
     it = field(5 if voters == "agent" else 3, voters)
     held, vacated = it.role("held"), it.role("vacated")

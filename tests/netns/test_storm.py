@@ -9,11 +9,11 @@ from tests.netns.storm import storm
 
 
 # On a starved machine the hooks still work off the storm's queries when the last commands must succeed.
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("size", "voters", "seed", "attacks"),
     [(5, "agent", 1, 11), pytest.param(3, "hook", 2, 6, marks=pytest.mark.alone)],
 )
-@pytest.mark.slow
 def test_answers_are_consistent_during_random_faults(
     field: RecordedClusters, size: int, voters: str, seed: int, attacks: int
 ) -> None:

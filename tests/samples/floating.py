@@ -27,7 +27,7 @@ _IPV4_ADDRESSES, _NEW_ADDRESS = 0x10, 20
 def obstacle() -> str | None:
     """The reason why this machine cannot follow the recipe, or None."""
     if not all(shutil.which(tool, path=ENV["PATH"]) for tool in ("socat", "arping")):
-        return "the floating address needs socat and iputils-arping; `scripts/setup --dev` installs them"
+        return "the floating address needs socat and iputils-arping; `scripts/setup --all` installs them"
     return None
 
 

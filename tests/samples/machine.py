@@ -180,7 +180,7 @@ def obstacle() -> str | None:
         return "hosts in namespaces need root"
     for tool in ("serf", "ip", "nsenter", "unshare", "hostname", _SYSTEMD):
         if shutil.which(tool, path=ENV["PATH"]) is None:
-            return f"there is no `{tool}` here; `scripts/setup --dev` installs it"
+            return f"there is no `{tool}` here; `scripts/setup --all` installs it"
     try:
         group = Path(f"{_cgroup()}/polity-{secrets.token_hex(8)}")
         group.mkdir()

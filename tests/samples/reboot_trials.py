@@ -1,4 +1,4 @@
-"""Rolling reboots that take too long for CI: `scripts/test --all tests/samples/reboot_trials.py`."""
+"""Rolling reboots that take too long for CI: `scripts/test --release tests/samples/reboot_trials.py`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from tests.samples.test_reboot import (
     turns,
 )
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
 # Ansible has no connection type for namespaces, and refuses to reboot through a local one.
 SSH = """#!/bin/bash
 pid=$(head -n 1 "{cgroups}${{@: -2:1}}/init.scope/cgroup.procs") || exit 255

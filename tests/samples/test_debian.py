@@ -94,7 +94,7 @@ def check_log_filter(host: Host) -> None:
     assert ("Failed to stream" not in host.do("journalctl --unit serf --output cat")) == can_filter
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(900)
 def test_the_package_is_installed_elects_and_is_removed(debian: Site) -> None:
     db1, db2, db3 = debian.hosts

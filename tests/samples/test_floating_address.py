@@ -88,6 +88,7 @@ def test_a_cut_that_heals(site: Site, witness: Witness, keep_carrier: bool) -> N
         site.cut(holder, keep_carrier=keep_carrier)
 
 
+@pytest.mark.release
 def test_a_reboot(site: Site, witness: Witness) -> None:
     with fault(site, witness) as holder:
         holder.do("systemctl start shutdown.target")
@@ -95,6 +96,7 @@ def test_a_reboot(site: Site, witness: Witness) -> None:
         site.pull_plug(holder)
 
 
+@pytest.mark.release
 def test_the_other_hosts_boot_anew_and_the_holder_stays_away(site: Site, witness: Witness) -> None:
     with fault(site, witness) as holder:
         others = [host for host in site.hosts if host is not holder]

@@ -8,7 +8,7 @@ import pytest
 from tests.samples.hosts import install_unit, wait_for
 from tests.samples.machine import ROOT
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 
 DISK = "etc/serf var/lib/serf var/lib/polity"
 

@@ -18,7 +18,7 @@ WantedBy=multi-user.target
 """
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_pulled_plug_is_silent_and_only_the_disk_survives_it(new_site: Sites) -> None:
     site = new_site()
     host = site["db1"]

@@ -30,6 +30,7 @@ _LIBRARIES = ("click==8.1.6", "h11==0.14.0", "prometheus-client==0.19.0", "reque
 _MSGPACK = "1.0.3"
 
 
+@pytest.mark.release
 def test_lintian_finds_no_error_and_no_warning(package: Path) -> None:
     demand(
         None if shutil.which("lintian") else "there is no `lintian` here; `scripts/setup --all` installs it"
@@ -83,6 +84,7 @@ def test_an_edited_conffile_outlasts_upgrades(package, former_package):
     assert apart(f"{steps}; cat $file; purge") == "# former\n[http]\n"
 
 
+@pytest.mark.release
 def test_only_a_first_installation_without_a_file_writes_the_sample(package):
     steps = f"install {package}; cat $file; rm $file; install {package}; test ! -e $file; purge"
     own = f"mkdir /etc/polity; echo '# mine' >$file; install {package}; cat $file"
@@ -147,6 +149,7 @@ def listen(node: DevNode) -> str:
     return f"{node.rpc_addr.rpartition(':')[0]}:7380"
 
 
+@pytest.mark.release
 @pytest.mark.timeout(900)  # it downloads and compiles
 def test_a_cluster_works_with_the_versions_of_ubuntu_24_04(
     programs: Path, cluster: ClusterFactory, tmp_path: Path

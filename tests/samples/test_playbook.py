@@ -17,6 +17,8 @@ from tests.samples.hosts import install_unit
 from tests.samples.machine import SAMPLES, Site
 from tests.support.needs import demand
 
+pytestmark = pytest.mark.release
+
 _ANSIBLE = Path(sys.executable).parent / "ansible-playbook"
 _LIMIT_S = 200
 MIGRATION = """#!/bin/sh
@@ -100,7 +102,6 @@ def first(site: Site) -> Play:
     return Play(site, release="2026.9")
 
 
-@pytest.mark.slow
 def test_the_playbook_founds_a_polity_migrates_once_and_is_idempotent(site: Site, first: Play) -> None:
     assert first.code == 0, first.said
     assert [line.split()[1:] for line in ran(site)] == [["2026.9"]], first.said
@@ -117,7 +118,6 @@ def test_the_playbook_founds_a_polity_migrates_once_and_is_idempotent(site: Site
     assert len(ran(site)) == 1
 
 
-@pytest.mark.slow
 def test_a_failed_migration_can_be_repeated(site: Site, first: Play) -> None:
     assert first.code == 0, first.said
     (site.shared / "broken").touch()

@@ -24,7 +24,7 @@ from tests.samples.machine import Host, Site
 from tests.samples.reboots import NOTE, Power, drained, wait_until_done, wait_until_said
 from tests.support.needs import demand
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
 ALL = ["db1", "db2", "db3"]
 CHECK = "/etc/polity/reboot-check"
 SICK_AFTER = "#!/bin/sh\n[ $1 = before ] && exit\necho no disk\nexit 1\n"
@@ -49,7 +49,7 @@ def install_web(site: Site) -> None:
 def install_work(site: Site) -> None:
     demand(floating.obstacle())
     if not shutil.which("nginx", path=ENV["PATH"]):
-        demand("there is no nginx here; `scripts/setup --dev` installs it")
+        demand("there is no nginx here; `scripts/setup --all` installs it")
     set_up(site)
     for host in site.hosts:
         host.install("/etc/cron.d/tick", CRON)

@@ -40,7 +40,7 @@ def wait_for_voters(site: Site, *names: str) -> dict[str, tuple[str, bool]]:
     return found
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_recipes_for_changing_nodes(new_site: Sites) -> None:
     site = new_site()
     db1, _, db3 = site.hosts

@@ -5,7 +5,7 @@ import pytest
 from tests.samples import outages
 from tests.samples.hosts import wait_for
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 
 
 @pytest.mark.parametrize(("size", "way"), [(3, "in turn"), (3, "by name"), (5, "at once")])

@@ -61,7 +61,7 @@ def install(site: Site, name: str, text: str) -> None:
 
 def install_debians(site: Site, name: str) -> None:
     path = Path(f"/lib/systemd/system/{name}.service")
-    demand(None if path.exists() else f"there is no {name} here; `scripts/setup --dev` installs it")
+    demand(None if path.exists() else f"there is no {name} here; `scripts/setup --all` installs it")
     on_all(site, f"cp {path} /usr/local/lib/systemd/system/; systemctl enable --now {name}")
 
 
@@ -145,6 +145,7 @@ class TestAUnitThatWillNotEnd:
         assert not holder.do("systemctl list-units --failed --no-legend stubborn.* bound.* away.*")
 
 
+@pytest.mark.release
 def test_debians_redis_through_an_upgrade_a_stop_a_crash_and_a_shutdown(site: Site) -> None:
     unit = "redis-server"
     install_debians(site, unit)
@@ -188,6 +189,7 @@ def test_debians_redis_through_an_upgrade_a_stop_a_crash_and_a_shutdown(site: Si
     on_all(site, f"systemctl disable --now {unit}")
 
 
+@pytest.mark.release
 def test_debians_nginx_takes_its_address_along(site: Site) -> None:
     demand(floating.obstacle())
     install_debians(site, "nginx")

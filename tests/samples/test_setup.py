@@ -80,6 +80,7 @@ def test_each_mistake_gets_its_message_and_the_third_voter_founds_the_polity(new
     assert "has another key" in refusal(db1, "serf keygen | polity init --key-file -", 2)
 
 
+@pytest.mark.release
 def test_an_existing_serf_keeps_its_settings_and_nodes_need_no_agent_and_no_vote(new_site):
     site = new_site()
     install_unit(site)
@@ -138,6 +139,7 @@ def test_without_systemd_the_commands_say_what_to_start_and_the_agents_found_the
     wait_for(lambda: quorum(site["db1"]) == (2, ["db1", "db2", "db3"]), 10, "all voters")
 
 
+@pytest.mark.release
 def test_no_second_run_founds_a_second_polity_or_cuts_a_node_off(new_site):
     site = new_site()
     install_unit(site)
@@ -171,6 +173,7 @@ def test_no_second_run_founds_a_second_polity_or_cuts_a_node_off(new_site):
     assert "belongs to a polity" in refusal(db2, JOIN, 8)
 
 
+@pytest.mark.release
 def test_two_nodes_of_one_name_do_not_both_join(new_site):
     site = new_site()
     install_unit(site)

@@ -9,7 +9,7 @@ from tests.samples.hosts import install_unit, wait_for
 from tests.samples.page import recipe
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_service_moves_between_the_servers_while_the_witness_only_votes(new_site: Sites) -> None:
     site = new_site()
     db1, db2, witness = site.hosts

@@ -11,7 +11,7 @@ from tests.simulation.scripted import Script
 from tests.simulator.electorates import entered_record
 
 
-@pytest.mark.parametrize("seeds", [range(40), pytest.param(range(40, 300), marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seeds", [range(40), pytest.param(range(40, 300), marks=pytest.mark.release)])
 def test_no_promise_is_broken_while_voters_know_different_horizons(seeds):
     different = handed_on = only_new = 0
     for script in map(run_script, seeds):

@@ -364,6 +364,7 @@ def test_impossible_values_are_damage(path, what):
         promise(open_ledger(path), "leader", 9)
 
 
+@pytest.mark.slow
 def test_random_damage_raises_only_ledger_errors(full_path):
     """Wrong values may go unnoticed, because SQLite has checksums only in its log."""
     whole = Path(full_path).read_bytes()
@@ -605,6 +606,7 @@ def test_an_error_keeps_its_cause(path):
     assert isinstance(caught.value.__cause__, sqlite3.DatabaseError)
 
 
+@pytest.mark.slow
 def test_processes_that_create_a_ledger_at_once_agree_on_the_voter_id(tmp_path):
     for attempt in range(15):
         path = str(tmp_path / f"state-{attempt}" / "new.ledger")

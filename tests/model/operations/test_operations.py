@@ -35,9 +35,15 @@ from tests.planted_bugs.registry import all_bugs
 QUICK = ("elect+recall",)
 
 
+def _marks(case):
+    if case.name in QUICK:
+        return []
+    return pytest.mark.slow if FLOORS[case.name] < 10_000 else pytest.mark.release
+
+
 @pytest.mark.parametrize(
     "case",
-    [pytest.param(case, id=case.name, marks=[] if case.name in QUICK else pytest.mark.slow) for case in CI],
+    [pytest.param(case, id=case.name, marks=_marks(case)) for case in CI],
 )
 def test_the_shipped_code_keeps_every_promise_in_every_state(case):
     states = 0
@@ -86,7 +92,7 @@ def test_operations_on_one_role_reach_the_same_by_each_way(ways):
 # The reductions.
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("case", "assume", "symmetric"),
     [
@@ -108,7 +114,7 @@ def test_the_same_is_reached_without_an_assumption(case, assume, symmetric):
     assert len(reduced.ledgers) >= 10
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize(
     "case", [ONE_ELECTION, OUTLIVED, UNDONE, SECOND_AT_ONE_VOTER, SPLIT_VOTE], ids=lambda case: case.name
 )
@@ -117,7 +123,7 @@ def test_the_same_is_reached_without_pruning(case, reduction):
     assert _reached(case) == _reached(case, reductions=EVERY._replace(**{reduction: False}))
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize(
     "case",
     [

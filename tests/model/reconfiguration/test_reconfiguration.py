@@ -28,9 +28,15 @@ from tests.model.ways import BOTH
 QUICK = STANDS["1-3"]
 
 
+def _marks(case):
+    if case == QUICK:
+        return []
+    return pytest.mark.slow if FLOORS[case.name] < 3_000 else pytest.mark.release
+
+
 @pytest.mark.parametrize(
     "case",
-    [pytest.param(case, id=case.name, marks=[] if case == QUICK else pytest.mark.slow) for case in CI],
+    [pytest.param(case, id=case.name, marks=_marks(case)) for case in CI],
 )
 def test_a_change_keeps_every_promise_in_every_state(case):
     states = 0
@@ -65,7 +71,7 @@ TWO_WAYS = across("1-other", "one by both ways", elect("A", 0, 1)).by(BOTH)
 EMPTIED = across("3-1", "a recall of nothing", recall("R", 2))
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize("case", [ALONE, UNTIL, EMPTIED, TWO_WAYS], ids=lambda case: case.name)
 def test_no_reduction_hides_anything(case):
     for order in case.orders():

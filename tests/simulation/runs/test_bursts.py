@@ -14,7 +14,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.parametrize(
     ("nodes", "hook_s", "jobs", "job_s"),
-    [(3, 0.4, 10, 0.2), (3, 0.4, 10, 60), pytest.param(5, 0.1, 30, 60, marks=pytest.mark.slow)],
+    [(3, 0.4, 10, 0.2), (3, 0.4, 10, 60), pytest.param(5, 0.1, 30, 60, marks=pytest.mark.release)],
 )
 def test_each_job_runs_once_and_silently(nodes, hook_s, jobs, job_s):
     done = burst(nodes, hook_s, crontab(nodes, jobs, job_s))

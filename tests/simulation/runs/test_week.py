@@ -24,6 +24,7 @@ def test_each_slot_is_run_once_or_told() -> None:
     assert report.slots == HOURS, "each hour but the first, and a night"
 
 
+@pytest.mark.release
 def test_a_week() -> None:
     assert simulate_week(1).report.slots == 174
 
