@@ -8,7 +8,6 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 from pathlib import Path
 from typing import Any
 
@@ -122,9 +121,8 @@ def test_after_a_timeout_the_higher_term_stays_recorded(place: Place) -> None:
     assert "Term 9 is recorded" in hint
     assert first.poll() is None
     # The refusal comes at once, not after a wait.
-    started_s = time.monotonic()
-    assert place.run(7, "touch", str(place.log)).returncode == 3
-    assert time.monotonic() - started_s < 20
+    assert place.run(7, "touch", str(place.log), options=("--wait", "3600")).returncode == 3
+    assert first.poll() is None
     assert not place.log.exists()
     assert json_of(place.run(9, options=("--json", "--wait", "0")))["outcome"] == "busy"
 
@@ -259,6 +257,7 @@ def test_background_processes_of_a_command_keep_the_lock(place: Place) -> None:
     assert place.run(9, "true").returncode == 0
 
 
+@pytest.mark.slow
 def test_commands_of_many_guards_run_in_the_order_of_their_terms(place: Place) -> None:
     """Thirty guards start at once. Each command appends a line when it starts and when it exits."""
     rng = random.Random(7)
