@@ -1,0 +1,185 @@
+"""What happens to the machines, and what must follow. Any reset that an event does not expect is an error."""
+
+from __future__ import annotations
+
+from tests.machines.trial import Docker, Podman, PostgreSQL, Trial
+
+
+def _pin_mount(trial: Trial) -> None:
+    """A loop device keeps the mount busy, and has no process that polity could kill."""
+    trial.holder.do("cd /var/lib/postgresql; truncate --size=1M pin; losetup --find pin")
+    trial.start_clock()
+
+
+def _freeze_checkpointer(trial: Trial) -> str:
+    checkpointer = trial.holder.do("pgrep --uid postgres --full checkpointer").strip()
+    trial.holder.do(f"kill -STOP {checkpointer}")
+    return checkpointer
+
+
+def _signal(trial: Trial, name: str, unit: str) -> None:
+    trial.holder.do(f"systemctl kill --kill-whom=main --signal={name} {unit}")
+
+
+def transfer(trial: Trial) -> None:
+    trial.transfer()
+    trial.expect_stop()
+    trial.expect_take_over()
+
+
+def slow_stop(trial: Trial) -> None:
+    """With a quorum, the last checkpoint may take longer than a lease, and than pg_ctl's 60 s."""
+    checkpointer = _freeze_checkpointer(trial)
+    trial.transfer()
+    trial.watch(max(70, 1.5 * trial.lease_s))
+    trial.holder.do(f"kill -CONT {checkpointer}")  # fails if the process was killed
+    trial.expect_stop()
+    trial.expect_take_over()
+
+
+def process_in_mount(trial: Trial) -> None:
+    trial.holder.do("systemd-run --collect sh -c 'cd /var/lib/postgresql && exec sleep infinity'")
+    transfer(trial)
+
+
+def busy_mount(trial: Trial) -> None:
+    _pin_mount(trial)
+    trial.transfer()
+    trial.watch(1.5 * trial.lease_s)
+    assert trial.has_work(trial.holder), "the mount was not busy"
+    status = trial.site.try_polity("status")
+    assert status.returncode != 0, status.stdout
+    assert any("blocked" in line and trial.holder.name in line for line in status.stdout.splitlines())
+    trial.holder.do("losetup --detach-all")
+    trial.start_clock()
+    trial.expect_take_over()
+
+
+def cut(trial: Trial) -> None:
+    trial.holder.cut_cable()
+    trial.expect_stop()
+    trial.expect_take_over()
+
+
+def cut_slow_stop(trial: Trial) -> None:
+    """Without a quorum, PostgreSQL is killed in time for the unmount."""
+    _freeze_checkpointer(trial)
+    cut(trial)
+
+
+def cut_busy_mount(trial: Trial) -> None:
+    _pin_mount(trial)
+    trial.holder.cut_cable()
+    trial.expect_reset()
+    trial.expect_take_over()
+
+
+def softdog(trial: Trial) -> None:
+    trial.standby.do("modprobe --remove i6300esb")
+    trial.follow("Without a watchdog device", trial.standby)
+    trial.standby.do("rm /etc/modules-load.d/softdog.conf; sync")  # the next boot has the card again
+    trial.settle()
+    trial.transfer()
+    trial.wait(lambda: trial.has_work(trial.standby), "the move to softdog")
+    trial.settle()
+    assert trial.holder.do("cat /sys/class/watchdog/*/identity") == "Software Watchdog\n"
+    cut_busy_mount(trial)
+
+
+def pulled_plug(trial: Trial) -> None:
+    trial.holder.pull_plug()
+    trial.expect_take_over()
+
+
+def killed_supervisor(trial: Trial) -> None:
+    _signal(trial, "KILL", f"polity-service@{trial.unit}")
+    trial.expect_stop()
+    trial.watch(2)  # until the lookout has seen the stop too
+    trial.expect_start()
+
+
+def frozen_supervisor(trial: Trial) -> None:
+    """systemd replaces the supervisor late in the lease. A slow machine may not check the stop in time."""
+    trial.may_be_reset = True
+    _signal(trial, "STOP", f"polity-service@{trial.unit}")
+    _expect_work_to_go_on(trial)
+
+
+def killed_watchdog_owner(trial: Trial) -> None:
+    trial.may_be_reset = True
+    _signal(trial, "KILL", "polity-watchdog")
+    _expect_work_to_go_on(trial)
+
+
+def _expect_work_to_go_on(trial: Trial) -> None:
+    trial.watch(trial.lease_s)
+    outcome = "a reset" if trial.holder.was_reset else "no reset"
+    trial.expect(f"{outcome}, at work", lambda: any(map(trial.has_work, trial.site.machines)))
+
+
+def no_quorum(trial: Trial) -> None:
+    trial.site.kill_voter()
+    trial.expect_stop()
+    trial.watch(0.75 * trial.lease_s)
+    assert not any(map(trial.has_work, trial.site.machines)), "work without a quorum"
+    trial.site.start_voter()
+    trial.start_clock()
+    trial.expect_start()
+
+
+def upgrade(trial: Trial) -> None:
+    identity = f"systemctl show --property=MainPID {trial.unit}"
+    before = trial.holder.do(identity)
+    trial.site.on_both(lambda machine: machine.do("dpkg -i polity.deb; sync"))
+    trial.watch(trial.lease_s)
+    assert trial.holder.do(identity) == before, "the upgrade has stopped the work"
+
+
+def server_upgrade(trial: Trial) -> None:
+    """Runs the scripts of PostgreSQL's package, which stop and start the server as at an upgrade."""
+    for machine in (trial.standby, trial.holder):
+        machine.do("dpkg-reconfigure --frontend=noninteractive postgresql-15; sync")
+
+
+def shutdown(trial: Trial) -> None:
+    trial.holder.do("systemctl start --no-block --job-mode=replace-irreversibly poweroff.target")
+    trial.expect_take_over()
+    trial.wait(lambda: not trial.holder.is_on, "the end of the shutdown")
+
+
+def killed_client(trial: Trial) -> None:
+    """The container survives the `run` command that started it."""
+    _signal(trial, "KILL", trial.unit)
+    trial.expect_stop()
+    trial.expect_take_over()
+
+
+def cut_frozen_daemon(trial: Trial) -> None:
+    _signal(trial, "STOP", "docker")
+    trial.holder.cut_cable()
+    trial.expect_reset()
+    trial.expect_take_over()
+
+
+EVENTS = {
+    PostgreSQL: (
+        transfer,
+        slow_stop,
+        process_in_mount,
+        busy_mount,
+        cut,
+        cut_slow_stop,
+        cut_busy_mount,
+        softdog,
+        pulled_plug,
+        killed_supervisor,
+        frozen_supervisor,
+        killed_watchdog_owner,
+        no_quorum,
+        upgrade,
+        server_upgrade,
+        shutdown,
+    ),
+    Podman: (transfer, killed_client, cut),
+    Docker: (transfer, killed_client, cut, cut_frozen_daemon),
+}

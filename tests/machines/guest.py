@@ -1,0 +1,42 @@
+"""Runs inside each machine, and answers the trial on a second network card, which is never cut.
+
+A request is a line of JSON: a script for root's shell, or null to ask what work is on the machine. That
+answer comes from the kernel, so it does not depend on what polity or systemd believe.
+"""
+
+import json
+import socketserver
+import subprocess
+from pathlib import Path
+
+PORT = 7000
+FLOATING = "10.0.0.100"
+WEB_PORT = 8080
+
+
+def look() -> dict[str, object]:
+    sockets = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()]
+    present = {
+        "disk": Path("/sys/fs/ext4/vdb").exists(),  # mounted in any namespace
+        "address": FLOATING in Path("/proc/net/fib_trie").read_text().split(),
+        "container": any(row[1] == f"00000000:{WEB_PORT:04X}" for row in sockets),
+    }
+    return {
+        "work": [name for name, is_present in present.items() if is_present],
+        "sectors_written": int(Path("/sys/block/vdb/stat").read_text().split()[6]),
+    }
+
+
+def run(script: str) -> dict[str, object]:
+    done = subprocess.run(["bash", "-ec", script], cwd="/root", capture_output=True, errors="replace")
+    return {"code": done.returncode, "output": done.stdout + done.stderr}
+
+
+class Handler(socketserver.StreamRequestHandler):
+    def handle(self) -> None:
+        script = json.loads(self.rfile.readline())
+        self.wfile.write(json.dumps(look() if script is None else run(script)).encode() + b"\n")
+
+
+if __name__ == "__main__":
+    socketserver.ThreadingTCPServer(("", PORT), Handler).serve_forever()

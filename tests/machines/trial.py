@@ -1,0 +1,189 @@
+"""Sets up a recipe by the commands on its page, and judges each event that happens to it."""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from collections.abc import Callable
+
+from tests.machines.guest import WEB_PORT
+from tests.machines.judges import Client, Lookout, check_file_system
+from tests.machines.site import PATIENCE_S, Machine, Site, until
+from tests.samples import recipe_pages
+
+# The machines reach no registry, so they make the image that the recipe leaves to its reader.
+_IMPORT_IMAGE = f"""
+mkdir -p web; cp /bin/busybox web/
+echo 'trap exit TERM; /busybox httpd -f -p 0.0.0.0:{WEB_PORT} & wait' >web/serve
+tar -cC web . | $engine import --change 'CMD ["/busybox", "sh", "/serve"]' - localhost/web
+"""
+
+
+class Trial:
+    """`holder` and `standby` are the machines as they were before the event."""
+
+    page: str
+    role: str
+    unit: str
+    work: str
+    holder: Machine
+    standby: Machine
+
+    def __init__(self, site: Site, lookout: Lookout, lease_s: int) -> None:
+        self.site, self.lookout, self.lease_s = site, lookout, lease_s
+        self.may_be_reset = False
+        self._began = 0.0
+        self._seen: list[str] = []
+
+    def section(self, heading: str) -> str:
+        return recipe_pages.text(self.page).partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+
+    def follow(self, heading: str, machine: Machine) -> None:
+        """Types the lines under a heading whose prompts name the machine."""
+        lines = re.findall(rf"^\S*{machine.name}\S* # (.+)$", self.section(heading), re.MULTILINE)
+        assert lines, f"{self.page} has no commands under {heading!r}"
+        for line in lines:
+            is_add = line.startswith("polity service add")
+            machine.do(f"{line} --lease {self.lease_s} --timeout 200" if is_add else line)
+        machine.do("sync")
+
+    def judge(self, event: Callable[[Trial], None]) -> str:
+        """Causes the event, repairs the machines, and returns what was seen."""
+        self.site.note(f"event: {event.__name__}")
+        self.may_be_reset, self._seen = False, []
+        self.start_clock()
+        event(self)
+        for machine in self.site.machines:
+            self.check()
+            machine.mend_cable()
+            if not machine.is_on:
+                machine.switch_on()
+        self.may_be_reset = False
+        self.settle()
+        return ", ".join(self._seen)
+
+    def settle(self) -> None:
+        """Waits until one machine works, and the other stands by with its watchdog disarmed."""
+
+        def is_settled() -> bool:
+            who = json.loads(self.site.try_polity(f"who {self.role} --json").stdout)
+            self.standby, self.holder = sorted(self.site.machines, key=self.has_work)
+            as_seen = (who.get("holder"), who.get("waiting")) == (self.holder.name, [self.standby.name])
+            return as_seen and self.has_work(self.holder)
+
+        self.wait(is_settled, "a holder and a standby")
+        assert self.is_armed(self.holder), "the holder's watchdog is not armed"
+        assert not self.is_armed(self.standby), "the standby's watchdog is armed"
+
+    def check(self) -> None:
+        assert self.lookout.thread.is_alive(), "the lookout has failed"
+        assert not self.lookout.on_both, f"on both machines: {sorted(self.lookout.on_both)}"
+        for machine in self.site.machines:
+            is_excused = self.may_be_reset and machine is self.holder
+            assert is_excused or not machine.was_reset, f"{machine.name} was reset without need"
+
+    def has_work(self, machine: Machine) -> bool:
+        return self.work in self.lookout.work[machine]
+
+    def is_armed(self, machine: Machine) -> bool:
+        return "active" in machine.do("cat /sys/class/watchdog/*/state").split()
+
+    def start_clock(self) -> None:
+        self._began = time.monotonic()
+
+    def wait(self, condition: Callable[[], object], what: str) -> None:
+        def holds() -> object:
+            self.check()
+            return condition()
+
+        until(holds, what)
+
+    def watch(self, seconds: float) -> None:
+        end = time.monotonic() + seconds
+        while time.monotonic() < end:
+            time.sleep(1)
+            self.check()
+
+    def expect(self, what: str, condition: Callable[[], object]) -> None:
+        """Waits, and notes the time for the report."""
+        self.wait(condition, what)
+        self._seen.append(f"{what} after {time.monotonic() - self._began:.0f} s")
+
+    def expect_stop(self) -> None:
+        self.expect("stop", lambda: (seen := self.holder.look()) and not seen["work"])
+
+    def expect_reset(self) -> None:
+        self.may_be_reset = True
+        self.expect("reset", lambda: self.holder.was_reset)
+
+    def expect_take_over(self) -> None:
+        self.expect("take-over", lambda: self.has_work(self.standby))
+
+    def expect_start(self) -> None:
+        self.expect("start", lambda: any(map(self.has_work, self.site.machines)))
+
+    def transfer(self) -> None:
+        (line,) = recipe_pages.commands(self.page, "Move it")
+        self.site.polity(line.removeprefix("polity ").replace("db2", self.standby.name))
+
+    def remove(self, machine: Machine) -> None:
+        machine.do(f"polity service remove {self.role}; sync")
+
+    def finish(self) -> str:
+        self.site.polity(f"pause {self.role} --timeout {PATIENCE_S}")
+        for machine in self.site.machines:
+            assert not until(machine.look, machine.name)["work"], f"{machine.name} works during a pause"
+        self.site.on_both(self.remove)
+        self.site.polity(f"resume {self.role}")
+        self.check()
+        return "never on both machines"
+
+
+class PostgreSQL(Trial):
+    page, role, unit, work = "postgresql", "db", "postgresql@15-main", "disk"
+
+    def set_up(self) -> None:
+        for machine in self.site.machines:
+            self.follow("Check the watchdog", machine)
+            self.follow("Set it up", machine)
+        super().settle()
+        self.client = Client(self.site, self.holder)
+        self.client.wait_for_commits()
+
+    def settle(self) -> None:
+        self.client.wait_for_commits()
+        super().settle()
+        self.client.check(self.holder)
+
+    def remove(self, machine: Machine) -> None:
+        self.follow("Remove it", machine)
+
+    def finish(self) -> str:
+        verdict = super().finish()
+        check_file_system(self.site)
+        return f"{verdict}, none of {len(self.client.confirmed())} commits lost, e2fsck finds nothing"
+
+
+class Container(Trial):
+    page, role, unit, work = "container", "web", "web", "container"
+    engine: str
+
+    def set_up(self) -> None:
+        unit = self.section(self.engine).partition("```ini\n")[2].partition("```")[0]
+
+        def install(machine: Machine) -> None:
+            machine.do(f"engine={self.engine.lower()}{_IMPORT_IMAGE}")
+            machine.write("/etc/systemd/system/web.service", unit.encode())
+            self.follow(self.engine, machine)
+
+        self.site.on_both(install)
+        self.settle()
+
+
+class Podman(Container):
+    engine = "Podman"
+
+
+class Docker(Container):
+    engine = "Docker"
