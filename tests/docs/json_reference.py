@@ -158,7 +158,9 @@ PARTS: dict[str, tuple[Key, ...]] = {
     ),
     "service": (
         _ROLE_NAME,
-        Key("state", "running|starting|finished|paused|down|idle|crashing|held", "`held`: no service"),
+        Key(
+            "state", "running|starting|finished|paused|down|idle|crashing|blocked|held", "`held`: no service"
+        ),
         Key("holders", "[text]", "one for each held seat"),
         _more("seats", "count", "`--max`"),
         _SINCE,
@@ -274,7 +276,11 @@ _CHANGE = (
     _SECONDS,
 )
 CHANGES = tuple(f"voters {word}" for word in ("add", "remove", "replace", "rule", "sync"))
-_UNIT = (Key("unit", "text", ""), Key("files", "[text]", "the files that change"))
+_UNIT = (
+    Key("unit", "text", "the last service, or else the last mount"),
+    Key("members", "[text]", "addresses and units"),
+    Key("files", "[text]", "the files that change"),
+)
 
 COMMANDS: dict[str, tuple[Key, ...]] = {
     "status": (
@@ -428,6 +434,11 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         *_UNIT,
     ),
     "service remove": (Key("outcome", "removed|not_tied|dry_run", ""), *_UNIT),
+    "service unblock": (
+        Key("outcome", "unblocked|not_blocked", ""),
+        Key("role", "text", ""),
+        Key("node", "text?", "where the work may have been"),
+    ),
     "init": _SETUP,
     "join": _SETUP,
     "found": (

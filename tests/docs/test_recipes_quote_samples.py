@@ -9,10 +9,8 @@ def _settings(file: str) -> list[str]:
     return [line for line in file.splitlines() if line and not line.startswith("#")]
 
 
-def test_the_floating_address_shows_its_sample_and_that_of_keepalived() -> None:
-    ours = _settings((SAMPLES / "address.service").read_text())
+def test_the_floating_address_shows_the_configuration_of_keepalived() -> None:
     theirs = _settings(CONFIG.replace("10.77.", "10.0."))
-    assert "\n".join(["```ini", *ours, "```"]) in text("floating-address")
     assert "\n".join(["```text", *theirs, "```"]) in text("floating-address")
 
 

@@ -27,7 +27,7 @@ _IPV4_ADDRESSES, _NEW_ADDRESS = 0x10, 20
 def obstacle() -> str | None:
     """The reason why this machine cannot follow the recipe, or None."""
     if not all(shutil.which(tool, path=ENV["PATH"]) for tool in ("socat", "arping")):
-        return "the floating address needs socat and iputils-arping; `scripts/setup --all` installs them"
+        return "these tests need socat and iputils-arping; `scripts/setup --all` installs them"
     return None
 
 
@@ -35,9 +35,7 @@ def install(site: Site) -> None:
     """Follows the recipe, and starts a server on each host that answers with the host's name."""
     for host in site.hosts:
         host.install("/etc/systemd/system/name.service", _SERVER)
-    # The hosts have this machine's programs, and the sample's address and interface.
-    steps = [line for line in commands("floating-address", "Set it up") if not line.startswith("apt-get ")]
-    on_all(site, "\n".join(["editor() { test -f $1; }", "systemctl enable --now name", *steps]))
+    on_all(site, "\n".join(["systemctl enable --now name", *commands("floating-address", "Set it up")]))
 
 
 def answering(site: Site, timeout_s: float = 1.0) -> str:
@@ -90,9 +88,11 @@ class Witness:
                 message, ancillary, _, _ = self._socket.recvmsg(4096, socket.CMSG_SPACE(4))
                 if self._address in message:
                     (namespace,) = struct.unpack("i", ancillary[0][2])
+                    before = set(self._holders)
                     if struct.unpack_from("IH", message)[1] == _NEW_ADDRESS:
                         self._holders.add(namespace)
                     else:
                         self._holders.remove(namespace)
-                    self._counts.append(len(self._holders))
+                    if self._holders != before:  # the renewal of a lifetime is an event too
+                        self._counts.append(len(self._holders))
         return list(self._counts)

@@ -11,7 +11,7 @@ import pytest
 from tests.samples import floating
 from tests.samples.conftest import Sites
 from tests.samples.floating import ADDRESS, Witness, answering, steady_holder
-from tests.samples.hosts import lives_by_beats, on_all, set_up, wait_for
+from tests.samples.hosts import lives_by_beats, set_up, wait_for
 from tests.samples.machine import Host, Site
 from tests.samples.recipe_pages import commands, text
 from tests.support.needs import demand
@@ -19,11 +19,8 @@ from tests.support.needs import demand
 pytestmark = pytest.mark.slow
 PAGE = "floating-address"
 BOOT_ID = "/proc/sys/kernel/random/boot_id"
-PROCESSES = """
-polity=$(systemctl show --property=MainPID --value address)
-watchdog=$(pgrep --oldest -P $polity)
-command=$(pgrep -P $watchdog)
-"""
+UNIT = f"polity-service@{ADDRESS}.service"
+(ADD,) = commands(PAGE, "Set it up")
 
 
 @pytest.fixture(scope="module")
@@ -69,7 +66,6 @@ def former_holder_returns(site: Site, witness: Witness) -> Iterator[None]:
     for host in site.hosts:
         if host.is_on:
             site.heal(host)
-            host.do("systemctl kill --kill-who=main --signal=CONT address || true")
         else:
             site.plug_in(host)
     steady_holder(site, "address")
@@ -78,7 +74,8 @@ def former_holder_returns(site: Site, witness: Witness) -> Iterator[None]:
 
 def test_a_pulled_plug(site: Site, witness: Witness) -> None:
     with fault(site, witness) as holder:
-        assert holder.run("systemd-analyze verify address.service").stderr == ""
+        assert holder.run(f"systemd-analyze verify {UNIT}").stderr == ""
+        assert "dynamic" in holder.do(f"ip address show dev eth0 to {ADDRESS}"), "it has a lifetime"
         site.pull_plug(holder)
 
 
@@ -114,37 +111,49 @@ def test_the_commands_that_show_and_move_it(site: Site, witness: Witness) -> Non
     who, transfer, stop = commands(PAGE, "Move it")
     if steady_holder(site, "address").name == "db2":
         with fault(site, witness) as holder:
-            holder.do("systemctl restart address")
+            holder.do(f"systemctl restart {UNIT}")
     with fault(site, witness) as holder:
         assert holder.name in site["db3"].do(who)
         site["db3"].do(transfer)
     with fault(site, witness) as holder:
         assert holder.name == "db2"
         holder.do(stop)
-    assert holder.property("address", "Result") == "success"
-    holder.do("systemctl start address")
+    holder.do(ADD)
 
 
-@pytest.mark.parametrize("victims", ["$polity", "$watchdog", "$command", "$polity $watchdog $command"])
-def test_kill_9(site: Site, witness: Witness, victims: str) -> None:
+@pytest.mark.parametrize("name", ["KILL", "STOP"])
+def test_a_supervisor_that_is_killed_or_frozen(site: Site, witness: Witness, name: str) -> None:
     with fault(site, witness) as holder:
-        # The later victims may die of the first.
-        holder.do(f"{PROCESSES}kill -KILL {victims} || true")
+        holder.do(f"systemctl kill --signal={name} {UNIT}")
 
 
-def test_a_stopped_polity(site: Site, witness: Witness) -> None:
-    with fault(site, witness) as holder:
-        holder.do(f"{PROCESSES}kill -STOP $polity")
+def test_several_addresses_and_ipv6(site: Site) -> None:
+    db1, db2, db3 = site.hosts
+    add = "polity service add --ip fd00::100/64 --ip 10.0.0.102/32 --role six"
+    assert "no network card has the subnet" in db3.run(add).stderr
+    assert "a fixed address" in db3.run("polity service add --ip 10.0.0.3/24").stderr
+    site.client.ip("address add fd00::200/64 dev eth0 nodad")
+    site.client.ip("neighbour add fd00::100 lladdr 02:00:00:00:00:99 nud stale dev eth0")
+    for host in (db1, db2):
+        host.do(f"ip address add fd00::{host.number}/64 dev eth0 nodad; {add}")
+    for host in (db1, db2):
+        card = host.read("/sys/class/net/eth0/address").strip()
+        wait_for(
+            lambda card=card: card in site.client.run("ip", "-6", "neighbour", "show", "fd00::100"),
+            30,
+            "the announcement",
+        )
+        assert f"src fd00::{host.number} " in host.do("ip route get fd00::200")
+        assert "10.0.0.102/32" in host.do("ip address")
+        assert not re.search("fd00::100|10.0.0.102", host.do("polity service remove six >&2; ip address"))
 
 
 def test_the_address_leaves_a_server_that_hangs(site: Site, witness: Witness) -> None:
-    (check,) = re.findall(r"`(&& curl .*)`", text(PAGE))
-    unit = "/etc/systemd/system/address.service"
+    (check,) = re.findall(r"`(--health-cmd .*)`", text(PAGE))
     for host in site.hosts:
         # The hosts' server speaks no HTTP.
         host.install("/usr/local/bin/curl", "#!/bin/sh\nsocat -uT2 TCP:$3:80 - | grep .\n", mode=0o755)
-        host.install(unit, host.read(unit).replace("/carrier", f"/carrier {check}"))
-    on_all(site, "systemctl daemon-reload; systemctl restart address")
+        host.do(f"{ADD} {check}")
     with fault(site, witness) as holder:
         holder.do("systemctl kill --signal=STOP name")
     holder.do("systemctl kill --signal=CONT name")

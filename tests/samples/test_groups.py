@@ -13,6 +13,7 @@ from tests.samples import fake_watchdog
 from tests.samples.fake_watchdog import FED
 from tests.samples.hosts import set_up, wait_for
 from tests.samples.test_service import UNITS, answer, install, running, signal_polity
+from tests.support.releases import LATEST, exported
 
 pytestmark = pytest.mark.slow
 SLEEPS = "[Service]\nExecStart=sleep infinity\n"
@@ -86,7 +87,7 @@ def wait_for_problem(site, words):
     seen = []
 
     def is_shown():
-        seen.append(site["db3"].run("polity status"))
+        seen.append(site["db3"].run("polity status --all"))
         return words in seen[-1].stdout
 
     wait_for(is_shown, 60, f"the status to say: {words}", seen=lambda: seen[-1].stdout)
@@ -254,6 +255,26 @@ def test_a_slow_unit_gets_its_time_to_start_and_to_stop(site):
     running(site, "slow")
     db1.do("polity pause slow; polity service remove slow")
     assert logged(site, "slow") == ["db1 lives"]
+
+
+def test_ties_of_the_latest_release_hold_and_stand_by_during_an_upgrade(site):
+    db1, db2, db3 = site.hosts
+    source = exported(LATEST, site.shared)
+    old = f"{UNITS}/polity-service@old.service.d/old.conf"
+    install(site, "old.service", f"{SLEEPS}ExecStartPre={logs('up')}\nExecStopPost={logs('down')}\n")
+    for host in (db1, db2):
+        host.install(old, f"[Service]\nEnvironment=PYTHONPATH={source}\n")
+        host.do(f"PYTHONPATH={source} polity service add old")
+    assert "an earlier version" in db3.run("polity service add old --fence manual").stderr
+    db2.do(f"rm {old}; systemctl daemon-reload; systemctl restart polity-service@old")
+    wait_until_standing_by(db2, "old")
+    db3.do("polity transfer old --to db2")
+    assert running(site, "old", not_on=db1) is db2
+    assert f"{UNITS}/old.service.d/zz-polity.conf" in answer(db2, "service add old")["files"]
+    db2.do(f"PYTHONPATH={source} polity drain; polity undrain; polity service remove old")
+    assert running(site, "old") is db1
+    db1.do("polity service remove old")
+    assert logged(site, "old") == [f"db{n} {word}" for n in (1, 2, 1) for word in ("up", "down")]
 
 
 def test_the_watchdog_is_armed_only_at_work_and_starves_before_the_successor_starts(site, add):

@@ -36,12 +36,11 @@ CRON = """PATH=/usr/local/bin:/usr/bin:/bin
 
 
 def install_web(site: Site) -> None:
-    """Ties Debian's nginx to the role web, and the address to nginx."""
+    """Ties Debian's nginx and an address to the role web."""
     script = """
         cp /lib/systemd/system/nginx.service /usr/local/lib/systemd/system/
-        cp docs/samples/web-address.service /etc/systemd/system/
-        systemctl enable nginx web-address
-        polity service add nginx --role web --lease 3
+        systemctl enable nginx
+        polity service add nginx --ip 10.0.0.100/24 --role web --lease 3
     """
     on_all(site, script)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import shlex
-import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from itertools import groupby
@@ -12,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from polity_cli.units.tie import LASTING_FOLDER
 from tests.samples import floating
 from tests.samples.conftest import Sites
 from tests.samples.floating import Witness, steady_holder
@@ -225,7 +225,7 @@ def test_a_socket_listens_only_on_the_holder(site: Site) -> None:
     assert [running(site, "echo", not_on=holder)] == active(site, "echo.socket")
     assert "refused" in holder.run(connect).stderr
     assert not holder.runs("echo.service", "sleep infinity")
-    assert "echo" not in on_all(site, f"polity service remove echo >&2; ls -d {UNITS}/*.d")[0]
+    assert "echo" not in on_all(site, f"polity service remove echo >&2; find {LASTING_FOLDER} -name '*.d'")[0]
 
 
 def test_a_unit_that_does_not_start_or_is_unhealthy_moves_on(site: Site) -> None:
@@ -266,7 +266,7 @@ def test_seats_and_a_unit_without_processes(site: Site) -> None:
 
     assert "already" in str(answer(third, "service add cron --role mark")["error"])
     assert "mark.service runs only" in third.run("polity doctor").stdout
-    third.do(f"rm {UNITS}/mark.service.d/*; systemctl daemon-reload")
+    third.do(f"rm {LASTING_FOLDER}/mark.service.d/*; systemctl daemon-reload")
     assert "can run without its role" in third.run("polity doctor").stdout
     on_all(site, "polity service remove mark")
 
@@ -287,7 +287,7 @@ def test_a_dead_daemon_or_a_failed_companion_moves_the_role(site: Site) -> None:
     lines = "Type=forking\nGuessMainPID=no\nRemainAfterExit=yes\nExecStart=sh -c 'sleep infinity &'"
     bound = "[Unit]\nBindsTo=sysv.service\nAfter=sysv.service\n[Service]\n"
     install(site, "sysv.service", f"[Unit]\nOnFailure=alert.service\n[Service]\n{lines}\n")
-    aide = "ExecStart=sleep infinity\nExecStop=false"  # so it also fails in each restart
+    aide = "ExecStart=sleep infinity\nExecStop=test -z ${MAINPID}"  # so it also fails in each restart
     install(site, "aide.service", f"{bound}{aide}\n[Install]\nWantedBy=sysv.service\n")
     install(site, "backup.service", f"{bound}Type=oneshot\nExecStart=false\n")
     first, second, third = site.hosts
@@ -310,22 +310,6 @@ def test_a_dead_daemon_or_a_failed_companion_moves_the_role(site: Site) -> None:
     assert first.property("backup", "ActiveState") == "failed", "only systemd knows of this failure"
 
 
-def test_a_stop_that_fails_does_not_release_the_role(site: Site) -> None:
-    lines = "Type=oneshot\nRemainAfterExit=yes\nExecStart=true\nExecStop=false"
-    install(site, "busy.service", f"[Service]\n{lines}\n")
-    first, second, _ = site.hosts
-    for host in (first, second):
-        assert "only its ExecStop=" in host.do("polity service add busy --lease 10 2>&1")
-    stopped_s = time.monotonic()
-    first.do("systemctl stop busy")
-    running(site, "busy", not_on=first)
-    # The lease counts from the last renewal, and a unit runs for at most 6 s after that.
-    assert time.monotonic() - stopped_s > 10 - 6, "the successor has not waited for the lease"
-    assert "busy.service did not end cleanly" in first.log()
-    assert "busy.service was stopped" in first.run("polity doctor").stdout
-    on_all(site, "polity service remove busy")
-
-
 def test_a_refusal_and_a_dry_run_change_nothing(site: Site) -> None:
     host, plain = site.hosts[0], "[Service]\nExecStart=sleep infinity\n"
     for name, text in {
@@ -341,7 +325,7 @@ def test_a_refusal_and_a_dry_run_change_nothing(site: Site) -> None:
     }.items():
         host.install(f"{UNITS}/{name}", text)
     host.do("systemctl mask hidden; systemctl start plain part early")
-    before = host.do(f"find {UNITS}")
+    before = host.do(f"find {UNITS} {LASTING_FOLDER}")
     for words, code, complaint in [
         ("missing", 2, "there is no unit file missing.service"),
         ("hidden", 2, "is masked"),
@@ -357,4 +341,4 @@ def test_a_refusal_and_a_dry_run_change_nothing(site: Site) -> None:
         done = host.run(f"polity service add {words}")
         assert (done.returncode, complaint in done.stdout + done.stderr) == (code, True), done
     assert answer(host, "service remove plain")["outcome"] == "not_tied"
-    assert (host.do(f"find {UNITS}"), active(site, "plain")) == (before, [host])
+    assert (host.do(f"find {UNITS} {LASTING_FOLDER}"), active(site, "plain")) == (before, [host])
