@@ -63,6 +63,11 @@ class Node(NamedTuple):
             self.waker.sleep_until(inf)
         return future.result()
 
+    def show(self, status: str) -> None:
+        """Set the line that `systemctl status` shows."""
+        with suppress(OSError):
+            self.notify(f"STATUS={' '.join(status.split())}")
+
     def expect_life_by(self, at_s: float) -> None:
         """Have systemd kill this process, and then the units, soon after this time. Raises OSError."""
         left_s = at_s + _WATCHDOG_LATE_SHARE * self.job.bounds.lease_s - boottime_s()
@@ -144,13 +149,15 @@ class Custody:
                         break
                 node.waker.sleep_until(min(wake_s, boottime_s() + RETRY_S))
             is_gone = removal.gone.done() and removal.gone.result()
+        over.set()
         if is_gone:
+            if reporting is not None:  # the voters may keep that thread busy for a while
+                node.show(f"has stopped {node.definition.text}")
             node.watchdog.disarm()
         with suppress(OSError):  # systemd then restarts the supervisor
             node.expect_life_by(inf)
         if self._renewals is not None:
             self._renewals.confirmer.stop()
-        over.set()
         if resuming is not None:
             node.result_of(resuming)
         if reporting is not None:

@@ -190,9 +190,8 @@ class Supervisor(Frontend, Work):
                     self._unfit.on_unfit(session, self._node.job, why)
 
     def _show(self, status: str, level: int = DEBUG) -> None:
-        """Set the line that `systemctl status` shows, and log it if it is new."""
+        """Also logs a status that is new."""
         if status != self._status:
             self._status = status
             logger.log(level, "%s", status)
-            with suppress(OSError):
-                self._node.notify(f"STATUS={' '.join(status.split())}")
+        self._node.show(status)
