@@ -231,6 +231,9 @@ def remove(name: str, dry_run: bool, as_json: bool) -> int:
                     f" {unit} is enabled, so the next boot starts it, even if another node runs it. To "
                     f"prevent that: `systemctl disable {shell_word(unit)}`."
                 )
+        if definition.fence == Fence.MANUAL:
+            unblock = f"polity service unblock {shell_word(definition.role)}"
+            text += f" If this node had no quorum just now, the role may wait for it: see `{unblock}`."
         for unit in definition.mounts:
             text += (
                 f" Any unit that needs {unit} now mounts it, even if another node has the disk. To prevent "

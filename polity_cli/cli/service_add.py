@@ -21,7 +21,7 @@ from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.systemd import State
 from polity_cli.units import inspection, install, neighbours
-from polity_cli.units.definition import Definition, Fence, fed_for_s, fenced_bounds
+from polity_cli.units.definition import Definition, Fence, fed_for_s, fenced_bounds, is_mount
 from polity_cli.units.members import Members, is_down
 from polity_cli.units.supervisor import BLOCKED, RUNS, STANDS_BY, UNFIT
 from polity_cli.units.tie import Tie
@@ -64,7 +64,9 @@ def carry_out(invocation: Invocation, job: Job, definition: Definition, *, dry_r
     if dry_run:
         then = [*(f"would stop {unit}" for unit in running), f"would enable and start {tie.supervisor}"]
         return preview(data, changes, then)
-    node = _check_cluster(invocation, definition)
+    known = tie.definition().units if tie in Tie.all() else definition.units
+    lasting = [it for it in states if it not in known and (is_mount(it) or traits[it].is_oneshot)]
+    node = _check_cluster(invocation, definition, lasting)
     if running:
         terminal.say(f"stopping {', '.join(running)}, to start again where {role} is held")
     install.add(tie, definition, changes, restarts=restarts)
@@ -81,10 +83,13 @@ def facts_of(definition: Definition) -> dict[str, Any]:
 
 
 def _choose_tie(definition: Definition) -> tuple[Tie, Definition]:
-    """A tie keeps its name, and so its default role, when it gets further members."""
+    """A tie keeps its name when it gets further members. Its role depends on the line alone."""
     known = install.ties_with(*definition.units, *definition.addresses)
     tie = known[0] if known else Tie.named_after(definition)
-    definition = definition._replace(role=definition.role or tie.stem.removesuffix(".mount"))
+    is_default = not definition.role
+    definition = definition._replace(
+        role=definition.role or Tie.named_after(definition).stem.removesuffix(".mount")
+    )
     namesake = tie if not known and tie in Tie.all() else None
     of_role = install.tie_of_role(definition.role)
     for other in filter(None, (*known[1:], namesake, None if of_role == tie else of_role)):
@@ -95,11 +100,17 @@ def _choose_tie(definition: Definition) -> tuple[Tie, Definition]:
             "unties it",
         )
     before = tie.definition() if known else definition
-    if before.mounts and (set(before.mounts) - set(definition.mounts) or before.role != definition.role):
+    if dropped := [unit for unit in before.units if unit not in definition.units]:
         raise BadInput(
-            f"the role {before.role} guards {', '.join(before.mounts)}, and this line would end that",
-            hint=f"name each mount again, with --role {shell_word(before.role)}. Or remove the tie on all "
-            "nodes first",
+            f"the role {before.role} guards {', '.join(dropped)}, which this line would let start on each "
+            "node",
+            hint="name each unit again. Or pause the role, and remove the tie on all nodes first",
+        )
+    if before.role != definition.role and (before.mounts or (is_default and not definition.is_plain)):
+        raise BadInput(
+            f"{before.text} has the role {before.role}, and under {definition.role} it could run on a second "
+            "node",
+            hint=f"give --role {shell_word(before.role)} on each node",
         )
     return tie, definition
 
@@ -128,12 +139,21 @@ def stop_times(definition: Definition, bounds: Bounds, states: dict[str, State])
     return [f"with a quorum, a stop may take {calm}", f"without a quorum, it may take {hurried}"]
 
 
-def _check_cluster(invocation: Invocation, definition: Definition) -> str:
-    """Return this node's name. Without a quorum the members would stop, and start nowhere."""
+def _check_cluster(invocation: Invocation, definition: Definition, lasting: list[str]) -> str:
+    """Return this node's name. Without a quorum the members would stop, and start nowhere.
+
+    `lasting` are new members of a tie, which nodes with the old line would leave behind.
+    """
     session, role = invocation.connect(), definition.role
     patience = Deadline(QUERY_TIMEOUT_S)  # a holder takes its lock just after its role
     while True:
         tenure = session.tenure_of(role, deadline=Deadline(invocation.options.timeout))
+        if lasting and not tenure.is_paused:
+            raise BadInput(
+                f"other nodes may still have {', '.join(lasting)}, so {role} must not run during this change",
+                hint=f"when {role} may stop, pause it with `polity pause`, give this line on each node, and "
+                "then use `polity resume`",
+            )
         is_elsewhere = tenure.is_leased and tenure.holder != session.node
         if definition.is_plain or not is_elsewhere or session.tenure_of(lock_of(role)).holder:
             break

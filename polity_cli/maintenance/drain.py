@@ -28,7 +28,7 @@ from polity_cli.run import reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.nesting import enclosing_run
 from polity_cli.run.takeover import FIRST_LEASE_S, Lapses
-from polity_cli.run.work_lock import node_with_work
+from polity_cli.run.work_lock import node_with_work, strays
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 
@@ -206,7 +206,8 @@ class Drain:
                 and node_with_work(session, name, tenures[name], soon()) == self.node
             ):
                 return blocked(seats.get(name, name), self.node)
-        return None
+        found = strays(session, [seats[name] for name in seats.keys() & tenures.keys()], soon())
+        return next((blocked(role, node) for role, node in found if node == self.node), None)
 
     def _empty(self, session: Session, *, has_looked: bool = False) -> Obstacle | None:
         """Move one role at a time. Finish when two looks in a row find the mark and no work of the node.

@@ -20,7 +20,7 @@ from polity_cli.maintenance.patience import Obstacle, Patience, blocked, decided
 from polity_cli.run import reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.takeover import Lapses
-from polity_cli.run.work_lock import node_with_work
+from polity_cli.run.work_lock import node_with_work, strays
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 
@@ -107,6 +107,8 @@ class Pause:
             lock = session.tenure_of(lock_of(seat), deadline=soon())
             if node := node_with_work(session, lock_of(seat), lock, soon()):
                 return blocked(seat, node)
+            if stray := next(strays(session, [seat] if lock.term else [], soon()), None):
+                return blocked(*stray)
         if any(session.tenure_of(seat, deadline=soon()) != it for seat, it in self.paused.items()):
             raise StillWorking(f"{self.role} was resumed meanwhile", hint="`polity status` shows its work")
         return None

@@ -68,6 +68,12 @@ class UnfitStandby:
             with suppress(PolityError):
                 session.renew_place(*noted, 0, deadline=Deadline(ANSWER_S))
 
+    def withdraw_earlier(self, session: Session, role: str) -> None:
+        """Withdraw a note that a process on this node may have left when it died."""
+        self._ticket = RoleQueue(last_ticket=self._ticket).next_ticket(time())
+        self._noted = role, UnfitNote(session.node, "", self._ticket)
+        self.withdraw(session)
+
     def _pass_on(self, session: Session, seat: str, tenure: Tenure, why: str) -> None:
         """The role is not released, so the next holder still waits for the command of the previous holder."""
         outcome = session.recall(

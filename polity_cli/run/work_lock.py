@@ -4,13 +4,14 @@ A work lock has no run file and no queue. So no agent gives it back for a killed
 it.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from typing import cast
 
 from polity_cli.client.client import Client
 from polity_cli.client.seats import seat_name
 from polity_cli.client.session import Session
+from polity_cli.client.waiters import unfit_by_role
 from polity_cli.consensus.history import entry_of
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import Tenure
@@ -19,6 +20,7 @@ from polity_cli.errors import PolityError
 from polity_cli.run.handover import wait_for_runs
 from polity_cli.run.held_role import HeldRole, check_given_back
 from polity_cli.run.job import QUERY_TIMEOUT_S, Bounds, Job
+from polity_cli.run.reasons import STILL_HERE
 from polity_cli.run.takeover import HolderState, HolderWatch
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.stop import Stop
@@ -146,6 +148,12 @@ def node_with_work(session: Session, name: str, lock: Tenure, deadline: Deadline
     vacancy = lock if lock.is_vacant else lock.emptied(b"")
     wait = wait_for_runs(session, name, vacancy, ended_up_to=0, deadline=deadline)
     return (wait.node or lock.holder) if wait.left_s else None
+
+
+def strays(session: Session, roles: Collection[str], deadline: Deadline) -> Iterator[tuple[str, str]]:
+    """Each role and node whose supervisor says that it cannot end the work, even without the lock."""
+    for role, notes in unfit_by_role(session, roles, deadline).items() if roles else ():
+        yield from ((role, node) for node, why in notes.items() if why.startswith(STILL_HERE))
 
 
 def blocking(session: Session, seat: str, deadline: Deadline) -> Tenure | None:

@@ -13,7 +13,7 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.slot import NO_SLOT
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind
-from polity_cli.run.reasons import Cause, ended_with, ending_of
+from polity_cli.run.reasons import STILL_HERE, Cause, ended_with, ending_of
 from polity_cli.run.slots.slot_user import split_note
 from polity_cli.status.idle import LEASE_OVER
 from polity_cli.status.judge_jobs import judge_job
@@ -147,7 +147,13 @@ def _judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Proble
         text = f"only {len(working)} of the {seats} seats of {role} work"
         problems.append(Problem(Level.WARNING, "vacant_seat", role, text, _why_none_starts(facts, stuck[0])))
     for node, why in facts.unfit.items():
-        if all(seat.left_on != node for seat in blocked):
+        if any(seat.left_on == node for seat in blocked):
+            continue
+        if why.startswith(STILL_HERE):
+            text = f"{node} cannot end its work for {role}: {why.removeprefix(STILL_HERE)}"
+            hint = f"nothing keeps other nodes from doing that work too, so end it on {node} now"
+            problems.append(Problem(Level.ERROR, "stray", role, text, hint))
+        else:
             text = f"{node} is unfit to take {role} over: {why}"
             hint = f"run `polity doctor` on {node}, or the role's `only_if` by hand"
             problems.append(Problem(Level.WARNING, "unfit", role, text, hint))
@@ -156,7 +162,7 @@ def _judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Proble
 
 def _blocked(facts: RoleFacts, seat: SeatFacts) -> Problem:
     node = str(seat.left_on)
-    why = f": {facts.unfit[node]}" if node in facts.unfit else ""
+    why = f": {facts.unfit[node].removeprefix(STILL_HERE)}" if node in facts.unfit else ""
     text = f"{seat.name} is blocked, because its work may still be on {node}{why}"
     hint = (
         f"it goes on once {node} sees that work gone. If {node} cannot, as when it is switched off, "

@@ -12,10 +12,16 @@ from polity_cli.system.systemd import State
 _NAME = r"(\w[\w.-]*)(?= |$)"
 _START = re.compile(
     r"((?:/\S*/)?(?:docker|podman)) (?:container )?"
-    rf"(?:run (?:.*? )??--name[= ]{_NAME}|start (?:-\S+ )*{_NAME})"
+    rf"(?:run (?:.*? )??--name[= ]{_NAME}|start (?:-\S+ )*{_NAME}(?: -\S+)*$)"
 )
+_ENGINE = re.compile(r"\b(docker|podman)\b")
+_OTHER_ENGINE = re.compile(r"\b((DOCKER|CONTAINER)_(HOST|CONTEXT)|runuser|su|sudo|setpriv|ssh)\b")
 _REVIVING = "always|unless-stopped|on-failure"
 _DOWN = ("created", "configured", "initialized", "exited", "stopped", "dead")
+
+
+def uses_engine(state: State) -> bool:
+    return bool(_ENGINE.search(state["ExecStart"]))
 
 
 class Container(NamedTuple):
@@ -24,13 +30,19 @@ class Container(NamedTuple):
 
     @staticmethod
     def of(state: State) -> "Container | None":
-        """None also if the container has no plain name, or if root would ask another engine than the unit."""
-        is_elsewhere = re.search(r"\b(DOCKER|CONTAINER)_(HOST|CONTEXT)=", state["Environment"])
-        for command in systemd.commands_in(state["ExecStart"]):
-            if (found := _START.search(command.line)) and not is_elsewhere:
-                is_rootless = found[1].endswith("podman") and state["User"] not in ("", "root")
-                return None if is_rootless else Container(found[1], found[2] or found[3])
-        return None
+        """None unless the unit starts just one container, by a plain name, and with the engine of root."""
+        lines = [it.line for it in systemd.commands_in(state["ExecStart"]) if _ENGINE.search(it.line)]
+        found = _START.search(lines[0]) if len(lines) == 1 else None
+        if found is None or _START.search(lines[0], found.end()):
+            return None
+        is_rootless = found[1].endswith("podman") and state["User"] not in ("", "root")
+        is_elsewhere = _OTHER_ENGINE.search(f"{state['Environment']} {lines[0][: found.start()]}")
+        return None if is_rootless or is_elsewhere else Container(found[1], found[2] or found[3])
+
+    def is_all_that_ends(self, line: str) -> bool:
+        """Whether a command does nothing but end this container."""
+        ends = rf"\S*(docker|podman) (container )?(stop|kill|rm)( -\S+| \d+| /\S+| {re.escape(self.name)})+"
+        return bool(re.fullmatch(ends, line))
 
     def presence(self) -> str:
         """Returns "" if the container does not run. Raises Unfit if the engine does not tell."""

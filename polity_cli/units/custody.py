@@ -86,6 +86,8 @@ class Custody:
         self.held: HeldRole | None = None
         self._renewals: Renewals | None = None
         self._extended_s = -inf
+        self.is_sick = False
+        """Whether failed health checks excuse a stop command that fails."""
 
     def hold(self, held: HeldRole) -> Holder:
         """Start to renew this lock."""
@@ -128,7 +130,7 @@ class Custody:
         node, began_s, over = self._node, boottime_s(), Stop()
         resuming: Future[HeldRole | None] | None = None
         reporting: Future[None] | None = None
-        with closing(node.group.stop()) as removal:
+        with closing(node.group.stop(is_sick=self.is_sick)) as removal:
             removal.gone.add_done_callback(node.waker.wake)
             while not removal.gone.done():
                 on_step()

@@ -47,6 +47,10 @@ class Definition(NamedTuple):
         return self == Definition(self.role, tuple(self.services[:1]))
 
     @property
+    def is_fenced(self) -> bool:
+        return self.fence not in (None, Fence.NONE)
+
+    @property
     def patience_s(self) -> float:
         """How long a stop may take with a quorum, unless the tie is plain."""
         return inf if self.stop_timeout_s is None else self.stop_timeout_s

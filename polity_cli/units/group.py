@@ -35,6 +35,9 @@ class Group:
         over = self._over = Stop()
         self._members.reread_mounts()
         self._members.list_for_last_resort()
+        for number in range(len(self._members.definition.units)):
+            with suppress(FileNotFoundError):
+                os.unlink(self._tie.turn(number))
         files.replace(self._tie.permit, _environment_file(environment), 0o644)
         monitor = Monitor(self._members, partial(self._start_unit, over))
         return run_in_thread("polity units", partial(monitor.run, over))
@@ -42,6 +45,7 @@ class Group:
     def _start_unit(self, over: Stop, unit: str) -> None:
         with self._starting:
             if not over.is_set():
+                files.replace(self._tie.turn(self._members.definition.units.index(unit)), b"", 0o644)
                 systemd.systemctl("start", "--no-block", "--", unit)
 
     def keep_addresses(self, lifetime_s: float, *, may_add: bool) -> None:
@@ -56,7 +60,7 @@ class Group:
         for address in self._members.addresses:
             address.card()
 
-    def stop(self) -> Removal:
+    def stop(self, *, is_sick: bool = False) -> Removal:
         def wait_for_starts() -> None:
             with self._starting:
                 pass
@@ -67,7 +71,7 @@ class Group:
         for path in (self._tie.permit, self._tie.unblock_file):
             with suppress(FileNotFoundError):
                 os.unlink(path)
-        return Removal(self._members, wait_for_starts)
+        return Removal(self._members, wait_for_starts, is_sick=is_sick)
 
     def tidy_up(self) -> None:
         """After a checked stop, when no successor waits any more."""

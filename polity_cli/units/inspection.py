@@ -12,11 +12,11 @@ from polity_cli.system import systemd
 from polity_cli.system.systemd import State
 from polity_cli.units import cgroup
 from polity_cli.units.addresses import Address
-from polity_cli.units.containers import Container
-from polity_cli.units.definition import Definition, Fence, is_mount
+from polity_cli.units.containers import Container, uses_engine
+from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.members import has_lost_its_daemon, sockets_of
-from polity_cli.units.mounts import is_of_the_system
-from polity_cli.units.tie import DROP_IN, Traits, unit_named
+from polity_cli.units.mounts import Mount, is_of_the_system
+from polity_cli.units.tie import DROP_IN, Tie, Traits, unit_named
 
 _PROPERTIES = (
     *("LoadState", "ActiveState", "UnitFileState", "Transient", "Type", "RemainAfterExit", "ExecStart"),
@@ -65,6 +65,7 @@ def check(definition: Definition, states: Mapping[str, State], state_dir: str) -
         _check_file(unit, state)
         if is_mount(unit):
             _check_mount(unit, state, state_dir)
+            _check_device(unit, states)
         else:
             _check_service(unit, state)
         for problem, hint in leaks(definition, state):
@@ -95,6 +96,18 @@ def _check_mount(unit: str, state: State, state_dir: str) -> None:
         raise BadInput(f"each node needs its own {point}", hint="name only a mount that the nodes share")
     if not state["FragmentPath"]:
         raise BadInput(f"{point} was mounted by hand", hint=_FSTAB_HINT)
+
+
+def _check_device(unit: str, members: Mapping[str, State]) -> None:
+    """A stop unmounts all that is on the device, such as the other subvolumes of a btrfs."""
+    mount = Mount.of(unit)
+    tied = (Mount.of(other) for tie in Tie.all() for other in tie.definition().mounts)
+    points = {*mount.points_of_device(), *(it.point for it in tied if it.shares_device_with(mount))}
+    for point in sorted(points - {state["Where"] for state in members.values()}):
+        raise BadInput(
+            f"{point} is on {mount.device} too, which only one node may use",
+            hint="name all mounts of that device in this line",
+        )
 
 
 def _check_file(unit: str, state: State) -> None:
@@ -139,7 +152,7 @@ def caveats(definition: Definition, state: State) -> Iterator[str]:
     """What a tie cannot do for this unit."""
     unit, container = state["Id"], Container.of(state)
     has_stop = bool(state["ExecStop"] or state["ExecStopPost"])
-    has_engine = bool(re.search(r"\b(docker|podman)\b", state["ExecStart"]))
+    has_engine = uses_engine(state)
     if has_engine and container is None:
         yield (
             f"polity cannot check the container of {unit}, and relies on its ExecStop=. It checks a "
@@ -148,7 +161,7 @@ def caveats(definition: Definition, state: State) -> Iterator[str]:
     if state["Type"] == "oneshot" and not (has_stop or container):
         yield f"{unit} has no ExecStop=, so nothing undoes what it has set up"
     is_client = has_stop and state["Type"] in ("simple", "exec", "oneshot")
-    if definition.fence in (None, Fence.NONE) and (is_client or has_engine or is_mount(unit)):
+    if not definition.is_fenced and (is_client or has_engine or is_mount(unit)):
         yield (
             f"the work of {unit} may outlive its processes. If this node is cut off and cannot end that work "
             "in time, another node starts beside it. --fence watchdog or --fence manual prevents that"

@@ -6,7 +6,7 @@ so the thread that keeps the deadlines uses none of the methods that make such c
 
 import signal
 import threading
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 
 from polity_cli.errors import Unfit
@@ -19,6 +19,8 @@ from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.mounts import Mount
 from polity_cli.units.tie import Tie
 
+UNCHECKED = "cannot check"
+"""The first words about a member that counts as present only because nothing answers."""
 _PROPERTIES = (
     *("ActiveState", "SubState", "Job", "MainPID", "ControlGroup", "NRestarts", "FragmentPath", "Where"),
     *("BoundBy", "TriggeredBy", "Wants", "ActiveEnterTimestampMonotonic", "ConditionTimestampMonotonic"),
@@ -72,7 +74,7 @@ class Members:
             state = self.states[name]
             mount = Mount.of(name) if state["FragmentPath"] else Mount(state["Where"])
             earlier = filter(is_mount, self.names[: self.names.index(name)])
-            is_first = all(self.mount(other).device != mount.device for other in earlier)
+            is_first = not any(self.mount(other).shares_device_with(mount) for other in earlier)
             self._mounts[name] = mount if is_first else Mount(mount.point)
         return self._mounts[name]
 
@@ -91,7 +93,7 @@ class Members:
                 return f"{name} has left {processes.describe(left)}"
             return container.presence() if (container := Container.of(state)) else ""
         except (Unfit, OSError) as error:
-            return f"cannot check {name}: {error}"
+            return f"{UNCHECKED} {name}: {error}"
 
     def address_presence(self) -> str:
         """Raises OSError."""
@@ -105,11 +107,15 @@ class Members:
     def processes_of(self, name: str) -> set[int]:
         return cgroup.processes_in([self._cgroups[name]] if name in self._cgroups else [])
 
-    def kill(self) -> bool:
-        """Kill the processes of all services, but no stop command. Returns whether there were any."""
-        killed = cgroup.kill(self._cgroups.values())
+    def kill(self, names: Collection[str] = ()) -> bool:
+        """Kill the processes of services, but no stop command. Returns whether there were any.
+
+        Without `names`, this spares the services that a mount may still need.
+        """
+        names = names or {*self.names, *self._cgroups} - set(self.definition.before_mounts)
+        killed = cgroup.kill(group for name, group in self._cgroups.items() if name in names)
         # PAMName= moves a main process to the control group of a session.
-        mains = {int(state["MainPID"] or 0) for state in self.states.values()} - {0}
+        mains = {int(state["MainPID"] or 0) for name, state in self.states.items() if name in names} - {0}
         processes.signal_all(mains, signal.SIGKILL)
         return bool(killed or mains)
 

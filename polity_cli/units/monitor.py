@@ -21,7 +21,7 @@ _STEADY_S = 60.0
 
 
 class Monitor:
-    """`start` asks systemd to start a unit, and raises Unfit."""
+    """`start` asks systemd to start a unit, and raises Unfit or OSError."""
 
     def __init__(self, members: Members, start: Callable[[str], None]) -> None:
         self._members = members
@@ -60,7 +60,7 @@ class Monitor:
                 if is_mount(waiting[0]):
                     self._members.mount(waiting[0])  # fstab may change before the stop
                 self._start(waiting[0])
-            except Unfit as error:
+            except (Unfit, OSError) as error:
                 return f"{waiting[0]} cannot be started: {error}"
             self._before[waiting[0]] = states[waiting[0]]
         return ""
@@ -69,7 +69,9 @@ class Monitor:
         verdicts = []
         for unit, before in self._before.items():
             state = states[unit]
-            if state["SubState"] == "auto-restart":  # a start that is queued now would wait without end
+            is_dying = state["ActiveState"] == "deactivating" and not (state["Job"] or is_mount(unit))
+            # In auto-restart, a start that is queued would wait without end.
+            if is_dying or state["SubState"] == "auto-restart":
                 return f"{unit} has ended: {state['Result']}, status {state['ExecMainStatus']}"
             if state["Job"]:
                 continue

@@ -44,8 +44,14 @@ class Mount(NamedTuple):
             what = f"/dev/disk/by-{tag[1].lower()}/{tag[2]}"
         mount = Mount(systemd.show([unit], ["Where"])[0]["Where"], what if what.startswith("/dev/") else "")
         # A subvolume of the system's own disk.
-        is_shared = any(is_of_the_system(it.point) and mount._is_on_device(it) for it in _entries("self"))
+        is_shared = any(map(is_of_the_system, mount.points_of_device()))
         return Mount(mount.point) if is_shared else mount
+
+    def points_of_device(self) -> list[str]:
+        return [entry.point for entry in _entries("self") if self._is_on_device(entry)]
+
+    def shares_device_with(self, other: "Mount") -> bool:
+        return bool(self.device) and os.path.realpath(self.device) == os.path.realpath(other.device)
 
     def presence(self) -> str:
         """What shows that the file system is still in use here; "" if nothing does. Raises OSError."""

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from polity_cli.system import systemd
 from polity_cli.system.systemd import State
 from polity_cli.units.containers import Container
-from polity_cli.units.definition import Definition, is_mount
+from polity_cli.units.definition import Definition, Fence, is_mount
 from polity_cli.units.mounts import is_of_the_system
 
 _NEEDS = ("Requires", "BindsTo", "Requisite", "Wants")
@@ -21,12 +21,12 @@ def left_behind(
     moving = systemd.closure(definition.units, ["BoundBy"], _PROPERTIES)
 
     def line(units: Sequence[str], *more: str) -> str:
-        own = (it for it in options if it != "--max=1")
+        own = (it for it in options if it != "--max=1" and not (more and it.startswith("--fence=")))
         return f"`{shlex.join(['polity', 'service', 'add', *units, *own, *more])}`"
 
     for name, state, member in _reached(moving, _NEEDS):
         if is_mount(name):
-            fence = [] if definition.fence else ["--fence=manual"]
+            fence = [] if definition.fence == Fence.WATCHDOG else ["--fence=manual"]
             yield (
                 f"{member} needs {name}, which stays mounted when the role moves. If the nodes share that "
                 "disk, this can destroy it",

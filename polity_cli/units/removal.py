@@ -22,13 +22,15 @@ from polity_cli.system.threads import run_in_thread
 from polity_cli.units import stop_commands
 from polity_cli.units.containers import Container
 from polity_cli.units.definition import is_mount
-from polity_cli.units.members import Members, is_down
+from polity_cli.units.members import UNCHECKED, Members, is_down
 from polity_cli.units.monitor import pause_since
 
 _FIRST_RETRY_S, _LONGEST_RETRY_S = 0.1, 5.0
 """Killed processes need a moment to let go of a mount. A blocked role goes on soon after a repair."""
 _BUSY_LOOK_S = 0.2
 """The longest pause while a stop is under way, which each planned move and each race with a reset pays."""
+_STUCK_S = 2 * _LONGEST_RETRY_S
+"""Within this time without any change, each remedy has had its turn, also KILL."""
 _TERM_S = 0.5
 """From TERM to KILL, for processes that keep a mount busy. A shell ignores TERM, and a move waits for it."""
 
@@ -36,14 +38,18 @@ _TERM_S = 0.5
 class Removal:
     """`left` says what is still here. The permit must be gone, or a member could start again.
 
-    `wait_for_starts` returns once no other thread can ask for a start.
+    `wait_for_starts` returns once no other thread can ask for a start. For `is_sick`, see `debt_of`.
     """
 
-    def __init__(self, members: Members, wait_for_starts: Callable[[], object] = lambda: None) -> None:
-        self.left = "systemd has not answered yet"
+    def __init__(
+        self, members: Members, wait_for_starts: Callable[[], object] = lambda: None, *, is_sick: bool = False
+    ) -> None:
+        self._is_sick = is_sick
+        self.left = f"{UNCHECKED} anything yet"
         self._members = members
         self._is_hurried = self._is_killed = self._is_forgiven = False
         self._is_stopping = True
+        self._changed_s = monotonic()
         self._debts: dict[str, stop_commands.Debt | None] = {}
         """These stay if somebody runs `systemctl reset-failed`."""
         self._tasks: dict[tuple[str, str], tuple[Future[object], float]] = {}
@@ -56,7 +62,7 @@ class Removal:
     @property
     def is_stuck(self) -> bool:
         """Whether all that was tried has failed, so that waiting does not help."""
-        return not self._is_stopping
+        return not self._is_stopping and monotonic() > self._changed_s + _STUCK_S
 
     def hurry(self) -> None:
         """Wait no longer for units that depend on a member, and stop all services at once."""
@@ -84,7 +90,6 @@ class Removal:
 
     def _run(self, wait_for_starts: Callable[[], object]) -> bool:
         wait_for_starts()
-        changed_s = monotonic()
         while not self._closed.is_set():
             with suppress(FileNotFoundError):
                 os.unlink(self._members.tie.unblock_file)
@@ -92,11 +97,11 @@ class Removal:
             try:
                 left = self._sweep(self._members.look())
             except (Unfit, OSError) as error:
-                left, self._is_stopping = str(error), False
+                left, self._is_stopping = f"{UNCHECKED} the units: {error}", False
             if not left:
                 return True
-            changed_s, self.left = changed_s if left == self.left else monotonic(), left
-            pause_s = pause_since(changed_s)
+            self._changed_s, self.left = self._changed_s if left == self.left else monotonic(), left
+            pause_s = pause_since(self._changed_s)
             self._wakeup.sleep(pause_s if self.is_stuck else min(pause_s, _BUSY_LOOK_S))
         return False
 
@@ -106,8 +111,15 @@ class Removal:
         if self._is_killed:
             members.kill()
         for stage in reversed(members.stages):
-            if has_mount or (left and not (self._is_killed if is_mount(stage[0]) else self._is_hurried)):
+            is_needed = bool(left) and stage[0] in members.definition.before_mounts
+            if (
+                has_mount
+                or is_needed
+                or (left and not (self._is_killed if is_mount(stage[0]) else self._is_hurried))
+            ):
                 break
+            if self._is_killed and stage[0] in members.definition.before_mounts:
+                members.kill(stage)
             found = [
                 why
                 for name in reversed(stage)
@@ -137,8 +149,7 @@ class Removal:
             if is_down(state) and monotonic() > self._termed_s.get(name, monotonic()) + _LONGEST_RETRY_S:
                 processes.signal_all(self._members.processes_of(name), signal.SIGKILL)
             return why
-        # The engine's word is better than an exit code: `docker stop` fails if the container is gone.
-        return "" if container or not name.endswith(".service") else self._settle_debt(name, state)
+        return self._settle_debt(name, state) if name.endswith(".service") else ""
 
     def _ask_systemd(self, name: str) -> None:
         """This is repeated, because a start cancels a stop that still waits for other units."""
@@ -156,7 +167,7 @@ class Removal:
             self._try(name, f"evict {number}", partial(self._members.mount(name).evict, number))
 
     def _settle_debt(self, name: str, state: State) -> str:
-        if (debt := self._debts.get(name) or stop_commands.debt_of(state)) is None:
+        if (debt := self._debts.get(name) or stop_commands.debt_of(state, is_sick=self._is_sick)) is None:
             return ""
         self._debts[name] = debt
         task, _ = self._tasks.get((name, "undo"), (None, 0.0))

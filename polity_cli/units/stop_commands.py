@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from polity_cli.system import files, systemd
 from polity_cli.system.systemd import State
+from polity_cli.units.containers import Container, uses_engine
 
 PROPERTIES = (
     *("Type", "RemainAfterExit", "Result", "ExecStop", "ExecStopPost", "TimeoutStopUSec", "ExecMainCode"),
@@ -30,15 +31,21 @@ class Debt(NamedTuple):
     must_succeed: bool
 
 
-def debt_of(state: State) -> Debt | None:
-    """For a service that is down. A stop command may rightly fail if it finds its daemon dead already."""
+def debt_of(state: State, *, is_sick: bool = False) -> Debt | None:
+    """For a service that is down. A stop command may rightly fail if it finds its daemon dead or sick."""
     is_oneshot = state["Type"] == "oneshot"
     if state["Result"] == "success" or (is_oneshot and state["RemainAfterExit"] != "yes"):
         return None
+    container = Container.of(state)
+
+    def is_settled(command: systemd.Command) -> bool:
+        """The caller has the engine's word, and `docker stop` fails if the container is gone."""
+        return command.has_succeeded or (container is not None and container.is_all_that_ends(command.line))
+
     keys = tuple(
         key
         for key in ("ExecStop", "ExecStopPost")
-        if not all(command.has_succeeded for command in systemd.commands_in(state[key]))
+        if not all(map(is_settled, systemd.commands_in(state[key])))
     )
     if not keys:
         return None
@@ -46,9 +53,11 @@ def debt_of(state: State) -> Debt | None:
     has_started = left_us >= int(state["InactiveExitTimestampMonotonic"] or 0)
     has_crashed = not has_started or 0 < int(state["ExecMainExitTimestampMonotonic"] or 0) <= left_us
     was_killed = (state["ExecMainCode"], state["ExecMainStatus"]) == (str(os.CLD_KILLED), "9")
+    if is_oneshot or (uses_engine(state) and container is None):
+        return Debt(keys, must_succeed=True)
     if state["Type"] in _DAEMONS and (has_crashed or was_killed):
         return None
-    return Debt(keys, must_succeed=is_oneshot or not has_crashed)
+    return Debt(keys, must_succeed=not (has_crashed or is_sick))
 
 
 def helper_of(unit: str) -> str:

@@ -14,6 +14,7 @@ from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.run.lifecycle import Ended, Run, Work
+from polity_cli.run.reasons import STILL_HERE
 from polity_cli.run.unfit import UnfitStandby
 from polity_cli.run.work_lock import WorkLock
 from polity_cli.system.clock import boottime_s
@@ -21,6 +22,7 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.units.custody import RETRY_S, Custody, Node
 from polity_cli.units.definition import Fence
+from polity_cli.units.members import UNCHECKED
 from polity_cli.units.term import Term
 from polity_cli.voter.run_locks import showing_command
 
@@ -53,6 +55,8 @@ class Supervisor(Frontend, Work):
         node = self._node
         with node.ending.waking(node.waker.wake):
             self._clear()
+            with suppress(PolityError), node.client.session(node.ending, QUERY_TIMEOUT_S) as session:
+                self._unfit.withdraw_earlier(session, node.job.role)
             while self._wait_until_fit():
                 term = self._stand_by()
                 if term is None or not term.is_clear:
@@ -174,10 +178,10 @@ class Supervisor(Frontend, Work):
 
     def _on_blocked(self, left: str) -> None:
         self._show(f"{BLOCKED}: {left}", level=ERROR)
-        self._note(left)
+        self._note(left if left.startswith(UNCHECKED) else STILL_HERE + left)
 
     def _still_here(self) -> Unfit:
-        return Unfit(f"{self._node.definition.text} may still be on this node: {self._noted}")
+        return Unfit(f"{self._node.definition.text} may still be on this node")
 
     def _note(self, why: str) -> None:
         """Tell `polity status` why this node does not stand by; "" if it does."""

@@ -118,6 +118,7 @@ class Term:
                 sources = [checker.results] if checker else []
                 if node.waker.sleep_until(min(holder.wake_s, lock.wake_s), *sources) and checker:
                     holder.on_checks(checker.read(), boottime_s())
+                    self._custody.is_sick = bool(holder.unhealthy) and not node.definition.is_fenced
 
     def _may_go_on(self, lock: Holder) -> bool:
         if self._renewals.step() is not Order.GO_ON:
@@ -138,12 +139,12 @@ class Term:
 
     def _on_blocked(self, ended: Ended, report: Callable[[str], None], left: str) -> None:
         """The role goes back early, because a node that holds it seems to do its work."""
-        report(left)
         self._renewals.confirmer.stop()
         if self._has_role:
             with suppress(PolityError):
                 self._held.give_back(released=False, reason=ended.reason)
                 self._has_role = False
+        report(left)
 
     @property
     def _names(self) -> tuple[str, str, int]:

@@ -106,6 +106,14 @@ class Tie(NamedTuple):
     def permit(self) -> str:
         return f"{self.runtime_folder}/permit"
 
+    def turn(self, number: int) -> str:
+        """Exists once the earlier units are up. Otherwise apt could start a service on an empty folder."""
+        return f"{self.runtime_folder}/turn-{number}"
+
+    def _conditions(self, definition: Definition, unit: str) -> str:
+        number = definition.units.index(unit)
+        return self.condition + (f"ConditionPathExists={self.turn(number)}\n" if number else "")
+
     @property
     def members_file(self) -> str:
         """Names the units that must end if the supervisor dies."""
@@ -160,7 +168,10 @@ class Tie(NamedTuple):
         found = {self.supervisor_file: self._supervisor_text(definition, command, kill_grace_s, uses_docker)}
         for unit, its in traits.items():
             found[drop_in_of(unit, folder)] = self._drop_in_text(definition, unit, its)
-            found |= {drop_in_of(other, folder): f"[Unit]\n{self.condition}" for other in its.gated}
+            found |= {
+                drop_in_of(other, folder): f"[Unit]\n{self._conditions(definition, unit)}"
+                for other in its.gated
+            }
         if definition.fence == Fence.WATCHDOG:
             found[OWNER_FILE] = _owner_text()
         return {path: _HEAD + text for path, text in found.items()}
@@ -219,13 +230,13 @@ WantedBy=multi-user.target
 
     def _drop_in_text(self, definition: Definition, unit: str, traits: Traits) -> str:
         if is_mount(unit):
-            return f"[Unit]\n{self.condition}StartLimitIntervalSec=0\n\n[Mount]\nLazyUnmount=no\n"
+            return f"[Unit]\n{self._conditions(definition, unit)}StartLimitIntervalSec=0\n\n[Mount]\nLazyUnmount=no\n"
         more = "".join(f"After={earlier}\n" for earlier in definition.units[: definition.units.index(unit)])
         more += "".join(f"Wants={socket}\n" for socket in traits.gated)
         if unit not in definition.before_mounts:  # systemd would stop those before the supervisor unmounts
             more += f"BindsTo={self.supervisor}\nAfter={self.supervisor}\n"
         return f"""[Unit]
-{self.condition}{more}StartLimitIntervalSec=0
+{self._conditions(definition, unit)}{more}StartLimitIntervalSec=0
 
 [Service]
 EnvironmentFile=-{self.permit}

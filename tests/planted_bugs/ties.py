@@ -124,9 +124,11 @@ def a_recall_frees_a_work_lock(patch):
 
 @bug(_finds("G3", Incident(6.0, "n0", Act.DRAIN)))
 def a_drain_ignores_the_work_lock(patch):
+    patch.setattr(drain, "strays", lambda *_: iter(()))
     patch.setattr(drain, "node_with_work", lambda *_: None)
 
 
 @bug(_finds("G3", Incident(6.0, "n0", Act.PAUSE)))
 def a_pause_ignores_the_work_lock(patch):
+    patch.setattr(pause, "strays", lambda *_: iter(()))
     patch.setattr(pause, "node_with_work", lambda *_: None)

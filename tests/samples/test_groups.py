@@ -4,6 +4,7 @@ db1 and db2 work, and db3 only votes. `tests/machines` has real watchdogs, conta
 """
 
 import json
+import re
 import subprocess
 from contextlib import ExitStack
 
@@ -100,8 +101,13 @@ def wait_until_standing_by(host, role):
 
 def test_a_group_starts_in_order_and_a_busy_disk_is_freed_in_every_namespace(site, add, disks):
     db1, db2, _ = site.hosts
+    too_early = "sh -c 'systemctl start var-data.mount; ! mountpoint -q /var/data'"
     has_all = "sh -c 'mountpoint -q /var/data && ip address | grep -q 10.0.0.110/24'"
-    install(site, "volume.service", f"{ONESHOT}ExecStart=true\nExecStop=sh -c '! mountpoint -q /var/data'\n")
+    install(
+        site,
+        "volume.service",
+        f"{ONESHOT}ExecStart={too_early}\nExecStop=sh -c '! mountpoint -q /var/data'\n",
+    )
     steps = (
         f"ExecStartPre={has_all}\nExecStartPre={logs('up')}\nExecStop={has_all}\nExecStop={logs('down')}\n"
     )
@@ -111,7 +117,7 @@ def test_a_group_starts_in_order_and_a_busy_disk_is_freed_in_every_namespace(sit
         "name var-data.mount first" in db1.run("polity service add shop var-data.mount --fence none").stderr
     )
     assert "1min 30s for shop.service" in add("volume var-data.mount shop --ip 10.0.0.110/24 --fence manual")
-    assert "guards var-data.mount" in db1.run("polity service add shop").stderr
+    assert "guards volume.service, var-data.mount" in db1.run("polity service add shop").stderr
 
     db2.do("systemctl revert shop var-data.mount; systemctl restart shop var-data.mount")
     assert not is_mounted(db2)
@@ -240,6 +246,36 @@ def test_a_crashed_dependency_and_a_loop_of_restarts_are_failures(site, add):
     for why in ("vpn.service has ended, and app.service needs it", "loop.service restarts again and again"):
         wait_for(lambda why=why: why in db3.do("polity log app"), 30, f"the log to say: {why}")
     assert running(site, "loop", not_on=db2) is db1
+
+
+def test_a_tie_gets_a_mount_only_under_its_role_and_during_a_pause(site, add, disks):
+    db1 = site["db1"]
+    install(site, "grown.service", f"[Unit]\nWants=var-data.mount\n{SLEEPS}")
+    (line,) = re.findall("`(polity service add var-data.mount .*)`", add("grown --role big --fence none"))
+    assert re.findall(r"--fence=(\w+)", line) == ["manual"]
+    assert "give --role big" in db1.run(line.replace("--role=big", "")).stderr
+    assert "must not run during this change" in db1.run(line).stderr
+    db1.do(f"polity pause big; {line}")
+    assert not is_mounted(db1)
+
+
+def test_kill_spares_the_service_below_a_mount_and_a_crash_shows_at_once(site, add, disks):
+    install(
+        site, "below.service", f"{SLEEPS}ExecStopPost=sh -c '! mountpoint -q /var/data || touch /run/early'\n"
+    )
+    child = "ExecStart=sh -c 'trap \"\" TERM; sleep 600 & wait'\nTimeoutStopSec=infinity"
+    install(site, "above.service", f"[Service]\n{child}\n")
+    add("below var-data.mount above --fence manual --stop-timeout 1")
+    site["db1"].do("systemctl kill --kill-who=main --signal=KILL above")
+    running(site, "above", not_on=site["db1"])
+    site["db1"].do("test ! -e /run/early")
+
+
+def test_a_daemon_that_hangs_moves_although_its_stop_command_fails(site, add):
+    install(site, "hung.service", f"{SLEEPS}ExecStop=test ! -e /run/hung\n")
+    add("hung --health-cmd 'test ! -e /run/hung' --health-interval 0.1")
+    site["db1"].do("touch /run/hung")
+    assert running(site, "hung", not_on=site["db1"])
 
 
 def test_a_slow_unit_gets_its_time_to_start_and_to_stop(site):

@@ -52,6 +52,14 @@ def test_an_address_that_no_service_can_have_is_refused(text):
         Address(text)
 
 
+@pytest.mark.parametrize(
+    ("stop", "counts"), [("docker stop -t 5 web", False), ("docker stop web db", True), ("umount /srv", True)]
+)
+def test_the_word_of_the_engine_settles_only_the_stop_of_its_container(stop, counts):
+    commands = {"ExecStart": command("docker start web"), "ExecStop": command(stop, "exited ; status=1")}
+    assert bool(debt_of(defaultdict(str, Type="oneshot", RemainAfterExit="yes", **commands))) is counts
+
+
 def test_the_mounts_of_the_system():
     assert all(map(is_of_the_system, ("/", "/var", "/usr", "/boot/efi", "/dev/shm")))
     assert not any(map(is_of_the_system, ("", "/srv", "/var/lib/postgresql", "/development")))
@@ -66,6 +74,8 @@ def test_the_mounts_of_the_system():
         ("docker run --name web-${N} nginx", None),
         ("docker -H other run --name web nginx", None),
         ("docker compose up", None),
+        ("docker start one two", None),
+        ("runuser -u app podman run --name web nginx", None),
     ],
 )
 def test_a_container_is_known_only_by_a_plain_name(line, found):

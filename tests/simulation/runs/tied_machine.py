@@ -81,7 +81,7 @@ class Machine:
         self._world.on_start(self)
         return self.running
 
-    def stop(self):
+    def stop(self, is_sick):
         """Only a supervisor that keeps trying ends the work, and no KILL does."""
         removal = Removal()
         if self.has_work and self._gone_s == inf:

@@ -1,0 +1,25 @@
+"""What the judge makes of work that may still be on a node without the role."""
+
+import pytest
+
+from polity_cli.run.reasons import STILL_HERE
+from polity_cli.status.judge import judge
+from tests.status.facts import NOW, held, service
+
+NOTE = {"db1": f"{STILL_HERE}/srv is still mounted"}
+
+
+@pytest.mark.parametrize(
+    ("facts", "state", "errors"),
+    [
+        (service(held("db2", 2), left_on="db1"), "starting", []),
+        (service(held("db2", 2), left_on="db1", unfit=NOTE), "blocked", ["blocked"]),
+        (service(held("db2", 11), left_on="db1"), "blocked", ["blocked"]),
+        (service(held("(paused)", 11), left_on="db1"), "blocked", ["blocked"]),
+        (service(held("db2"), unfit=NOTE), "running", ["stray"]),
+    ],
+)
+def test_it_is_an_error_that_names_the_node(facts, state, errors):
+    work = judge([facts], NOW)
+    assert (work.services[0].state, [problem.kind for problem in work.problems]) == (state, errors)
+    assert all(it.level == "error" and "db1" in it.text and "--yes" not in it.hint for it in work.problems)
