@@ -125,7 +125,8 @@ class Custody:
     ) -> bool:
         """Stop the members, and disarm once they are gone. Returns False if the supervisor must end before.
 
-        While the stop takes long, another thread calls `on_blocked` again and again with what is left.
+        While the stop takes long, another thread calls `on_blocked` again and again with what is left, and
+        with "" at the end.
         """
         node, began_s, over = self._node, boottime_s(), Stop()
         resuming: Future[HeldRole | None] | None = None
@@ -196,3 +197,5 @@ def _report(removal: Removal, on_blocked: Callable[[str], None], over: Stop) -> 
     while not over.is_set():
         on_blocked(removal.left)
         over.wait(RETRY_S)
+    if removal.gone.done() and removal.gone.result():
+        on_blocked("")

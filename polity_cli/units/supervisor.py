@@ -62,7 +62,6 @@ class Supervisor(Frontend, Work):
                 if term is None or not term.is_clear:
                     self._clear()
                 node.group.tidy_up()
-                self._note("")
                 if term is not None and term.was_stopped:
                     self._wait_for_start()
 
@@ -177,6 +176,9 @@ class Supervisor(Frontend, Work):
         self._node.group.note_stray(text)
 
     def _on_blocked(self, left: str) -> None:
+        if not left:
+            self._note("")
+            return
         self._show(f"{BLOCKED}: {left}", level=ERROR)
         self._note(left if left.startswith(UNCHECKED) else STILL_HERE + left)
 

@@ -139,12 +139,12 @@ class Term:
 
     def _on_blocked(self, ended: Ended, report: Callable[[str], None], left: str) -> None:
         """The role goes back early, because a node that holds it seems to do its work."""
+        report(left)
         self._renewals.confirmer.stop()
-        if self._has_role:
+        if left and self._has_role:
             with suppress(PolityError):
                 self._held.give_back(released=False, reason=ended.reason)
                 self._has_role = False
-        report(left)
 
     @property
     def _names(self) -> tuple[str, str, int]:

@@ -229,14 +229,15 @@ WantedBy=multi-user.target
 """
 
     def _drop_in_text(self, definition: Definition, unit: str, traits: Traits) -> str:
+        conditions = self._conditions(definition, unit)
         if is_mount(unit):
-            return f"[Unit]\n{self._conditions(definition, unit)}StartLimitIntervalSec=0\n\n[Mount]\nLazyUnmount=no\n"
+            return f"[Unit]\n{conditions}StartLimitIntervalSec=0\n\n[Mount]\nLazyUnmount=no\n"
         more = "".join(f"After={earlier}\n" for earlier in definition.units[: definition.units.index(unit)])
         more += "".join(f"Wants={socket}\n" for socket in traits.gated)
         if unit not in definition.before_mounts:  # systemd would stop those before the supervisor unmounts
             more += f"BindsTo={self.supervisor}\nAfter={self.supervisor}\n"
         return f"""[Unit]
-{self._conditions(definition, unit)}{more}StartLimitIntervalSec=0
+{conditions}{more}StartLimitIntervalSec=0
 
 [Service]
 EnvironmentFile=-{self.permit}

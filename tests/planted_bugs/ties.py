@@ -114,6 +114,7 @@ def a_manual_lock_stays_after_a_boot(patch):
 
 @bug(_finds("G1", RECALL, Incident(18.0, "n0", Act.UNBLOCK)))
 def a_free_lock_needs_no_wait_for_its_lease(patch):
+    patch.setattr(work_lock, "node_with_work", lambda _, name, lock, deadline: lock.holder)
     patch.setattr(work_lock, "wait_for_runs", lambda *_, **__: Wait())
 
 
