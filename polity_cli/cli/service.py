@@ -60,7 +60,7 @@ def _with_job(function: Function) -> Function:
 
     @wraps(function)
     def wrapped(
-        *, units: tuple[str, ...], ip: tuple[str, ...], role: str | None, lease: int, seats: int, **given: Any
+        *, unit: tuple[str, ...], ip: tuple[str, ...], role: str | None, lease: int, seats: int, **given: Any
     ) -> Any:
         health = health_of(*(given.pop(name) for name in service_add.HEALTH))
         if role is not None:
@@ -68,7 +68,7 @@ def _with_job(function: Function) -> Function:
         addresses = tuple({address.ip: str(address) for address in map(Address, ip)}.values())
         definition = Definition(
             role or "",
-            tuple(map(unit_named, units)),
+            tuple(map(unit_named, unit)),
             addresses,
             given.pop("fence"),
             given.pop("stop_timeout"),
@@ -79,7 +79,7 @@ def _with_job(function: Function) -> Function:
 
     return add_options(
         wrapped,
-        click.argument("units", nargs=-1, metavar="[UNIT]..."),
+        click.argument("unit", nargs=-1, metavar="[UNIT]..."),
         click.option(
             "--role", metavar="ROLE", help="The role [the name of the last service, without .service]."
         ),
@@ -199,18 +199,18 @@ def add(
     meanings={8: "no systemd, not root, or a member cannot be stopped"},
     example="polity service remove nginx",
 )
-@click.argument("name")
+@click.argument("unit")
 @_dry_run_option
 @json_option
-def remove(name: str, dry_run: bool, as_json: bool) -> int:
+def remove(unit: str, dry_run: bool, as_json: bool) -> int:
     """Undo `polity service add` on this node: stop the members, give the role back, delete polity's files.
 
-    NAME is any member, or the role. The units stay stopped. If one is enabled, the next boot starts it with
+    UNIT is any member, or the role. The units stay stopped. If one is enabled, the next boot starts it with
     the mounts that it needs, whichever node holds the role.
     """
     with open_invocation("service remove", Options(as_json=as_json)) as invocation:
-        tie = next(iter(install.ties_with(name, f"{name}.service")), None) or install.tie_of_role(name)
-        names = [] if tie else [unit_named(name)]
+        tie = next(iter(install.ties_with(unit, f"{unit}.service")), None) or install.tie_of_role(unit)
+        names = [] if tie else [unit_named(unit)]
         inspection.check_systemd(as_root=not dry_run)
         if tie is None:
             (unit,) = inspection.find(names)  # it may be an alias
@@ -218,7 +218,7 @@ def remove(name: str, dry_run: bool, as_json: bool) -> int:
         definition, changes = tie.definition(), install.plan(tie, {})
         data = {**service_add.facts_of(definition), "files": changes.paths}
         if not changes.paths:
-            return invocation.report(Answer({"outcome": "not_tied", **data}, f"{name} has no role here"))
+            return invocation.report(Answer({"outcome": "not_tied", **data}, f"{unit} has no role here"))
         if dry_run:
             return invocation.report(
                 service_add.preview(data, changes, [f"would leave {definition.text} stopped"])

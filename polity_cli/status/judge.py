@@ -114,7 +114,7 @@ def _judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Proble
     is_paused = not working and any(seat.tenure.is_paused for seat in facts.seats)
     stopping = [seat for seat in facts.seats if seat.left_on]
     if blocked := [it for it in stopping if it.left_on in facts.unfit or _age_s(it, now_s) >= _HAND_OVER_S]:
-        state, problems = "blocked", [_blocked(facts, seat) for seat in blocked]
+        state, problems = "down", [_blocked(facts, seat) for seat in blocked]
     elif any(seat.idle for seat in facts.seats):
         state = "idle"
     elif is_paused:

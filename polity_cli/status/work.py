@@ -63,7 +63,7 @@ class Problem(NamedTuple):
 
 
 class Service(NamedTuple):
-    """`state` is running, starting, finished, paused, down, idle, crashing, blocked, or else held."""
+    """`state` is running, starting, finished, paused, down, idle or crashing; held if there is no record."""
 
     role: str
     state: str

@@ -36,7 +36,7 @@ def test_take_over_is_the_default_with_a_lease_or_a_slot(job_of, words, takes_ov
 def test_limits_and_signals_are_read_as_people_write_them(job_of):
     job = job_of("--lease 1m --wait-for 10m --stop-signal sigint")
     assert (job.bounds, job.wait, job.wait_for_s, job.stop_signal) == (
-        (6, 36, 6, 60),
+        (6, 36, 6, 60, 0),
         True,
         600,
         signal.SIGINT,

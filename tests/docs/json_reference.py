@@ -159,7 +159,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
     "service": (
         _ROLE_NAME,
         Key(
-            "state", "running|starting|finished|paused|down|idle|crashing|blocked|held", "`held`: no service"
+            "state", "running|starting|finished|paused|down|idle|crashing|held", "`held`: no service"
         ),
         Key("holders", "[text]", "one for each held seat"),
         _more("seats", "count", "`--max`"),

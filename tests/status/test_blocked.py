@@ -13,9 +13,9 @@ NOTE = {"db1": f"{STILL_HERE}/srv is still mounted"}
     ("facts", "state", "errors"),
     [
         (service(held("db2", 2), left_on="db1"), "starting", []),
-        (service(held("db2", 2), left_on="db1", unfit=NOTE), "blocked", ["blocked"]),
-        (service(held("db2", 11), left_on="db1"), "blocked", ["blocked"]),
-        (service(held("(paused)", 11), left_on="db1"), "blocked", ["blocked"]),
+        (service(held("db2", 2), left_on="db1", unfit=NOTE), "down", ["blocked"]),
+        (service(held("db2", 11), left_on="db1"), "down", ["blocked"]),
+        (service(held("(paused)", 11), left_on="db1"), "down", ["blocked"]),
         (service(held("db2"), unfit=NOTE), "running", ["stray"]),
     ],
 )
