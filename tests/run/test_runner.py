@@ -151,6 +151,21 @@ def test_a_stopped_watchdog_cannot_keep_the_command_running(tmp_path: Path) -> N
     wait_for(lambda: not is_running(int((tmp_path / "pid").read_text())), 20, "the command to end")
 
 
+def test_a_stopped_watchdog_is_killed_a_moment_after_the_kill_grace(tmp_path: Path, monkeypatch) -> None:
+    """The runner's clock stands still at that moment, so any further patience would last for ever."""
+    runner = make_runner(tmp_path, *shell(f"echo $$ >{tmp_path}/pid; exec sleep 600"))
+    runner.start(lambda: 0)
+    pid = int(written(tmp_path / "pid"))
+    os.kill(runner._watchdog.pid, signal.SIGSTOP)
+    os.waitid(os.P_PID, runner._watchdog.pid, os.WSTOPPED | os.WNOWAIT)
+    due_s = runner._held.confirmed_s + Bounds().longest_s + 0.251
+    monkeypatch.setattr("polity_cli.run.runner.boottime_s", lambda: due_s)
+    monkeypatch.setattr("polity_cli.run.renewals.boottime_s", lambda: due_s)
+    assert runner.wait().may_run_on
+    runner._watchdog.close()
+    wait_for(lambda: not is_running(pid), 20, "the command to end")
+
+
 def test_when_the_watchdog_is_killed_the_runner_kills_the_rest_of_the_command(
     tmp_path: Path,
 ) -> None:

@@ -7,7 +7,7 @@ import pytest
 from polity_cli.consensus import history
 from polity_cli.consensus.history import entry_of
 from polity_cli.consensus.tenure import VACANT, exited_claim
-from polity_cli.run import reasons, runner
+from polity_cli.run import holder, reasons, runner
 from polity_cli.run.slots.retries import LOSSES, has_failed, progress_of
 from polity_cli.run.slots.runs import Fate, slot_runs
 from tests.run.slots.test_runs import log
@@ -38,7 +38,7 @@ def test_only_a_reason_of_failure_is_proof(reason: str, is_proof: bool) -> None:
 
 
 def test_the_reasons_of_a_loss_are_still_written_like_that() -> None:
-    source = inspect.getsource(runner) + inspect.getsource(history) + inspect.getsource(reasons)
+    source = "".join(map(inspect.getsource, (holder, runner, history, reasons)))
     assert [text for text in LOSSES if f'"{text.strip()}' not in source] == []
 
 
