@@ -148,7 +148,7 @@ def shutdown(trial: Trial) -> None:
 
 
 def killed_client(trial: Trial) -> None:
-    """The container survives the `run` command that started it."""
+    """Docker's container survives the `run` command that started it."""
     _signal(trial, "KILL", trial.unit)
     trial.expect_stop()
     trial.expect_take_over()

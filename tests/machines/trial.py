@@ -169,6 +169,10 @@ class Container(Trial):
     page, role, unit, work = "container", "web", "web", "container"
     engine: str
 
+    def __init__(self, site: Site, lookout: Lookout, lease_s: int) -> None:
+        # Under emulation, an engine needs about 10 s to stop a container and to say that it is gone.
+        super().__init__(site, lookout, 2 * lease_s)
+
     def set_up(self) -> None:
         unit = self.section(self.engine).partition("```ini\n")[2].partition("```")[0]
 
