@@ -26,6 +26,8 @@ from tests.simulator.electorates import ROLE
 HOLDER = "the holder"
 """In an incident: the node on which the work has last started."""
 _RECOVERY_S = 240.0
+_ENDS_PAUSES = Kind.TRANSFER, Kind.RECALL, Kind.CUT_OFF_HOLDER
+"""A user's transfer or recall ends a pause, also one that was asked for a moment later."""
 
 
 class Act(Enum):
@@ -55,7 +57,7 @@ class Ties(Simulation):
         super().__init__(schedule, folder)
         self.script, self.span_s = script, max(it.at_s for it in script.incidents) + 25.0
         self.starts, self.resets, self.is_over, self._is_paused = [], [], False, False
-        self._operators = []
+        self._operators, self._paused_s = [], 0.0
         self.next_stop_s = cycle(script.stops_s).__next__
         self._machines = {
             f"n{i}": Machine(self, f"n{i}", fence, script.lease_s) for i, fence in enumerate(script.fences)
@@ -67,7 +69,10 @@ class Ties(Simulation):
         self.starts.append((machine.node, self.environment.net.now_s))
         if self._holders() != [machine.node]:
             raise Violation(f"G1: the work is on {' and '.join(self._holders())}")
-        if self._is_paused:
+        is_overruled = any(
+            it.kind in _ENDS_PAUSES and it.at_s > self._paused_s - 5 for it in self.script.incidents
+        )
+        if self._is_paused and not is_overruled:
             raise Violation(f"G3: the work starts on {machine.node} during a pause")
 
     def on_reset(self, machine):
@@ -109,6 +114,7 @@ class Ties(Simulation):
             case Act.DRAIN:
                 self._order(Verb.DRAIN, other, node)
             case Act.PAUSE if not any(it.order.verb is Verb.PAUSE for it in self._operators):
+                self._paused_s = self.environment.net.now_s
                 self._order(Verb.PAUSE, other, ROLE)
             case Act.UNBLOCK:
                 self._ask(other, self._unblock)
