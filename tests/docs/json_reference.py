@@ -158,9 +158,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
     ),
     "service": (
         _ROLE_NAME,
-        Key(
-            "state", "running|starting|finished|paused|down|idle|crashing|held", "`held`: no service"
-        ),
+        Key("state", "running|starting|finished|paused|down|idle|crashing|held", "`held`: no service"),
         Key("holders", "[text]", "one for each held seat"),
         _more("seats", "count", "`--max`"),
         _SINCE,
