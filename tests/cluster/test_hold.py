@@ -320,7 +320,7 @@ def test_an_interrupt_at_the_start_of_a_block_ends_its_renewals(polities, role, 
     monkeypatch.setattr(Confirmer, "start", interrupted)
     with pytest.raises(KeyboardInterrupt):
         polities[0].hold(role).acquire()
-    assert (started[0].is_stopped, polities[1].query_role(role)) == (True, None)
+    assert (started[0].goes_on(), polities[1].query_role(role)) == (False, None)
 
 
 def test_a_short_block_needs_no_serf_to_end(nodes, polities, role):
