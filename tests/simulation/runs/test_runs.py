@@ -22,8 +22,8 @@ from tests.simulation.runs.schedule import simulate, simulate_many
 
 ROOT = Path(__file__).parents[3]
 
-SHARE = 20
-"""A schedule of runs takes as long as this many schedules of elections."""
+SHARE = 10
+"""One schedule of runs for this many of `--schedules`. Fewer would have too few take-overs."""
 
 
 @pytest.mark.slow
