@@ -158,7 +158,7 @@ class Holder:
     def _doubt(self, error: PolityError, left_s: float) -> None:
         if not self._is_doubtful:
             self._doubts += 1
-            work = self._job.unit or ("the block" if self._job.is_block else "the command")
+            work = self._job.unit or "the work"
             text = (
                 f"no quorum confirms that {self._node} still holds {self._job.role}: {error}. Without a "
                 f"confirmation {work} will be stopped in {round(left_s, 1 if left_s < 2 else 0):g} s"
