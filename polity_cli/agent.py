@@ -36,6 +36,8 @@ from polity_cli.membership.founding import found_if_planned
 from polity_cli.membership.reconcile import reconcile, take_charge
 from polity_cli.membership.record_follower import RecordFollower
 from polity_cli.membership.rejoin import RETRY_S, Rejoiner
+from polity_cli.reports.board import Board
+from polity_cli.reports.inspector import Inspector
 from polity_cli.run.left_over import AbandonedRoles, give_back
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
@@ -109,6 +111,8 @@ class Agent:
         self._voter: Voter | None = None
         self._beats = BeatVoter(self._wake_waiters)
         self._beats_thread: threading.Thread | None = None
+        self._board = Board()
+        self._inspector_thread: threading.Thread | None = None
         self._voters_serf: SerfClient | None = None
         self._exchange: Exchange | None = None
         self._exchange_thread: threading.Thread | None = None
@@ -181,8 +185,9 @@ class Agent:
             if self._exchange is not None and self._exchange_thread is not None:
                 self._exchange.stop()
                 self._exchange_thread.join(_JOIN_TIMEOUT_S)
-            if self._beats_thread is not None and self._stopping.is_set():
-                self._beats_thread.join(_JOIN_TIMEOUT_S)
+            for thread in (self._beats_thread, self._inspector_thread):
+                if thread is not None and self._stopping.is_set():
+                    thread.join(_JOIN_TIMEOUT_S)
             if self._ledger is not None:
                 self._ledger.close()
 
@@ -235,6 +240,8 @@ class Agent:
                 on_behind=self._record_follower.fetch_soon,
             )
             self._beats_thread = start_thread("beats", self._beats.run, path, node, self._stopping)
+            inspector = Inspector(self._board, self._settings, node, self._load_settings)
+            self._inspector_thread = start_thread("inspector", inspector.run, self._stopping)
         assert self._voter is not None
         self._tag = OwnTag(self._settings.namespace, node)
         self._set_votes(self._voter.votes(partial(self._tag.is_set, client)))
@@ -296,6 +303,8 @@ class Agent:
             on_announcement=lambda message: self._wake_readers(UserEvent(namespace, 0, message, False)),
             lender=Lender(state_dir, namespace, node),
             answer_beat=self._beats.answer,
+            topics=self._board.topics,
+            listen_to_run=self._board.connection,
         )
         start_thread(
             "keys",

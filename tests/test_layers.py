@@ -17,7 +17,7 @@ LAYERS = [
     ["setup"],
     ["api"],
     ["doctor", "http", "library"],
-    ["status", "units", "maintenance"],
+    ["status", "units", "maintenance", "reports"],
     ["failover", "fencing", "run", "watch"],
     ["membership"],
     ["client"],

@@ -1,7 +1,7 @@
 """Opens what a client reaches outside of its process: Serf, this node's agent, and this node's ledger."""
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from time import monotonic
 
@@ -12,9 +12,11 @@ from polity_cli.config.settings import Settings
 from polity_cli.consensus.machine import Randomness
 from polity_cli.errors import BadConfiguration
 from polity_cli.serf.client import SerfClient
+from polity_cli.system.clock import Deadline
 from polity_cli.system.threads import start_thread
-from polity_cli.transport import direct
+from polity_cli.transport import direct, questions
 from polity_cli.transport.access import AgentAddress, token_of
+from polity_cli.transport.endpoint import peers_of
 from polity_cli.transport.news import News
 from polity_cli.voter.ledger import BUSY_TIMEOUT_S, Ledger, ledger_path
 from polity_cli.voter.schema import DiskFull
@@ -134,6 +136,21 @@ class Dialer:
     def link(self, agent: AgentAddress, node: str) -> direct.AgentLink:
         """A connection to the agent, which is closed if there is no agent."""
         return direct.AgentLink(agent, is_optional=True)
+
+    def report_link(self, agent: AgentAddress, node: str) -> direct.AgentLink | None:
+        """A connection on which a run reports to the agent. None if there can be no such agent."""
+        return self.link(agent, node)
+
+    def ask_agents(
+        self,
+        settings: Settings,
+        serf: SerfClient,
+        agent: AgentAddress,
+        nodes: Collection[str],
+        message: bytes,
+        deadline: Deadline,
+    ) -> Iterator[tuple[str, questions.Body]]:
+        return questions.ask(agent, lambda: peers_of(serf, settings.namespace), nodes, message, deadline)
 
     def news(self, agent: AgentAddress, node: str) -> News:
         return News(agent, node)

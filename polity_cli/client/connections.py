@@ -5,6 +5,7 @@ them again if they were away.
 """
 
 from contextlib import ExitStack
+from functools import partial
 from typing import NamedTuple
 
 from polity_cli.client.connect import SERF_LIMIT_S, Dialer, destination
@@ -57,6 +58,7 @@ class Connections:
                 opened.callback(self.serf.close)
             self.node = holding.node if holding else node_name(self.serf)
             self.agent = dialer.agent(settings, self.node, self.serf)
+            self.ask_agents = partial(dialer.ask_agents, settings, self.serf, self.agent)
             self.network = dialer.network(settings, self.serf, self.agent)
             opened.callback(self.network.close)
             # An agent has checked its machine, and may serve containers of any name.

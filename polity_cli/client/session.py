@@ -44,6 +44,7 @@ from polity_cli.transport import outcomes
 from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.lending import RunFiles, report_end
 from polity_cli.transport.port import Node
+from polity_cli.transport.questions import Body, question
 from polity_cli.voter.ledger import Ledger
 
 TENURES = 20
@@ -135,6 +136,16 @@ class Session:
     def contacts(self) -> dict[str, addresses.Contact]:
         """The address and the tags of each node that Serf knows."""
         return addresses.contacts(self.serf)
+
+    def ask_agents(
+        self, nodes: Collection[str], topic: str, body: Body, deadline: Deadline
+    ) -> Iterator[tuple[str, Body]]:
+        """Yield the answers of these nodes' agents as they arrive (`transport/questions.py`). Needs no quorum."""
+        return self.connections.ask_agents(nodes, question(topic, body), deadline)
+
+    def ignore_ledger(self) -> None:
+        """Ask the other voters in place of this node's ledger, which is out of date."""
+        self.ledger = None
 
     def lender(self) -> RunFiles:
         """Opens the files of runs by this node's agent, for a user who cannot write the state directory."""

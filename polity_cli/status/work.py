@@ -60,6 +60,8 @@ class Problem(NamedTuple):
     role: str | None
     text: str
     hint: str
+    node: str | None = None
+    """The node that has the problem. Kind, role and node tell one problem from another."""
 
 
 class Service(NamedTuple):

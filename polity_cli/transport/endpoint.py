@@ -40,6 +40,12 @@ def tag_name(namespace: str) -> str:
     return f"{namespace}-direct"
 
 
+def peers_of(serf: SerfClient, namespace: str) -> dict[str, Peer]:
+    """The agents that have published an endpoint, by node. Raises SerfError."""
+    found = ((member, Endpoint.of(member.tags.get(tag_name(namespace), ""))) for member in serf.members())
+    return {member.name: Peer(it.host or member.addr, it) for member, it in found if it is not None}
+
+
 def withdraw(serf: SerfClient, namespace: str, node: str) -> None:
     """Remove the tag that an earlier agent of this node has left behind. Raises SerfError."""
     tag = tag_name(namespace)

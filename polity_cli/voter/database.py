@@ -195,6 +195,12 @@ class LedgerDb:
         self._release_thread_lock()
         self._sync()
 
+    def rewrite_header(self) -> None:
+        """Commit a page that changes nothing. SQLite would skip the write for a row that stays the same."""
+        with self.transaction():
+            self.execute(f"PRAGMA user_version={int(self.execute('PRAGMA user_version')[0][0])}")
+            self._changes_at_begin -= 1  # SQLite counts only rows, and the log must stay short
+
     def roll_back(self) -> None:
         """Undo the changes of the transaction, and release the write lock."""
         roll_back(self._connection)

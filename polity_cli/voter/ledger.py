@@ -237,6 +237,10 @@ class Ledger:
         """Write nothing, but raise LedgerError if the ledger is read-only or locked."""
         self.remember({})
 
+    def write_probe(self) -> None:
+        """Write and sync as a vote does, but change nothing."""
+        self._db.rewrite_header()
+
     def last_end(self, role: str) -> int:
         """Return the latest term in which a run of the role has ended on this node, or 0."""
         rows = self._db.execute("SELECT term FROM ended WHERE role = ?", (role,), (int,))

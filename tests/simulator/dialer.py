@@ -8,7 +8,7 @@ from polity_cli.transport.access import AgentAddress
 
 
 class SimDialer(Dialer):
-    """A subclass adds `serf`, `network` and `ledger`. No agent has a socket, so none has news."""
+    """A subclass adds `serf`, `network` and `ledger`. No agent has a socket, so none has news or reports."""
 
     def __init__(self, clock, randomness):
         self.clock, self.randomness = clock, randomness
@@ -18,6 +18,12 @@ class SimDialer(Dialer):
 
     def news(self, agent, node):
         return NoNews()
+
+    def report_link(self, agent, node):
+        return None
+
+    def ask_agents(self, settings, serf, agent, nodes, message, deadline):
+        return iter(())
 
     def in_background(self, name, work):
         work()

@@ -15,8 +15,8 @@ process that sent a message then sends it by Serf as well (see `../direct.py`).
 import asyncio
 import secrets
 import socket
-from collections.abc import Callable, Collection
-from contextlib import suppress
+from collections.abc import Callable, Collection, Mapping
+from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from io import FileIO
 from math import inf
@@ -36,6 +36,7 @@ from polity_cli.transport.direct import NOTICE, is_served
 from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.exchange.answering import BatchVoter, VoterThread
 from polity_cli.transport.exchange.connection import MessageStream
+from polity_cli.transport.exchange.desk import Desk
 from polity_cli.transport.exchange.directory import ASK_STATUS, ClusterView, Directory
 from polity_cli.transport.exchange.gossip import Gossip
 from polity_cli.transport.exchange.link import Link
@@ -46,10 +47,13 @@ from polity_cli.transport.exchange.silence import Notices, Silence, WaitingProce
 from polity_cli.transport.exchange.tls import SECRET_BYTES, client_context
 from polity_cli.transport.lending import OPEN_RUN_FILE, SAVE_END
 from polity_cli.transport.news import SUBSCRIBE, Subscribers
+from polity_cli.transport.questions import QUESTION, Body, Topic, decode, encode
 from polity_cli.wire.codec import decode_message, is_about_many, is_announcement, is_kind
 from polity_cli.wire.fields import pack
+from polity_cli.wire.report import TELL
 
 T = TypeVar("T")
+_Tell = Callable[[Body, Callable[[Body], object]], None]
 _Forward = Callable[[str, bytes | None], None]
 
 _POLL_EVERY_S = 5.0
@@ -92,6 +96,7 @@ class Exchange:
     messages. `listen_on` is a host and a port; an empty host means this node's address in Serf. For
     `enrolled` and `find_bound` see `Directory`. `on_announcement` gets each announcement that arrives
     directly. Neither it nor `answer_beat` may block. `lender` handles the calls of `../lending.py`.
+    `topics` answer `../questions.py`, and `listen_to_run` is `Board.connection`.
     """
 
     def __init__(
@@ -108,7 +113,10 @@ class Exchange:
         on_announcement: Callable[[bytes], None] = lambda message: None,
         lender: RunFileLender | None = None,
         answer_beat: Callable[[bytes], bytes] = lambda message: b"",
+        topics: Mapping[str, Topic] | None = None,
+        listen_to_run: Callable[[], AbstractContextManager[_Tell]] = lambda: nullcontext(lambda *_: None),
     ) -> None:
+        self._listen_to_run = listen_to_run
         self._answer_beat = answer_beat
         self._lender = lender
         self._files_worker = Worker("exchange-run-files")
@@ -128,7 +136,7 @@ class Exchange:
         self._client_context = client_context()
         self._links: dict[str, Link] = {}
         self._beat_links: dict[str, Link] = {}
-        """Beats need links of their own: a peer stops reading a link whose votes wait for its disk."""
+        """For beats and questions: a peer stops reading a link whose votes wait for its disk."""
         self._unlisted_s: dict[str, float] = {}
         """For each link whose agent Serf does not list: when a poll first missed the agent."""
         self._unlinked: frozenset[str] = frozenset()
@@ -143,6 +151,7 @@ class Exchange:
         self._outdated: dict[Endpoint, float] = {}
         """The endpoints that a change of Serf's key may have shut out, and the time of that change."""
         self._tasks = asyncio.TaskGroup()
+        self._desk = Desk(topics or {}, self._tasks)
         self._loop = EventLoop()
 
     def stop(self) -> None:
@@ -184,6 +193,7 @@ class Exchange:
         finally:
             self._voter.stop()
             self._bulk_voter.stop()
+            self._desk.stop()
             self._files_worker.stop()
             self._ends_worker.stop()
             self._serf_worker.stop(then=self._directory.close)
@@ -310,8 +320,11 @@ class Exchange:
         def forward(number: int, node: str, answer: bytes | None) -> None:
             connection.send(number, pack([node, answer]))
 
+        def reply_to_run(number: int, answer: Body) -> None:
+            self._loop.call(forward, number, self._node, encode(answer))
+
         process = WaitingProcess(lambda node: forward(NOTICE, node, None))
-        with self._subscribers.of_connection() as subscribe:
+        with self._subscribers.of_connection() as subscribe, self._listen_to_run() as tell:
             while True:
                 number, data = await connection.receive()
                 nodes, message = msgpack.unpackb(data)
@@ -320,7 +333,13 @@ class Exchange:
                 elif message.startswith(SUBSCRIBE):
                     subscribe(number, message, partial(forward, number, self._node))
                 elif is_kind(message, Beat):
-                    self._beat(nodes, message, partial(forward, number))
+                    self._ask_aside(nodes, message, partial(forward, number))
+                elif message.startswith(QUESTION):
+                    body = decode(message.removeprefix(QUESTION)) or {}
+                    if body.get("topic") == TELL:
+                        tell(body, partial(reply_to_run, number))
+                    else:
+                        self._ask_aside(nodes, message, partial(forward, number))
                 elif nodes:
                     self._ask_nodes(process, nodes, message, partial(forward, number))
                 else:
@@ -376,14 +395,16 @@ class Exchange:
         if not is_own_deferred:
             self._ask(process, self._node, message, forward)
 
-    def _beat(self, nodes: list[str], message: bytes, forward: _Forward) -> None:
+    def _ask_aside(self, nodes: list[str], message: bytes, forward: _Forward) -> None:
         for node in nodes:
             if node != self._node and node in self._links and node not in self._beat_links:
                 self._beat_links[node] = Link(self._links[node].peer, self._client_context, self._tasks)
             if (link := self._beat_links.get(node)) is not None:
                 link.ask(message, partial(forward, node), is_timed=False)
+            elif node == self._node:
+                self._answer(message, partial(forward, node))
             else:
-                forward(node, self._answer_beat(message) if node == self._node else None)
+                forward(node, None)
 
     def _ask_nodes(
         self, process: WaitingProcess, nodes: list[str], message: bytes, forward: _Forward
@@ -420,7 +441,9 @@ class Exchange:
 
         Messages about many roles have a thread of their own, because they take long.
         """
-        if message.startswith(ASK_STATUS):
+        if message.startswith(QUESTION):
+            self._desk.answer(message, reply)
+        elif message.startswith(ASK_STATUS):
             self._tasks.create_task(self._answer_status(message.removeprefix(ASK_STATUS), reply))
         elif is_kind(message, Beat):
             reply(self._answer_beat(message))

@@ -1,0 +1,70 @@
+"""Reads the nodes' reports (`wire/report.py`). Of a node that is missing in a result, nothing is known."""
+
+from collections.abc import Collection, Mapping
+from statistics import median_low
+from time import monotonic, time
+
+from polity_cli.client.session import Session
+from polity_cli.system.clock import Deadline, backoff_s
+from polity_cli.transport.port import ANSWER_S
+from polity_cli.wire.report import CLEAR, HUNG_S, REPORT, NodeReport, WorkReport
+
+NOW_S = 0.1
+"""The `fresh_s` for what is true now. It leaves room for the way of the question."""
+_PAUSES_S = 0.01, 0.25
+"""A sound disk has written after the first pause."""
+
+
+def read_reports(
+    session: Session,
+    nodes: Collection[str] | None = None,
+    *,
+    roles: Collection[str] | None = None,
+    fresh_s: float | None = NOW_S,
+    deadline: Deadline | None = None,
+) -> dict[str, NodeReport]:
+    """Ask these nodes, by default all that are alive, about these roles, by default all. Raises SerfError.
+
+    Each node inspects itself, unless it has done so within `fresh_s`, or that is None. Each `clock_at` is as
+    of the return.
+    """
+    awaited = set(alive_nodes(session) if nodes is None else nodes)
+    deadline = deadline or Deadline(HUNG_S + ANSWER_S)
+    began_s, rounds = monotonic(), 0
+    found: dict[str, tuple[NodeReport, float]] = {}
+    while awaited and deadline.left_s():
+        age_s = None if fresh_s is None else fresh_s + monotonic() - began_s
+        body = {"fresh_s": age_s, "roles": None if roles is None else list(roles)}
+        asked, awaited = awaited, set()
+        for node, answer in session.ask_agents(asked, REPORT, body, deadline.within(ANSWER_S)):
+            if (report := NodeReport.of(answer)).is_stale:
+                awaited.add(node)
+            elif report.clock_at:
+                found[node] = report, monotonic()
+        rounds += 1
+        if awaited and session.stop.wait(min(backoff_s(rounds, *_PAUSES_S), deadline.left_s())):
+            break
+    now_s = monotonic()
+    return {
+        node: report._replace(clock_at=report.clock_at + now_s - heard_s)
+        for node, (report, heard_s) in sorted(found.items())
+    }
+
+
+def alive_nodes(session: Session) -> list[str]:
+    return [node.name for node in session.members() if node.status == "alive"]
+
+
+def cluster_time(reports: Mapping[str, NodeReport], voters: Collection[str]) -> float:
+    """The Unix time by the middle one of the voters' clocks. Without a report, this node's clock must do."""
+    clocks = [report.clock_at for node, report in reports.items() if node in voters]
+    if len(clocks) < 3:  # of two clocks, the wrong one may be the middle one
+        clocks = [report.clock_at for report in reports.values()]
+    return median_low(clocks) if clocks else time()
+
+
+def clear_role(session: Session, role: str, nodes: Collection[str] | None = None) -> dict[str, WorkReport]:
+    """Have these nodes, by default all, forget what they have seen of a role, and return that."""
+    asked = alive_nodes(session) if nodes is None else nodes
+    answers = session.ask_agents(asked, CLEAR, {"role": role}, Deadline(ANSWER_S))
+    return {node: WorkReport.of(answer) for node, answer in answers}

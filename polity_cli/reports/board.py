@@ -1,0 +1,184 @@
+"""Keeps a node's report in the agent's memory, so that a node with a dead disk can still say so.
+
+Each run of a service or a job tells the board what it does (`run/reporter.py`). That entry lasts as long as
+the run's connection. Beyond that, the board remembers each role's definition, and a start that has failed.
+"""
+
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from math import inf
+from time import monotonic, time
+from typing import NamedTuple
+
+from polity_cli.consensus.uses import Kind
+from polity_cli.transport.questions import Body, Topic
+from polity_cli.version import __version__
+from polity_cli.wire.report import CLEAR, HUNG_S, MOST_WORK, REPORT, STEADY_S, NodeReport, Phase, WorkReport
+
+_MOST_REMEMBERED = MOST_WORK // 2
+_RUNS_RETURN_S = 10.0
+"""Runs connect to a restarted agent within this time. Until then their absence proves nothing."""
+
+Reply = Callable[[Body], object]
+
+
+class _Entry(NamedTuple):
+    work: WorkReport
+    since_s: float
+    reply: Reply
+    is_unfit: bool | None = None
+    """What the run was last told."""
+
+
+class Board:
+    """Thread-safe. `wake` is called when the inspector has something to do, and must not block."""
+
+    def __init__(self) -> None:
+        self.wake: Callable[[], object] = lambda: None
+        self._lock = threading.Lock()
+        self._started_s = monotonic()
+        self._entries: dict[object, _Entry] = {}
+        self._remembered: dict[str, WorkReport] = {}
+        self._found = NodeReport()
+        self._inspected_s, self._pending_since_s = -inf, inf
+
+    @property
+    def topics(self) -> dict[str, Topic]:
+        return {REPORT: Topic(self._report), CLEAR: Topic(self._clear)}
+
+    # For the runs
+
+    @contextmanager
+    def connection(self) -> Iterator[Callable[[Body, Reply], None]]:
+        """Yield a function that takes what a run tells. The run then hears whenever its fitness changes."""
+        key = object()
+        try:
+            yield lambda body, reply: self._tell(key, WorkReport.of(body), reply)
+        finally:
+            if key in self._entries:
+                with self._lock:
+                    self._settle([self._entries.pop(key)])
+
+    def _tell(self, key: object, work: WorkReport, reply: Reply) -> None:
+        if not work.role:
+            return
+        with self._lock:
+            self._settle([self._entries[key]] if key in self._entries else [])
+            self._remember(work)
+            if work.kind == Kind.SERVICE:
+                self._entries[key] = _Entry(work, monotonic() - work.phase_s, reply)
+                self._update_runs()
+
+    def _remember(self, told: WorkReport) -> None:
+        old, now = self._remembered.pop(told.role, WorkReport()), int(time())
+        new = told._replace(phase="", phase_s=0.0, why="", seat="", term=0)
+        if told.kind == Kind.JOB:
+            is_same = (old.line, old.zone) == (new.line, new.zone) and 0 < old.scheduled_at <= now
+            new = new._replace(
+                scheduled_at=old.scheduled_at if is_same else now,
+                called_at=now,
+                succeeded_at=new.succeeded_at or old.succeeded_at,
+            )
+        elif not new.failure and (old.command, old.members) == (new.command, new.members):
+            new = new._replace(failure=old.failure)
+        self._remembered[new.role] = new
+        if len(self._remembered) > _MOST_REMEMBERED:
+            del self._remembered[next(iter(self._remembered))]
+        if new.failure != old.failure:
+            self.wake()
+
+    def _settle(self, entries: Iterable[_Entry]) -> None:
+        """A start that has succeeded clears the failure of an earlier one."""
+        for work, since_s, *_ in entries:
+            if work.phase == Phase.UP and monotonic() >= since_s + STEADY_S and self._failure_of(work.role):
+                self._remembered[work.role] = self._remembered[work.role]._replace(failure="")
+
+    def _failure_of(self, role: str) -> str:
+        return self._remembered[role].failure if role in self._remembered else ""
+
+    def _update_runs(self) -> None:
+        fault = self._found.fault
+        for key, entry in self._entries.items():
+            if (is_unfit := bool(fault or self._failure_of(entry.work.role))) != entry.is_unfit:
+                self._entries[key] = entry._replace(is_unfit=is_unfit)
+                entry.reply({"is_unfit": is_unfit})
+
+    # For any node
+
+    def _report(self, question: Body) -> Body:
+        """`fresh_s` is how old the inspection may be. `roles` are those to list, by default all."""
+        fresh_s, roles, now_s = question.get("fresh_s"), question.get("roles"), monotonic()
+        with self._lock:
+            is_stale = isinstance(fresh_s, int | float) and now_s - self._inspected_s > fresh_s
+            if is_stale:
+                self._pending_since_s = min(self._pending_since_s, now_s)
+                self.wake()
+            pending_s = max(0.0, now_s - self._pending_since_s)
+            is_stale &= pending_s < HUNG_S
+            work = [] if is_stale or roles == [] else list(self._work())  # the asker comes again
+        if isinstance(roles, list):
+            wanted = {role for role in roles[:MOST_WORK] if isinstance(role, str)}
+            work = [it for it in work if it.role in wanted]
+        return self._found._replace(
+            version=__version__,
+            clock_at=time(),
+            is_stale=is_stale,
+            pending_s=pending_s,
+            work=tuple(work[:MOST_WORK]),
+        ).data()
+
+    def _work(self) -> Iterator[WorkReport]:
+        self._settle(self._entries.values())
+        now_s, rest = monotonic(), dict(self._remembered)
+        for work, since_s, *_ in self._entries.values():
+            rest.pop(work.role, None)
+            yield work._replace(phase_s=now_s - since_s, failure=self._failure_of(work.role))
+        for added in self._found.work:
+            told = rest.pop(added.role, added)
+            yield added._replace(
+                called_at=told.called_at,
+                succeeded_at=told.succeeded_at,
+                failure=added.failure or told.failure,
+            )
+        is_certain = now_s >= self._started_s + _RUNS_RETURN_S
+        for work in rest.values():
+            yield work._replace(phase=Phase.ENDED) if is_certain and work.kind == Kind.SERVICE else work
+
+    def _clear(self, question: Body) -> Body:
+        """Forget a role, as far as no run of it is connected. The answer is what the board remembered."""
+        role = str(question.get("role"))
+        with self._lock:
+            old = self._remembered.pop(role, WorkReport())
+            if old.role and any(entry.work.role == role for entry in self._entries.values()):
+                self._remembered[role] = old._replace(failure="")
+            self._update_runs()
+        self.wake()
+        return old.data()
+
+    # For the inspector
+
+    @property
+    def is_inspection_due(self) -> bool:
+        """After a fault too, because the runs must hear of its end although nobody asks."""
+        return self._pending_since_s < inf or bool(self._found.fault)
+
+    def inspect(self, look: Callable[[], NodeReport]) -> None:
+        """Call `look`, which may hang, and take what it finds. Its `work` are the jobs that were added."""
+        with self._lock:
+            began_s = monotonic()
+            self._pending_since_s = min(self._pending_since_s, began_s)
+        found = look()
+        with self._lock:
+            self._found, self._inspected_s, self._pending_since_s = found, began_s, inf
+            self._update_runs()
+
+    def remembered(self) -> dict[str, WorkReport]:
+        """What should outlast the agent."""
+        with self._lock:
+            self._settle(self._entries.values())
+            return dict(self._remembered)
+
+    def restore(self, saved: Iterable[WorkReport]) -> None:
+        with self._lock:
+            self._remembered = {it.role: it for it in saved} | self._remembered

@@ -1,0 +1,104 @@
+"""The one thread that touches the disk for a node's report, and so may hang.
+
+Only a write proves that a voter can write. The inspector makes one when somebody asks for a fresh report, so
+a cluster that nobody watches writes nothing for its reports.
+"""
+
+import os
+from collections.abc import Callable, Iterable
+from contextlib import closing, suppress
+from pathlib import Path
+
+from polity_cli.client.connect import OwnLedger
+from polity_cli.config.paths import file_of
+from polity_cli.config.settings import Settings
+from polity_cli.errors import LedgerError, PolityError
+from polity_cli.reports.board import Board
+from polity_cli.run.slots.cron import zone_name
+from polity_cli.system import files
+from polity_cli.system.stop import Stop
+from polity_cli.transport.questions import decode, encode
+from polity_cli.voter.ledger import BUSY_TIMEOUT_S, ledger_path
+from polity_cli.wire.report import NodeReport, WorkReport
+
+_LOOK_S = 10.0
+"""How soon a standby with a full disk steps back, although nobody asks. A look writes nothing."""
+_FULL_BYTES = 64 << 10
+"""A vote takes several pages, and a run needs a file. A single write may still fit into the ledger's log."""
+
+
+class Inspector:
+    """`load_settings` reads the configuration as a new run would. `added` reads the jobs of `job add`."""
+
+    def __init__(
+        self,
+        board: Board,
+        settings: Settings,
+        node: str,
+        load_settings: Callable[[], object],
+        added: Callable[[], Iterable[WorkReport]] = tuple,
+    ) -> None:
+        self._board = board
+        self._folder = settings.state_dir
+        self._path = file_of(self._folder, settings.namespace, node, "report")
+        self._ledger = OwnLedger(ledger_path(self._folder, settings.namespace, node), node, BUSY_TIMEOUT_S)
+        self._load_settings = load_settings
+        self._added = added
+        with suppress(OSError):
+            board.restore(NodeReport.of(decode(Path(self._path).read_bytes()) or {}).work)
+        self._saved = board.remembered()
+
+    def run(self, stop: Stop) -> None:
+        with closing(self._ledger):
+            while not stop.is_set():
+                woken = Stop(stop)
+                self._board.wake = woken.set
+                if self._board.is_inspection_due or space_of(self._folder)[0] < _FULL_BYTES:
+                    self._board.inspect(self._look)
+                self._save()
+                woken.wait(_LOOK_S)
+            self._save()
+
+    def _look(self) -> NodeReport:
+        free, size = space_of(self._folder)
+        return NodeReport(
+            zone=zone_name(),
+            write_error=f"the disk of {self._folder} is full" if free < _FULL_BYTES else self._write(),
+            free_bytes=free,
+            size_bytes=size,
+            config_error=self._config_error(),
+            work=tuple(self._added()),
+        )
+
+    def _write(self) -> str:
+        try:
+            if (ledger := self._ledger.current()) is None:
+                return f"its ledger in {self._folder} is missing or read-only"
+            ledger.write_probe()
+        except LedgerError as error:
+            return str(error)
+        return ""
+
+    def _config_error(self) -> str:
+        """The error itself may quote a secret of the file, so it stays on this node."""
+        try:
+            self._load_settings()
+        except PolityError:
+            return "polity cannot use its configuration file"
+        return ""
+
+    def _save(self) -> None:
+        if (remembered := self._board.remembered()) != self._saved:
+            with suppress(OSError):  # the next look tries again
+                files.replace(self._path, encode(NodeReport(work=tuple(remembered.values())).data()), 0o600)
+                self._saved = remembered
+
+
+def space_of(folder: str) -> tuple[int, int]:
+    """The bytes that this user may still write, and the size of the disk: 0 if it does not tell."""
+    with suppress(OSError):
+        if (disk := os.statvfs(folder)).f_blocks:
+            blocks = disk.f_bfree if os.geteuid() == 0 else disk.f_bavail
+            has_inodes = disk.f_favail or not disk.f_files
+            return blocks * disk.f_frsize if has_inodes else 0, disk.f_blocks * disk.f_frsize
+    return _FULL_BYTES, 0

@@ -1,0 +1,85 @@
+"""Questions to the agents of any nodes, beside consensus. A question has a topic, and both ways carry a map.
+
+They travel only by direct connections, never by Serf's gossip. A node with a hook, an agent of an earlier
+version and a silent node all give no answer.
+"""
+
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import closing, suppress
+from typing import Any, NamedTuple
+
+import msgpack
+
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.access import AgentAddress
+from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.endpoint import Peer
+
+QUESTION = b"status of \0"
+"""Agents of earlier versions take this for `directory.ASK_STATUS`: they pass it on, and log no warning."""
+
+Body = dict[str, Any]
+"""The map of a question or an answer. It comes from another process, so its reader checks each value."""
+
+
+class Topic(NamedTuple):
+    """How an agent answers. `answer` runs in the event loop and must not block, unless it `reads_disk`."""
+
+    answer: Callable[[Body], Body]
+    reads_disk: bool = False
+
+
+def encode(body: Body) -> bytes:
+    data: bytes = msgpack.packb(body, unicode_errors="replace")
+    return data
+
+
+def decode(data: bytes | None) -> Body | None:
+    """Return None unless `data` is a map."""
+    with suppress(ValueError, TypeError, msgpack.UnpackException):
+        if isinstance(body := msgpack.unpackb(data or b"", unicode_errors="replace"), dict):
+            return body
+    return None
+
+
+def question(topic: str, body: Body) -> bytes:
+    return QUESTION + encode(body | {"topic": topic})
+
+
+def ask(
+    agent: AgentAddress,
+    find_peers: Callable[[], Mapping[str, Peer]],
+    nodes: Collection[str],
+    message: bytes,
+    deadline: Deadline,
+) -> Iterator[tuple[str, Body]]:
+    """Yield each node's answer. This process connects by itself to the nodes that its agent does not reach."""
+    unreached = set(nodes)
+    # The other half of the time is for the case that this node's agent hangs.
+    for node, data in _by_agent(agent, nodes, message, deadline, patience_s=deadline.left_s() / 2):
+        unreached.discard(node)
+        if (answer := decode(data)) is not None:
+            yield node, answer
+    peers = {node: it for node, it in find_peers().items() if node in unreached} if unreached else {}
+    if peers and deadline.left_s():
+        from polity_cli.transport.exchange.visit import visit  # noqa: PLC0415 - asyncio imports slowly
+
+        for node, data in visit(peers, message, deadline.left_s()).items():
+            if (answer := decode(data)) is not None:
+                yield node, answer
+
+
+def _by_agent(
+    agent: AgentAddress, nodes: Collection[str], message: bytes, deadline: Deadline, patience_s: float
+) -> Iterator[tuple[str, bytes]]:
+    awaited = set(nodes)
+    with closing(AgentLink(agent, is_optional=True)) as link:
+        number = link.ask(message, sorted(awaited)) if link.is_open and awaited else None
+        while awaited and link.is_open and (left_s := deadline.left_s() - patience_s) > 0:
+            if (reply := link.next()) is None:
+                link.wait(left_s)
+            elif reply[0] == number and reply[1] in awaited:
+                awaited.remove(reply[1])
+                patience_s = 0.0
+                if reply[2] is not None:
+                    yield reply[1], reply[2]

@@ -1,0 +1,142 @@
+"""A node's report: what the node has seen of itself, and of each service and job that is set up there.
+
+Registers say who may work, and a report says what happens. No report decides who holds a role.
+
+A report is a map with named keys, so a new key needs no new version. A reader ignores the keys that it does
+not know, and takes the default for a value of the wrong type or size.
+"""
+
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import Any, NamedTuple
+
+REPORT, TELL, CLEAR = "report", "tell", "clear"
+"""The topics of `transport/questions.py`: to read a report, to add to it, and to remove a role from it."""
+HUNG_S = 3.0
+"""An election takes up to three writes, so a slower disk fails it within the default time limit."""
+STEADY_S = 5.0
+"""A start has succeeded once the service has been up this long. Most servers read their files sooner."""
+MOST_WORK = 2000
+_LONGEST_TEXT = 400
+_MOST_MEMBERS = 64
+_LARGEST = 2**63
+_LAST_TIME = 2e11
+"""`datetime` ends soon after."""
+
+
+class Origin(StrEnum):
+    """How a role was set up on a node."""
+
+    RUN = "run"
+    BLOCK = "block"
+    TIE = "tie"
+    """By `polity service add`."""
+    TIMER = "timer"
+    """By `polity job add`."""
+
+
+class Phase(StrEnum):
+    STANDBY = "standby"
+    UNFIT = "unfit"
+    STARTING = "starting"
+    UP = "up"
+    STOPPING = "stopping"
+    BLOCKED = "blocked"
+    STOPPED = "stopped"
+    """A person has stopped a member of the tie."""
+    ENDED = "ended"
+    """No run is left on the node."""
+
+
+class WorkReport(NamedTuple):
+    """A service or a job on one node. Times that must outlast a boot are Unix times by the node's clock."""
+
+    role: str = ""
+    kind: str = ""
+    origin: str = ""
+    command: str = ""
+    """A hash: no command travels between nodes."""
+    lease_s: int = 0
+    seats: int = 1
+    members: tuple[str, ...] = ()
+    fence: str = ""
+    line: str = ""
+    zone: str = ""
+    scheduled_at: int = 0
+    """Since when the node has this cron line and time zone."""
+    called_at: int = 0
+    """When a run of the job last started on the node, whether or not it won."""
+    succeeded_at: int = 0
+    phase: str = ""
+    """Empty for a job, and while the agent cannot know."""
+    phase_s: float = 0.0
+    why: str = ""
+    """The cause of the phases UNFIT and BLOCKED."""
+    seat: str = ""
+    term: int = 0
+    failure: str = ""
+    """Why the last start on this node has failed."""
+
+    def data(self) -> dict[str, object]:
+        return _without_defaults(self)
+
+    @staticmethod
+    def of(data: object) -> "WorkReport":
+        return WorkReport(**_checked(data, WorkReport._field_defaults))
+
+
+class NodeReport(NamedTuple):
+    """The facts about disk and configuration are from the agent's latest inspection."""
+
+    version: str = ""
+    clock_at: float = 0.0
+    zone: str = ""
+    is_stale: bool = False
+    """Whether the asker wants a later inspection, which is under way."""
+    pending_s: float = 0.0
+    """How long the inspection under way has waited for the disk."""
+    write_error: str = ""
+    free_bytes: int = 0
+    size_bytes: int = 0
+    config_error: str = ""
+    work: tuple[WorkReport, ...] = ()
+
+    @property
+    def disk_fault(self) -> str:
+        """Why the node cannot write, or ""."""
+        if self.pending_s >= HUNG_S:
+            return f"its disk hangs: a write has waited for over {HUNG_S:g} s"
+        return self.write_error
+
+    @property
+    def fault(self) -> str:
+        """What speaks against any work on the node, or ""."""
+        return self.disk_fault or (self.config_error and "its configuration has an error")
+
+    def data(self) -> dict[str, object]:
+        return _without_defaults(self) | {"work": [it.data() for it in self.work]}
+
+    @staticmethod
+    def of(data: Mapping[str, Any]) -> "NodeReport":
+        listed = data.get("work")
+        work = map(WorkReport.of, listed[:MOST_WORK] if isinstance(listed, list) else ())
+        fields = _checked(data, NodeReport._field_defaults)
+        return NodeReport(**fields | {"work": tuple(it for it in work if it.role)})
+
+
+def _without_defaults(report: WorkReport | NodeReport) -> dict[str, object]:
+    return {key: value for key, value in report._asdict().items() if value != report._field_defaults[key]}
+
+
+def _checked(data: object, defaults: Mapping[str, object]) -> dict[str, Any]:
+    found: dict[str, Any] = {}
+    for key, value in data.items() if isinstance(data, dict) else ():
+        match defaults.get(key), value:
+            case str(), str():
+                found[key] = value[:_LONGEST_TEXT]
+            case tuple(), list() | tuple():
+                found[key] = tuple(it[:_LONGEST_TEXT] for it in value[:_MOST_MEMBERS] if isinstance(it, str))
+            case (int(), int()) | (float(), int() | float()):
+                if 0 <= value < (_LAST_TIME if key.endswith(("_at", "_s")) else _LARGEST):
+                    found[key] = value
+    return found
