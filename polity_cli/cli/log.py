@@ -15,7 +15,8 @@ from polity_cli.client.local import known_history
 from polity_cli.client.session import Session
 from polity_cli.consensus.history import HOLDER_GONE, HistoryEntry, lacks_start, missing
 from polity_cli.consensus.tenure import LEASED, check_role
-from polity_cli.run.reasons import RUN_STARTS, lease_over
+from polity_cli.run.reasons import CLOSED, LEFT_HELD, NOT_STARTED, RUN_STARTS, lease_over
+from polity_cli.run.slots.attempts import split_attempt
 from polity_cli.run.slots.slot_user import split_note
 from polity_cli.system.clock import Deadline, utc
 
@@ -23,11 +24,20 @@ _TAKE_OVER = "by a take-over"
 _TAKE_OVER_REASON = re.compile(f"{lease_over('.+')}|{HOLDER_GONE} for .+ s")
 _FORMER_RUN_STARTS = "polity run begins a term of its own"
 """What earlier versions write for RUN_STARTS."""
+_STARTED_HERE = "this node already held the role, and now starts the work"
+_PLAIN = {
+    RUN_STARTS: _STARTED_HERE,
+    _FORMER_RUN_STARTS: _STARTED_HERE,
+    CLOSED: "the Python program stopped its work, and gave the role back",
+    LEFT_HELD: "given back after the holder's polity process was killed, or its machine went down",
+    NOT_STARTED: "given back before the work had started",
+}
+"""What the table shows for stored reasons, whose text cannot change. JSON has the stored text."""
 
 
 @click.command(
     cls=Command,
-    short_help="List the latest tenures of ROLE: holder, time, reason.",
+    short_help="Show who held a role when, and why it moved.",
     exits=(2, 4, 5, 7, 8, 130),
     example="polity log primary -n 50",
 )
@@ -39,12 +49,12 @@ _FORMER_RUN_STARTS = "polity run begins a term of its own"
     default=20,
     show_default=True,
     metavar="COUNT",
-    help="How many tenures to list.",
+    help="How many terms to list.",
 )
 @cached_option
 @with_options
 def log(role: str, limit: int, cached: bool, options: Options) -> int:
-    """List the latest tenures of ROLE, newest last: term, time, holder and reason.
+    """Show the history of ROLE, newest last. Each line has a term, its start, its holder and what happened.
 
     The list comes from a quorum of the voters. Times are taken from the voters' clocks and shown in the local
     time zone. Each voter keeps the last 400 terms of each role, and the first failure of a service that is
@@ -56,7 +66,7 @@ def log(role: str, limit: int, cached: bool, options: Options) -> int:
         if cached:
             node, ledger = invocation.open_ledger()
             entries = known_history(ledger, role, limit=limit)
-            note = f"from the ledger of {node}, which may lack some tenures"
+            note = f"from the ledger of {node}, which may lack some terms"
         else:
             session = invocation.connect()
             term, entries = invocation.with_retries(lambda: _ask(session, role, limit, invocation.deadline))
@@ -114,6 +124,18 @@ def _how(entries: Sequence[HistoryEntry], index: int) -> str:
     return "" if is_by_run else "by a transfer"
 
 
+def _details(entry: HistoryEntry) -> list[str]:
+    """The reason and the slot. Of a job's note, only the cron line means something to a reader."""
+    reason, job = split_note(entry.reason)
+    details = [_PLAIN.get(reason, reason)] if reason else []
+    if entry.slot:
+        slot, attempt = split_attempt(entry.slot)
+        details.append(f"attempt {attempt} for the slot {slot}" if attempt > 1 else f"for the slot {slot}")
+        if job and job.line and not job.line.startswith("#"):
+            details[-1] += f" of '{job.line}'"
+    return [printable(detail) for detail in details]
+
+
 def _lines(entries: Sequence[HistoryEntry]) -> list[str]:
     """Return the table of tenures, oldest first. `entries` are newest first."""
     names = [printable(entry.holder) if entry.holder else "vacant" for entry in entries]
@@ -122,8 +144,7 @@ def _lines(entries: Sequence[HistoryEntry]) -> list[str]:
     for index, (entry, name) in reversed(list(enumerate(zip(entries, names, strict=True)))):
         if missing(entries[index : index + 2]):
             lines.append(f"{'...':>{digits}}  terms that no answering voter knows")
-        details = [printable(entry.reason.replace(_FORMER_RUN_STARTS, RUN_STARTS))] if entry.reason else []
-        details += [f"for the slot {entry.slot}"] if entry.slot else []
+        details = _details(entry)
         details += [how] if (how := _how(entries, index)) else []
         lines.append(
             f"{entry.term:>{digits}}  {local_time(entry.at)}  {name:<{width}}  {'; '.join(details)}".rstrip()

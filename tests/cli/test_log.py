@@ -7,6 +7,7 @@ import pytest
 from polity_cli.cli.log import _lines
 from polity_cli.consensus.history import entry_of
 from polity_cli.consensus.tenure import VACANT, Tenure, leased_claim
+from polity_cli.run.slots.attempts import attempt_slot
 
 ONE = VACANT.filled_by("n1", b"claim--1")
 THREE = ONE.emptied(b"claim--2").filled_by("n2", b"claim--3")
@@ -33,6 +34,19 @@ def test_each_slot_shows_when_it_started_and_how_it_ended() -> None:
 
 
 @pytest.mark.parametrize(
+    ("slot", "reason", "details"),
+    [
+        ("7", "[command 64f2]", "for the slot 7"),
+        ("7", "nightly [cron 0 3 * * *; command 64f2]", "nightly; for the slot 7 of '0 3 * * *'"),
+        (attempt_slot("7", 2), "[cron #12345678; command 64f2]", "attempt 2 for the slot 7"),
+    ],
+)
+def test_a_job_shows_no_stored_digests(slot: str, reason: str, details: str) -> None:
+    entry = entry_of(VACANT.filled_by("n1", b"claim--1", slot), 0, is_chosen=True, reason=reason)
+    assert _lines([entry])[0].endswith(f"n1  {details}")
+
+
+@pytest.mark.parametrize(
     ("node", "is_run", "reason", "details"),
     [
         ("n2", False, "", "by a transfer"),
@@ -40,7 +54,12 @@ def test_each_slot_shows_when_it_started_and_how_it_ended() -> None:
         ("n2", True, "", "by a take-over"),
         ("n2", False, "the lease of n1 was over", "the lease of n1 was over; by a take-over"),
         ("n2", False, "the holder was gone for 60 s", "the holder was gone for 60 s; by a take-over"),
-        ("n1", True, "polity run begins a term of its own", "a run starts on the holder"),
+        (
+            "n1",
+            True,
+            "polity run begins a term of its own",
+            "this node already held the role, and now starts the work",
+        ),
         ("n1", False, "nightly", "nightly"),
     ],
 )
