@@ -18,7 +18,7 @@ from polity_cli.membership.dissolve import Inventory, rows
 
 @click.command(
     cls=Command,
-    short_help="Leave this polity for good, after two polities met.",
+    short_help="Give up one of two clusters that were joined by mistake.",
     exits=(2, 6, 7, 8, 130),
     example="polity dissolve --yes",
 )

@@ -15,7 +15,7 @@ from polity_cli.consensus.tenure import check_role
 
 @click.command(
     cls=Command,
-    short_help="Remove a vacant ROLE from the lists.",
+    short_help="Retire a role that is no longer used.",
     exits=(2, 3, 4, 5, 6, 7, 8, 130),
     example="polity forget bakcup",
 )
@@ -28,7 +28,7 @@ def forget(role: str, reason: str, options: Options) -> int:
     `polity status` then no longer expects its work. If a node is elected into ROLE later, its terms, slots
     and log continue. Exits with 3 if a node holds ROLE, and with 4 if there is no such role.
 
-    The voters keep a tombstone, which takes as much space as a role, and as much time when they change.
+    Forgetting frees no space, because the voters must remember the last term of ROLE.
     """
     check_role(role)
     with open_invocation("forget", options) as invocation:

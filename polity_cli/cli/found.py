@@ -19,7 +19,7 @@ from polity_cli.units.tie import Tie
 
 @click.command(
     cls=Command,
-    short_help="Found the polity: decide which nodes vote.",
+    short_help="Choose the first voters, after a set-up by hand.",
     exits=(2, 5, 6, 7, 8, 130),
     example="polity found --expect 5",
 )
@@ -27,7 +27,7 @@ from polity_cli.units.tie import Tie
     "--expect",
     type=click.IntRange(min=1),
     metavar="N",
-    help="Minimum number of voters [MIN-VOTES, but at least 3].",
+    help="Refuse to found with fewer voters [default: --min-votes, but at least 3].",
 )
 @click.option(
     "--percent",

@@ -9,38 +9,21 @@ from polity_cli.cli.terminal import write_answer
 from polity_cli.errors import BadInput
 from polity_cli.version import __version__
 
-COMMANDS = (
-    "demo",
-    "init",
-    "join",
-    "run",
-    "service",
-    "status",
-    "who",
-    "roles",
-    "slots",
-    "log",
-    "drain",
-    "undrain",
-    "pause",
-    "resume",
-    "transfer",
-    "recall",
-    "elect",
-    "resign",
-    "watch",
-    "guard",
-    "forget",
-    "doctor",
-    "voters",
-    "found",
-    "metrics",
-    "agent",
-    "serf-config",
-    "succeed",
-    "dissolve",
-)
+SECTIONS = {
+    "Everyday commands": ("service", "run", "status", "drain", "undrain"),
+    "Setting up": ("demo", "init", "join", "doctor"),
+    "Looking at roles": ("who", "roles", "log", "slots", "watch", "metrics"),
+    "Changing roles": ("elect", "resign", "transfer", "recall", "pause", "resume", "forget"),
+    "Advanced commands": ("voters", "guard", "agent", "serf-config", "found", "succeed", "dissolve"),
+}
+COMMANDS = tuple(name for names in SECTIONS.values() for name in names)
 """In the order of `polity --help`. Each is a function of that name in a module of that name, with _ for -."""
+
+
+def _load(name: str) -> click.Command:
+    name = name.replace("-", "_")
+    command: click.Command = getattr(import_module(f"polity_cli.cli.{name}"), name)
+    return command
 
 
 class LazyGroup(click.Group):
@@ -50,11 +33,17 @@ class LazyGroup(click.Group):
         return list(COMMANDS)
 
     def get_command(self, ctx: click.Context, name: str) -> click.Command | None:
-        if name not in COMMANDS:
-            return None
-        name = name.replace("-", "_")
-        command: click.Command = getattr(import_module(f"polity_cli.cli.{name}"), name)
-        return command
+        return _load(name) if name in COMMANDS else None
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the commands by section, and before the options."""
+        width = max(map(len, COMMANDS))
+        for title, names in SECTIONS.items():
+            with formatter.section(title):
+                formatter.write_dl(
+                    [(name.ljust(width), _load(name).get_short_help_str(80)) for name in names]
+                )
+        click.Command.format_options(self, ctx, formatter)
 
     # In both cases below, click 8.1 would print the help and exit with 0, which means yes.
 
@@ -81,6 +70,8 @@ def _print_version(ctx: click.Context, _: click.Parameter, wanted: bool) -> None
 @click.group(
     cls=LazyGroup,
     context_settings={"help_option_names": ["-h", "--help"]},
+    epilog="`polity COMMAND --help` explains a command. The manual starts at README.md, in the source or in "
+    "/usr/share/polity.",
 )
 @click.option(
     "--version",
@@ -93,15 +84,11 @@ def _print_version(ctx: click.Context, _: click.Parameter, wanted: bool) -> None
 def cli() -> None:
     """Run a job or a service on one node of a Serf cluster.
 
-    Start the same line on every node. A quorum of voters gives the role, such as `backup` or `web`, to one
-    node, and only that node runs the command.
+    Give the same line on every node. One node gets the role, such as `nginx` or `backup`, and does the work.
+    If that node dies, another node takes over.
 
     \b
-    A job, once each night (in the crontab):
-      polity run backup --slot '0 3 * * *' -- run-backup
-    A service, which another node takes over if its node dies:
-      polity run web --wait --lease 3 -- run-web
-
-    To try both on this machine, run `polity demo`. To set up a cluster, run `polity init` on the first node
-    and `polity join ADDRESS` on the others. `polity COMMAND --help` lists a command's options and exit codes.
+      polity service add nginx
+      polity job add backup --at '0 3 * * *' -- run-backup
+      polity status
     """

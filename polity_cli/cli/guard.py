@@ -23,7 +23,7 @@ def _check_wait(_: click.Context, __: click.Parameter, value: float) -> float:
 
 @click.command(
     cls=Command,
-    short_help="Run CMD unless a higher term was seen before.",
+    short_help="Protect a resource from the commands of former holders.",
     exits=(2, 3, 5, 8, 125, 126, 127, 130),
     meanings={
         0: "yes: the term may pass; with CMD the exit code is CMD's own",
@@ -46,13 +46,13 @@ def _check_wait(_: click.Context, __: click.Parameter, value: float) -> float:
     metavar="N",
     type=click.IntRange(1, MAX_TERM),
     envvar="POLITY_TERM",
-    help="The caller's term [env POLITY_TERM].",
+    help="The caller's term [default: $POLITY_TERM].",
 )
 @click.option(
     "--role",
     metavar="ROLE",
     envvar="POLITY_ROLE",
-    help="The role that FILE guards; any other role is a usage error [env POLITY_ROLE].",
+    help="The role that FILE guards; any other role is a usage error [default: $POLITY_ROLE].",
 )
 @click.option(
     "--wait",

@@ -28,9 +28,17 @@ _NO_KEY = "This Serf has no key, so every host that reaches its port can vote: s
     exits=(2, 5, 6, 7, 8, 130),
     example="polity init",
 )
-@click.option("--expect", type=click.IntRange(1, MOST_VOTERS), metavar="N", help="The number of voters [3].")
 @click.option(
-    "--key-file", metavar="FILE", callback=from_home, help="Take the cluster's key from FILE [a new key]."
+    "--expect",
+    type=click.IntRange(1, MOST_VOTERS),
+    metavar="N",
+    help="How many voters must join before the cluster starts to work [default: 3].",
+)
+@click.option(
+    "--key-file",
+    metavar="FILE",
+    callback=from_home,
+    help="Take the cluster's key from FILE [default: a new key].",
 )
 @with_setup_options
 def init(expect: int | None, key_file: str | None, options: SetupOptions) -> int:

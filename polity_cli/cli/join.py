@@ -39,8 +39,12 @@ _RETRY_S = 1.0
 )
 @click.argument("seed", metavar="ADDRESS")
 @click.option("--key-file", metavar="FILE", callback=from_home, help="Read the cluster's key from FILE.")
-@click.option("--no-key", is_flag=True, help="Join a Serf that does not encrypt.")
-@click.option("--new-node", is_flag=True, help="Make a copied disk a node of its own.")
+@click.option("--no-key", is_flag=True, help="Join a Serf cluster that has no encryption key.")
+@click.option(
+    "--new-node",
+    is_flag=True,
+    help="This machine is a clone: put the original's state aside, and join as a new node.",
+)
 @with_setup_options
 def join(seed: str, key_file: str | None, no_key: bool, new_node: bool, options: SetupOptions) -> int:
     """Make this machine a node of the cluster of the node at ADDRESS, as `polity init` does for the first.

@@ -29,18 +29,31 @@ from polity_cli.system.systemd import systemctl
 
 _USUAL_VOTERS = 9
 _OPTIONS = (
-    click.option("--name", metavar="NAME", help="The node's name [the host name]."),
+    click.option("--name", metavar="NAME", help="The node's name [default: the host name]."),
     click.option(
         "--address",
         metavar="HOST[:PORT]",
-        help="This node's address, interface or subnet for the others [by its routes].",
+        help="Where other nodes reach this node: an address, a network card or a subnet [default: chosen by "
+        "the routes].",
     ),
     click.option(
-        "--agent/--hook", "has_agent", default=None, help="Run `polity agent`, or only Serf [agent]."
+        "--agent/--hook",
+        "has_agent",
+        default=None,
+        help="Vote by the daemon `polity agent`, or by a slower handler that Serf starts for each query "
+        "[default: --agent].",
     ),
-    click.option("--vote/--no-vote", "votes", default=None, help="Whether the node is a voter [vote]."),
     click.option(
-        "--http", "has_http", is_flag=True, help="Serve the page and the checks at the node's address."
+        "--vote/--no-vote",
+        "votes",
+        default=None,
+        help="Whether this node votes. A node that does not vote can still hold roles [default: --vote].",
+    ),
+    click.option(
+        "--http",
+        "has_http",
+        is_flag=True,
+        help="Serve the status page, metrics and checks for load balancers, on port 7380.",
     ),
     click.option("--dry-run", is_flag=True, help="Show the files and commands, and change nothing."),
     seconds_option("--timeout", 60, "How long to wait until the node works."),

@@ -17,15 +17,16 @@ Function = Callable[..., Any]
 
 
 EXIT_CODES = {
-    0: "yes: done, held, answered",
-    1: "unexpected failure (a bug); never an answer",
+    0: "success",
+    1: "an unexpected failure, such as a bug in polity",
     2: "wrong usage",
-    3: "no, decided: another node holds the role, --holder or --term does not match, or the term is old",
+    3: "the answer is no: for example, another node holds the role",
     4: "vacant: no node holds the role",
-    5: "no quorum, and this command cannot take effect later: retry freely",
-    6: "unknown: it may take effect; check with `polity who ROLE` or `polity voters`, or run it again",
+    5: "no quorum: the command cannot take effect later, so a retry is safe",
+    6: "outcome unknown: the change may still take effect. Check with `polity who ROLE` or `polity voters`, "
+    "or run the command again",
     7: "the Serf agent cannot be reached, or refuses the connection",
-    8: "this node or the electorate has a problem: see `polity doctor`",
+    8: "this node or the list of voters has a problem: see `polity doctor`",
     122: "the role was lost, so the command was stopped",
     123: "the command failed its health checks, and was stopped",
     124: "the command reached --max-runtime, and was stopped",
@@ -87,10 +88,8 @@ class Command(click.Command):
         self.meanings = EXIT_CODES | (meanings or {})
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        formatter.write_paragraph()
-        formatter.write("Exit codes:\n")
-        for code in self.exits:
-            formatter.write(f"  {code:<3}  {self.meanings[code]}\n")
+        with formatter.section("Exit codes"):
+            formatter.write_dl([(f"{code:<3}", self.meanings[code]) for code in self.exits])
         formatter.write_paragraph()
         formatter.write("Example:\n")
         for line in self.example.strip("\n").splitlines():
@@ -160,7 +159,7 @@ reason_option = click.option(
     metavar="TEXT",
     default="",
     callback=_usable_reason,
-    help="The reason, shown by `polity log`: up to 100 bytes.",
+    help="Why you do this, in up to 100 bytes. `polity log` shows the text.",
 )
 max_option = click.option(
     "--max",
@@ -168,11 +167,12 @@ max_option = click.option(
     type=click.IntRange(1, MAX_SEATS),
     metavar="N",
     default=1,
-    help="ROLE has N seats, so that N nodes can hold it at once: ROLE, ROLE#2 and so on.",
+    show_default=True,
+    help="Allow N holders at once. Their seats are named ROLE, ROLE#2 and so on.",
 )
-holder_option = click.option("--holder", metavar="NAME", help="Only if node NAME holds the role.")
+holder_option = click.option("--holder", metavar="NAME", help="Act only if the node NAME holds the role.")
 term_option = click.option(
-    "--term", type=click.IntRange(min=1), metavar="N", help="Only if the role is in this term."
+    "--term", type=click.IntRange(min=1), metavar="N", help="Act only if the role is in this term."
 )
 cached_option = click.option(
     "--cached", is_flag=True, help="Read this node's ledger, which may be out of date, and ask no voter."
@@ -183,16 +183,30 @@ _AGENT_OPTIONS = (
     click.option(
         "--rpc-addr",
         metavar="HOST:PORT",
-        help="The Serf agent [env SERF_RPC_ADDR; 127.0.0.1:7373].",
+        help="The address of Serf's RPC [default: $SERF_RPC_ADDR, or 127.0.0.1:7373].",
     ),
     click.option(
-        "--rpc-auth-file", metavar="FILE", help="File with Serf's RPC token [env POLITY_RPC_AUTH_FILE]."
+        "--rpc-auth-file",
+        metavar="FILE",
+        help="A file with Serf's RPC token [default: $POLITY_RPC_AUTH_FILE].",
     ),
 )
 _LEDGER_OPTIONS = (
-    click.option("--state-dir", metavar="DIR", help="Directory of the ledgers [env POLITY_STATE_DIR]."),
-    click.option("--namespace", metavar="NAME", help="Name of the polity [env POLITY_NAMESPACE; polity]."),
-    click.option("--config", metavar="FILE", help="Configuration file [env POLITY_CONFIG]."),
+    click.option(
+        "--state-dir",
+        metavar="DIR",
+        help="The directory of this node's ledger [default: $POLITY_STATE_DIR, or /var/lib/polity for root].",
+    ),
+    click.option(
+        "--namespace",
+        metavar="NAME",
+        help="Selects one of several polities in a Serf cluster [default: $POLITY_NAMESPACE, or polity].",
+    ),
+    click.option(
+        "--config",
+        metavar="FILE",
+        help="The configuration file [default: $POLITY_CONFIG, or /etc/polity/polity.toml].",
+    ),
 )
 
 
@@ -242,7 +256,7 @@ def with_options(
             default=timeout,
             show_default=True,
             callback=above_zero,
-            help="Time limit.",
+            help="Give up after this time.",
         ),
         click.option("--wait", is_flag=True, help=wait),
         *([json_option] if has_json else []),

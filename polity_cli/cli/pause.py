@@ -11,7 +11,7 @@ from polity_cli.maintenance.pause import Pause
 
 @click.command(
     cls=Command,
-    short_help="Run ROLE on no node, until it is resumed.",
+    short_help="Stop a service or a job on all nodes, until it is resumed.",
     exits=(2, 3, 4, 5, 6, 7, 8, 130),
     meanings={
         3: "no: a command of ROLE may still run",
@@ -21,7 +21,11 @@ from polity_cli.maintenance.pause import Pause
     example="polity pause backup --reason 'the NAS is being replaced'",
 )
 @click.argument("role")
-@click.option("--force", is_flag=True, help="Stop work in progress; pause a role before its first run.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Stop work in progress instead of waiting for it. Also pauses a role that has never run.",
+)
 @max_option
 @reason_option
 @with_options(timeout=TIMEOUT_S)

@@ -74,8 +74,12 @@ def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -
 
 @click.command(
     cls=_Run,
-    short_help="Run CMD while this node holds ROLE.",
+    short_help="Run a command on only one node at a time.",
     exits=(2, 3, 5, 6, 7, 8, 122, 123, 124, 125, 126, 127, 130),
+    meanings={
+        0: "CMD succeeded. If CMD fails, polity exits with CMD's code",
+        3: "CMD did not start: ROLE is taken or paused, the slot is used, or this node is drained or unfit",
+    },
     example="polity run backup --slot '0 3 * * *' -- run-backup",
 )
 @click.argument("role")
@@ -88,8 +92,8 @@ def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -
     metavar="CODE",
     default=3,
     show_default=True,
-    help="The exit code if another node holds ROLE. 0 also silences the message, unless that node is gone "
-    "or no node runs the slot.",
+    help="The exit code if another node holds ROLE. With 0, polity also prints nothing, unless the "
+    "holder is gone or no node runs the slot.",
 )
 @click.option(
     "--report", callback=from_home, metavar="FILE", help="Write the result to FILE, as one JSON object."
@@ -110,6 +114,7 @@ def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -
     type=click.IntRange(0, _MOST_RETRIES),
     metavar="N",
     default=0,
+    show_default=True,
     help="With a slot: if CMD fails or its node dies, start it up to N more times, on other nodes first.",
 )
 @click.option(
@@ -144,13 +149,13 @@ def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -
     type=SecondsRange(1, 86_400),
     metavar="SECONDS",
     callback=whole_seconds,
-    help="For services: the time after which another run takes ROLE over if this node dies. Sets --check, "
-    "--grace and --kill-grace. Below 10 seconds, it needs agents, which renew it without their disks.",
+    help="How soon another node may take over if this node dies. Sets --check, --grace and --kill-grace. "
+    "A lease below 10 seconds needs nodes with agents, not hooks [default: 51, without a take-over].",
 )
 @click.option(
     "--take-over/--no-take-over",
     default=None,
-    help="Take ROLE from a run whose lease is over. The default with --lease or a slot.",
+    help="Take ROLE from a holder whose lease is over [default: on with --lease or a slot].",
 )
 @click.option(
     "--stop-signal",
@@ -215,32 +220,25 @@ def run(
     reason: str,
     options: Options,
 ) -> int:
-    """Run CMD while this node holds ROLE: win ROLE, run CMD, and give ROLE back when CMD has ended.
+    """Win ROLE, run CMD, and give ROLE back when CMD has ended. Give the same line on each node.
 
-    With --slot or --slot-id, CMD runs at most once for each slot in the whole cluster, even if it is very
-    short or clocks differ. If the slot was used already, polity exits with 3, as it does if another node
-    holds ROLE. CMD finds the slot in POLITY_SLOT. With --retries, every node's run stays until an attempt has
-    succeeded or none is left. Only the node of the last attempt exits with CMD's code.
+    \b
+    A lock: CMD never runs on two nodes at once.
+      polity run reindex -- run-reindex
+    A service: the other nodes stand by, and take over if the holder dies.
+      polity run web --wait --lease 3 -- run-web
+    A job in a crontab: CMD runs once for each time of the schedule.
+      polity run backup --slot '0 3 * * *' -- run-backup
 
-    If the node of a run dies, another run takes ROLE over when the lease is over: see --take-over. So `polity
-    run web --wait --lease 3 -- CMD` on each node keeps a service available. A role of `polity elect` or
-    --keep is never taken. A run obeys only_if and priority of this node's table [roles.ROLE].
+    CMD must stay in the foreground. It gets polity's signals, and the variables POLITY_ROLE, POLITY_NODE,
+    POLITY_TERM, POLITY_SEAT and, with a slot, POLITY_SLOT and POLITY_ATTEMPT.
 
-    The exit code is that of CMD: 128 + N if signal N ended it, and 126 or 127 if it cannot be started. If
-    ROLE is lost, polity stops CMD and all processes that CMD has started, with --stop-signal and after
-    --kill-grace with KILL, and exits with 122. Signals are passed on to CMD. Its environment has POLITY_ROLE,
-    POLITY_TERM and POLITY_NODE; the term is a fencing token, see `polity guard`.
+    If this node loses ROLE or the quorum, polity stops CMD and its child processes before another node
+    starts. That also holds if polity itself is killed. Unless root runs polity, it cannot stop processes of
+    other users, such as those that CMD starts by sudo.
 
-    CMD runs no longer than --grace and --kill-grace together after a quorum last confirmed that this node
-    holds ROLE, even if polity itself is killed or stopped. If another node has just lost ROLE, CMD starts
-    only after the command there must have ended. Processes of other users, such as those that CMD starts by
-    sudo, may run longer: polity is not allowed to kill them, and names them on stderr.
-
-    polity stops CMD in the same way after --max-runtime, or when --health-cmd keeps failing. ROLE then goes
-    to the next waiter. Waiters pause for up to a minute if the service is unhealthy again and again.
-
-    With --max N, up to N commands run at once, each on a seat with its own terms. POLITY_ROLE is then the
-    seat's name, and POLITY_SEAT its number.
+    A run obeys only_if and priority in this node's table [roles.ROLE]. It never takes over a role that
+    another node holds by `polity elect` or --keep.
     """
     with run_report.of_failure(report, role):
         terminal.log_to_terminal()

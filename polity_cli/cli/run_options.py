@@ -23,7 +23,9 @@ def health_options(work: str, consequence: str) -> Callable[[Function], Function
     return lambda function: add_options(
         function,
         click.option(
-            "--health-cmd", metavar="'COMMAND'", help=f"A shell command that succeeds while {work} works."
+            "--health-cmd",
+            metavar="'COMMAND'",
+            help=f"A shell command that checks the health of {work}. Exit code 0 means healthy.",
         ),
         seconds_option("--health-interval", _DOCKER.interval_s, "The pause before each health check."),
         seconds_option("--health-timeout", _DOCKER.timeout_s, "A check that takes longer has failed."),
@@ -40,6 +42,7 @@ def health_options(work: str, consequence: str) -> Callable[[Function], Function
             type=SecondsRange(0, 86_400),
             metavar="SECONDS",
             default=_DOCKER.start_period_s,
+            show_default=True,
             help="Failures in this time after the start do not count, until a check succeeds.",
         ),
     )

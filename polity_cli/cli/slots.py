@@ -28,7 +28,7 @@ _TENURES_PER_SLOT = 8
 
 @click.command(
     cls=Command,
-    short_help="List the latest slots of ROLE, and how each ended.",
+    short_help="List the latest runs of a job, and how each ended.",
     exits=(2, 3, 4, 5, 7, 8, 130),
     meanings={3: "no: the latest slot was missed, was cut off, or failed"},
     example="polity slots backup --slot '0 3 * * *'",

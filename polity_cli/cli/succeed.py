@@ -10,7 +10,7 @@ from polity_cli.system.signals import StopSignal
 
 @click.command(
     cls=Command,
-    short_help="Take over roles from nodes that are gone, once.",
+    short_help="Carry out the configured failover once, without an agent.",
     exits=(2, 7, 8, 130),
     example="polity succeed",
 )

@@ -10,7 +10,7 @@ from polity_cli.maintenance import drain
 
 @click.command(
     cls=Command,
-    short_help="Let NODE take roles again.",
+    short_help="Let a drained node take work again.",
     exits=(2, 5, 6, 7, 8, 130),
     meanings={6: "unknown: run it again"},
     example="polity undrain db2",

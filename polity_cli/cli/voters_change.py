@@ -40,7 +40,7 @@ def _with_change_options(function: F) -> F:
 @_with_change_options
 @with_options(timeout=60.0)
 def add(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
-    """Add nodes to the electorate.
+    """Make nodes voters.
 
     Each node must answer as a voter. If a node is enrolled but lost its ledger, its new voter replaces its
     old voter.
@@ -56,7 +56,7 @@ def add(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options:
 @_with_change_options
 @with_options(timeout=60.0)
 def remove(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
-    """Remove nodes from the electorate. They no longer vote, but keep their roles.
+    """Remove nodes from the list of voters. They no longer vote, but keep their roles.
 
     Remove the voters' tag from these nodes first, or agents and hooks will add them again.
     """
@@ -109,7 +109,7 @@ def rule(
 @_with_change_options
 @with_options(timeout=60.0)
 def sync(dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
-    """Change the electorate to match the cluster, and complete a change that was interrupted.
+    """Make the list of voters match the cluster, and finish an interrupted change.
 
     Adds all members with the voters' tag that answer, and removes nodes that left Serf. Failed nodes stay
     voters, because they may come back; `polity voters remove` removes them.

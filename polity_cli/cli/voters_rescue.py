@@ -21,7 +21,9 @@ _FLAG = "--i-know-that-decisions-may-be-lost"
 @click.option(
     "--show", is_flag=True, help="Only show the content of this ledger, to compare it with other ledgers."
 )
-@click.option(_FLAG, "confirmed", is_flag=True, help="Rescue the polity.")
+@click.option(
+    _FLAG, "confirmed", is_flag=True, help="Confirm the rescue. Nothing changes without this option."
+)
 @click.option(
     "--also", multiple=True, metavar="ROLE", help="A role that was used but is missing in this ledger."
 )

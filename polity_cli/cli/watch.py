@@ -58,7 +58,11 @@ from polity_cli.watch.webhook import read_secrets
     "--webhook-secret-file", callback=from_home, metavar="FILE", help="The secret that signs the posts."
 )
 @seconds_option("--webhook-timeout", 10.0, "How long to wait for the webhook's answer.")
-@click.option("--no-events", is_flag=True, help="Do not listen to Serf's events; see `docs/watching.md`.")
+@click.option(
+    "--no-events",
+    is_flag=True,
+    help="Only poll, as --every says. With hooks, Serf can crash if a listener to its events is killed.",
+)
 @with_location
 def watch(
     roles: tuple[str, ...],

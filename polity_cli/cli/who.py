@@ -44,7 +44,7 @@ _UNKNOWN = {
 
 
 @click.command(
-    short_help="Show the holder of ROLE, and who stands by.",
+    short_help="Show who holds a role, and who stands by.",
     cls=Command,
     exits=(2, 4, 5, 7, 8, 130),
     example='ssh -- "$(polity who -q primary)" uptime',

@@ -86,7 +86,7 @@ def leave(ledger: Ledger, node: str, inventory: Inventory) -> Kept:
     if reports_on(path, inventory.polity):
         raise Unfit(
             f"{node} was rescued into this polity, so this is the polity to keep",
-            hint="dissolve the other polity, on its nodes; see docs/electorate.md. To dissolve this one "
+            hint="dissolve the other polity, on its nodes; see docs/nodes.md. To dissolve this one "
             "nevertheless, first move the record of the rescue away",
         )
     leased_s = ledger.leased_s()
