@@ -592,8 +592,9 @@ def document() -> str:
         "\n".join(fill(f"- `{name}`{text}", "  ") for name, text in shared),
         "### Keys of each command",
         fill(
-            "The keys beside a command are described above, or by their names. *operation* stands for "
-            f"{_names(OPERATION)}, which `who` without `--cached` has too."
+            "Each entry first lists the keys that are explained above or need no explanation, and then its "
+            "own keys. A type in italics is an [object](#objects-in-these-values). *operation* is short for "
+            f"the keys {_names(OPERATION)}. `who` also has these keys, except with `--cached`."
         ),
         _groups(commands, shared),
         "### Answers of `polity agent` by HTTP",
@@ -615,7 +616,7 @@ def _groups(groups: dict[str, tuple[Key, ...]], shared: list[tuple[str, str]]) -
         others += ", *operation*" if is_operation else ""
         lines.append(fill(f"- **{name}**{others and ': '}{others}", "  "))
         own = [key for key in keys if not _is_plain(key) and (key.name, _text(key)) not in shared]
-        lines += [fill(f"  - {_name(key)}{_text(key)}", "    ") for key in own]
+        lines += [fill(f"    - {_name(key)}{_text(key)}", "      ") for key in own]
     return "\n".join(lines)
 
 

@@ -10,9 +10,10 @@ import pytest
 
 from tests.docs import cli_reference, json_reference
 from tests.docs.command_lines import ROOT, parse
+from tests.support.releases import RELEASES
 from tests.support.shapes import mismatches
 
-PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
+PAGES = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
 _FENCE = re.compile(r"^```.*?^```$", re.MULTILINE | re.DOTALL)
 _LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 _NESTED = re.compile(r"\$\(([^)]*)\)")
@@ -62,6 +63,10 @@ def test_links_lead_somewhere(page: Path) -> None:
     assert broken == []
 
 
+def test_no_page_names_a_commit() -> None:
+    assert [(page.name, commit) for page in PAGES for commit in RELEASES if commit[:7] in _text(page)] == []
+
+
 def test_the_readme_shows_how_to_see_it_and_how_to_test_it_first() -> None:
     start = "\n".join(_text(ROOT / "README.md").splitlines()[:30])
     assert "scripts/demo" in start
@@ -70,7 +75,7 @@ def test_the_readme_shows_how_to_see_it_and_how_to_test_it_first() -> None:
 
 @pytest.mark.parametrize("page", PAGES, ids=_NAMES)
 def test_shown_commands_exist(page: Path) -> None:
-    lines = [line.partition("$ ")[2] for line in _text(page).splitlines() if re.match(r"\s*(\w+ )?\$ ", line)]
+    lines = re.findall(r"^ *(?:[\w,]+ )?[$#] (.+)", "\n".join(_FENCE.findall(_text(page))), re.MULTILINE)
     spans = re.findall(r"(?<!`)`(polity [^`]+)`(?!`)", _FENCE.sub("", _text(page)))
     for command in _polity_lines([*lines, *spans]):
         parse(command)

@@ -9,9 +9,9 @@ def _settings(file: str) -> list[str]:
     return [line for line in file.splitlines() if line and not line.startswith("#")]
 
 
-def test_the_floating_address_shows_the_configuration_of_keepalived() -> None:
+def test_the_comparison_shows_the_configuration_of_keepalived() -> None:
     theirs = _settings(CONFIG.replace("10.77.", "10.0."))
-    assert "\n".join(["```text", *theirs, "```"]) in text("floating-address")
+    assert "\n".join(["```text", *theirs, "```"]) in text("../comparison")
 
 
 def test_the_nightly_job_shows_the_line_of_its_sample() -> None:

@@ -1,4 +1,4 @@
-"""Reads the commands that docs/samples.md and docs/operations.md tell the user to type."""
+"""Reads the commands that pages of the manual tell the user to type."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ def installation(heading: str) -> str:
     return "\n".join(commands)
 
 
-def recipe(heading: str) -> Iterator[list[tuple[str, str]]]:
+def recipe(heading: str, name: str = "nodes.md") -> Iterator[list[tuple[str, str]]]:
     """The blocks of commands below a heading: each line with its host, or "" for all hosts."""
-    page = (ROOT / "docs" / "operations.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / name).read_text(encoding="utf-8")
     section = page.partition(f"\n### {heading}\n")[2].partition("\n##")[0]
     for block in _CONSOLE.findall(section):
         lines = [re.fullmatch(r"(?:(\w+) )?# (.+)", line) for line in block.splitlines()]

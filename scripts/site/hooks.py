@@ -1,0 +1,34 @@
+"""Adds the pages outside docs/ to the site. Their links are written for the checkout, and are adjusted."""
+
+import os
+import re
+from pathlib import Path
+
+from mkdocs.structure.files import File
+
+ROOT = Path(__file__).resolve().parents[2]
+DOCS = ROOT / "docs"
+SOURCES = {
+    "index.md": ROOT / "README.md",
+    "changelog.md": ROOT / "CHANGELOG.md",
+    "contributing.md": ROOT / "CONTRIBUTING.md",
+    "licence.md": ROOT / "LICENSE",
+    "tests.md": ROOT / "tests/README.md",
+    "site.css": ROOT / "scripts/site/site.css",
+}
+PLACES = {source: DOCS / name for name, source in SOURCES.items()}
+RELATIVE_LINK = re.compile(r"(?<=\]\()[\w./-]+(?=[#)])")
+
+
+def on_files(files, config):
+    for name, source in SOURCES.items():
+        files.append(File.generated(config, name, abs_src_path=str(source)))
+    return files
+
+
+def on_page_markdown(markdown, page, **_):
+    def adjusted(link):
+        target = (Path(page.file.abs_src_path).parent / link[0]).resolve()
+        return os.path.relpath(PLACES.get(target, target), (DOCS / page.file.src_uri).parent)
+
+    return RELATIVE_LINK.sub(adjusted, markdown)
