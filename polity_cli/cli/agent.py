@@ -12,8 +12,9 @@ from polity_cli.cli.options import Command, Location, with_location
     exits=(2, 7, 8),
     example="polity agent --state-dir /var/lib/polity",
 )
+@click.option("--check", is_flag=True, help="Only check the configuration, as `systemctl reload` does first.")
 @with_location
-def agent(location: Location) -> int:
+def agent(check: bool, location: Location) -> int:
     """Run this node's voter in the foreground, until SIGTERM or SIGINT stops it with exit code 0.
 
     The agent also keeps the electorate in line with the cluster, reports changes as configured in the [watch]
@@ -21,5 +22,8 @@ def agent(location: Location) -> int:
     restarts, and notifies systemd when it is ready (Type=notify). SIGHUP makes it read its configuration
     again; if that has an error, the agent logs the error and keeps the old configuration.
     """
-    serve(location.settings)
+    if check:
+        location.settings()
+    else:
+        serve(location.settings)
     return 0

@@ -14,7 +14,10 @@ from polity_cli.maintenance.patience import TIMEOUT_S
     cls=Command,
     short_help="Move all work off NODE, so that it may reboot.",
     exits=(2, 3, 5, 6, 7, 8, 130),
-    meanings={3: "no: NODE still works, or the quorum needs it", 6: "unknown: the quorum was lost meanwhile"},
+    meanings={
+        3: "no: NODE still works, a service is not up elsewhere, or the quorum needs NODE",
+        6: "unknown: the quorum was lost meanwhile",
+    },
     example="polity drain --reason 'new kernel' && reboot",
 )
 @click.argument("node", required=False)
@@ -25,8 +28,12 @@ def drain(node: str | None, force: bool, reason: str, options: Options) -> int:
     """Move all work off NODE, by default this node, and keep it away until `polity undrain`.
 
     Services move to their standbys, one at a time. The command waits for jobs in progress, and for a service
-    that has no other standby. It exits with 0 only when NODE runs nothing, and the other voters are a quorum
-    without NODE and all other drained nodes. If it ends otherwise, it says whether NODE is drained.
+    that has no other fit standby. It exits with 0 only when NODE runs nothing, each moved service has been up
+    on another node for 5 s, and the voters that can write are a quorum without NODE and all other drained
+    nodes. If it ends otherwise, it says whether NODE is drained.
+
+    If no standby brings a service up, NODE is undrained, the service returns, and the command names the
+    cause.
     """
     work = Drain(node, reason, force=force)
     with open_invocation("drain", options) as invocation:

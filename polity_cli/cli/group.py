@@ -31,6 +31,7 @@ COMMANDS = (
     "watch",
     "guard",
     "forget",
+    "clear",
     "doctor",
     "voters",
     "found",

@@ -32,9 +32,12 @@ from polity_cli.errors import ElectionAborted, FoundingRefused, NoQuorum, Outcom
 from polity_cli.maintenance.patience import Patience
 from polity_cli.membership.first_election import RETRY_S
 from polity_cli.system.clock import Deadline
+from polity_cli.system.disks import hung_disk
 from polity_cli.voter.ledger import Ledger
+from polity_cli.wire.report import HUNG_S
 
 T = TypeVar("T")
+_NEED_LEDGER = "dissolve", "voters rescue"
 
 
 class Invocation:
@@ -69,6 +72,21 @@ class Invocation:
         """Return the seconds since the command started, to the millisecond."""
         return round(monotonic() - self._started, 3)
 
+    def client(self) -> Client:
+        """The command's client. If this node's disk hangs, it asks the other nodes alone."""
+        if self._client is None:
+            self._client = Client(self.settings)
+            if self.command not in _NEED_LEDGER and self._client.avoid_hung_disk(self._disk_limit_s):
+                self._progress.clear()
+                terminal.say(
+                    f"polity: {hung_disk(self.settings.state_dir)}; going on without this node's ledger"
+                )
+        return self._client
+
+    @property
+    def _disk_limit_s(self) -> float:
+        return min(HUNG_S, self.options.timeout / 2)
+
     def connect(self, *, warn_of_rollbacks: bool = True) -> Session:
         """Connect to the local Serf agent and return a session.
 
@@ -77,9 +95,8 @@ class Invocation:
         """
         self._await_agent()
         progress = self._progress
-        self._client = self._client or Client(self.settings)
         session = self._session = self._resources.enter_context(
-            self._client.session(self.interruption, self.options.timeout, watch=progress)
+            self.client().session(self.interruption, self.options.timeout, watch=progress)
         )
         self._resources.callback(
             lambda: progress.end(
@@ -116,6 +133,8 @@ class Invocation:
             node = node_name(serf)
         self._progress.clear()
         self.interruption.defer_signals()
+        if Client.dialer.is_disk_hung(self.settings, self.options.timeout):
+            raise hung_disk(self.settings.state_dir)
         ledger = open_ledger(self.settings.state_dir, self.settings.namespace, node)
         return node, self._resources.enter_context(closing(ledger))
 

@@ -4,10 +4,12 @@ import click
 
 from polity_cli.cli.options import Command, Location, from_home, with_location
 from polity_cli.cli.terminal import write_answer
+from polity_cli.client.client import Client
 from polity_cli.errors import BadInput
 from polity_cli.http.metrics import Metrics
 from polity_cli.status.status import Status
 from polity_cli.system import files
+from polity_cli.wire.report import HUNG_S
 
 
 @click.command(
@@ -25,7 +27,11 @@ def metrics(output: str | None, location: Location) -> int:
     `polity_has_quorum` is then 0.
     """
     settings = location.settings()
-    text = Metrics(settings).text(Status(settings, is_once=True).read().data)
+    client = Client(settings)
+    is_hung = client.avoid_hung_disk(HUNG_S)
+    text = Metrics(settings, reads_disk=not is_hung).text(
+        Status(settings, is_once=True, client=client).read().data
+    )
     if output is None:
         return 0 if write_answer(text.decode().rstrip()) else 1
     try:

@@ -21,6 +21,7 @@ from polity_cli.run.slots.retries import Attempts, described
 from polity_cli.run.slots.runs import Fate, SlotRun
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
+from polity_cli.system.disks import hung_disk
 
 
 def check(job: Job, options: Options) -> None:
@@ -41,6 +42,8 @@ def check(job: Job, options: Options) -> None:
             "`unshare --mount-proc` do",
         )
     processes.find_program(job.argv[0])
+    if not job.wait and Client.dialer.is_disk_hung(settings, job.timeout_s):
+        raise hung_disk(settings.state_dir)
 
 
 def execute(job: Job, options: Options, *, conflict_exit_code: int = 3, report: str | None = None) -> int:

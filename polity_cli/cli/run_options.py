@@ -1,14 +1,22 @@
 """The options that `polity run` and `polity service add` share."""
 
+import re
+import shlex
 from collections.abc import Callable
+from contextlib import suppress
+from itertools import groupby
+from os.path import basename
+from warnings import catch_warnings
 
 import click
 from click.core import ParameterSource
 
+from polity_cli.cli import terminal
 from polity_cli.cli.options import Function, SecondsRange, add_options, seconds_option
 from polity_cli.errors import BadInput
 from polity_cli.run.job import HealthCheck
 
+_LONG_FLAGS = {"--full": "f", "--exact": "x"}
 _DOCKER = HealthCheck("")
 
 
@@ -45,6 +53,28 @@ def health_options(work: str, consequence: str) -> Callable[[Function], Function
     )
 
 
+def finds_itself(command: str) -> bool:
+    """Whether a check searches command lines for a pattern that its own text matches."""
+    with suppress(ValueError, re.error), catch_warnings(action="ignore"):
+        tokens = shlex.shlex(command, posix=True, punctuation_chars=True)
+        tokens.whitespace_split = True
+        steps = [
+            [*words] for is_sign, words in groupby(tokens, lambda it: not it.strip("();<>|&")) if not is_sign
+        ]
+        has_ps = any(basename(words[0]) == "ps" for words in steps)
+        for words in steps:
+            names = set(map(basename, words))
+            flags = "".join(
+                _LONG_FLAGS.get(it, "") if it[:2] == "--" else it for it in words if it[:1] == "-"
+            )
+            searches = (names & {"pgrep", "pkill"} and "f" in flags) or (has_ps and names & {"grep", "egrep"})
+            pattern = next((it for it in reversed(words) if it[:1] != "-" and not it.isdigit()), "")
+            is_narrow = "x" in flags or "grep -v grep" in command
+            if searches and not is_narrow and re.search(pattern, f"polity --health-cmd {command} --"):
+                return True
+    return False
+
+
 def health_of(
     command: str | None, interval_s: float, timeout_s: float, retries: int, start_period_s: float
 ) -> HealthCheck | None:
@@ -53,6 +83,12 @@ def health_of(
     if command is not None:
         if not command.strip():
             raise BadInput("--health-cmd is empty, so it would never fail", hint=hint)
+        if finds_itself(command):
+            terminal.say(
+                "polity: --health-cmd may never fail: `pgrep -f` and `ps | grep` also find the check's own "
+                "words, which stand in polity's command line\n  use `pgrep -x NAME`, or write the pattern as "
+                "'[n]ame'"
+            )
         return HealthCheck(command, interval_s, timeout_s, retries, start_period_s)
     context = click.get_current_context()
     for name in context.params:

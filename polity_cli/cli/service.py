@@ -26,6 +26,7 @@ from polity_cli.cli.options import (
     with_options,
 )
 from polity_cli.cli.run_options import health_of, health_options, whole_seconds
+from polity_cli.cli.service_list import list_services
 from polity_cli.client.client import Client
 from polity_cli.client.seats import check_seats, split_seat
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
@@ -145,6 +146,9 @@ def _check(definition: Definition, lease_s: int, seats: int) -> None:
 )
 def service() -> None:
     """Tie services, mounts and addresses to a role, so that they are on one node."""
+
+
+service.add_command(list_services)
 
 
 @service.command(

@@ -9,6 +9,7 @@ from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, with_options
 from polity_cli.cli.results import local_time
 from polity_cli.cli.terminal import printable, say
+from polity_cli.client.reports import cluster_time, read_reports
 from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import RoleUnfilled, SlotFailed
 from polity_cli.run.slots.cron import warnings_about
@@ -68,6 +69,10 @@ def slots(role: str, count: int, line: str | None, options: Options) -> int:
 
     with open_invocation("slots", options) as invocation:
         session = invocation.connect()
+        if line is not None:
+            voters = [it.name for it in session.members() if it.votes and it.status == "alive"]
+            reports = read_reports(session, voters, roles=(), fresh_s=None, deadline=invocation.deadline)
+            due = due_slots(line, count, cluster_time(reports, voters)) if reports else due
         runs = invocation.with_retries(
             lambda: read_runs(session, role, count, deadline=invocation.deadline, counts=counts)
         )

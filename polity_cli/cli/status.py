@@ -37,13 +37,16 @@ def status(strict: bool, shows_all: bool, watch: bool, as_json: bool, location: 
     """Show whether all work is being done: problems first, then services, jobs and nodes.
 
     Work is not being done if a service is down, idle or fails again and again, or if a job failed, was cut
-    off or missed, or still runs at its next time. Warnings are a service without a standby, an unfit standby,
-    a holder that is gone, a quorum with nothing to spare, and a drain or a pause of more than four hours.
+    off or missed, or still runs at its next time. A warning means that the next failure may stop work: a
+    service has no fit standby, a node cannot write, the quorum has nothing to spare, or nodes differ.
+
+    The verdict rests on what the voters have decided, and on what each node's agent reports. Of a node that
+    sends no report, nothing is known, and the last lines name that node.
 
     Runs record by themselves what their role is. `polity forget ROLE` retires a service or a job.
     """
     with open_invocation("status", Options(as_json=as_json, location=location)) as invocation:
-        reader = Status(invocation.settings, is_once=not watch)
+        reader = Status(invocation.settings, is_once=not watch, client=invocation.client())
         shown = None
         while watch:
             view = reader.read()

@@ -6,8 +6,9 @@ from datetime import datetime
 from typing import Any
 
 from polity_cli.cli.electorate_text import counted
-from polity_cli.cli.terminal import printable
+from polity_cli.cli.terminal import columns, printable
 from polity_cli.run.slots.cron import time_of
+from polity_cli.status.judge_nodes import grouped
 from polity_cli.status.status import View
 from polity_cli.status.work import Level, ScheduledJob, Service, Work
 
@@ -27,7 +28,9 @@ def screen(view: View, *, shows_all: bool) -> list[str]:
             _problems(work, most),
             _table(("MAINTENANCE", "STATE", "SINCE", "REASON"), _maintenance_rows(work), most),
             _table(("SERVICE", "STATE", "HOLDER", "SINCE", "STANDBYS"), services, most),
-            _table(("JOB", "STATE", "LAST", "NEXT"), [_job_row(job) for job in work.jobs], most),
+            _table(
+                ("JOB", "STATE", "LAST", "NEXT", "LAST SUCCESS"), [_job_row(job) for job in work.jobs], most
+            ),
             _table(
                 ("OTHER ROLE", "STATE", "HOLDER", "SINCE", "WAITING"), [*map(_service_row, work.held)], most
             ),
@@ -42,7 +45,12 @@ def _problems(work: Work, most: int | None) -> list[str]:
     for problem in work.problems[:most]:
         mark = "FAIL" if problem.level is Level.ERROR else "warn"
         lines += [f"{mark}  {printable(problem.text)}", f"      {printable(problem.hint)}"]
-    return lines + _rest(len(work.problems), most)
+    kinds = ", ".join(dict.fromkeys(problem.kind for problem in work.problems[:most]))
+    return (
+        lines
+        + _rest(len(work.problems), most)
+        + [f"The manual's troubleshooting.md explains: {kinds}"] * bool(kinds)
+    )
 
 
 def _maintenance_rows(work: Work) -> list[_Row]:
@@ -72,22 +80,37 @@ def _job_row(job: ScheduledJob) -> _Row:
         started = _local(datetime.fromtimestamp(run.begun_at)) if job.line and run.begun_at else run.slot
         attempt = f", attempt {run.attempt}" if run.attempt > 1 else ""
         last = f"{started}{f' on {run.node}' if run.node else ''}{attempt}"
-    return job.role, job.state.replace("_", " "), last, _local(time_of(job.next)) if job.next else "-"
+    success = _local(datetime.fromisoformat(job.last_success)) if job.last_success else "-"
+    if job.failures:
+        success += f", {counted(job.failures, 'failure')} since"
+    return (
+        job.role,
+        job.state.replace("_", " "),
+        last,
+        _local(time_of(job.next)) if job.next else "-",
+        success,
+    )
 
 
 def _nodes(data: dict[str, Any], most: int | None) -> list[str]:
     if (electorate := data["electorate"]) is None:
         return []
     voters = {row["node"]: row["answers"] for row in electorate["voters"] if row["enrolled"]}
+    faults = {row["node"]: row["disk_fault"] for row in electorate["voters"] if row["disk_fault"]}
     groups = defaultdict(list)
     for node in data["nodes"]:
         name, status = node["node"], node["status"]
         silent = ", but does not answer" if status == "alive" and not voters.get(name, True) else ""
-        groups[name not in voters, status + silent].append(name)
+        groups[name not in voters, status + (", but cannot write" if name in faults else silent)].append(name)
     spare = f"{electorate['may_fail']} may fail" if electorate["has_quorum"] else "there is no quorum"
     lines = [f"{sum(voters.values())} of {counted(electorate['population'], 'voter')} answer; {spare}"]
     for (is_other, state), names in sorted(groups.items()):
         lines.append(f"  {'other nodes' if is_other else 'voters'}, {state}: {_names(names, most is None)}")
+    versions = [(node["node"], node["version"]) for node in data["nodes"] if node["has_report"]]
+    if len({version for _, version in versions}) > 1:
+        lines.append(printable(f"  versions differ: {grouped(versions)}"))
+    if unseen := [it["node"] for it in data["nodes"] if it["status"] == "alive" and not it["has_report"]]:
+        lines.append(f"  no report, so disk, clock and starts are not known: {_names(unseen, most is None)}")
     return lines
 
 
@@ -95,9 +118,7 @@ def _table(head: _Row, rows: Sequence[_Row], most: int | None) -> list[str]:
     """Rows that are not well come first, so that they are never cut off."""
     if not rows:
         return []
-    shown = [head, *([*map(printable, row)] for row in sorted(rows, key=lambda row: row[1] in _WELL)[:most])]
-    widths = [max(map(len, column)) for column in zip(*shown, strict=True)]
-    lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in shown]
+    lines = columns([head, *sorted(rows, key=lambda row: row[1] in _WELL)[:most]])
     return lines + _rest(len(rows), most)
 
 

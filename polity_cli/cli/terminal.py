@@ -7,6 +7,7 @@ import contextlib
 import logging
 import os
 import sys
+from collections.abc import Sequence
 
 from polity_cli.cli.stderr import StderrWriter
 from polity_cli.errors import PolityError
@@ -85,6 +86,13 @@ def never_wait_for_stderr() -> None:
     global _writer
 
     _writer = StderrWriter()
+
+
+def columns(rows: Sequence[Sequence[str]]) -> list[str]:
+    """The lines of a table."""
+    cells = [[*map(printable, row)] for row in rows]
+    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
+    return ["  ".join(map(str.ljust, row, widths)).rstrip() for row in cells]
 
 
 def printable(text: str) -> str:

@@ -6,18 +6,23 @@ from functools import partial
 import click
 
 from polity_cli.cli.decision import decide
-from polity_cli.cli.invocation import open_invocation
+from polity_cli.cli.invocation import Invocation, open_invocation
 from polity_cli.cli.options import Command, Options, holder_option, reason_option, term_option, with_options
 from polity_cli.cli.results import holder_and_term
+from polity_cli.client import uses
 from polity_cli.client.drains import check_undrained, check_unreserved
 from polity_cli.client.explain import shell_word
+from polity_cli.client.reports import read_reports, why_unfit
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import unfit_by_role
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.operation import Purpose, Verdict
-from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name, check_role
-from polity_cli.errors import BadInput, NoQuorum
+from polity_cli.consensus.tenure import MAX_NODE_BYTES, Tenure, check_name, check_role
+from polity_cli.consensus.uses import Kind
+from polity_cli.errors import BadInput, NoQuorum, StillWorking
+from polity_cli.maintenance.arrival import Arrival, Return
+from polity_cli.maintenance.patience import TIMEOUT_S, Obstacle, soon
 from polity_cli.run.transfer_target import WaiterPresence, standby_on
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
@@ -32,12 +37,25 @@ from polity_cli.transport.port import ANSWER_S
 @click.argument("role")
 @click.option("--to", required=True, metavar="NODE", help="The new holder; Serf must show it alive.")
 @click.option("--force", is_flag=True, help="Transfer even if NODE is drained, or no run stands by there.")
+@click.option(
+    "--until-up",
+    is_flag=True,
+    help="Exit with 0 only when the service has been up on NODE for 5 s, and with 3 if it fails there. "
+    "Waits for up to an hour, or for --timeout.",
+)
 @holder_option
 @term_option
 @reason_option
 @with_options
 def transfer(
-    role: str, to: str, force: bool, holder: str | None, term: int | None, reason: str, options: Options
+    role: str,
+    to: str,
+    force: bool,
+    until_up: bool,
+    holder: str | None,
+    term: int | None,
+    reason: str,
+    options: Options,
 ) -> int:
     """Move ROLE from its holder to another node, in one step.
 
@@ -56,6 +74,8 @@ def transfer(
     with open_invocation("transfer", options) as invocation:
         session = invocation.connect()
         warning = ""
+        if until_up:
+            _check_service(session, role, invocation.deadline)
         if not force:
             with suppress(NoQuorum):  # the transfer retries, or reports that
                 deadline = Deadline(invocation.deadline.left_s() / 2)
@@ -72,8 +92,46 @@ def transfer(
                 )
         if decision.outcome.verdict is not Verdict.TRANSFERRED:
             warning = ""
+        if until_up and decision.error is None and tenure is not None:
+            name = session.name_of(role, deadline=soon())
+            text += f"\n{_wait_until_up(invocation, name, tenure, previous)}"
         data = {**holder_and_term(tenure), "previous_holder": previous, "warning": warning}
         return invocation.report(decision.answer(data, text, warning and f"polity: {warning}"))
+
+
+def _check_service(session: Session, role: str, deadline: Deadline) -> None:
+    name = session.name_of(role, deadline=deadline)
+    use = uses.read(session, name, deadline) or uses.read(session, split_seat(name)[0], deadline)
+    if use is None or use.kind is not Kind.SERVICE:
+        raise BadInput(
+            f"{role} is no service, so nothing could come up, and nothing was transferred",
+            hint="leave out --until-up; `polity status` lists the services",
+        )
+
+
+def _wait_until_up(invocation: Invocation, seat: str, given: Tenure, previous: str | None) -> str:
+    """Raises StillWorking unless the service stays up on the node that it was given to."""
+    node = str(given.holder)
+    arrival = Arrival(seat, given.term - 1, [node])
+
+    def look(session: Session) -> Obstacle | None:
+        obstacle = arrival.look(session)
+        return None if arrival.ends or arrival.failure or arrival.tenure.holder != node else obstacle
+
+    if not invocation.options.has_timeout:
+        invocation.deadline = Deadline(TIMEOUT_S)
+    patience = invocation.patience()
+    patience.until(look)
+    if arrival.is_steady and arrival.tenure.holder == node:
+        return f"{seat} is up on {node}"
+    why = dict(arrival.ends).get(node) or arrival.failure or "the role has moved on"
+    back = Return(arrival, previous or node)
+    with suppress(StillWorking):
+        patience.until(back.look)
+    raise StillWorking(
+        f"{seat} has not come up on {node}: {why}. {back.outcome}",
+        hint="`polity status` shows what to correct",
+    )
 
 
 def _check_target(
@@ -105,6 +163,14 @@ def _check_target(
             "and start none",
             hint=f"{start} first, or transfer the role anyway with --force",
         )
+    for report in read_reports(session, [to], roles={name, split_seat(name)[0]}, deadline=deadline).values():
+        if report.disk_fault:
+            raise BadInput(
+                f"{to} cannot write, so nothing was transferred: {report.disk_fault}",
+                hint=f"fix that on {to}, or choose a standby that `polity status` shows",
+            )
+        if why := max((why_unfit(report, work) for work in report.work), default=""):
+            return f"{role} may not start on {to}, because {why}"
     if standby is WaiterPresence.UNKNOWN:
         return f"no run is known to stand by for {role} on {to}; if the command does not start, {start}"
     return ""

@@ -115,20 +115,24 @@ def voter_table(status: VoterList) -> str:
         f"{'  joins' if row.joins else ''}{'  leaves' if row.leaves else ''}"
         for row in status.voters
     ]
-    answering = sum(row.enrolled and row.answers for row in status.voters)
+    answering = f"{sum(row.counts for row in status.voters)} answer" + " and can write" * bool(
+        status.disk_faults
+    )
     spare = status.spare
     if spare > 0:
-        state = f"{answering} answer; {spare} of them may still fail"
+        state = f"{answering}; {spare} of them may still fail"
     elif spare == 0:
-        state = f"{answering} answer; none of them may fail"
+        state = f"{answering}; none of them may fail"
     elif electorate.is_joint:
-        state = f"NO QUORUM: {answering} answer; both the old and the new electorate need a quorum"
+        state = f"NO QUORUM: {answering}; both the old and the new electorate need a quorum"
     else:
-        state = f"NO QUORUM: {answering} answer, {status.quorum} are needed"
+        state = f"NO QUORUM: {answering}, {status.quorum} are needed"
     return "\n".join([head, *rows, state])
 
 
 def _state(row: VoterStatus) -> str:
     if row.set_back:
         return "ROLLED BACK"
+    if row.disk_fault:
+        return "CANNOT WRITE"
     return "answers" if row.answers else "silent"

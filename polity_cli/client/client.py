@@ -62,7 +62,7 @@ class Client:
         self._given_serf = self._serf = serf
         self._is_service = is_service
         self._uses_ledger = uses_ledger
-        self._is_closed = False
+        self._is_closed = self._is_disk_hung = False
         self._electorate: Electorate | None = None
         self._learned_s = self._saved_s = self._refreshed_s = -inf
         self._spellings: dict[str, str] = {}
@@ -102,6 +102,12 @@ class Client:
                 source.close()
             if self._serf is not None and self._serf is not self._given_serf:
                 self._serf.close()
+
+    def avoid_hung_disk(self, limit_s: float) -> bool:
+        """Leave this node's ledger alone from now on if a write takes longer. Returns True if so."""
+        if self.dialer.is_disk_hung(self.settings, limit_s):
+            self._uses_ledger, self._is_disk_hung = False, True
+        return self._is_disk_hung
 
     def serf(self) -> SerfClient:
         """A connection for calls of the caller's own, which is replaced once Serf is back after a loss.
@@ -301,6 +307,8 @@ class Client:
     def _sync_serials(self, node: str) -> None:
         """Exchange serial numbers with the ledger. After a failure, only some rollbacks go undetected."""
         self._unsaved_on = ""
+        if self._is_disk_hung:
+            return
         with suppress(LedgerError), closing(self.dialer.ledger(self.settings, node, _SAVE_TIMEOUT_S)) as own:
             if ledger := own.current():
                 self._add_serials(saved := ledger.known_serials())

@@ -12,6 +12,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.consensus.machine import Randomness
 from polity_cli.errors import BadConfiguration
 from polity_cli.serf.client import SerfClient
+from polity_cli.system import disks
 from polity_cli.system.clock import Deadline
 from polity_cli.system.threads import start_thread
 from polity_cli.transport import direct, questions
@@ -102,6 +103,7 @@ class Dialer:
     """Gives a client its connections, its clock and its chance. A simulator has a dialer of its own."""
 
     clock: Callable[[], float] = staticmethod(monotonic)
+    has_reports = True
 
     def randomness(self) -> Randomness:
         return SystemRandomness()
@@ -137,9 +139,14 @@ class Dialer:
         """A connection to the agent, which is closed if there is no agent."""
         return direct.AgentLink(agent, is_optional=True)
 
-    def report_link(self, agent: AgentAddress, node: str) -> direct.AgentLink | None:
-        """A connection on which a run reports to the agent. None if there can be no such agent."""
-        return self.link(agent, node)
+    def report_link(self, agent: AgentAddress, node: str) -> direct.AgentLink:
+        """Like `link`, for a run that reports to the agent."""
+        link = self.link(agent, node)
+        link.await_proof()
+        return link
+
+    def is_disk_hung(self, settings: Settings, limit_s: float) -> bool:
+        return disks.is_hung(settings.state_dir, limit_s)
 
     def ask_agents(
         self,

@@ -1,13 +1,16 @@
 """Reads the nodes' reports (`wire/report.py`). Of a node that is missing in a result, nothing is known."""
 
+import shlex
 from collections.abc import Collection, Mapping
+from math import inf
 from statistics import median_low
 from time import monotonic, time
 
 from polity_cli.client.session import Session
+from polity_cli.consensus.shell import shell_word
 from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.transport.port import ANSWER_S
-from polity_cli.wire.report import CLEAR, HUNG_S, REPORT, NodeReport, WorkReport
+from polity_cli.wire.report import CLEAR, HUNG_S, REPORT, NodeReport, Phase, WorkReport
 
 NOW_S = 0.1
 """The `fresh_s` for what is true now. It leaves room for the way of the question."""
@@ -29,7 +32,7 @@ def read_reports(
     of the return.
     """
     awaited = set(alive_nodes(session) if nodes is None else nodes)
-    deadline = deadline or Deadline(HUNG_S + ANSWER_S)
+    deadline = (deadline or Deadline(inf)).within(HUNG_S + ANSWER_S)
     began_s, rounds = monotonic(), 0
     found: dict[str, tuple[NodeReport, float]] = {}
     while awaited and deadline.left_s():
@@ -55,12 +58,22 @@ def alive_nodes(session: Session) -> list[str]:
     return [node.name for node in session.members() if node.status == "alive"]
 
 
+def why_unfit(report: NodeReport, work: WorkReport) -> str:
+    """What speaks against a start of this work on the node of `report`, or ""."""
+    fault = report.fault if work.phase != Phase.ENDED else ""
+    return work.why or fault or (work.failure and f"its last start has failed: {work.failure}")
+
+
 def cluster_time(reports: Mapping[str, NodeReport], voters: Collection[str]) -> float:
     """The Unix time by the middle one of the voters' clocks. Without a report, this node's clock must do."""
     clocks = [report.clock_at for node, report in reports.items() if node in voters]
     if len(clocks) < 3:  # of two clocks, the wrong one may be the middle one
         clocks = [report.clock_at for report in reports.values()]
     return median_low(clocks) if clocks else time()
+
+
+def clear_words(role: str, node: str) -> str:
+    return f"polity clear --node {shlex.quote(node)} {shell_word(role)}"
 
 
 def clear_role(session: Session, role: str, nodes: Collection[str] | None = None) -> dict[str, WorkReport]:

@@ -140,7 +140,7 @@ class Session:
     def ask_agents(
         self, nodes: Collection[str], topic: str, body: Body, deadline: Deadline
     ) -> Iterator[tuple[str, Body]]:
-        """Yield the answers of these nodes' agents as they arrive (`transport/questions.py`). Needs no quorum."""
+        """Yield the answers of these nodes' agents as they arrive (`transport/questions.py`)."""
         return self.connections.ask_agents(nodes, question(topic, body), deadline)
 
     def ignore_ledger(self) -> None:

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from polity_cli.client import own_voter, queries
+from polity_cli.client.reports import clear_role
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import has_voting_ledger
 from polity_cli.consensus import uses
@@ -53,8 +54,9 @@ def forget(session: Session, role: str, *, deadline: Deadline, retry: bool, reas
     if outcome.verdict is Verdict.FORGOTTEN:
         with suppress(PolityError):  # a record of a forgotten role counts for nothing
             role = session.name_of(role, deadline=deadline)
-            if _may_have_record(session, role, deadline):
-                _toggle(session, _in_force(session, role, deadline), deadline)
+            if _may_have_record(session, role, deadline) and (records := _in_force(session, role, deadline)):
+                _toggle(session, records, deadline)
+                clear_role(session, role)
     return outcome
 
 

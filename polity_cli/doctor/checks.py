@@ -34,9 +34,11 @@ from polity_cli.errors import BadConfiguration, BadInput, LedgerError, SerfError
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.types import Member
+from polity_cli.system.disks import hung_disk
 from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
 from polity_cli.voter.identity import Identity
 from polity_cli.voter.ledger import ledger_path
+from polity_cli.wire.report import HUNG_S
 
 
 def run_checks(load: Callable[[], Settings]) -> list[Finding]:
@@ -46,14 +48,28 @@ def run_checks(load: Callable[[], Settings]) -> list[Finding]:
     except (BadConfiguration, BadInput) as error:
         return [Finding("configuration", FAIL, str(error), error.hint)]
     findings = [Finding("configuration", OK, settings.config or "no file; flags, environment and defaults")]
-    findings += check_state_dir(settings)
+    client, hung = Client(settings), hung_disk(settings.state_dir)
+    is_hung = client.avoid_hung_disk(HUNG_S)
+    findings += [Finding("disk", FAIL, str(hung), hung.hint)] if is_hung else check_state_dir(settings)
     try:
-        with connect_to_serf(settings) as serf:
-            findings += _check_cluster(settings, serf)
+        with client, connect_to_serf(settings) as serf:
+            findings += _ask_others(client) if is_hung else _check_cluster(settings, serf)
             findings += check_keys(serf)
     except SerfError as error:
         findings += _check_absent_serf(settings, error)
     return [*findings, *check_units(), check_hook()]
+
+
+def _ask_others(client: Client) -> Iterator[Finding]:
+    """The checks that need no disk."""
+    with client.session() as session:
+        findings = list(check_electorate(session, False, {}))
+        yield from findings
+        yield from check_holders(session, has_quorum=_has_quorum(findings))
+
+
+def _has_quorum(findings: Sequence[Finding]) -> bool:
+    return any(finding.check == "quorum" and finding.level != FAIL for finding in findings)
 
 
 def _check_absent_serf(settings: Settings, error: SerfError) -> Iterator[Finding]:
@@ -113,13 +129,12 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
         with closing(ledger), suppress(LedgerError):
             used = [role for role in known_roles(ledger) if not tenure_in(ledger, role).is_unused]
             yield from check_roles(settings, used)
-    has_quorum = any(finding.check == "quorum" and finding.level != FAIL for finding in findings)
     with (
         suppress(LedgerError),
         Client(settings, serf=serf) as client,
         client.session() as session,
     ):
-        yield from check_holders(session, has_quorum=has_quorum)
+        yield from check_holders(session, has_quorum=_has_quorum(findings))
 
 
 def _check_tag(settings: Settings, node: str, members: Sequence[Member]) -> Finding:

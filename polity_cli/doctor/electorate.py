@@ -6,6 +6,7 @@ from polity_cli.client.broadcast import two_polities
 from polity_cli.client.electorate import ask_for_electorate, roll_call
 from polity_cli.client.queries import NOBODY_ANSWERED
 from polity_cli.client.records import JOIN_HINT
+from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY, Page
@@ -62,7 +63,13 @@ def check_electorate(session: Session, votes: bool, others: Mapping[str, bytes])
     present = roll_call(session, Deadline(_TIMEOUT_S))
     has_quorum = _spare(electorate, present) >= 0
     rolled_back = session.rolled_back
-    yield _check_quorum(electorate, present, status)
+    reports = read_reports(session, {*present, node}, roles=())
+    faults = {name: report.disk_fault for name, report in reports.items() if report.disk_fault}
+    for name, fault in faults.items():
+        advice = "free or repair that disk, and never delete the ledger"
+        yield Finding("writes", FAIL if name == node else WARN, f"{name} cannot write: {fault}", advice)
+    writers = {name: page for name, page in present.items() if name not in faults}
+    yield _check_quorum(electorate, writers, status | dict.fromkeys(faults, "cannot write"))
     forgotten = sorted({e.node for e in electorate.voters} - status.keys() - present.keys())
     if is_alone and len(electorate.voters) > 1:
         yield Finding("alone", FAIL, f"the Serf agent of {node} sees no other node alive", _JOIN)

@@ -2,13 +2,11 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
-from time import time
 
 from polity_cli.client import own_voter
 from polity_cli.client.session import Session
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.errors import NoQuorum, Unfit
-from polity_cli.status.judge import judge
 from polity_cli.status.survey import Survey
 from polity_cli.system.clock import Deadline
 
@@ -25,15 +23,19 @@ def check_holders(session: Session, *, has_quorum: bool) -> Iterator[Finding]:
     with suppress(NoQuorum, Unfit):  # other checks report these errors
         if has_quorum:
             session.keep_to_own_polity()
-            facts = survey.update(session, session.holders(deadline=Deadline(_TIMEOUT_S)), may_ask=True)
+            listed = session.holders(deadline=Deadline(_TIMEOUT_S))
+            survey.ask_nodes(session)
+            facts = survey.update(session, listed, may_ask=True)
     is_confirmed = facts is not None
     if facts is None:
         tenures = {role: own_voter.confirmed(session, role) for role in own_voter.tenures(session)}
         facts = survey.update(session, tenures, may_ask=False)
-    work = judge(facts, time(), marks=survey.marks)
+    work = survey.judge(facts)
     for state, found in (("drained", work.drained), ("paused", work.paused)):
         for name, reason, _ in found if is_confirmed else ():
             yield Finding("roles", OK, f"{name} is {state}{reason and f': {reason}'}")
     for problem in work.problems:
-        if is_confirmed or problem.kind == "holder_gone":
-            yield Finding("roles", WARN, problem.text, problem.hint)
+        if (is_confirmed and problem.kind != "cannot_write") or problem.kind == "holder_gone":
+            yield Finding(
+                "roles" if problem.role or not problem.node else "nodes", WARN, problem.text, problem.hint
+            )

@@ -30,7 +30,10 @@ _CHECK_EVERY_S = 3600.0
 class Metrics:
     """Builds the samples. Only an agent has `durations`."""
 
-    def __init__(self, settings: Settings, durations: Durations | None = None) -> None:
+    def __init__(
+        self, settings: Settings, durations: Durations | None = None, *, reads_disk: bool = True
+    ) -> None:
+        self._reads_disk = reads_disk
         self._settings = settings
         self._durations = durations
         self._is_healthy = False
@@ -48,7 +51,7 @@ class Metrics:
 
     def _node(self, node: str | None) -> Iterator[Metric]:
         """Yield the samples from this node's own files, once Serf has reported the node's name."""
-        if node is None:
+        if node is None or not self._reads_disk:
             return
         state_dir, namespace = self._settings.state_dir, self._settings.namespace
         path = ledger_path(state_dir, namespace, node)
@@ -107,6 +110,8 @@ def _cluster(status: dict[str, Any]) -> Iterator[Metric]:
     info.add_metric([__version__, status["node"] or ""], 1)
     yield info
     has_quorum = has_roles or bool(electorate and electorate["has_quorum"])  # listing many roles may time out
+    if has_roles and any(it["kind"] == "no_writes" for it in status["work"]["problems"]):
+        has_quorum = False
     yield _gauge("has_quorum", "Whether a quorum of the voters answers this node.", has_quorum)
     if electorate is not None:
         yield from _voters(electorate)
@@ -126,6 +131,13 @@ def _work(work: dict[str, Any]) -> Iterator[Metric]:
     for values in list(labels)[:_MAX_ROLES]:
         problems.add_metric(values, 1)
     yield problems
+    text = "When a job last succeeded; 0 if no success is known."
+    success = _gauge("job_last_success_timestamp_seconds", text, labels=("role",))
+    failures = _gauge("job_failures", "How many attempts of a job have failed in a row.", labels=("role",))
+    for job in sorted(work["jobs"], key=lambda job: not job["failures"])[:_MAX_ROLES]:
+        success.add_metric([job["role"]], _timestamp(job["last_success"]) if job["last_success"] else 0)
+        failures.add_metric([job["role"]], job["failures"])
+    yield from (success, failures)
     for key, label in (("drained", "node"), ("paused", "role")):
         text = f"Since when a {label} is {key}; 0 if that is not known."
         since = _gauge(f"{label}_{key}_timestamp_seconds", text, labels=(label, "reason"))
@@ -148,6 +160,15 @@ def _voters(electorate: dict[str, Any]) -> Iterator[Metric]:
     for node, is_up in answers.items():
         up.add_metric([node], is_up)
     yield up
+    writes = _gauge(
+        "voter_can_write", "Whether a voter can write, if its node reports that.", labels=("voter",)
+    )
+    for node, can_write in {
+        it["node"]: it["can_write"] for it in electorate["voters"] if it["enrolled"]
+    }.items():
+        if can_write is not None:
+            writes.add_metric([node], can_write)
+    yield writes
     yield _by_state("voters", "Voters by state.", states)
 
 

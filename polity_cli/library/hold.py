@@ -44,6 +44,7 @@ from polity_cli.system.loop import wait_for_stop
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread_atomically
 from polity_cli.system.timers import KillTimer
+from polity_cli.wire.report import Phase
 
 OVERTIME_S = 1.0
 """How long after the limit of its wait a hold may take to finish an attempt, and to leave the queue."""
@@ -332,6 +333,7 @@ class Hold:
             self._confirmer = Confirmer(held, self._validity.on_answer, self._validity.renews)
             self._confirmer.start()
             self._held = held
+            held.on_phase(Phase.UP)
         except BaseException as error:
             self._finish()
             if timer is not None:

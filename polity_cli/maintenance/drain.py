@@ -3,15 +3,20 @@
 A drain writes its mark and then reads the roles; a run wins its role and then reads the mark. So one of them
 sees the other. In the same way, the later of two drains sees the earlier. A drained voter counts as gone even
 while it answers, because it may be about to reboot.
+
+A service has left the node only once it has stayed up elsewhere (`arrival.py`). If no standby brings it up,
+the drain removes its mark again, so that the service returns.
 """
 
 from collections.abc import Collection, Mapping
 from contextlib import suppress
+from itertools import pairwise, takewhile
 from typing import NamedTuple
 
+from polity_cli.client.drains import is_drained
 from polity_cli.client.explain import shell_word
 from polity_cli.client.seats import seat_name, split_seat
-from polity_cli.client.session import Session
+from polity_cli.client.session import TENURES, Session
 from polity_cli.client.waiters import has_local_queues, queue_of
 from polity_cli.consensus.drain_marks import drained_in, mark_of, roles_in
 from polity_cli.consensus.names import known_as
@@ -21,9 +26,10 @@ from polity_cli.consensus.tenure import ELECTORATE, MAX_NODE_BYTES, VACANT, Tenu
 from polity_cli.consensus.uses import Kind, uses_in
 from polity_cli.consensus.work_locks import is_lock, lock_of
 from polity_cli.errors import BadInput, NoQuorum, StillWorking
+from polity_cli.maintenance.arrival import REJOIN_S, Arrival, Return
 from polity_cli.maintenance.patience import Obstacle, Patience, blocked, decided, soon
 from polity_cli.maintenance.standbys import Standbys
-from polity_cli.membership.voters import voter_list
+from polity_cli.membership.voters import VoterStatus, voter_list
 from polity_cli.run import reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.nesting import enclosing_run
@@ -31,9 +37,6 @@ from polity_cli.run.takeover import FIRST_LEASE_S, Lapses
 from polity_cli.run.work_lock import node_with_work, strays
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
-
-_REJOIN_S = 45.0
-"""A standby leaves its queue when it sees the mark. It is back this long after a step back (`DrainWatch`)."""
 
 
 class _Move(NamedTuple):
@@ -66,6 +69,12 @@ class Drain:
         """For how long the node still counts as a standby of each service."""
         self._is_counted_on = False
         """Whether this drain has waited for a service that needed a standby."""
+        self._own_term = 0
+        """The term of the mark, unless somebody has drained the node again."""
+        self._arrivals: dict[str, Arrival] = {}
+        self._failure = ""
+        """Why this drain gives up, and brings `_returning` back."""
+        self._returning = ""
         self._moves: dict[str, _Move] = {}
         self._seen: set[tuple[str, int]] = set()
         """The roles and terms in which the node may have had a command."""
@@ -77,7 +86,60 @@ class Drain:
         """Return when the node runs nothing, and the quorum does not need it. Raises PolityError."""
         patience.until(self._prepare)
         patience.until(self._mark)
+        if not (self._force or self._own_term == self._new_term):
+            patience.until(self._adopt_moves)
         patience.until(self._empty)
+        if self._failure:
+            self._give_up(patience)
+
+    def _adopt_moves(self, session: Session) -> None:
+        """An earlier drain may have ended before its services were up, and repeating it must not say yes."""
+        tenures = session.holders(deadline=soon())
+        marks = session.tenures(mark_of(self.node), deadline=soon())
+        since = min((it.at for it in takewhile(lambda it: it.holder, marks)), default=0)
+        services = {role for role, use in uses_in(tenures).items() if use.kind is Kind.SERVICE}
+        for seat, tenure in roles_in(tenures).items():
+            if tenure.holder != self.node and services & {seat, split_seat(seat)[0]}:
+                log = session.tenures(seat, current=tenure, deadline=soon())
+                end = next((end for end, run in pairwise(log) if run.holder == self.node), None)
+                is_out_of_sight = end is None and len(log) == TENURES and log[-1].at >= since
+                if is_out_of_sight or (end and end.at >= since and end.reason.startswith(reasons.DRAINED)):
+                    self._arrivals[seat] = Arrival(seat, tenure.term - 1, ())
+
+    def _await_arrivals(self, session: Session, *, is_last: bool) -> Obstacle | None:
+        """The next service may move once the last one is up. In the end, all must have stayed up."""
+        for seat, arrival in self._arrivals.items():
+            if (arrival.is_steady and not is_last) or not (obstacle := arrival.look(session)):
+                continue
+            if arrival.failure:
+                self._failure, self._returning = f"{seat} has not come up elsewhere: {arrival.failure}", seat
+                return None
+            if is_last or not arrival.is_up:
+                return obstacle._replace(text=f"{self.node} is drained, but must stay up: {obstacle.text}")
+        return None
+
+    def _give_up(self, patience: Patience) -> None:
+        """Only the drain that has moved a service undrains: after another one, the node may be rebooting."""
+        node, seat = self.node, self._returning
+
+        def remove_mark(session: Session) -> None:
+            if self._arrivals[seat].candidates:
+                _remove_mark(session, node, f"{seat} has not come up elsewhere", self._own_term)
+            if is_drained(session, node, soon()):
+                raise StillWorking(
+                    f"{node} is drained, but {self._failure}",
+                    hint=f"see `polity status`. Unless {node} is needed down, "
+                    f"`polity undrain {shell_word(node)}` lets the role return",
+                )
+
+        patience.until(remove_mark)
+        back = Return(self._arrivals[seat], node)
+        with suppress(StillWorking):
+            patience.until(back.look)
+        raise StillWorking(
+            f"{node} is not drained, because {self._failure}. {back.outcome}",
+            hint="`polity status` shows what to correct on the standbys; then drain again",
+        )
 
     def _prepare(self, session: Session) -> None:
         tenures = session.holders(deadline=soon())
@@ -112,12 +174,12 @@ class Drain:
         outcome = session.elect(mark, as_node=node, reason=self._reason, deadline=soon())
         tenure = decided(session, Purpose.ELECT, mark, outcome)
         if outcome.verdict is Verdict.WON:
-            self._new_term, self._refusal = tenure.term, None
+            self._new_term, self._own_term, self._refusal = tenure.term, tenure.term, None
             return self._step_back_if_needed(session, session.holders(deadline=soon()))
         outcome = session.transfer(
             mark, node, term=tenure.term, anew=True, reason=self._reason, deadline=soon()
         )
-        decided(session, Purpose.TRANSFER, mark, outcome)
+        self._own_term = decided(session, Purpose.TRANSFER, mark, outcome).term
         if outcome.verdict is not Verdict.TRANSFERRED:
             return Obstacle(f"somebody else drains or undrains {node}")
         return None
@@ -145,7 +207,7 @@ class Drain:
             if use.kind is not Kind.SERVICE or self.node not in alive or tenures.get(role, VACANT).is_paused:
                 continue
             if self._stands_by(session, role):
-                self._stood_by[role] = Deadline(_REJOIN_S)
+                self._stood_by[role] = Deadline(REJOIN_S)
             is_standby = role in self._stood_by and self._stood_by[role].left_s() > 0
             for seat in (seat_name(role, number + 1) for number in range(use.seats)):
                 tenure = tenures.get(seat, VACANT)
@@ -219,6 +281,8 @@ class Drain:
             if obstacle := self._await_move(session, role, move):
                 return obstacle
             del self._moves[role]
+        if self._failure:
+            return None
         tenures = session.holders(deadline=soon())
         drained, uses = drained_in(tenures), uses_in(tenures)
         if node not in drained:
@@ -229,9 +293,15 @@ class Drain:
             if it.holder == node and (role, it.term) != self.kept
         }
         self._seen |= {(role, it.term) for role, it in held.items()}
+        for role in held:  # the recall has not taken effect, or the role was forced back
+            self._arrivals.pop(role, None)
+        if not held and (obstacle := self._blocked(session, tenures)):
+            return obstacle
+        if not has_looked and (
+            (obstacle := self._await_arrivals(session, is_last=not held)) or self._failure
+        ):
+            return obstacle
         if not held:
-            if obstacle := self._blocked(session, tenures):
-                return obstacle
             self._note_stopping(session, tenures)
             for role, term in sorted(self._seen - self._ended - {self.kept}):
                 self._moves[role] = _Move(term)
@@ -254,6 +324,8 @@ class Drain:
             else:
                 return Obstacle(f"{role} is leaving {node}")
         if not waits:
+            if (obstacle := self._await_arrivals(session, is_last=True)) or self._failure:
+                return obstacle
             raise StillWorking(
                 f"{node} is drained, but holds {', '.join(elected)} without a run",
                 hint="give each role to another node with `polity transfer`, or empty them with --force",
@@ -280,8 +352,9 @@ class Drain:
                 return "still runs"
             standbys = self._standbys.setdefault(role, Standbys(role))
             if not standbys.is_one_ready(session, drained):
-                nodes = ", ".join(standbys.nodes[:3])
-                return f"waits for a sign of life from {nodes}" if nodes else "has no other standby"
+                return standbys.obstacle
+            if kind is Kind.SERVICE:
+                self._arrivals[role] = Arrival(role, tenure.term, standbys.nodes, standbys.reporting)
             del self._standbys[role]
             left_s = max(it.left_s for it in session.leases(role, deadline=soon()))
             move = _Move(tenure.term, Deadline(left_s + 2 * FIRST_LEASE_S))
@@ -313,6 +386,9 @@ class Drain:
         elif max(it.term for it in session.leases(role, deadline=soon())) <= move.term:
             if is_expected:
                 return leaving
+            if role in self._arrivals:
+                self._failure, self._returning = f"no standby has started {role}", role
+                return None
             raise StillWorking(
                 f"{role} was stopped on {self.node}, and no standby has started it",
                 hint=f"see `polity status`. Unless {self.node} is needed down, "
@@ -326,13 +402,13 @@ class Drain:
         out = {*drained_in(tenures), self.node}
         found = voter_list(session, deadline=soon())
         voters = [it for it in found.voters if it.enrolled]
-        rest = [it for it in voters if it.answers and it.node not in out]
+        rest = [it for it in voters if it.counts and it.node not in out]
         if all(it.node != self.node for it in voters) or found.electorate.is_quorum(
             {bytes.fromhex(it.voter) for it in rest}
         ):
             return None
         away = [
-            f"{it.node} {'is drained' if it.node in out else 'does not answer'}"
+            f"{it.node} {'is drained' if it.node in out else _absence(it)}"
             for it in voters
             if it.node != self.node and it not in rest
         ]
@@ -340,6 +416,10 @@ class Drain:
             f"{self.node} {state}: {', '.join(['the other voters are no quorum', *away])}",
             hint="bring the other voters back first, and undrain each once it is well",
         )
+
+
+def _absence(voter: VoterStatus) -> str:
+    return f"cannot write ({voter.disk_fault})" if voter.disk_fault else "does not answer"
 
 
 def undrain(session: Session, node: str | None, reason: str, deadline: Deadline) -> tuple[str, bool]:

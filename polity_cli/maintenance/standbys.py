@@ -9,6 +9,7 @@ from collections.abc import Collection
 from math import inf
 from time import monotonic
 
+from polity_cli.client.reports import read_reports, why_unfit
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import queue_of, waiting_nodes
@@ -30,7 +31,10 @@ class Standbys:
 
     def __init__(self, seat: str) -> None:
         self.nodes: list[str] = []
-        """The nodes in the latest queue that are alive and not drained."""
+        """The nodes in the latest queue that are alive, fit and not drained."""
+        self.unfit: dict[str, str] = {}
+        """What the reports of the other nodes have against them."""
+        self.reporting: set[str] = set()
         self._queues = dict.fromkeys((split_seat(seat)[0], seat))
         self._ends: dict[tuple[str, Place, bytes], tuple[float, float]] = {}
         """For each place and voter: when it was read, and when it would lapse at the latest."""
@@ -42,7 +46,7 @@ class Standbys:
         for role in self._queues:
             queue = queue_of(session, role, deadline=Deadline(ANSWER_S))
             places += [(role, it) for it in (queue.places if queue else ()) if it.node not in drained]
-        self.nodes = waiting_nodes((place for _, place in places), session.members())
+        self.nodes = self._fit(session, waiting_nodes((place for _, place in places), session.members()))
         watched = [(role, place) for role, place in places if place.node in self.nodes][:_WATCHED]
         if any(self._is_renewed(session, *it) for it in watched):
             return True
@@ -52,6 +56,25 @@ class Standbys:
                 _ask(session, role)
             self._asked_s = monotonic()
         return False
+
+    def _fit(self, session: Session, nodes: list[str]) -> list[str]:
+        self.unfit = {}
+        for node, report in read_reports(session, nodes, roles=self._queues, fresh_s=ANSWER_S).items():
+            if why := report.fault or max((why_unfit(report, it) for it in report.work), default=""):
+                self.unfit[node] = why
+            if any(it.is_running for it in report.work):
+                self.reporting.add(node)
+        return [node for node in nodes if node not in self.unfit]
+
+    @property
+    def obstacle(self) -> str:
+        """Why none is ready, as the end of a sentence about the role."""
+        if self.nodes:
+            return f"stays until {' or '.join(self.nodes[:_WATCHED])} confirms that it can take over"
+        causes = "; ".join(
+            f"{node} is unfit, because {why}" for node, why in [*self.unfit.items()][:_WATCHED]
+        )
+        return f"has no other standby{causes and f' ({causes})'}"
 
     def _is_renewed(self, session: Session, role: str, place: Place) -> bool:
         """Compare each voter with itself, because another voter may have missed an earlier renewal."""

@@ -35,13 +35,20 @@ def advice_on_voters(voter_list: VoterList) -> str:
     absent = [row for row in enrolled.values() if not row.answers]
     gone = [row.node for row in absent if row.status != "alive"]
     silent = [
-        row.node for row in absent if row.status == "alive" and row.node not in (*replaced, *rolled_back)
+        row.node
+        for row in absent
+        if row.status == "alive" and row.node not in (*replaced, *rolled_back, *voter_list.disk_faults)
     ]
     parts = []
     if voter_list.electorate.is_joint:
         parts.append("The electorate is changing: `polity voters sync` on any node completes the change.")
     if rolled_back:
         parts.append(f"{rollback_advice(rolled_back)}.")
+    parts += [
+        f"{node} cannot write, so its vote does not count: {fault}. Free or repair that disk, and keep the "
+        "ledger."
+        for node, fault in voter_list.disk_faults.items()
+    ]
     if copies:
         parts.append(
             f"{', '.join(copies)}: the ledger is a copy of another node's. Stop the voter there and move the "

@@ -5,11 +5,12 @@ Consensus decides the change (`consensus/reconfiguration.py`). Other nodes may c
 same time. A change under way is completed first, and the wish is then applied to the new electorate.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from polity_cli.client.electorate import newest_electorate, rolled_back_voters
 from polity_cli.client.reconfigure import reconfigure
+from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
 from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
 from polity_cli.consensus.enrolment import Wish, wish_of
@@ -21,6 +22,7 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.membership.change import blocked, change_in_doubt, error_of_change
 from polity_cli.system.clock import Deadline
+from polity_cli.wire.report import NodeReport
 
 
 class VoterStatus(NamedTuple):
@@ -28,7 +30,8 @@ class VoterStatus(NamedTuple):
 
     `status` is the node's status in Serf, or "unknown". `answers` is true if its voter answered just now.
     While the electorate changes, `joins` and `leaves` mark the voters that are added and removed. `set_back`
-    is true if the ledger was rolled back; the voter's answers then do not count.
+    is true if the ledger was rolled back; the voter's answers then do not count. `can_write` is None without
+    a report of the node, and `disk_fault` says why it is False.
     """
 
     node: str
@@ -39,6 +42,13 @@ class VoterStatus(NamedTuple):
     joins: bool = False
     leaves: bool = False
     set_back: bool = False
+    can_write: bool | None = None
+    disk_fault: str = ""
+
+    @property
+    def counts(self) -> bool:
+        """Whether a quorum can rely on this voter now."""
+        return self.enrolled and self.answers and not self.disk_fault
 
 
 class VoterList(NamedTuple):
@@ -56,9 +66,23 @@ class VoterList(NamedTuple):
 
     @property
     def spare(self) -> int:
-        """How many more voters answer than a quorum needs; negative if too few answer."""
-        present = {bytes.fromhex(row.voter) for row in self.voters if row.enrolled and row.answers}
+        """How many more voters answer and can write than a quorum needs; negative if too few do."""
+        present = {bytes.fromhex(row.voter) for row in self.voters if row.counts}
         return min(roll.count(present) - roll.q for roll in self.electorate.rolls)
+
+    @property
+    def disk_faults(self) -> dict[str, str]:
+        return {row.node: row.disk_fault for row in self.voters if row.disk_fault}
+
+    def with_reports(self, reports: Mapping[str, NodeReport]) -> "VoterList":
+        faults = {node: report.disk_fault for node, report in reports.items()}
+        rows = (
+            row._replace(can_write=not faults[row.node], disk_fault=faults[row.node])
+            if row.node in faults
+            else row
+            for row in self.voters
+        )
+        return self._replace(voters=tuple(rows))
 
 
 class Plan(NamedTuple):
@@ -89,6 +113,12 @@ class Changed(NamedTuple):
 
 
 def voter_list(session: Session, *, deadline: Deadline, awaited: Collection[str] = ()) -> VoterList:
+    """Like `answering_voters`, and whether each voter that answers can write."""
+    found = answering_voters(session, deadline=deadline, awaited=awaited)
+    return found.with_reports(read_reports(session, dict(found.present), roles=(), deadline=deadline))
+
+
+def answering_voters(session: Session, *, deadline: Deadline, awaited: Collection[str] = ()) -> VoterList:
     """The newest electorate, with the status of each voter's node and whether the voter answers.
 
     Waits longer for the answers of the nodes `awaited`.
@@ -132,6 +162,7 @@ def plan(wish: Wish, found: VoterList) -> Plan:
     electorate = found.electorate
     target = wish.applied_to(electorate.goal)
     present = {voter for node, voter in found.present if electorate.node_of(voter) in (None, node)}
+    present -= {bytes.fromhex(row.voter) for row in found.voters if row.disk_fault}
     now = set(electorate.current.voters)
     return Plan(
         electorate,
@@ -158,6 +189,10 @@ def wish_to_add(session: Session, nodes: Iterable[str], found: VoterList) -> Wis
                 f"{name} ({members[name].status}) does not answer as a voter",
                 hint="start its voter, which is the hook in Serf's configuration or `polity agent`, and set "
                 f"the tag {session.namespace}=voter; `polity doctor` on that node shows what is missing",
+            )
+        if fault := found.disk_faults.get(name):
+            raise Unfit(
+                f"{name} cannot write, so it cannot vote: {fault}", hint="free or repair that disk first"
             )
         same = [node for node, voter in found.present if voter == present[name] and node != name]
         elsewhere = found.electorate.node_of(present[name]) or next(iter(same), None)
@@ -196,7 +231,9 @@ def wish_to_replace(session: Session, old: str, new: str, found: VoterList) -> W
 def wish_to_sync(session: Session, found: VoterList, *, gone: Collection[str]) -> Wish:
     """The wish to enrol every member with the voters' tag that answers, and to remove the nodes `gone`."""
     members = session.members()
-    tagged = {node.name for node in members if node.votes and node.status == "alive"}
+    tagged = {
+        node.name for node in members if node.votes and node.status == "alive"
+    } - found.disk_faults.keys()
     mine = found.electorate
     answering = {
         node: voter for node, voter in found.present if node in tagged and mine.node_of(voter) in (None, node)
@@ -251,7 +288,7 @@ def carry_out(
 def _await_voters(session: Session, nodes: Collection[str], deadline: Deadline) -> VoterList:
     """Ask these nodes again, and go on while Serf shows a quorum alive and no quorum answers."""
     found = voter_list(session, deadline=deadline, awaited=nodes)
-    alive = sum(row.enrolled and row.status == "alive" for row in found.voters)
+    alive = sum(row.enrolled and row.status == "alive" and not row.disk_fault for row in found.voters)
     while found.spare < 0 and alive >= found.quorum and deadline.left_s() and not session.stop.is_set():
         again = voter_list(session, deadline=deadline, awaited=nodes)
         found = max(again, found, key=lambda each: each.spare)  # the deadline may have cut the last one short

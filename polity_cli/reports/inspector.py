@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
 from pathlib import Path
 
-from polity_cli.client.connect import OwnLedger
+from polity_cli.client.connect import OwnLedger, check_reload
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.errors import LedgerError, PolityError
@@ -23,6 +23,8 @@ from polity_cli.wire.report import NodeReport, WorkReport
 
 _LOOK_S = 10.0
 """How soon a standby with a full disk steps back, although nobody asks. A look writes nothing."""
+_SERF_LIMIT_S = 0.5
+"""A wrong address of Serf must not look like a disk that hangs."""
 _FULL_BYTES = 64 << 10
 """A vote takes several pages, and a run needs a file. A single write may still fit into the ledger's log."""
 
@@ -35,10 +37,11 @@ class Inspector:
         board: Board,
         settings: Settings,
         node: str,
-        load_settings: Callable[[], object],
+        load_settings: Callable[[], Settings],
         added: Callable[[], Iterable[WorkReport]] = tuple,
     ) -> None:
         self._board = board
+        self._settings = settings
         self._folder = settings.state_dir
         self._path = file_of(self._folder, settings.namespace, node, "report")
         self._ledger = OwnLedger(ledger_path(self._folder, settings.namespace, node), node, BUSY_TIMEOUT_S)
@@ -82,7 +85,7 @@ class Inspector:
     def _config_error(self) -> str:
         """The error itself may quote a secret of the file, so it stays on this node."""
         try:
-            self._load_settings()
+            check_reload(self._settings, self._load_settings(), "the agent", _SERF_LIMIT_S)
         except PolityError:
             return "polity cannot use its configuration file"
         return ""

@@ -1,5 +1,6 @@
 """A role that this node holds for a job: confirming it, recording the end of its command, giving it back."""
 
+from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
 from typing import NamedTuple
 
@@ -17,6 +18,7 @@ from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.voter.run_locks import RunLock
+from polity_cli.wire.report import Phase
 
 
 class HeldRole(NamedTuple):
@@ -31,6 +33,8 @@ class HeldRole(NamedTuple):
     lock: RunLock
     confirmed_s: float = 0.0
     """When a quorum last confirmed the tenure, by `boottime_s`. 0 until the command may start."""
+    on_phase: Callable[[Phase], object] = lambda phase: None
+    """Hears whether the work starts, is up or stops. It does not block."""
 
     def session(self, limit_s: float, stop: Stop) -> AbstractContextManager[Session]:
         """Borrow a session in which neither a Serf that hangs nor a lost message costs much of the grace."""

@@ -83,6 +83,11 @@ class Holder:
         return self._stopped_s < inf
 
     @property
+    def has_come_up(self) -> bool:
+        """Whether the work has started, and its health check has passed once."""
+        return self._started_s < inf and (self._job.health is None or self._has_passed_check)
+
+    @property
     def covered_until_s(self) -> float:
         """Until this time the next holder certainly waits."""
         return self.deadline_s + self._job.bounds.kill_grace_s

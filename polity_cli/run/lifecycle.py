@@ -31,6 +31,7 @@ from polity_cli.client.gate import Caller
 from polity_cli.client.seats import seat_name
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
+from polity_cli.config.failover import MAX_PRIORITY
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import (
@@ -58,6 +59,8 @@ from polity_cli.run.only_if import CheckFailed, check_fit
 from polity_cli.run.queue import own_address
 from polity_cli.run.reasons import NOT_STARTED
 from polity_cli.run.reload import LastGoodSettings
+from polity_cli.run.reporter import Reporter
+from polity_cli.run.slots.clocks import future_slot
 from polity_cli.run.slots.runs import is_too_old, not_run, refusal, too_old
 from polity_cli.run.takeover import first_lease_s
 from polity_cli.run.unfit import UnfitStandby
@@ -67,9 +70,11 @@ from polity_cli.system.clock import Deadline, backoff_s, boottime_s
 from polity_cli.system.forks import no_fork
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.voter.run_locks import RunLock, has_runner, lock_run, term_of_block
+from polity_cli.wire.report import Phase
 
 _POLL_S, _LONGEST_POLL_S = 0.02, 1.0
 """Nothing announces the end of an earlier run. Most end at once, and hooks bear one query a second."""
+_SIGNALLED = 128
 _SHORTAGES = (OSError, MemoryError)
 """Raised when open files or memory run out. Such an error must not hide the command's exit code."""
 
@@ -118,6 +123,15 @@ class Ended(NamedTuple):
         return bool(self.code or self.lost or self.unhealthy)
 
     @property
+    def own_failure(self) -> str:
+        """Why the work has failed by itself, in full; "" if it has not, or was only stopped."""
+        if self.unhealthy or self.lost or self.stopped_by or self.timed_out_s:
+            return self.unhealthy
+        if self.unstarted:
+            return self.unstarted if self.code < _SIGNALLED else ""
+        return self.reason if self.code or self.has_detached else ""
+
+    @property
     def own_code(self) -> int | None:
         """The exit code if the command ended by itself or timed out; otherwise None."""
         cause, code = reasons.ending_of(self.reason)
@@ -145,7 +159,7 @@ class Run:
     """One run of a job. `load_settings` renews the settings of `client` for each attempt (`reload.py`).
 
     `held` is the role once it is won. `has_started` says whether the run has reached step 5, and `given_back`
-    whether it has given the role back.
+    whether it has given the role back. A `reporter` of the caller's outlasts the run.
     """
 
     def __init__(
@@ -155,6 +169,7 @@ class Run:
         client: Client,
         frontend: Frontend,
         load_settings: Callable[[], Settings] | None = None,
+        reporter: Reporter | None = None,
     ) -> None:
         self.job = job
         self.node = ""
@@ -175,6 +190,8 @@ class Run:
         self._candidacy = Candidacy(frontend)
         self._waiter = Waiter(job, client, frontend)
         self._unfit = UnfitStandby(frontend)
+        self._reporter = reporter or Reporter(client, job)
+        self._owns_reporter = reporter is None
         self._drain = DrainWatch()
         self._is_cleared = False
         """Whether a quorum has said, since the role was won, that no drain and no pause is in the way."""
@@ -204,6 +221,7 @@ class Run:
         ended = self._work.run(held)
         self.release(held, ended)
         self._work.close()
+        self._stop_reporting()
         return ended
 
     def acquire(self) -> HeldRole:
@@ -242,6 +260,14 @@ class Run:
 
     def close(self) -> None:
         """Unlock the role, in a process that lives on after the work."""
+        self._close_lock()
+        self._stop_reporting()
+
+    def _stop_reporting(self) -> None:
+        if self._owns_reporter:
+            self._reporter.close()
+
+    def _close_lock(self) -> None:
         if self.lock is not None:
             with no_fork():
                 self.lock.close()
@@ -250,6 +276,7 @@ class Run:
         """Close a child's copies of the run's descriptors after a fork."""
         if self.lock is not None:
             self.lock.close_inherited()
+        self._reporter.close_inherited()
         self._waiter.close()
 
     def _give_back_unused(self) -> None:
@@ -258,6 +285,7 @@ class Run:
 
     def release(self, held: HeldRole, ended: Ended) -> None:
         """Take step 6, or keep the role if the job asks for that."""
+        self._reporter.on_end(ended.own_failure, has_succeeded=ended.own_code == 0)
         if ended.may_run_on:
             held.note_survivors()
         if self.job.keep and not (ended.unstarted or ended.lost or ended.unhealthy):
@@ -314,6 +342,7 @@ class Run:
         self.job = self.job._replace(role=self._role, seat=1)
         if not self._waiter.is_following:
             self._role = self._resolve_name(session)
+        self._reporter.connect(session, self._role)
         if is_too_old(self.job):
             raise self._refusal(session) or too_old(self.job)
         policy = settings.failover_of(self._role)
@@ -323,9 +352,15 @@ class Run:
             deadline = Deadline(self._waiter.limited(self.job.query_timeout_s))
             self._check_undrained(session, deadline, must_ask=self._waiter.is_asked)
 
+        # A node that may fail to start goes last, but it is better than no node.
+        priority = (policy.priority if policy else 0) + (MAX_PRIORITY + 1) * self._reporter.is_unfit
         try:
-            seat = self._waiter.choose_seat(session, self.job, policy.priority if policy else 0, is_fit)
+            seat = self._waiter.choose_seat(session, self.job, priority, is_fit)
         except NotFit as error:
+            if isinstance(error, CheckFailed):
+                self._reporter.tell(Phase.UNFIT, error.why)
+            else:
+                self._reporter.tell(Phase.STANDBY)
             self._waiter.leave_queue(session)
             if not self._stop.is_set():
                 why = error.why if isinstance(error, CheckFailed) else reasons.DRAINED
@@ -334,6 +369,7 @@ class Run:
             if self.job.slot and self.job.wait and (used := self._refusal(session)):
                 raise used from None
             raise
+        self._reporter.tell(Phase.STANDBY)
         self._unfit.withdraw(session)
         if seat:
             self.job = self.job._replace(role=seat_name(self._role, seat), seat=seat)
@@ -358,7 +394,7 @@ class Run:
         """Leave the lock to other runs on this node, unless this run has the role."""
         self._work.dismiss()  # it shares the lock, and would take memory for as long as this run stands by
         if self.held is None and self.lock is not None:
-            self.close()
+            self._close_lock()
             self.lock = None
 
     def _may_retry(self, error: PolityError) -> bool:
@@ -438,7 +474,16 @@ class Run:
         if tenure is None:
             return None
         self._resolve_name(session, holder=session.node)  # of two stored forms, the election chooses one
-        self.held = HeldRole(self.job, self._client, session.node, tenure, session.electorate(), lock)
+        self.held = HeldRole(
+            self.job,
+            self._client,
+            session.node,
+            tenure,
+            session.electorate(),
+            lock,
+            on_phase=self._reporter.tell,
+        )
+        self._reporter.tell(Phase.STARTING, seat=self.job.role, term=tenure.term)
         self._earlier_until_s, self.given_back, self._is_cleared = 0.0, False, False
         # Write after setting `held`: if the disk is full, `execute` then gives the role back.
         lock.write(self.job.role, tenure.term)
@@ -485,6 +530,12 @@ class Run:
             self._give_back(held, reason, released=self.is_free or held.tenure.released, spares_slot=True)
             self.held = None
             raise
+        limit = Deadline(min(ANSWER_S, first_lease_s(self.job.bounds) / 4))
+        if self.job.is_cron_slot and (early := future_slot(session, self.job, limit)):
+            self._reporter.on_failed_start(
+                f"its clock was far ahead, and named the slot {self.job.plain_slot}"
+            )
+            raise early
         self._is_cleared = True
 
     def _wait_for_earlier_commands(self, session: Session, held: HeldRole) -> bool:

@@ -32,6 +32,7 @@ from polity_cli.system.log import logger
 from polity_cli.system.signals import STOP_SIGNALS
 from polity_cli.system.timers import Alarm
 from polity_cli.voter.run_locks import RunLock
+from polity_cli.wire.report import Phase
 
 ROLE_LOST = 122
 """The exit code of a run that has lost its role."""
@@ -180,6 +181,10 @@ class Runner:
         is_new_loss = bool(holder.lost) and self._order("stop")
         if order is not Order.GO_ON:
             self._stop_checks()
+        if holder.is_stopping or self._stopped_by:
+            self._held.on_phase(Phase.STOPPING)
+        elif holder.has_come_up:
+            self._held.on_phase(Phase.UP)
         log_notices(holder)
         if is_new_loss:
             self._report_loss()

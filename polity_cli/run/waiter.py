@@ -143,6 +143,10 @@ class Waiter:
         if self._seats is None:
             check_fit()
             self._job, self._seats = job, Seats(session, job)
+        if self._place is not None and self._place.place.priority != priority and not self._failures:
+            self._place.leave(session)
+            self._place.close()
+            self._join_queue(session, self._seats, priority)
         if not self._backs_off(session, self._seats) and (
             seat := self._look(session, self._seats, priority, check_fit)
         ):

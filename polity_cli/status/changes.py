@@ -6,7 +6,7 @@ tenure. Each update asks about a few roles, and leaves the rest to later updates
 """
 
 import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from heapq import nlargest
 from itertools import islice
@@ -66,7 +66,8 @@ class RecentChanges:
     asks the voters only about slots and services.
     """
 
-    def __init__(self, *, is_once: bool = False) -> None:
+    def __init__(self, *, is_once: bool = False, now: Callable[[], float] = time) -> None:
+        self._now = now
         self._is_once = is_once
         self._tenures: dict[str, Tenure] = {}
         self._to_ask: dict[str, Tenure] = {}
@@ -90,7 +91,7 @@ class RecentChanges:
         return self._logs.get(role, ())
 
     def runs(self, role: str) -> Sequence[SlotRun]:
-        """Return the commands of a role's latest slots, newest first."""
+        """Return the commands of a role's latest slots, newest first, and back to its last success."""
         return self._slots.get(role, ())
 
     def newest(self) -> list[HolderChange]:
@@ -100,7 +101,7 @@ class RecentChanges:
     def slots(self) -> list[tuple[str, SlotRun]]:
         """Return the latest slots with their roles, newest first. Each role's latest slot is included."""
         latest = [(role, runs[0]) for role, runs in self._slots.items()]
-        others = [(role, run) for role, runs in self._slots.items() for run in runs[1:]]
+        others = [(role, run) for role, runs in self._slots.items() for run in runs[1:SLOTS_OF_ROLE]]
         found = latest + nlargest(MAX_SLOTS - len(latest), others, key=_start_time)
         return sorted(found, key=_start_time, reverse=True)
 
@@ -140,9 +141,9 @@ class RecentChanges:
             is_needed = role in self._services or (tenure.slot and tenure.exit_code != 0)
             if is_needed or _is_maintenance(role, tenure) or not self._is_once:
                 self._to_ask[role] = tenure
-        elif tenure.slot and not had_slot and self._slots[role][0].is_in_doubt:
+        elif tenure.slot and not had_slot and _is_end_in_doubt(self._slots[role]):
             self._to_ask[role] = tenure
-        elif _lacks_reason(known[0]):
+        elif _lacks_reason(known[0], self._now()):
             # This reason records how the command exited.
             is_end = tenure.is_vacant and (tenure.slot or role in self._services)
             if is_end or _is_maintenance(role, tenure):
@@ -170,6 +171,10 @@ class RecentChanges:
             elif len(log) == _TENURES and tenure.slot and self._slots[role][0].fate is Fate.UNKNOWN:
                 with suppress(NoQuorum):  # a long log may take hooks too long, now as in the next update
                     self._store(role, tenure, read_log(session, role, tenure, 1, deadline=self._answer_by()))
+            elif len(log) == _TENURES and session.has_agent and _only_fails(self.runs(role)):
+                with suppress(NoQuorum):
+                    log = read_log(session, role, tenure, 1, deadline=self._answer_by(), counts=_is_success)
+                    self._store(role, tenure, log)
 
     def _check_leases(self, session: Session, running: Collection[str]) -> None:
         """Find the commands whose nodes have died, which changes no tenure."""
@@ -203,7 +208,8 @@ class RecentChanges:
         """Store the latest runs of a role. An earlier log may have known better how a command ended."""
         earlier = {run.recorded: run for run in self._slots.pop(role, ()) if run.ended_at is not None}
         if runs:
-            latest = runs[:SLOTS_OF_ROLE]
+            success = next((at for at, run in enumerate(runs) if _is_success(run)), len(runs))
+            latest = runs[: max(SLOTS_OF_ROLE, success + 1)]
             known = (earlier.get(run.recorded, run) if run.is_in_doubt else run for run in latest)
             self._slots[role] = [run.settled_by(self._tenures[role]) for run in known]
 
@@ -223,18 +229,36 @@ def _is_maintenance(role: str, tenure: Tenure) -> bool:
 def _own_log(session: Session, role: str, tenure: Tenure) -> list[HistoryEntry]:
     """Return the log of a role from this node's ledger, back to the latest slots if the role has any."""
     rows = own_voter.history(session, role, _ROWS)
-    if tenure.slot and len(rows) == _ROWS and sum(bool(row.slot) for row in rows) < SLOTS_OF_ROLE:
-        rows = own_voter.history(session, role, _ALL_ROWS)
-    return merged([rows], tenure)
+    log = merged([rows], tenure)
+    if (
+        tenure.slot
+        and len(rows) == _ROWS
+        and (sum(bool(row.slot) for row in rows) < SLOTS_OF_ROLE or _only_fails(slot_runs(log)))
+    ):
+        return merged([own_voter.history(session, role, _ALL_ROWS)], tenure)
+    return log
+
+
+def _is_end_in_doubt(runs: Sequence[SlotRun]) -> bool:
+    """While an attempt runs, the verdict rests on the attempt before."""
+    return next((run.is_in_doubt for run in runs if run.fate is not Fate.RUNNING), False)
+
+
+def _is_success(run: SlotRun) -> bool:
+    return run.exit_code == 0
+
+
+def _only_fails(runs: Sequence[SlotRun]) -> bool:
+    return bool(runs) and not any(map(_is_success, runs))
 
 
 def _start_time(role_and_run: tuple[str, SlotRun]) -> int:
     return role_and_run[1].begun_at or 0
 
 
-def _lacks_reason(entry: HistoryEntry) -> bool:
+def _lacks_reason(entry: HistoryEntry, now: float) -> bool:
     """Return whether a recent tenure has no reason here, perhaps because this voter only saw it announced."""
-    return not entry.reason and entry.at > time() - DAY_S
+    return not entry.reason and entry.at > now - DAY_S
 
 
 def _changes(role: str, log: Sequence[HistoryEntry]) -> Iterator[HolderChange]:

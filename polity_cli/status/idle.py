@@ -4,7 +4,7 @@ A role that `polity elect` or `--keep` has filled needs no run, so it is idle on
 a role idle whose new holder still waits for the earlier command.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from itertools import zip_longest
 from time import sleep, time
@@ -41,7 +41,8 @@ class _Origin(NamedTuple):
 class IdleRoles:
     """Keeps track of the idle roles. A role whose lease runs in this node's ledger costs no query."""
 
-    def __init__(self) -> None:
+    def __init__(self, now: Callable[[], float] = time) -> None:
+        self._now = now
         self._idle: dict[tuple[str, Tenure], str] = {}
         self._services: Collection[str] = ()
         self._running: Collection[str] = ()
@@ -123,7 +124,7 @@ class IdleRoles:
             is_over = lease_is_over(tenure, leases) or (role in self._services and not may_run)
             return LEASE_OVER if is_over else None
         origin = self._origin(session, role, tenure, deadline)
-        if time() < origin.at + _START_S:
+        if abs(self._now() - origin.at) < _START_S:
             return None
         if tenure.is_leased:
             return None if may_run else NO_RUN

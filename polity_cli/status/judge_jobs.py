@@ -1,68 +1,45 @@
-"""The part of `judge.py` for roles with slots."""
+"""The part of `judge.py` for roles with slots. A job is well when it has succeeded, not when it runs."""
 
-from contextlib import suppress
-from datetime import datetime
-from functools import lru_cache
-from typing import NamedTuple
+from collections.abc import Iterator, Sequence
+from itertools import takewhile
 
 from polity_cli.client.explain import recall_words
+from polity_cli.client.reports import clear_words
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.slot import is_after
-from polity_cli.errors import BadInput
 from polity_cli.run.reasons import Cause, ending_of
-from polity_cli.run.slots.cron import next_slot, slot_of, zone_named
-from polity_cli.run.slots.runs import MAY_TAKE_S, Fate, SlotRun, pause_of
+from polity_cli.run.slots.attempts import split_attempt
+from polity_cli.run.slots.runs import MAY_TAKE_S, Fate, SlotRun, pause_of, slot_time
+from polity_cli.status.schedules import Schedule, judge_schedules, schedules_of
 from polity_cli.status.work import Level, Problem, RoleFacts, ScheduledJob
+from polity_cli.system.clock import utc
+from polity_cli.wire.report import Origin
 
-
-class _Times(NamedTuple):
-    """The slots of a cron line: the latest whose command must have started, the latest, and the next."""
-
-    due: str
-    latest: str
-    next: str
+_FAILURES = "failed", "cut_off"
 
 
 def judge_job(facts: RoleFacts, now_s: float) -> tuple[ScheduledJob, list[Problem]]:
-    role, use, seat = facts.role, facts.use, facts.seats[0]
-    line, zone = (use.line, use.zone) if use else ("", "")
-    times = _times_of(line, zone, int(now_s // 60)) if line else None
+    seat, schedules = facts.seats[0], schedules_of(facts, now_s)
     last = seat.runs[0] if seat.runs else None
-    state, text = _state_of(last, is_recorded=use is not None), ""
-    hint = f"`polity slots {shell_word(role)}` lists its latest runs"
-    if last is not None and state in ("failed", "cut_off"):
-        text = (
-            f"{role}, in the slot {last.slot}{f' on {last.node}' if last.node else ''}, {last.how_it_ended}"
-        )
-        hint += ". To repeat this one, type its line with --rerun" * (use is not None)
+    ended = (run for run in seat.runs if run.fate is not Fate.RUNNING)
+    failures = list(takewhile(lambda run: _state_of(facts, run) in _FAILURES, ended))
+    state, problems = _state_of(facts, last), [_failed(facts, failures)] if failures else []
+    upcoming = min((it.times.next for it in schedules if it.times), default=None)
     if seat.tenure.is_paused:  # the pause itself may have cut the command off
-        problems = [Problem(Level.ERROR, state, role, text, hint)] if state == "failed" else []
-        return ScheduledJob(role, "paused", line or None, zone or None, last, None), problems
-    if last is not None and state == "running" and times and is_after(times.latest, last.slot):
-        state = "overrun"
-        text = f"{role} still runs on {last.node} for the slot {last.slot}, and {times.latest} is due"
-        hint = (
-            f"look at the command on {last.node}; if it hangs, stop it there. "
-            "`polity run --max-runtime` limits a command"
-        )
-    elif times and is_after(times.due, seat.tenure.slot) and not pause_of(times.due, seat.log):
-        state = "missed"
-        before = f"; the last was {seat.tenure.slot}" if seat.tenure.slot else ""
-        text = f"{role} has missed the slot {times.due} of '{line}'{before}"
-        hint = "check the crontabs and cron's mail. `polity forget` retires a role"
-        if seat.tenure.is_of_a_run and not seat.idle:
-            hint = f"another command works under the role on {seat.tenure.holder}"
-        elif not seat.tenure.is_vacant:
-            hint = f"{seat.tenure.holder} holds the role. If no command runs there: "
-            hint += f"`{recall_words(seat.name, seat.tenure)}`"
-    job = ScheduledJob(role, state, line or None, zone or None, last, times and times.next)
-    return job, [Problem(Level.ERROR, state, role, text, hint)] if text else []
+        state, upcoming, problems = "paused", None, [it for it in problems if it.kind == "failed"]
+    elif late := next(_late(facts, schedules, now_s), None):
+        state, problems = "overrun" if late.kind == "overrun" else "missed", [late]
+    line, zone = schedules[0][:2] if schedules else ("", "")
+    job = ScheduledJob(facts.role, state, line or None, zone or None, last, upcoming)
+    job.failures, job.last_success = len(failures), _last_success(facts, now_s)
+    job.nodes = sorted({it.node for schedule in schedules for it in schedule.nodes})
+    return job, [*problems, *judge_schedules(facts, schedules, now_s), *_lack_of_nodes(facts, job.nodes)]
 
 
-def _state_of(run: SlotRun | None, *, is_recorded: bool) -> str:
+def _state_of(facts: RoleFacts, run: SlotRun | None) -> str:
     """Without a record, a recall may be the usual end: the library's `elect(slot=)` has no other."""
     if run is None or (
-        run.fate is Fate.CUT_OFF and not is_recorded and ending_of(run.reason).cause is Cause.OTHER
+        run.fate is Fate.CUT_OFF and not facts.use and ending_of(run.reason).cause is Cause.OTHER
     ):
         return "unknown"
     if run.fate is Fate.ENDED:
@@ -70,11 +47,86 @@ def _state_of(run: SlotRun | None, *, is_recorded: bool) -> str:
     return str(run.fate.value)
 
 
-@lru_cache(maxsize=1024)
-def _times_of(line: str, zone_name: str, minute: int) -> _Times | None:
-    """None if this node cannot read the line or lacks the zone. Many jobs share a line."""
-    if (zone := zone_named(zone_name)) is not None:
-        with suppress(BadInput):
-            now, earlier = (datetime.fromtimestamp(60 * minute - ago_s, zone) for ago_s in (0, MAY_TAKE_S))
-            return _Times(slot_of(line, earlier), slot_of(line, now), next_slot(line, now))
-    return None
+def _last_success(facts: RoleFacts, now_s: float) -> str | None:
+    """The voters' logs are short, but the node that has succeeded still knows."""
+    logged = next((run.ended_at or run.begun_at for run in facts.seats[0].runs if run.exit_code == 0), None)
+    reported = (it.work.succeeded_at for it in facts.reported if it.work.succeeded_at <= now_s + MAY_TAKE_S)
+    return utc(at) if (at := logged or max(reported, default=0)) else None
+
+
+def _failed(facts: RoleFacts, failures: Sequence[SlotRun]) -> Problem:
+    run, word = failures[0], shell_word(facts.role)
+    text = f"{facts.role}, in the slot {run.slot}{f' on {run.node}' if run.node else ''}, {run.how_it_ended}"
+    if failures[1:]:
+        text += f"; {len(failures)} attempts in a row have failed"
+    if facts.origin == Origin.TIMER:
+        hint, again = f"`polity job logs {word}` shows its output", ". To repeat it, use `polity job run`"
+    else:
+        hint, again = (
+            f"`polity slots {word}` lists its latest runs",
+            ". To repeat this one, type its line with --rerun",
+        )
+    if run != facts.seats[0].runs[0]:
+        again = ". A new attempt is running, and its success clears this"
+    return Problem(Level.ERROR, _state_of(facts, run), facts.role, text, hint + again * bool(facts.use))
+
+
+def _late(facts: RoleFacts, schedules: Sequence[Schedule], now_s: float) -> Iterator[Problem]:
+    role, seat = facts.role, facts.seats[0]
+    used = split_attempt(seat.tenure.slot)[0]
+    if schedules and (slot_time(used) or 0) > now_s + 2 * MAY_TAKE_S:
+        text = f"{role} cannot run until after {used}, because a node with a wrong clock has used that slot"
+        hint = (
+            "a slot is never used twice, so it cannot be taken back. Correct the clock, give the job a new "
+            f"role on all nodes, and then retire {role} with {_retire(facts)}"
+        )
+        yield Problem(Level.ERROR, "future_slot", role, text, hint)
+    running = next((run for run in seat.runs[:1] if run.fate is Fate.RUNNING), None)
+    for schedule in schedules:
+        if schedule.times is None:
+            continue
+        due, latest, _ = schedule.times
+        if running and is_after(latest, running.slot) and schedule.expects(latest):
+            text = f"{role} still runs on {running.node} for the slot {running.slot}, and {latest} is due"
+            hint = f"look at the command on {running.node}; if it hangs, stop it there. "
+            hint += "--max-runtime limits a command"
+            yield Problem(Level.ERROR, "overrun", role, text, hint)
+        elif is_after(due, seat.tenure.slot) and schedule.expects(due) and not pause_of(due, seat.log):
+            before = f"; the last was {seat.tenure.slot}" if seat.tenure.slot else ""
+            text = f"{role} has missed the slot {due} of '{schedule.line}'{before}"
+            yield Problem(Level.ERROR, "missed", role, text, _why_missed(facts))
+
+
+def _why_missed(facts: RoleFacts) -> str:
+    seat = facts.seats[0]
+    if seat.tenure.is_of_a_run and not seat.idle:
+        return f"another command works under the role on {seat.tenure.holder}"
+    if not seat.tenure.is_vacant:
+        recall = recall_words(seat.name, seat.tenure)
+        return f"{seat.tenure.holder} holds the role. If no command runs there: `{recall}`"
+    is_added = facts.origin == Origin.TIMER
+    where = "`journalctl -u 'polity-job*'` on its nodes" if is_added else "the crontabs and cron's mail"
+    return f"check {where}. {_retire(facts)} retires a role"
+
+
+def _retire(facts: RoleFacts) -> str:
+    return "`polity job remove`" if facts.origin == Origin.TIMER else "`polity forget`"
+
+
+def _lack_of_nodes(facts: RoleFacts, nodes: Sequence[str]) -> Iterator[Problem]:
+    """Only `polity job add` shows that a node lacks a job: a line in a crontab may not have run yet."""
+    role, found = facts.role, [it for it in facts.reported if it.node in nodes]
+    for node, work, *_ in found:
+        if work.failure:
+            text = f"{node} cannot run {role}: {work.failure}"
+            hint = f"correct that on {node}. If this stays: `{clear_words(role, node)}`"
+            yield Problem(Level.WARNING, "unfit", role, text, hint, node)
+    fit = [it.node for it in found if not (it.why_unfit or it.is_drained)]
+    if facts.origin == Origin.TIMER and len(fit) < 2 and not facts.may_be_elsewhere:
+        text = (
+            f"only {fit[0]} can run {role}, so the job stops if that node fails"
+            if fit
+            else f"no node can run {role}"
+        )
+        hint = "bring its other nodes back, or give the same `polity job add` on another node"
+        yield Problem(Level.WARNING, "one_node", role, text, hint)

@@ -16,12 +16,13 @@ from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, TwoPolities
-from polity_cli.membership.advice import summary
-from polity_cli.membership.voters import voter_list
-from polity_cli.status.judge import Voters, judge
+from polity_cli.membership.advice import advice_on_voters, summary
+from polity_cli.membership.voters import VoterList, answering_voters
+from polity_cli.status.judge_nodes import Voters
 from polity_cli.status.survey import Survey
 from polity_cli.status.work import RoleFacts, Work
 from polity_cli.system.clock import Deadline, utc
+from polity_cli.wire.report import NodeReport
 
 _MIN_CACHE_S = 2.0
 """Bounds the load on the voters, and is short enough for a person who watches the page."""
@@ -87,21 +88,21 @@ class Status:
     def _ask(self) -> View:
         """Ask the voters. Without a quorum, report the roles that a quorum last confirmed."""
         error: PolityError | None = None
-        electorate: dict[str, Any] | None = None
-        work = None
+        found = work = None
         try:
             with self._client.session(limit_s=_SERF_S) as session:
                 self._node = session.node
                 try:
-                    electorate = summary(voter_list(session, deadline=Deadline(_VOTERS_S)))
+                    found = answering_voters(session, deadline=Deadline(_VOTERS_S))
                 except TwoPolities as failure:  # this node's own polity may still report its roles
                     error = failure
-                self._nodes = _nodes(session, electorate)
-                self._read_roles(session, has_quorum=bool(electorate and electorate["has_quorum"]))
-                voters = electorate and Voters(
-                    electorate["population"], electorate["may_fail"], electorate["hint"]
-                )
-                work = judge(self._facts, time(), voters or None, self._survey.marks)
+                self._survey.reports = {}
+                try:
+                    self._read_roles(session, found)
+                finally:
+                    found = found and found.with_reports(self._survey.reports)
+                    self._nodes = _nodes(session, found, self._survey.reports)
+                work = self._survey.judge(self._facts, _voters(found) if found else None)
         except PolityError as failure:
             error = error or failure
         changes = self._survey.changes
@@ -113,7 +114,7 @@ class Status:
             "is_unfounded": isinstance(error, NotFounded),
             "asked": utc(int(time())),
             "confirmed": None if self._confirmed_at is None else utc(self._confirmed_at),
-            "electorate": electorate,
+            "electorate": found and summary(found),
             "work": work and work.data(),
             "nodes": self._nodes,
             "addresses": self._addresses,
@@ -123,7 +124,7 @@ class Status:
         }
         return View(data, json.dumps(data, separators=(",", ":")).encode(), work, error)
 
-    def _read_roles(self, session: Session, *, has_quorum: bool) -> None:
+    def _read_roles(self, session: Session, found: VoterList | None) -> None:
         """Ask a quorum who holds what. Raises NoQuorum.
 
         If no quorum has answered since this process started, fall back on the tenures in this node's ledger.
@@ -133,13 +134,18 @@ class Status:
             self._polity, self._confirmed_at = polity, None
             self._roles, self._survey = [], Survey(is_once=self._is_once)
         long_timeout_s = _ONCE_ROLES_S if self._is_once else _MANY_ROLES_S
+        has_quorum = found is not None and found.spare >= 0
         try:
             tenures = session.holders(deadline=Deadline(long_timeout_s if has_quorum else _ROLES_S))
         except NoQuorum:
+            self._survey.ask_nodes(session)
             if self._confirmed_at is None:
                 self._update_roles(session, own_voter.tenures(session))
             raise
         self._confirmed_at = int(time())
+        self._survey.ask_nodes(session)
+        if found and any(row.node == session.node and not row.answers for row in found.voters):
+            session.ignore_ledger()
         self._update_roles(session, tenures)
 
     def _update_roles(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
@@ -175,11 +181,27 @@ class Status:
             )
 
 
-def _nodes(session: Session, electorate: dict[str, Any] | None) -> list[dict[str, object]]:
+def _voters(found: VoterList) -> Voters:
+    unwritable = tuple(row.node for row in found.voters if row.enrolled and row.disk_fault)
+    return Voters(found.population, found.spare, advice_on_voters(found), unwritable)
+
+
+def _nodes(
+    session: Session, found: VoterList | None, reports: Mapping[str, NodeReport]
+) -> list[dict[str, object]]:
     """Serf's members, and the voters that Serf does not know. A node that has left counts only as a voter."""
-    voters = {row["node"] for row in electorate["voters"] if row["enrolled"]} if electorate else set()
+    voters = {row.node for row in found.voters if row.enrolled} if found else set()
     known = {
         node.name: node.status for node in session.members() if node.status != "left" or node.name in voters
     }
     statuses = dict.fromkeys(voters, "unknown") | known
-    return [{"node": node, "status": statuses[node], "is_voter": node in voters} for node in sorted(statuses)]
+    return [
+        {
+            "node": node,
+            "status": statuses[node],
+            "is_voter": node in voters,
+            "has_report": node in reports,
+            "version": reports[node].version if node in reports else None,
+        }
+        for node in sorted(statuses)
+    ]

@@ -1,9 +1,12 @@
-"""Gathers the facts about the roles that `judge.py` needs, mostly from this node's ledger."""
+"""Gathers the facts that `judge.py` needs, from this node's ledger and the nodes' reports."""
 
+import os
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Mapping
+from time import monotonic, time
 
 from polity_cli.client.explain import gone_word
+from polity_cli.client.reports import NOW_S, alive_nodes, cluster_time, read_reports
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import unfit_by_role, waiting_by_role
@@ -12,16 +15,21 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind, uses_in
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import NoQuorum
-from polity_cli.run.reasons import DRAINED
+from polity_cli.run.reasons import DRAINED, STILL_HERE
 from polity_cli.run.work_lock import node_with_work
 from polity_cli.status.changes import RecentChanges
 from polity_cli.status.idle import IdleRoles
+from polity_cli.status.judge import judge
+from polity_cli.status.judge_nodes import CLOCK_OFF_S, Voters
 from polity_cli.status.leases import Leases, read_leases
-from polity_cli.status.work import RoleFacts, SeatFacts
+from polity_cli.status.work import RoleFacts, SeatFacts, Work
 from polity_cli.system.clock import Deadline
+from polity_cli.wire.report import NodeReport
 
 _QUEUES_S, _IDLE_S = 1.0, 1.5
 """Short, because these steps share the time of a scrape with the list of roles."""
+_WATCHED_FRESH_S = 8.0
+"""Each inspection is a write on each node. A disk that hangs still shows within 15 s."""
 _ONCE_S = 10.0
 """No scrape waits for a command, and no later read can finish its work."""
 
@@ -30,18 +38,44 @@ class Survey:
     """Remembers what it has read, for the next `update`. For `is_once`, see `RecentChanges`.
 
     `waiting` has the nodes that stand by, by the name of each seat whose queue is known. `marks` has the
-    drained nodes.
+    drained nodes. `reports` are those of the latest `ask_nodes`, and `silent` the living nodes without one.
     """
 
     def __init__(self, *, is_once: bool) -> None:
         self._is_once = is_once
-        self._idle = IdleRoles()
-        self.changes = RecentChanges(is_once=is_once)
+        self._idle = IdleRoles(self._now)
+        self.changes = RecentChanges(is_once=is_once, now=self._now)
         self.waiting: Mapping[str, list[str]] = {}
         self.marks: Mapping[str, SeatFacts] = {}
+        self.reports: Mapping[str, NodeReport] = {}
+        self.silent: Collection[str] = ()
+        self._asked_at, self._asked_s = time(), monotonic()
+
+    def _now(self) -> float:
+        """The Unix time by the voters' clocks."""
+        return self._asked_at + monotonic() - self._asked_s
+
+    def ask_nodes(self, session: Session) -> None:
+        """Read the reports. Do that after the registers, so that no report is older than its node's term."""
+        alive = alive_nodes(session)
+        self.reports = read_reports(session, alive, fresh_s=NOW_S if self._is_once else _WATCHED_FRESH_S)
+        self.silent = set(alive) - self.reports.keys()
+        voters = {it.node for it in session.electorate().voters}
+        self._asked_at, self._asked_s = cluster_time(self.reports, voters), monotonic()
+
+    def _is_ledger_misleading(self, session: Session) -> bool:
+        """Whether this node's ledger may show leases that are over, or has the times of a wrong clock."""
+        if (own := self.reports.get(session.node)) is None:
+            return not session.has_agent and os.path.exists(session.file_of("socket"))
+        return bool(own.disk_fault) or abs(own.clock_at - self._asked_at) > CLOCK_OFF_S
+
+    def judge(self, facts: Iterable[RoleFacts], voters: Voters | None = None) -> Work:
+        return judge(facts, self._asked_at, voters, self.marks, self.reports, self.silent)
 
     def update(self, session: Session, listed: Mapping[str, Tenure], *, may_ask: bool) -> list[RoleFacts]:
         """`listed` includes the records of uses. Without `may_ask`, only the ledger is read."""
+        if may_ask and self._is_ledger_misleading(session):
+            session.ignore_ledger()
         uses = uses_in(listed)
         tenures, drained = roles_in(listed), drained_in(listed)
         role_of = {name: base if (base := split_seat(name)[0]) in uses else name for name in tenures}
@@ -89,10 +123,13 @@ class Survey:
         for role, found in seats.items():
             notes = unfit.get(role, {})
             ready = {*queued.get(role, ()), *(node for node, why in notes.items() if why == DRAINED)}
-            failures = {node: why for node, why in notes.items() if why != DRAINED}
+            strays = [node for node, why in notes.items() if why.startswith(STILL_HERE)]
+            failures = {node: why.removeprefix(STILL_HERE) for node, why in notes.items() if why != DRAINED}
             standbys = self.waiting.get(role)
             facts.append(
-                RoleFacts(role, uses.get(role), found, standbys, failures, sorted(ready & drained.keys()))
+                RoleFacts(
+                    role, uses.get(role), found, standbys, failures, sorted(ready & drained.keys()), strays
+                )
             )
         return facts
 

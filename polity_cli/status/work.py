@@ -1,13 +1,32 @@
 """What is known about the work of the roles, and what `judge.py` makes of it. docs/json.md has the keys."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from enum import StrEnum
-from typing import NamedTuple
+from typing import NamedTuple, Self
 
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import RoleUse
 from polity_cli.run.slots.runs import SlotRun
+from polity_cli.wire.report import Origin, WorkReport
+
+HAND_OVER_S = 10
+"""A vacancy with a standby is a hand-over for this long. Hooks need some seconds for one."""
+_COMMANDS: Mapping[str, str] = {
+    Origin.TIMER: "`polity job add`",
+    Origin.TIE: "`polity service add`",
+    Origin.BLOCK: "program",
+    Origin.RUN: "`polity run`",
+}
+
+
+class Reported(NamedTuple):
+    """What a node reports of a role."""
+
+    node: str
+    work: WorkReport
+    why_unfit: str = ""
+    is_drained: bool = False
 
 
 class SeatFacts(NamedTuple):
@@ -33,7 +52,7 @@ class SeatFacts(NamedTuple):
 
 
 class RoleFacts(NamedTuple):
-    """`waiting` is None if the voters cannot tell. `unfit` says why `only_if` fails on each node.
+    """`waiting` is None if the voters cannot tell. `unfit` says what speaks against each node.
 
     `drained` are the drained nodes on which a fit run would stand by.
     """
@@ -44,6 +63,22 @@ class RoleFacts(NamedTuple):
     waiting: Sequence[str] | None = None
     unfit: Mapping[str, str] = {}
     drained: Sequence[str] = ()
+    strays: Collection[str] = ()
+    """The unfit nodes that cannot end their work."""
+    reported: Sequence[Reported] = ()
+    may_be_elsewhere: bool = False
+    """Whether a living node sends no report, and so may have the role too."""
+
+    @property
+    def origin(self) -> str:
+        """How the role was set up, as far as a node reports that."""
+        origins = {it.work.origin for it in self.reported}
+        return next((origin for origin in _COMMANDS if origin in origins), Origin.RUN)
+
+    @property
+    def command(self) -> str:
+        """What sets the role up on a node, for a hint."""
+        return _COMMANDS[self.origin]
 
 
 class Level(StrEnum):
@@ -52,21 +87,35 @@ class Level(StrEnum):
     WARNING = "warning"
 
 
-class Problem(NamedTuple):
-    """`role` is None for a problem of the cluster. `hint` does no harm if it is typed as it stands."""
+# Programs may unpack the next three tuples, so further facts are attributes, as in `os.stat_result`.
 
+
+class _Problem(NamedTuple):
     level: Level
     kind: str
     role: str | None
     text: str
     hint: str
+
+
+class Problem(_Problem):
+    """`role` is None for a problem of the cluster. `hint` does no harm if it is typed as it stands."""
+
     node: str | None = None
     """The node that has the problem. Kind, role and node tell one problem from another."""
 
+    def __new__(
+        cls, level: Level, kind: str, role: str | None, text: str, hint: str, node: str | None = None
+    ) -> Self:
+        problem = super().__new__(cls, level, kind, role, text, hint)
+        problem.node = node
+        return problem
 
-class Service(NamedTuple):
-    """`state` is running, starting, finished, paused, down, idle or crashing; held if there is no record."""
+    def data(self) -> dict[str, object]:
+        return self._asdict() | {"level": str(self.level), "node": self.node}
 
+
+class _Service(NamedTuple):
     role: str
     state: str
     holders: Sequence[str]
@@ -77,15 +126,38 @@ class Service(NamedTuple):
     drained_standbys: Sequence[str]
 
 
-class ScheduledJob(NamedTuple):
-    """`state` is done, running, paused, unknown, failed, cut_off, missed or overrun."""
+class Service(_Service):
+    """`state` is running, starting, finished, paused, down, idle or crashing; held if there is no record."""
 
+    is_up: bool | None = None
+    """Whether a holder has seen the service up. None if a holder reports nothing."""
+    members: Sequence[str] = ()
+
+    def data(self) -> dict[str, object]:
+        return self._asdict() | {"is_up": self.is_up, "members": list(self.members)}
+
+
+class _ScheduledJob(NamedTuple):
     role: str
     state: str
     line: str | None
     zone: str | None
     last: SlotRun | None
     next: str | None
+
+
+class ScheduledJob(_ScheduledJob):
+    """`state` is done, running, paused, unknown, failed, cut_off, missed or overrun."""
+
+    last_success: str | None = None
+    failures: int = 0
+    """How many attempts in a row have failed."""
+    nodes: Sequence[str] = ()
+    """The nodes that report a schedule."""
+
+    def data(self) -> dict[str, object]:
+        more = {"last_success": self.last_success, "failures": self.failures, "nodes": list(self.nodes)}
+        return self._asdict() | {"last": self.last and self.last.data(), **more}
 
 
 class Maintenance(NamedTuple):
@@ -115,21 +187,26 @@ class Work(NamedTuple):
     def headline(self) -> str:
         """One sentence about the work."""
         errors = [problem for problem in self.problems if problem.level is Level.ERROR]
-        roles = list(dict.fromkeys(str(problem.role) for problem in errors))
+        roles = list(dict.fromkeys(problem.role or "no quorum can write" for problem in errors))
         if roles:
-            return f"Work is not being done: {_few(roles)}"
-        services = sum(service.state not in ("finished", "paused") for service in self.services)
+            return f"Work is not being done: {few(roles)}"
+        services = sum(service.state not in ("finished", "paused", "starting") for service in self.services)
         counts = (services, "service"), (sum(job.state != "paused" for job in self.jobs), "job")
         what = " and ".join(f"{count} {noun}{'s' * (count > 1)}" for count, noun in counts if count)
         warnings = len(self.problems)
         but = f", with {warnings} warning{'s' * (warnings > 1)}" if warnings else ""
-        other = " other" if self.paused else ""
+        states = {
+            "starting": [it.role for it in self.services if it.state == "starting"],
+            "paused": [it.name for it in self.paused],
+            "drained": [it.name for it in self.drained],
+        }
+        other = " other" if self.paused or states["starting"] else ""
         parts = [f"All{other} work is being done: {what}" if what else "No service or job is known"]
-        if self.paused and not what:
+        if other and not what:
             parts = []
-        for state, found in (("paused", self.paused), ("drained", self.drained)):
+        for state, found in states.items():
             if found:
-                parts.append(f"{_few([it.name for it in found])} {'are' if found[1:] else 'is'} {state}")
+                parts.append(f"{few(found)} {'are' if found[1:] else 'is'} {state}")
         return "; ".join(parts) + but
 
     def data(self) -> dict[str, object]:
@@ -137,10 +214,10 @@ class Work(NamedTuple):
         return {
             "level": str(self.level or "ok"),
             "headline": self.headline,
-            "problems": [problem._asdict() | {"level": str(problem.level)} for problem in self.problems],
-            "services": [service._asdict() for service in self.services],
-            "jobs": [job._asdict() | {"last": job.last and job.last.data()} for job in self.jobs],
-            "held": [held._asdict() for held in self.held],
+            "problems": [problem.data() for problem in self.problems],
+            "services": [service.data() for service in self.services],
+            "jobs": [job.data() for job in self.jobs],
+            "held": [held.data() for held in self.held],
             "vacant": list(self.vacant),
             "drained": [it._asdict() for it in self.drained],
             "paused": [it._asdict() for it in self.paused],
@@ -150,6 +227,6 @@ class Work(NamedTuple):
 _MOST_NAMED = 3
 
 
-def _few(names: Sequence[str]) -> str:
+def few(names: Sequence[str]) -> str:
     more = f" and {len(names) - _MOST_NAMED} more" if len(names) > _MOST_NAMED else ""
     return ", ".join(names[:_MOST_NAMED]) + more

@@ -96,6 +96,15 @@ def commands_in(value: str) -> list[Command]:
     ]
 
 
+def failure_in(value: str) -> str:
+    """How a command of ExecStartPre= or the like has failed, or "". Its arguments may be secret."""
+    for line, ignores_errors, code, status in _COMMAND.findall(value):
+        if code in ("exited", "killed", "dumped") and status != "0" and ignores_errors != "yes":
+            how = "ended with" if code == "exited" else "got the signal"
+            return f"{os.path.basename(line.partition(' ')[0])} {how} {status}"
+    return ""
+
+
 def settings(unit: str, section: str) -> list[tuple[str, str]]:
     """The keys and values of a section, as a unit's files have them (systemd.syntax(7)). Raises Unfit."""
     text = re.sub(r"(?m)^[ \t]*[#;].*\n", "", systemctl("cat", "--", unit))

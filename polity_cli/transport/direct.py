@@ -119,7 +119,8 @@ class AgentLink:
             self._send(bytes(self._unsent))
             self._unsent.clear()
 
-    def _await_proof(self) -> None:
+    def await_proof(self) -> None:
+        """Wait briefly, so that the next message leaves at once."""
         if self.is_open and self._handshake is not None and not self._handshake.is_trusted:
             self.wait(QUERY_AFTER_S)
 
@@ -169,7 +170,7 @@ class AgentLink:
             # arriving, the agent stops reading from it and would miss the announcement.
             if self._for_news is None or not self._for_news.is_open:
                 self._for_news = AgentLink(self._address, is_optional=True)
-            self._for_news._await_proof()  # nothing reads from that connection later
+            self._for_news.await_proof()  # nothing reads from that connection later
             if self._for_news.is_open:
                 self._for_news._send(message)
         else:

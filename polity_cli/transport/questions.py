@@ -53,7 +53,7 @@ def ask(
     message: bytes,
     deadline: Deadline,
 ) -> Iterator[tuple[str, Body]]:
-    """Yield each node's answer. This process connects by itself to the nodes that its agent does not reach."""
+    """Yield each node's answer. This process connects by itself to nodes that its agent does not reach."""
     unreached = set(nodes)
     # The other half of the time is for the case that this node's agent hangs.
     for node, data in _by_agent(agent, nodes, message, deadline, patience_s=deadline.left_s() / 2):

@@ -38,8 +38,12 @@ class Definition(NamedTuple):
         return [it for it in self.services if any(map(is_mount, self.units[self.units.index(it) :]))]
 
     @property
+    def members(self) -> tuple[str, ...]:
+        return *self.addresses, *self.units
+
+    @property
     def text(self) -> str:
-        return ", ".join((*self.addresses, *self.units))
+        return ", ".join(self.members)
 
     @property
     def is_plain(self) -> bool:

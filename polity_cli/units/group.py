@@ -3,7 +3,7 @@
 import os
 import re
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
@@ -30,7 +30,7 @@ class Group:
         self._starting = threading.Lock()
         """A start must neither follow the last look of a stop, nor meet the probe of a device."""
 
-    def start(self, environment: Mapping[str, str]) -> Future[str]:
+    def start(self, environment: Mapping[str, str], on_up: Callable[[bool], object]) -> Future[str]:
         """Allow the units to start, and start them. The result is that of `Monitor.run`. Raises OSError."""
         over = self._over = Stop()
         self._members.reread_mounts()
@@ -39,7 +39,7 @@ class Group:
             with suppress(FileNotFoundError):
                 os.unlink(self._tie.turn(number))
         files.replace(self._tie.permit, _environment_file(environment), 0o644)
-        monitor = Monitor(self._members, partial(self._start_unit, over))
+        monitor = Monitor(self._members, partial(self._start_unit, over), on_up)
         return run_in_thread("polity units", partial(monitor.run, over))
 
     def _start_unit(self, over: Stop, unit: str) -> None:

@@ -24,6 +24,7 @@ UNCHECKED = "cannot check"
 _PROPERTIES = (
     *("ActiveState", "SubState", "Job", "MainPID", "ControlGroup", "NRestarts", "FragmentPath", "Where"),
     *("BoundBy", "TriggeredBy", "Wants", "ActiveEnterTimestampMonotonic", "ConditionTimestampMonotonic"),
+    *("ExecStartPre", "ExecStartPost", "ExecMainStartTimestampMonotonic"),
     *("ExecStart", "User", "Environment", *stop_commands.PROPERTIES),
 )
 

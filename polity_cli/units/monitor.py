@@ -21,9 +21,17 @@ _STEADY_S = 60.0
 
 
 class Monitor:
-    """`start` asks systemd to start a unit, and raises Unfit or OSError."""
+    """`start` asks systemd to start a unit, and raises Unfit or OSError.
 
-    def __init__(self, members: Members, start: Callable[[str], None]) -> None:
+    `on_up` hears when all units are active, and when one starts again. A crash is no start.
+    """
+
+    def __init__(
+        self, members: Members, start: Callable[[str], None], on_up: Callable[[bool], object]
+    ) -> None:
+        self._on_up = on_up
+        self._is_up = False
+        self._starts: list[str] = []
         self._members = members
         self._start = start
         self._before: dict[str, State] = {}
@@ -40,6 +48,7 @@ class Monitor:
             with suppress(Unfit, OSError):  # systemd refuses calls while it executes itself again
                 earlier, looked_s, states = states, monotonic(), members.look()
                 changed_s = changed_s if states == earlier else looked_s
+                self._note_starts([states[unit] for unit in self._before])
                 if (verdict := self._judge(states, looked_s)) is not None:
                     return verdict
                 if failure := self._start_next(states):
@@ -52,6 +61,21 @@ class Monitor:
             if new := _end_within(mains, pause_since(changed_s)):
                 changed_s, ended = monotonic(), ended | new
         return ""
+
+    def _note_starts(self, started: list[State]) -> None:
+        """A restart may be over between two looks, so this compares the times of the starts too."""
+        starts = [
+            it[f"{event}TimestampMonotonic"] for it in started for event in ("ActiveEnter", "ExecMainStart")
+        ]
+        if self._is_up:
+            is_up = starts == self._starts and not any(
+                it["SubState"].startswith("start") or _failed_step(it) for it in started
+            )
+        else:
+            is_up = len(started) == len(self._members.definition.units) and all(map(_is_up, started))
+        if is_up != self._is_up:
+            self._is_up, self._starts = is_up, starts
+            self._on_up(is_up)
 
     def _start_next(self, states: dict[str, State]) -> str:
         waiting = self._members.definition.units[len(self._before) :]
@@ -72,7 +96,7 @@ class Monitor:
             is_dying = state["ActiveState"] == "deactivating" and not (state["Job"] or is_mount(unit))
             # In auto-restart, a start that is queued would wait without end.
             if is_dying or state["SubState"] == "auto-restart":
-                return f"{unit} has ended: {state['Result']}, status {state['ExecMainStatus']}"
+                return _how_it_ended(unit, state)
             if state["Job"]:
                 continue
             if has_lost_its_daemon(state):
@@ -87,7 +111,7 @@ class Monitor:
 
     def _why_down(self, unit: str, state: State, before: State) -> str:
         if state["ActiveEnterTimestampMonotonic"] == before["ActiveEnterTimestampMonotonic"]:
-            return f"{unit} did not start"
+            return _how_it_ended(unit, state) if _failed_step(state) else f"{unit} did not start"
         if is_mount(unit):
             return f"{unit} was unmounted"
         # If a person stops what the unit needs, systemd stops the unit first. After a crash the unit is
@@ -123,6 +147,20 @@ class Monitor:
 def pause_since(changed_s: float) -> float:
     """Look often after a change, and ever less often without one."""
     return min(max(_SHORTEST_LOOK_S, (monotonic() - changed_s) / 10), _LONGEST_LOOK_S)
+
+
+def _how_it_ended(unit: str, state: State) -> str:
+    if step := _failed_step(state):
+        return f"{unit} did not start: {step}"
+    has_status = state["ExecMainStatus"] != "0" or state["Result"] == "success"
+    return f"{unit} has ended: {state['Result']}" + f", status {state['ExecMainStatus']}" * has_status
+
+
+def _failed_step(state: State) -> str:
+    """systemd's ExecMainStatus is about the main process alone, perhaps that of an earlier start."""
+    keys = ["ExecStartPre", *["ExecStart"] * (state["Type"] == "forking"), "ExecStartPost"]
+    failures = (f"{key}={it}" for key in keys if (it := systemd.failure_in(state[key])))
+    return next(failures, "") if state["Result"] != "success" else ""
 
 
 def _is_up(state: State) -> bool:

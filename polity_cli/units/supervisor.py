@@ -15,6 +15,7 @@ from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.run.lifecycle import Ended, Run, Work
 from polity_cli.run.reasons import STILL_HERE
+from polity_cli.run.reporter import Reporter
 from polity_cli.run.unfit import UnfitStandby
 from polity_cli.run.work_lock import WorkLock
 from polity_cli.system.clock import boottime_s
@@ -25,6 +26,7 @@ from polity_cli.units.definition import Fence
 from polity_cli.units.members import UNCHECKED
 from polity_cli.units.term import Term
 from polity_cli.voter.run_locks import showing_command
+from polity_cli.wire.report import Phase
 
 # `add` and `doctor` read these words in the supervisor's status, also across versions. They must not change.
 RUNS = "runs"
@@ -45,6 +47,9 @@ class Supervisor(Frontend, Work):
         self._node = node
         self._load_settings = load_settings
         self._unfit = UnfitStandby(self)
+        self._reporter = Reporter(
+            node.client, node.job, node.definition.members, node.definition.fence or Fence.NONE
+        )
         self._status = self._noted = ""
         self._timeout_s = 0
         self._term: Term | None = None
@@ -53,7 +58,7 @@ class Supervisor(Frontend, Work):
     def serve(self) -> None:
         """Work until the node's `ending` is set. Raises PolityError, also if a member is still here then."""
         node = self._node
-        with node.ending.waking(node.waker.wake):
+        with node.ending.waking(node.waker.wake), closing(self._reporter):
             self._clear()
             with suppress(PolityError), node.client.session(node.ending, QUERY_TIMEOUT_S) as session:
                 self._unfit.withdraw_earlier(session, node.job.role)
@@ -113,7 +118,7 @@ class Supervisor(Frontend, Work):
         self.stop, self._patrolled, self._term = Stop(node.ending), Stop(node.ending), None
         node.in_background("patrol", partial(self._patrol, self.stop, self._patrolled))
         try:
-            with closing(Run(node.job, self, node.client, self, self._load_settings)) as run:
+            with closing(Run(node.job, self, node.client, self, self._load_settings, self._reporter)) as run:
                 ended = run.execute()
         except PolityError:
             if not self.stop.is_set():
@@ -157,6 +162,7 @@ class Supervisor(Frontend, Work):
     def _wait_for_start(self) -> None:
         """After `systemctl stop`, the members stay stopped on this node until one is asked to start."""
         self._show(text := f"{self._node.definition.text} {WAS_STOPPED}")
+        self._reporter.tell(Phase.STOPPED)
         while not (self._node.ending.is_set() or self._node.group.was_asked_to_start()):
             self._rest()
             if text and not self._node.ending.is_set():  # a shutdown needs no such message
@@ -180,16 +186,22 @@ class Supervisor(Frontend, Work):
             self._note("")
             return
         self._show(f"{BLOCKED}: {left}", level=ERROR)
-        self._note(left if left.startswith(UNCHECKED) else STILL_HERE + left)
+        self._note(left, is_here=not left.startswith(UNCHECKED))
 
     def _still_here(self) -> Unfit:
         return Unfit(f"{self._node.definition.text} may still be on this node")
 
-    def _note(self, why: str) -> None:
-        """Tell `polity status` why this node does not stand by; "" if it does."""
+    def _note(self, why: str, *, is_here: bool = False) -> None:
+        """Tell `polity status` why this node does not stand by; "" if it does.
+
+        The voters get a short note too, because a node with a hook has no report.
+        """
+        self._reporter.tell(Phase.BLOCKED if is_here else Phase.UNFIT if why else Phase.STANDBY, why)
+        why = STILL_HERE * is_here + why
         earlier, self._noted = self._noted, why
         if why or self._unfit.is_noted:
             with suppress(PolityError), self._node.client.session(limit_s=QUERY_TIMEOUT_S) as session:
+                self._reporter.connect(session, self._node.job.role)
                 if why != earlier or not why:
                     self._unfit.withdraw(session)
                 if why:

@@ -28,6 +28,7 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.custody import Custody, Node
+from polity_cli.wire.report import Phase
 
 SHORTEST_LEASE_S = 3
 """systemd's timers may be a quarter of a second late, and its kill takes a shell and `systemctl`."""
@@ -45,6 +46,7 @@ class Term:
         self._holder = held.new_holder(inf)
         self._renewals = Renewals(held, self._holder, node.waker.wake)
         self._has_role = True
+        self._are_units_up = False
         self._expected_s = inf
         self.was_stopped = False
         """Whether a person has stopped a member."""
@@ -74,6 +76,7 @@ class Term:
                 self._work(self._custody.hold(lock), undo)
             except (Unfit, OSError) as error:
                 holder.fail(str(error), boottime_s())
+        self._held.on_phase(Phase.STOPPING)
         ended = _STOPPED
         if holder.lost:
             ended = Ended(ROLE_LOST, lost=holder.lost)
@@ -100,7 +103,7 @@ class Term:
         self._custody.arm(lock)
         if not self._may_go_on(lock):
             return
-        units = node.group.start(self._environment())
+        units = node.group.start(self._environment(), self._on_up)
         units.add_done_callback(node.waker.wake)
         holder.on_start(boottime_s())
         logger.info("%s holds %s (term %d), and starts %s", *self._names, node.definition.text)
@@ -109,16 +112,22 @@ class Term:
             undo.callback(checker.close)
         while self._may_go_on(lock):
             log_notices(holder)
-            if node.ending.is_set() or (units.done() and not units.result()):
+            is_over = units.done()  # first, because the monitor reports a failed start before it ends
+            self._held.on_phase(Phase.UP if self._are_units_up and holder.has_come_up else Phase.STARTING)
+            if node.ending.is_set() or (is_over and not units.result()):
                 self.was_stopped = True
                 holder.stop(boottime_s())
-            elif units.done():
+            elif is_over:
                 holder.fail(units.result(), boottime_s())
             else:
                 sources = [checker.results] if checker else []
                 if node.waker.sleep_until(min(holder.wake_s, lock.wake_s), *sources) and checker:
                     holder.on_checks(checker.read(), boottime_s())
                     self._custody.is_sick = bool(holder.unhealthy) and not node.definition.is_fenced
+
+    def _on_up(self, is_up: bool) -> None:
+        self._are_units_up = is_up
+        self._node.waker.wake()
 
     def _may_go_on(self, lock: Holder) -> bool:
         if self._renewals.step() is not Order.GO_ON:

@@ -77,6 +77,11 @@ class WorkReport(NamedTuple):
     failure: str = ""
     """Why the last start on this node has failed."""
 
+    @property
+    def is_running(self) -> bool:
+        """Whether a run of this service is connected to the agent."""
+        return self.phase not in ("", Phase.ENDED)
+
     def data(self) -> dict[str, object]:
         return _without_defaults(self)
 
@@ -121,7 +126,7 @@ class NodeReport(NamedTuple):
         listed = data.get("work")
         work = map(WorkReport.of, listed[:MOST_WORK] if isinstance(listed, list) else ())
         fields = _checked(data, NodeReport._field_defaults)
-        return NodeReport(**fields | {"work": tuple(it for it in work if it.role)})
+        return NodeReport(**fields)._replace(work=tuple(it for it in work if it.role))
 
 
 def _without_defaults(report: WorkReport | NodeReport) -> dict[str, object]:

@@ -10,6 +10,8 @@ from polity_cli.transport.access import AgentAddress
 class SimDialer(Dialer):
     """A subclass adds `serf`, `network` and `ledger`. No agent has a socket, so none has news or reports."""
 
+    has_reports = False
+
     def __init__(self, clock, randomness):
         self.clock, self.randomness = clock, randomness
 
@@ -19,8 +21,8 @@ class SimDialer(Dialer):
     def news(self, agent, node):
         return NoNews()
 
-    def report_link(self, agent, node):
-        return None
+    def is_disk_hung(self, settings, limit_s):
+        return False
 
     def ask_agents(self, settings, serf, agent, nodes, message, deadline):
         return iter(())

@@ -3,7 +3,15 @@
 from polity_cli.status.work import Level, Problem, Work
 
 AT = "2026-12-01T12:00:00Z"
-VOTER = {"voter": "00", "enrolled": True, "joins": False, "leaves": False, "set_back": False}
+VOTER = {
+    "voter": "00",
+    "enrolled": True,
+    "joins": False,
+    "leaves": False,
+    "set_back": False,
+    "can_write": None,
+    "disk_fault": "",
+}
 STATUS = {
     "node": "n1",
     "outcome": "told",

@@ -46,9 +46,9 @@ def slot_of(line: str, now: datetime | None = None) -> str:
     return _nearest_slot(line, now or datetime.now(cron_zone()), is_past=True)
 
 
-def latest_slots(line: str, count: int) -> list[str]:
+def latest_slots(line: str, count: int, now: datetime | None = None) -> list[str]:
     """The latest slots of `line`, the newest first. Raises BadInput."""
-    slots = [slot_of(line)]
+    slots = [slot_of(line, now)]
     while len(slots) < count:
         before = time_of(slots[-1]) - _MINUTE
         slots.append(slot_of(line, before.astimezone(cron_zone())))

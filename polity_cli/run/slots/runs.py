@@ -6,6 +6,7 @@ back, so the lease says whether the command of the current tenure can still run.
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from datetime import datetime
 from enum import Enum
 from math import inf
 from time import time
@@ -23,7 +24,7 @@ from polity_cli.errors import NoQuorum, NotFounded, SerfError, SlotTaken
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.reasons import Cause, ending_of
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt
-from polity_cli.run.slots.cron import latest_slots, time_of
+from polity_cli.run.slots.cron import cron_zone, latest_slots, time_of
 from polity_cli.run.slots.slot_user import SlotUser, split_note, user_of
 from polity_cli.run.takeover import lease_is_over
 from polity_cli.system.clock import Deadline, utc
@@ -233,13 +234,13 @@ def slot_runs(entries: Sequence[HistoryEntry], current: Tenure | None = None) ->
 def _unlogged(current: Tenure) -> SlotRun:
     """The latest slot of a role whose log lacks that slot. A cron time stands in for the start."""
     slot, attempt = split_attempt(current.slot)
-    run = SlotRun(slot, Fate.UNKNOWN, begun_at=_time_s(slot), attempt=attempt)
+    run = SlotRun(slot, Fate.UNKNOWN, begun_at=slot_time(slot), attempt=attempt)
     if current.is_vacant or current.slot == current.after_slot:
         return run
     return run._replace(fate=Fate.RUNNING, node=current.holder, term=current.term)
 
 
-def _time_s(slot: str) -> int | None:
+def slot_time(slot: str) -> int | None:
     """The time of a cron line's slot, in seconds since 1970; None for other slots."""
     with suppress(ValueError):
         return int(time_of(slot).timestamp())
@@ -366,7 +367,7 @@ def _error_of(runs: Sequence[SlotRun], job: Job, node: str) -> SlotTaken | None:
         )
     # A node that starts late on purpose finds that another node has run the command. A node that finds its
     # own command of hours ago is started at times that --slot does not name.
-    hours = (time() - (_time_s(slot) or time())) / 3600
+    hours = (time() - (slot_time(slot) or time())) / 3600
     may_follow = job.retries and run is not None and run.exit_code != 0
     if hours >= _LONG_H and (run is None or run.node == node) and not may_follow:
         return SlotTaken(
@@ -388,11 +389,12 @@ def _is_another_job(run: SlotRun, job: Job, node: str) -> bool:
     return run.node == node or not run.user.has_times_of(job.line)
 
 
-def due_slots(line: str, count: int) -> list[str]:
+def due_slots(line: str, count: int, now_s: float | None = None) -> list[str]:
     """The latest slots of a cron line for which a command must have started by now. Raises BadInput."""
-    before_s = time() - MAY_TAKE_S
+    now_s = time() if now_s is None else now_s
+    before_s = now_s - MAY_TAKE_S
     # A line has at most one slot a minute.
-    slots = latest_slots(line, count + MAY_TAKE_S // 60)
+    slots = latest_slots(line, count + MAY_TAKE_S // 60, datetime.fromtimestamp(now_s, cron_zone()))
     return [slot for slot in slots if time_of(slot).timestamp() < before_s][:count]
 
 

@@ -60,7 +60,19 @@ _REAL = {
     "sleep": time.sleep,
     "time": time.time,
 }
-_SIMULATED = ("cli", "client", "failover", "maintenance", "run", "system", "transport", "units", "voter")
+_SIMULATED = (
+    "cli",
+    "client",
+    "failover",
+    "maintenance",
+    "reports",
+    "run",
+    "status",
+    "system",
+    "transport",
+    "units",
+    "voter",
+)
 """The packages whose modules read the simulated clocks."""
 
 

@@ -25,7 +25,7 @@ import pytest
 from polity_cli.config.settings import load
 from polity_cli.run.job import Bounds
 from polity_cli.run.slots.cron import slot_of
-from polity_cli.status import changes, idle, judge_jobs, status
+from polity_cli.status import schedules, status
 from polity_cli.status.work import Level
 from tests.judges.operation import Violation
 from tests.simulation.runs import call as call_module
@@ -145,14 +145,9 @@ class Watched(Simulation):
         """Other simulations judge the runs themselves."""
 
     def _give_clocks(self, patch: pytest.MonkeyPatch) -> None:
-        environment = self.environment
-        for module in (changes, idle, status):
-            patch.setattr(module, "time", lambda: environment.time_of_day(current().node))
-        patch.setattr(idle, "sleep", environment.machines.sleep)
-        patch.setattr(status, "monotonic", environment.net.clock)
         patch.setattr(status, "thread_time", lambda: 0.0)
-        patch.setattr(judge_jobs, "MAY_TAKE_S", _MAY_TAKE_S)
-        patch.setattr(judge_jobs, "_times_of", judge_jobs._times_of.__wrapped__)
+        patch.setattr(schedules, "MAY_TAKE_S", _MAY_TAKE_S)
+        patch.setattr(schedules, "_times_of", schedules._times_of.__wrapped__)
 
     def _play_commands(self, patch: pytest.MonkeyPatch) -> None:
         execute, start, wait = call_module.execute, FakeRunner.start, FakeRunner.wait
@@ -256,7 +251,10 @@ class Watched(Simulation):
         if now_s >= last.slot_s + _PERIOD_S - 1.0:  # cron is a little late
             return False if last.ended_s == inf or now_s >= last.slot_s + _PERIOD_S + _MAY_TAKE_S else None
         if last.ended_s == inf:
-            return None if last.code else self._was_told(last)
+            has_failed = any(
+                it.code or not it.is_complete for it in history[-2:-1]
+            )  # only a success clears it
+            return None if last.code or has_failed else self._was_told(last)
         return self._was_told(last) if last.is_complete and last.code == 0 else False
 
     def _was_told(self, command: _Command) -> bool | None:

@@ -75,7 +75,7 @@ class Machine:
             self._expected_s = at_s if int(value) else inf
             self._net.call_at(at_s, lambda _: self._expected_s == at_s and self.kill_supervisor())
 
-    def start(self, environment):
+    def start(self, environment, on_up):
         self.has_work, self._gone_s, self.running = True, inf, shared_future()
         self._environment.say(f"the work starts in term {environment['POLITY_TERM']}")
         self._world.on_start(self)

@@ -1,0 +1,61 @@
+"""`polity clear ROLE`."""
+
+from contextlib import suppress
+
+import click
+
+from polity_cli.cli.answer import Answer
+from polity_cli.cli.invocation import open_invocation
+from polity_cli.cli.options import Command, Options, with_options
+from polity_cli.cli.terminal import printable
+from polity_cli.client.reports import alive_nodes, clear_role
+from polity_cli.consensus.names import known_as
+from polity_cli.consensus.tenure import check_role
+from polity_cli.errors import BadInput, NoQuorum, Unfit
+
+
+@click.command(
+    cls=Command,
+    short_help="Count a node as fit again after a failed start of ROLE.",
+    exits=(2, 7, 8, 130),
+    meanings={8: "no agent has answered"},
+    example="polity clear web --node db2",
+)
+@click.argument("role")
+@click.option("--node", metavar="NODE", help="Clear only this node [all nodes].")
+@with_options
+def clear(role: str, node: str | None, options: Options) -> int:
+    """Have nodes forget a failed start of ROLE, after you have corrected its cause.
+
+    A node on which a service has failed to start counts as unfit: other standbys go first, and a drain does
+    not rely on that node. A start that succeeds there clears the failure too. For a job in a crontab, the
+    nodes forget which cron line they have seen, until the line runs again.
+
+    This starts and stops nothing.
+    """
+    check_role(role)
+    with open_invocation("clear", options) as invocation:
+        session = invocation.connect()
+        nodes = sorted(alive_nodes(session))
+        if node is not None:
+            if (node := known_as(node, nodes)) not in nodes:
+                raise BadInput(
+                    f"Serf does not show {node} alive", hint=f"these nodes are alive: {', '.join(nodes)}"
+                )
+            nodes = [node]
+        with suppress(NoQuorum):
+            role = session.name_of(role, deadline=invocation.deadline)
+        if not (answers := clear_role(session, role, nodes)):
+            raise Unfit(
+                f"no agent has answered on {', '.join(nodes)}",
+                hint="only `polity agent` remembers failed starts. If it should run there, see `polity "
+                "doctor`",
+            )
+        found = {name: it.failure or it.line for name, it in sorted(answers.items()) if it.failure or it.line}
+        silent = [name for name in nodes if name not in answers]
+        lines = [f"{name} has forgotten: {what}" for name, what in found.items()] or [
+            f"{role} had nothing to clear"
+        ]
+        lines += [f"no answer from {', '.join(silent)}"] * bool(silent)
+        data = {"outcome": "cleared", "role": role, "cleared": [*found], "silent": silent}
+        return invocation.report(Answer(data, "\n".join(map(printable, lines))))

@@ -1,0 +1,82 @@
+"""`polity service list`."""
+
+from contextlib import suppress
+
+import click
+
+from polity_cli.cli.answer import Answer
+from polity_cli.cli.invocation import open_invocation
+from polity_cli.cli.options import Command, Options, with_options
+from polity_cli.cli.terminal import columns, printable
+from polity_cli.client.reports import read_reports, why_unfit
+from polity_cli.consensus.uses import Kind
+from polity_cli.errors import PolityError
+from polity_cli.units.definition import Fence
+from polity_cli.units.tie import Tie
+from polity_cli.wire.report import Origin, Phase, WorkReport
+
+
+@click.command(
+    "list",
+    cls=Command,
+    short_help="Show what is tied to which role, on all nodes.",
+    exits=(2, 7, 8, 130),
+    example="polity service list",
+)
+@with_options
+def list_services(options: Options) -> int:
+    """Show the services of each node: their roles, members, lease and fence, and what they do there now.
+
+    Each node answers for itself, so this needs no quorum. Services of `polity run` and of Python programs are
+    listed while their processes run. Nodes that send no report are named.
+    """
+    with open_invocation("service list", options) as invocation:
+        session = invocation.connect()
+        reports = read_reports(session, deadline=invocation.deadline)
+        found = [
+            (node, work, why_unfit(report, work))
+            for node, report in reports.items()
+            for work in report.work
+            if work.kind == Kind.SERVICE and (work.is_running or work.origin == Origin.TIE)
+        ]
+        told = {work.role for node, work, _ in found if node == session.node}
+        found += [(session.node, work, "") for work in _own_ties() if work.role not in told]
+        found.sort(key=lambda it: (it[1].role, it[0]))
+        silent = sorted(it.name for it in session.members() if it.status != "left" and it.name not in reports)
+        head = "ROLE", "NODE", "LEASE", "FENCE", "MEMBERS", "STATE"
+        lines = columns([head, *(_row(*it) for it in found)]) if found else ["No service is known"]
+        lines += [printable(f"No report from {', '.join(silent)}")] * bool(silent)
+        data = {"services": [_data(*it) for it in found], "silent": silent}
+        return invocation.report(Answer(data, "\n".join(lines)))
+
+
+def _own_ties() -> list[WorkReport]:
+    """A supervisor reports nothing beside a hook, or if it still runs an earlier version."""
+    with suppress(PolityError, OSError):
+        return [
+            WorkReport(it.role, origin=Origin.TIE, members=it.members, fence=it.fence or Fence.NONE)
+            for it in map(Tie.definition, Tie.all())
+        ]
+    return []
+
+
+def _row(node: str, work: WorkReport, why: str) -> tuple[str, ...]:
+    state = "not running" if work.phase == Phase.ENDED else work.phase or "not known"
+    if why and work.phase == Phase.STANDBY:
+        state = Phase.UNFIT
+    members = " ".join(work.members) or ("(Python)" if work.origin == Origin.BLOCK else "(polity run)")
+    lease = f"{work.lease_s} s" if work.lease_s else "?"
+    return work.role, node, lease, work.fence or "-", members, f"{state}{why and f': {why}'}"
+
+
+def _data(node: str, work: WorkReport, why: str) -> dict[str, object]:
+    return {
+        "role": work.role,
+        "node": node,
+        "origin": work.origin,
+        "members": work.members,
+        "lease": work.lease_s or None,
+        "fence": work.fence or None,
+        "phase": work.phase or None,
+        "unfit": why,
+    }

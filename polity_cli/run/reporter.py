@@ -1,0 +1,154 @@
+"""Tells this node's agent what a service or a job does, for the node's report (`reports/board.py`).
+
+The run works without an agent, and its work never waits for this connection.
+"""
+
+import threading
+from contextlib import suppress
+from time import monotonic, time
+
+from polity_cli.client.client import Client
+from polity_cli.client.session import Session
+from polity_cli.consensus.uses import Kind
+from polity_cli.run.job import Job
+from polity_cli.run.slots.slot_user import user_of
+from polity_cli.run.use import use_of
+from polity_cli.system.clock import backoff_s
+from polity_cli.system.stop import Stop
+from polity_cli.transport.direct import QUERY_AFTER_S, AgentLink
+from polity_cli.transport.questions import decode, question
+from polity_cli.wire.report import STEADY_S, TELL, Origin, Phase, WorkReport
+
+_RECONNECT_S, _WITHOUT_AGENT_S = 3.0, 60.0
+"""A restarted agent should soon know its runs. But on a node with a hook, each look costs Serf a call."""
+
+
+class Reporter:
+    """Thread-safe. It does nothing for a lock. Only a tie has `members` and a `fence`."""
+
+    def __init__(self, client: Client, job: Job, members: tuple[str, ...] = (), fence: str = "") -> None:
+        self._client = client
+        self._work = _definition(job)._replace(members=members, fence=fence)
+        self._lock = threading.Lock()
+        self._link: AgentLink | None = None
+        self._node = ""
+        self._since_s = monotonic()
+        self._was_steady = self._is_unfit = self._has_thread = False
+        self._closed = Stop()
+
+    @property
+    def is_unfit(self) -> bool:
+        """Whether the agent knows something that speaks against a start on this node."""
+        with self._lock:
+            self._read()
+            return self._is_unfit
+
+    def connect(self, session: Session, role: str) -> None:
+        """Call this in each attempt, with the name under which the voters know the role."""
+        if not self._work.kind:
+            return
+        with self._lock:
+            self._node, self._work = session.node, self._work._replace(role=role)
+        if session.has_agent and (link := self._reconnect()) and self._work.kind == Kind.SERVICE:
+            with suppress(OSError, ValueError):  # the thread has closed the link
+                link.wait(QUERY_AFTER_S)  # for `is_unfit`
+        if self._work.kind == Kind.SERVICE and not self._has_thread and self._client.dialer.has_reports:
+            with suppress(RuntimeError):  # too many threads; the next attempt tries again
+                self._client.dialer.start_thread("polity reporter", self._stay_connected)
+                self._has_thread = True
+
+    def tell(self, phase: Phase, why: str = "", *, seat: str = "", term: int = 0) -> None:
+        """Say what a service does now. `seat` and `term` stay until the next ones are given."""
+        with self._lock:
+            old = self._work
+            new = old._replace(phase=phase, why=why, seat=seat or old.seat, term=term or old.term)
+            if old.kind != Kind.SERVICE or new == old:
+                return
+            if new._replace(why=old.why) != old:
+                self._was_steady |= old.phase == Phase.UP and monotonic() >= self._since_s + STEADY_S
+                self._was_steady &= phase != Phase.STARTING
+                self._since_s = monotonic()
+            self._work = new
+            self._send()
+
+    def on_end(self, failure: str, *, has_succeeded: bool = False) -> None:
+        """The work has ended. `failure` is empty unless the work itself has failed."""
+        self.tell(Phase.STOPPING)
+        if self._work.kind == Kind.SERVICE and failure and not self._was_steady:
+            self.on_failed_start(failure)
+        elif self._work.kind == Kind.JOB and has_succeeded:
+            with self._lock:
+                self._work = self._work._replace(succeeded_at=int(time()))
+                self._send()
+
+    def on_failed_start(self, why: str) -> None:
+        with self._lock:
+            self._work, self._is_unfit = self._work._replace(failure=why), self._work.kind == Kind.SERVICE
+            self._send()
+
+    def close(self) -> None:
+        self._closed.set()
+        with self._lock:
+            if self._link is not None:
+                self._link.close()
+
+    def close_inherited(self) -> None:
+        """After a fork, where another thread may have held the lock."""
+        self._lock = threading.Lock()
+        self.close()
+
+    def _stay_connected(self) -> None:
+        looks = 1
+        while not self._closed.wait(backoff_s(looks, _RECONNECT_S, _WITHOUT_AGENT_S)):
+            self._reconnect()
+            looks = looks + 1 if self._link is None else 1
+
+    def _reconnect(self) -> AgentLink | None:
+        """Returns the link if it is new. Connecting may take a call to Serf, so it takes no lock."""
+        with self._lock:
+            if self._read():
+                return None
+        dialer = self._client.dialer
+        if not dialer.has_reports:
+            return None
+        link = dialer.report_link(dialer.agent(self._client.settings, self._node), self._node)
+        with self._lock:
+            if self._read() or self._closed.is_set() or not link.is_open:
+                link.close()
+                return None
+            self._link = link
+            self._send()
+        return link
+
+    def _read(self) -> bool:
+        """Take the agent's replies. Returns whether the link is open."""
+        if (link := self._link) is None:
+            self._is_unfit = False  # nothing could ever clear it
+            return False
+        link.notice_hang_up()  # so that no send waits for an agent that hangs
+        while reply := link.next():
+            self._is_unfit = (decode(reply[2]) or {}).get("is_unfit") is True
+        return link.is_open
+
+    def _send(self) -> None:
+        if self._link is not None and self._read():
+            work = self._work._replace(phase_s=monotonic() - self._since_s)
+            self._link.ask(question(TELL, work.data()), [self._node])
+            self._work = self._work._replace(failure="")  # the agent keeps it, until somebody clears it
+
+
+def _definition(job: Job) -> WorkReport:
+    use = use_of(job)
+    if use is None or use.kind is Kind.LOCK:
+        return WorkReport()
+    return WorkReport(
+        role=job.role,
+        kind=use.kind,
+        origin=Origin.TIE if job.unit else Origin.BLOCK if job.is_block else Origin.RUN,
+        command=user_of(job).command,
+        lease_s=job.bounds.lease_s,
+        seats=job.seats,
+        line=use.line,
+        zone=use.zone,
+        phase=Phase.STANDBY if use.kind is Kind.SERVICE else "",
+    )

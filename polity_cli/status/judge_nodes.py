@@ -1,0 +1,103 @@
+"""The part of `judge.py` for the nodes themselves, and for services in which nodes differ."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from typing import NamedTuple
+
+from polity_cli.status.work import Level, Problem, RoleFacts, few
+from polity_cli.wire.report import NodeReport, Origin
+
+CLOCK_OFF_S = 10
+"""More than the way of a report takes, and far more than clocks with NTP differ."""
+_LOW_SHARE, _LOW_BYTES = 0.05, 1 << 30
+"""A disk is nearly full below both, so that neither a small nor a huge disk causes a needless warning."""
+
+
+class Voters(NamedTuple):
+    """`spare` voters may fail before the quorum is lost. `advice` is that of `polity voters`."""
+
+    population: int
+    spare: int
+    advice: str
+    cannot_write: tuple[str, ...] = ()
+
+
+def judge_voters(voters: Voters) -> Iterator[Problem]:
+    hint = voters.advice or "`polity voters`"
+    if voters.spare < 0 and voters.cannot_write:
+        text = f"no quorum can write, so all work stops: the disks of {few(voters.cannot_write)} do not count"
+        yield Problem(Level.ERROR, "no_writes", None, text, hint)
+    elif voters.spare <= 0:
+        voter = "one more voter" if voters.population > 1 else "the only voter"
+        text = f"the quorum has nothing to spare: if {voter} fails, all work stops"
+        yield Problem(Level.WARNING, "no_spare", None, text, hint)
+
+
+def judge_nodes(reports: Mapping[str, NodeReport], now_s: float) -> Iterator[Problem]:
+    for node, report in reports.items():
+        for kind, text, hint in _warnings(node, report, now_s):
+            yield Problem(Level.WARNING, kind, None, text, hint, node)
+    roles_of: dict[str, dict[str, str]] = defaultdict(dict)
+    for node, report in reports.items():
+        for work in report.work:
+            for member in work.members:
+                roles_of[member][node] = work.role
+    for member, roles in sorted(roles_of.items()):
+        if len(set(roles.values())) > 1:
+            text = (
+                f"{member} is tied to several roles, so it can be on several nodes: {grouped(roles.items())}"
+            )
+            hint = (
+                "`polity service list` shows the ties. If this is one service, give all nodes the same --role"
+            )
+            yield Problem(Level.WARNING, "two_roles", min(roles.values()), text, hint)
+
+
+def _warnings(node: str, report: NodeReport, now_s: float) -> Iterator[tuple[str, str, str]]:
+    doctor = f"`polity doctor` on {node}"
+    if report.disk_fault:
+        hint = f"{node} neither votes nor starts work until you free or repair that disk. Keep the ledger"
+        yield "cannot_write", f"{node} cannot write: {report.disk_fault}", hint
+    elif report.free_bytes < min(_LOW_SHARE * report.size_bytes, _LOW_BYTES):
+        text = f"the disk of the ledger on {node} is nearly full: {report.free_bytes >> 20} MB are free"
+        yield "low_disk", text, f"free some space on {node}, and never delete the ledger"
+    if report.config_error:
+        text = f"the configuration of {node} has an error, so no new run starts there"
+        yield "bad_config", text, f"{doctor} shows the error"
+    if abs(off_s := report.clock_at - now_s) > CLOCK_OFF_S:
+        side = "ahead of" if off_s > 0 else "behind"
+        text = f"the clock of {node} is {duration(abs(off_s))} {side} the voters' clocks"
+        yield "clock", text, f"jobs start at wrong times there. See `timedatectl` on {node}"
+
+
+def differences(facts: RoleFacts) -> Iterator[Problem]:
+    """Compare the definitions of a service. Commands may differ on purpose, as by a host's name."""
+    found = [it for it in facts.reported if it.work.is_running]
+    ties = [it for it in found if it.work.origin == Origin.TIE]
+    values = {
+        "members": [(it.node, " ".join(it.work.members)) for it in ties],
+        "--fence": [(it.node, it.work.fence or "none") for it in found],
+        "lease": [(it.node, f"{it.work.lease_s} s") for it in found],
+        "--max": [(it.node, str(it.work.seats)) for it in found],
+    }
+    parts = [f"{name} {grouped(it)}" for name, it in values.items() if len({value for _, value in it}) > 1]
+    if parts:
+        hint = f"use the same {facts.command} on all nodes"
+        yield Problem(
+            Level.WARNING, "differs", facts.role, f"nodes differ in {facts.role}: {'; '.join(parts)}", hint
+        )
+
+
+def grouped(values: Iterable[tuple[str, str]]) -> str:
+    """Turn pairs of a node and its value into "3 s on db1, db2, but 10 s on db3"."""
+    nodes = defaultdict(list)
+    for node, value in dict.fromkeys(values):
+        nodes[value].append(node)
+    return ", but ".join(f"{value} on {few(names)}" for value, names in nodes.items())
+
+
+def duration(seconds: float) -> str:
+    for unit, length_s in (("days", 86_400), ("h", 3600), ("min", 60)):
+        if seconds >= 2 * length_s:
+            return f"{seconds / length_s:.0f} {unit}"
+    return f"{seconds:.0f} s"

@@ -1,0 +1,32 @@
+"""Finds out whether a disk hangs, without hanging."""
+
+import os
+import subprocess
+
+from polity_cli.errors import Unfit
+
+
+def hung_disk(folder: str) -> Unfit:
+    return Unfit(
+        f"the disk of {folder} hangs",
+        hint="see `dmesg`. `polity status` and `polity drain` work without that disk",
+    )
+
+
+def is_hung(folder: str, limit_s: float) -> bool:
+    """Whether a write in this folder takes longer than `limit_s`. False if this user cannot try one.
+
+    Another process writes, because a process cannot exit while one of its threads waits for a disk.
+    """
+    if not os.access(folder, os.W_OK):
+        return False
+    words, null = ["/bin/sh", "-c", 'touch -c -- "$0" && exec sync -- "$0"', folder], subprocess.DEVNULL
+    try:
+        writer = subprocess.Popen(words, stdin=null, stdout=null, stderr=null)
+        writer.wait(limit_s)
+    except subprocess.TimeoutExpired:
+        writer.kill()
+        return True
+    except OSError:  # too many processes, or no shell
+        pass
+    return False
