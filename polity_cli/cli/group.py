@@ -13,7 +13,7 @@ SECTIONS = {
     "Everyday commands": ("service", "run", "status", "drain", "undrain"),
     "Setting up": ("demo", "init", "join", "doctor"),
     "Looking at roles": ("who", "roles", "log", "slots", "watch", "metrics"),
-    "Changing roles": ("elect", "resign", "transfer", "recall", "pause", "resume", "forget"),
+    "Changing roles": ("elect", "resign", "transfer", "recall", "pause", "resume", "clear", "forget"),
     "Advanced commands": ("voters", "guard", "agent", "serf-config", "found", "succeed", "dissolve"),
 }
 COMMANDS = tuple(name for names in SECTIONS.values() for name in names)
