@@ -10,6 +10,7 @@ import pytest
 
 from tests.docs import cli_reference, json_reference
 from tests.docs.command_lines import ROOT, parse
+from tests.support.pages import anchors
 from tests.support.releases import RELEASES
 from tests.support.shapes import mismatches
 
@@ -43,13 +44,6 @@ def test_the_page_for_developers_names_each_package() -> None:
     assert packages - named == set()
 
 
-def _anchors(page: Path) -> set[str]:
-    """The fragments that a page's headings get, as GitHub makes them."""
-    headings = re.findall(r"^#+ (.+)$", _FENCE.sub("", _text(page)), re.MULTILINE)
-    plain = (re.sub(r"[^\w\- ]", "", heading.strip().lower()) for heading in headings)
-    return {heading.replace(" ", "-") for heading in plain}
-
-
 @pytest.mark.parametrize("page", PAGES, ids=_NAMES)
 def test_links_lead_somewhere(page: Path) -> None:
     broken = []
@@ -58,7 +52,7 @@ def test_links_lead_somewhere(page: Path) -> None:
             continue
         name, _, fragment = link.partition("#")
         target = (page.parent / name).resolve() if name else page
-        if not target.exists() or (fragment and fragment not in _anchors(target)):
+        if not target.exists() or (fragment and fragment not in anchors(target)):
             broken.append(link)
     assert broken == []
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shutil
+import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -17,14 +18,17 @@ from tests.samples.package import run
 from tests.samples.page import recipe
 from tests.samples.tutorial import follow_tutorial, steps, type_in
 from tests.support.needs import demand
+from tests.support.releases import LATEST
 
 _CONTENT = ("--variant=minbase", "--include=systemd-sysv,python3", "--skip=cleanup/apt")
 _INSTALLS_S = 300
+_VERSION = "dpkg-query --show --showformat '${Version}' polity"
 
 
 def commands(page: str, heading: str, prompt: str = "# ") -> list[str]:
     """The commands with this prompt under a heading of a page."""
-    section = (ROOT / page).read_text(encoding="utf-8").partition(f"\n{heading}\n")[2].partition("\n## ")[0]
+    text = "\n" + (ROOT / page).read_text(encoding="utf-8")
+    section = text.partition(f"\n{heading}\n")[2].partition("\n## ")[0]
     return re.findall(rf"^{prompt}(.*?)(?:  +# .*)?$", section, re.MULTILINE)
 
 
@@ -114,6 +118,7 @@ def test_the_package_is_installed_elects_and_is_removed(debian: Site) -> None:
     (host, command, _), *joins = steps("docs/tutorial.md", "1. Set up the nodes")
     type_in(debian, [(host, command, []), *joins])
     follow_tutorial(debian)
+    type_in(debian, steps("docs/elections.md", "From a shell"))
     on_all(debian, "polity doctor")
     db3.do("polity run backup --slot '0 3 * * *' -- true")  # with the bundled cronsim
     assert "see `polity --help`" in db3.run("polity bogus").stderr  # with Debian's click
@@ -133,3 +138,37 @@ def test_the_package_is_installed_elects_and_is_removed(debian: Site) -> None:
     left = db3.do("find /etc /usr /var -name '*polity*' -not -path '/var/lib/polity/*'").splitlines()
     assert left == ["/var/lib/polity"]
     assert db3.do("ls /var/lib/polity/*.ledger") == "/var/lib/polity/polity@db3.ledger\n"
+
+
+@pytest.mark.release
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("debian", ["bookworm"], indirect=True)
+def test_the_package_upgrades_the_last_one_while_a_service_runs(debian: Site, tmp_path: Path) -> None:
+    db1, db2, db3 = debian.hosts
+    run("git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, old := tmp_path / "old")
+    run("git", "-C", old, "checkout", "--quiet", LATEST)
+    # Not by `run`, whose environment lacks the settings of pip.
+    subprocess.run([old / "scripts/package", debian.shared / "old"], check=True)
+    for host in debian.hosts:
+        host.do("apt-get install -y ./old/polity_*.deb", timeout_s=_INSTALLS_S)
+    type_in(debian, steps("README.md", "Set up a cluster"))
+    for host in (db1, db2):
+        host.install("/etc/systemd/system/web.service", "[Service]\nExecStart=sleep infinity\n")
+        host.do("polity service add web")
+    db3.do("polity elect primary")
+    server = db1.property("web", "MainPID")
+    assert server != "0"
+
+    upgrade, restart = commands("docs/upgrading.md", "# Upgrading")
+    for host in debian.hosts:
+        before, agent = host.do(_VERSION), host.property("polity", "MainPID")
+        host.do(upgrade, timeout_s=_INSTALLS_S)
+        host.do(f"dpkg --compare-versions {host.do(_VERSION)} gt {before}")
+        assert host.property("polity", "MainPID") not in (agent, "0")
+    wait_for(lambda: not db3.run("polity status --strict").returncode, 60, "a green status")
+    assert [host.property("web", "MainPID") for host in (db1, db2)] == [server, "0"]
+    assert db1.do("polity who primary") == "db3 holds primary (term 1)\n"
+
+    for host, other in ((db1, db2), (db2, db1)):
+        host.do(restart, timeout_s=120)
+        assert [it.property("web", "ActiveState") for it in (host, other)] == ["inactive", "active"]

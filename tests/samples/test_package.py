@@ -79,6 +79,11 @@ def former_package(tmp_path):
     return tmp_path / "former.deb"
 
 
+def test_the_files_have_checksums_and_the_package_sorts_above_the_snapshots(package):
+    assert run("env", "-C", package.parent, "sha256sum", "--check", "SHA256SUMS").count(": OK") == 3
+    run("dpkg", "--compare-versions", run("dpkg-deb", "--field", package, "Version").strip(), "gt", "0.1.0")
+
+
 def test_an_edited_conffile_outlasts_upgrades(package, former_package):
     steps = f"install {former_package}; echo '[http]' >>$file; install {package}; install {package}"
     assert apart(f"{steps}; cat $file; purge") == "# former\n[http]\n"

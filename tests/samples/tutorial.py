@@ -4,12 +4,11 @@ import os
 import re
 import select
 import subprocess
-from contextlib import ExitStack
 
 from tests.samples.hosts import wait_for
 from tests.samples.machine import ROOT
 
-_COMMAND = re.compile(r"^(db\d) # (.+?)(?:  +# .*)?\n((?:(?!db\d # |```).*\n)*)", re.MULTILINE)
+_COMMAND = re.compile(r"^(db[\w,]+) # (.+?)(?:  +# .*)?\n((?:(?!db[\w,]+ # |```).*\n)*)", re.MULTILINE)
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _LIMIT_S = 90
 
@@ -41,9 +40,6 @@ class Terminal:
             self._text += os.read(self._fd, 4096).decode().replace("\r\n", "\n")
         return self._text
 
-    def wait_for(self, words):
-        wait_for(lambda: words in self.text(), _LIMIT_S, repr(words), seen=self.text)
-
     def finish(self, key):
         """Waits for the end, and pastes the key if the command asks for it."""
         wait_for(
@@ -60,7 +56,11 @@ class Terminal:
 def steps(page, heading):
     """The host, the command and the lines that the page shows as its output."""
     section = (ROOT / page).read_text().partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
-    found = [(host, command, shown.splitlines()) for host, command, shown in _COMMAND.findall(section)]
+    found = [
+        (host, command, shown.splitlines())
+        for hosts, command, shown in _COMMAND.findall(section)
+        for host in hosts.split(",")
+    ]
     assert found, f"{page} has no commands under {heading}"
     return found
 
@@ -83,24 +83,14 @@ def type_in(site, commands):
 
 
 def follow_tutorial(site):
-    """The steps after the set-up, to the pulled plug and the node's return."""
-    page = "docs/tutorial.md"
-    type_in(site, steps(page, "2. Run a job once"))
-    (_, first, _), (_, second, (standing_by,)), who = steps(page, "3. Keep a service running")
-    with ExitStack() as stack:
-        stack.callback((holder := Terminal(site["db1"], first)).close)
-        holder.wait_for("UTC")
-        stack.callback((standby := Terminal(site["db2"], second)).close)
-        standby.wait_for(standing_by)
-        type_in(site, [who])
-        assert "UTC" not in standby.text()
-        site.pull_plug(site["db1"])
-        standby.wait_for("UTC")
-        type_in(site, after := steps(page, "4. Pull the plug"))
-        site.plug_in(site["db1"])
-
-        def all_vote():
-            return site["db1"].run("polity voters --json").stdout.count('"answers": true') == 3
-
-        wait_for(all_vote, _LIMIT_S, "db1 to vote again", seen=site["db1"].log)
-        type_in(site, after)
+    """The steps after the set-up."""
+    page, (db1, db2, db3) = "docs/tutorial.md", site.hosts
+    type_in(site, [*steps(page, "2. Add a job"), *steps(page, "3. Keep a service running")])
+    assert [host.property("clock", "ActiveState") for host in (db1, db2)] == ["active", "inactive"]
+    site.pull_plug(db1)
+    wait_for(lambda: db2.property("clock", "ActiveState") == "active", _LIMIT_S, "a take-over", seen=db2.log)
+    type_in(site, after := steps(page, "4. Pull the plug"))
+    site.plug_in(db1)
+    wait_for(lambda: not db3.run("polity status --strict").returncode, _LIMIT_S, "db1's return", seen=db1.log)
+    type_in(site, [*after, *steps(page, "5. Move the work on purpose"), *steps(page, "6. Clean up")])
+    db3.do("polity status --strict")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 
@@ -9,3 +10,10 @@ def blocks(page: str, language: str) -> list[str]:
     """The blocks of one language on a page, in order."""
     text = (Path(__file__).parents[2] / "docs" / f"{page}.md").read_text(encoding="utf-8")
     return [part.split("```")[0] for part in text.split(f"```{language}\n")[1:]]
+
+
+def anchors(page: Path) -> set[str]:
+    """The fragments that a page's headings get, as GitHub makes them."""
+    prose = re.sub(r"(?ms)^```.*?^```$", "", page.read_text(encoding="utf-8"))
+    headings = re.findall(r"^#+ (.+)$", prose, re.MULTILINE)
+    return {re.sub(r"[^\w\- ]", "", heading.strip().lower()).replace(" ", "-") for heading in headings}
