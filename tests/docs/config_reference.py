@@ -57,7 +57,7 @@ TABLES = {
         {
             "rpc_addr": "The address of the RPC port of this node's Serf.",
             "rpc_auth_file": "A file with Serf's RPC token, if Serf has an `rpc_auth`.",
-            "rpc_user": "The user that runs Serf, and so [gets that token](security.md#who-gets-the-rpc-token).",
+            "rpc_user": "Serf's user, who [gets that token](security.md#who-gets-the-rpc-token).",
             "state_dir": "The directory of the [ledger](nodes.md#ledgers). Use the same for a node's agent "
             "and its commands. Elections take a second round trip for a user who cannot write the ledger.",
             "namespace": "Selects one of [several polities](operations.md#several-polities) in a Serf "
@@ -132,7 +132,7 @@ TABLES = {
         "Sets how [agents reach each other](operations.md#direct-connections).",
         {"enabled": DirectSettings().enabled, "listen": f":{DirectSettings().port}"},
         {
-            "enabled": "With `false`, votes travel through Serf, and other nodes get no reports from this node.",
+            "enabled": "With `false`, votes travel through Serf, and this node sends no reports.",
             "listen": "Address and port. Without an address, the agent uses that of Serf.",
         },
     ),

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import shutil
-import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -147,8 +146,7 @@ def test_the_package_upgrades_the_last_one_while_a_service_runs(debian: Site, tm
     db1, db2, db3 = debian.hosts
     run("git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, old := tmp_path / "old")
     run("git", "-C", old, "checkout", "--quiet", LATEST)
-    # Not by `run`, whose environment lacks the settings of pip.
-    subprocess.run([old / "scripts/package", debian.shared / "old"], check=True)
+    run(old / "scripts/package", debian.shared / "old")
     for host in debian.hosts:
         host.do("apt-get install -y ./old/polity_*.deb", timeout_s=_INSTALLS_S)
     type_in(debian, steps("README.md", "Set up a cluster"))
