@@ -32,6 +32,8 @@ from polity_cli.config.settings import Settings
 from polity_cli.errors import LedgerError, NotFounded, PolityError, SerfUnreachable
 from polity_cli.failover.service import FailoverService
 from polity_cli.http.service import HttpService
+from polity_cli.jobs.inventory import added_jobs
+from polity_cli.jobs.output import output_topics
 from polity_cli.membership.founding import found_if_planned
 from polity_cli.membership.reconcile import reconcile, take_charge
 from polity_cli.membership.record_follower import RecordFollower
@@ -240,7 +242,8 @@ class Agent:
                 on_behind=self._record_follower.fetch_soon,
             )
             self._beats_thread = start_thread("beats", self._beats.run, path, node, self._stopping)
-            inspector = Inspector(self._board, self._settings, node, self._load_settings)
+            added = partial(added_jobs, self._settings)
+            inspector = Inspector(self._board, self._settings, node, self._load_settings, added)
             self._inspector_thread = start_thread("inspector", inspector.run, self._stopping)
         assert self._voter is not None
         self._tag = OwnTag(self._settings.namespace, node)
@@ -303,7 +306,7 @@ class Agent:
             on_announcement=lambda message: self._wake_readers(UserEvent(namespace, 0, message, False)),
             lender=Lender(state_dir, namespace, node),
             answer_beat=self._beats.answer,
-            topics=self._board.topics,
+            topics=self._board.topics | output_topics(self._settings),
             listen_to_run=self._board.connection,
         )
         start_thread(

@@ -15,6 +15,7 @@ COMMANDS = (
     "join",
     "run",
     "service",
+    "job",
     "status",
     "who",
     "roles",

@@ -31,7 +31,7 @@ from polity_cli.run.slots.cron import slot_of
 _MOST_RETRIES = 9
 
 
-class _Run(Command):
+class RunCommand(Command):
     """Leaves the words of CMD as they are, its options and any `--` included."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -73,7 +73,7 @@ def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -
 
 
 @click.command(
-    cls=_Run,
+    cls=RunCommand,
     short_help="Run CMD while this node holds ROLE.",
     exits=(2, 3, 5, 6, 7, 8, 122, 123, 124, 125, 126, 127, 130),
     example="polity run backup --slot '0 3 * * *' -- run-backup",
@@ -244,7 +244,7 @@ def run(
     """
     with run_report.of_failure(report, role):
         terminal.log_to_terminal()
-        bounds = Bounds(check, grace, kill_grace) if lease is None else _bounds_of(lease)
+        bounds = Bounds(check, grace, kill_grace) if lease is None else bounds_of(lease)
         slot = _slot(line, slot_id, keep)
         job = Job(
             role,
@@ -266,7 +266,7 @@ def run(
             max_runtime_s=max_runtime or inf,
             seats=seats,
         )
-        job = _with_attempts(job, retries, retry_delay, rerun, start_within)
+        job = with_attempts(job, retries, retry_delay, rerun, start_within)
         run_command.check(job, options)
         if no_new_privileges:
             renounce(argv[0])
@@ -274,7 +274,7 @@ def run(
     return run_command.execute(job, options, conflict_exit_code=conflict_exit_code, report=report)
 
 
-def _bounds_of(lease_s: int) -> Bounds:
+def bounds_of(lease_s: int) -> Bounds:
     """The bounds for --lease. Raises BadInput if the user has set one of them too."""
     source_of = click.get_current_context().get_parameter_source
     for name in ("check", "grace", "kill_grace"):
@@ -286,7 +286,7 @@ def _bounds_of(lease_s: int) -> Bounds:
     return Bounds.of_lease(lease_s)
 
 
-def _with_attempts(job: Job, retries: int, delay_s: float, rerun: bool, within_s: float | None) -> Job:
+def with_attempts(job: Job, retries: int, delay_s: float, rerun: bool, within_s: float | None) -> Job:
     """The job with the options that say when to start it, and how often. Raises BadInput."""
     has_delay = click.get_current_context().get_parameter_source("retry_delay") is not ParameterSource.DEFAULT
     if has_delay and not retries:

@@ -1,5 +1,6 @@
 """What `polity run` does with its job: checks it, runs it, and turns the result into an exit code."""
 
+from collections.abc import Callable
 from contextlib import suppress
 from time import monotonic, time
 
@@ -43,12 +44,19 @@ def check(job: Job, options: Options) -> None:
     processes.find_program(job.argv[0])
 
 
-def execute(job: Job, options: Options, *, conflict_exit_code: int = 3, report: str | None = None) -> int:
+def execute(
+    job: Job,
+    options: Options,
+    *,
+    conflict_exit_code: int = 3,
+    report: str | None = None,
+    new_command: Callable[..., SupervisedCommand] | None = None,
+) -> int:
     """Run the job, write its report to the file `report`, and return the exit code."""
     started = monotonic()
     frontend = TerminalFrontend(job, verbose=options.verbose)
     client = Client(options.location.settings())
-    runs = _Runs(options, client, frontend)
+    runs = _Runs(options, client, frontend, new_command or SupervisedCommand)
     attempts = Attempts(job, client, frontend, is_silent=not conflict_exit_code)
     try:
         ended = attempts.make(runs.execute)
@@ -91,7 +99,13 @@ def execute(job: Job, options: Options, *, conflict_exit_code: int = 3, report: 
 class _Runs:
     """Makes a `Run` for each attempt. `started` is the last run that started the command, with its end."""
 
-    def __init__(self, options: Options, client: Client, frontend: TerminalFrontend) -> None:
+    def __init__(
+        self,
+        options: Options,
+        client: Client,
+        frontend: TerminalFrontend,
+        new_command: Callable[..., SupervisedCommand],
+    ) -> None:
         self.latest: Run | None = None
         self.started: tuple[Run, Ended] | None = None
         self.slot_runs: list[SlotRun] = []
@@ -100,9 +114,10 @@ class _Runs:
         self._options = options
         self._client = client
         self._frontend = frontend
+        self._new_command = new_command
 
     def execute(self, job: Job) -> Ended:
-        command = SupervisedCommand(cancelled_by=lambda: self._frontend.interruption.signal)
+        command = self._new_command(cancelled_by=lambda: self._frontend.interruption.signal)
         run = self.latest = Run(job, command, self._client, self._frontend, self._options.location.settings)
         try:
             ended = run.execute()

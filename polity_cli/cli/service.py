@@ -25,6 +25,7 @@ from polity_cli.cli.options import (
     with_location,
     with_options,
 )
+from polity_cli.cli.retirement import retire
 from polity_cli.cli.run_options import health_of, health_options, whole_seconds
 from polity_cli.client.client import Client
 from polity_cli.client.seats import check_seats, split_seat
@@ -33,6 +34,7 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.tenure import check_role
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput
+from polity_cli.jobs.definition import options_in
 from polity_cli.run import work_lock
 from polity_cli.run.job import Bounds, Job
 from polity_cli.system import files, systemd
@@ -207,6 +209,8 @@ def remove(unit: str, dry_run: bool, as_json: bool) -> int:
 
     UNIT is any member, or the role. The units stay stopped. If one is enabled, the next boot starts it with
     the mounts that it needs, whichever node holds the role.
+
+    If all other nodes answer that they do not have the service, its role is retired, as by `polity forget`.
     """
     with open_invocation("service remove", Options(as_json=as_json)) as invocation:
         tie = next(iter(install.ties_with(unit, f"{unit}.service")), None) or install.tie_of_role(unit)
@@ -216,13 +220,14 @@ def remove(unit: str, dry_run: bool, as_json: bool) -> int:
             (unit,) = inspection.find(names)  # it may be an alias
             tie = next(iter(install.ties_with(unit)), Tie.of(unit))
         definition, changes = tie.definition(), install.plan(tie, {})
-        data = {**service_add.facts_of(definition), "files": changes.paths}
+        data = {**service_add.facts_of(definition), "files": changes.paths, "retired": False}
         if not changes.paths:
             return invocation.report(Answer({"outcome": "not_tied", **data}, f"{unit} has no role here"))
         if dry_run:
             return invocation.report(
                 service_add.preview(data, changes, [f"would leave {definition.text} stopped"])
             )
+        options = options_in(tie.options())
         install.remove(tie, changes)
         text = f"{definition.text} is stopped, and has no role on this node any more."
         for unit, state in inspection.find(definition.units).items():
@@ -239,6 +244,9 @@ def remove(unit: str, dry_run: bool, as_json: bool) -> int:
                 f" Any unit that needs {unit} now mounts it, even if another node has the disk. To prevent "
                 "that, remove the mount from /etc/fstab, or delete its unit."
             )
+        if options:  # otherwise only drop-ins were left, and the role is a guess
+            data["retired"], sentence = retire(invocation, definition.role, options)
+            text += f" {sentence}"
         return invocation.report(Answer({"outcome": "removed", **data}, text))
 
 

@@ -45,7 +45,7 @@ def carry_out(invocation: Invocation, job: Job, definition: Definition, *, dry_r
     role = check_unreserved(definition.role)
     check_seats(role, job.seats)
     options = _options(job, definition, invocation.options.location)
-    command = [*_program(), "service", "supervise", *options, "--", *definition.units]
+    command = [*own_program(), "service", "supervise", *options, "--", *definition.units]
     traits = {unit: inspection.traits_of(state) for unit, state in states.items()}
     wanted = tie.files(
         definition, traits, command, kill_grace_s=job.bounds.kill_grace_s, folder=install.drop_in_folder()
@@ -167,19 +167,25 @@ def _check_cluster(invocation: Invocation, definition: Definition, lasting: list
     return session.node
 
 
-def _program() -> list[str]:
+def own_program() -> list[str]:
     script = os.path.abspath(sys.argv[0])
     return [script] if os.path.basename(script) == "polity" else [sys.executable, "-P", "-m", "polity_cli"]
 
 
-def _options(job: Job, definition: Definition, location: Location) -> list[str]:
+def lasting_location(location: Location) -> dict[str, str]:
     """systemd passes on neither the environment nor the working directory of `add`."""
-    values: dict[str, object] = {"role": definition.role, "lease": job.bounds.lease_s, "max": job.seats}
-    if job.health is not None:
-        values |= dict(zip(HEALTH, job.health, strict=True))
+    values = {}
     for name, given, name_of_variable in zip(Location._fields, location, _VARIABLES, strict=True):
         if value := given or variable(os.environ, str(name_of_variable)):
             values[name] = os.path.abspath(expanded(value)) if name in _PATHS else value
+    return values
+
+
+def _options(job: Job, definition: Definition, location: Location) -> list[str]:
+    values: dict[str, object] = {"role": definition.role, "lease": job.bounds.lease_s, "max": job.seats}
+    if job.health is not None:
+        values |= dict(zip(HEALTH, job.health, strict=True))
+    values |= lasting_location(location)
     values |= {"fence": definition.fence, "stop_timeout": definition.stop_timeout_s}
     pairs = [*values.items(), *(("ip", address) for address in definition.addresses)]
     return [f"--{name.replace('_', '-')}={value}" for name, value in pairs if value is not None]

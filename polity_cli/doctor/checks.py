@@ -18,6 +18,7 @@ from polity_cli.doctor.electorate import check_electorate
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
 from polity_cli.doctor.holders import check_holders
 from polity_cli.doctor.identity import suspicion
+from polity_cli.doctor.jobs import check_jobs
 from polity_cli.doctor.keys import check_keys
 from polity_cli.doctor.node import (
     check_hook,
@@ -53,7 +54,7 @@ def run_checks(load: Callable[[], Settings]) -> list[Finding]:
             findings += check_keys(serf)
     except SerfError as error:
         findings += _check_absent_serf(settings, error)
-    return [*findings, *check_units(), check_hook()]
+    return [*findings, *check_units(), *check_jobs(), check_hook()]
 
 
 def _check_absent_serf(settings: Settings, error: SerfError) -> Iterator[Finding]:

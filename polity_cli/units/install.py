@@ -85,7 +85,7 @@ def add(tie: Tie, definition: Definition, changes: Changes, *, restarts: bool) -
     if restarts:
         _stop_supervisor(tie)
     known = tie.definition().units if os.path.exists(tie.supervisor_file) else ()
-    _apply(changes)
+    apply(changes)
     systemd.systemctl("enable", "--", tie.supervisor)  # also reloads the units
     _stop_owner(changes)
     if not _is_active(tie.supervisor):
@@ -103,7 +103,7 @@ def remove(tie: Tie, changes: Changes) -> None:
     if os.path.exists(tie.supervisor_file):
         _stop_supervisor(tie)
         systemd.systemctl("disable", "--no-reload", "--", tie.supervisor)
-    _apply(changes)
+    apply(changes)
     systemd.systemctl("daemon-reload")
     if _is_active(tie.supervisor):  # until the reload, a start of the unit starts it too
         systemd.systemctl("stop", "--", tie.supervisor)
@@ -166,7 +166,7 @@ def _end(members: Members) -> str:
                 removal.kill()
 
 
-def _apply(changes: Changes) -> None:
+def apply(changes: Changes) -> None:
     umask = os.umask(0o022)  # every user may run `systemctl cat`
     try:
         for path, text in changes.written.items():

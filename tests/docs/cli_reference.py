@@ -34,7 +34,7 @@ _COMMON_NOTE = (
 
 # The commands of each section, the most used first. All other commands come under `_LAST_SECTION`.
 _SECTIONS = {
-    "Running commands": ("run", "service", "slots", "guard"),
+    "Running commands": ("run", "service", "job", "slots", "guard"),
     "Asking about roles": ("status", "who", "roles", "log", "watch"),
     "Changing roles": ("transfer", "recall", "elect", "resign", "forget"),
     "Maintenance": ("drain", "undrain", "pause", "resume"),
@@ -58,6 +58,7 @@ _PAGES = {
     "pause": "maintenance.md#pausing-a-role",
     "resume": "maintenance.md#pausing-a-role",
     "run": "running.md",
+    "job add": "jobs.md",
     "service add": "services.md",
     "service unblock": "services.md#a-blocked-role",
     "status": "status.md",

@@ -144,6 +144,22 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("drained", "[maintenance]"),
         Key("paused", "[maintenance]"),
     ),
+    "listed job": (
+        Key("role", "text"),
+        Key("schedule", "text"),
+        Key("time_zone", "text"),
+        Key("next", "text?"),
+        Key("nodes", "[text]", "those with this schedule and command"),
+        Key("added", "yes/no", "by `polity job add`"),
+        Key("argv", "[text]?", "only on a node that has the job"),
+        Key("problems", "texts by name", "by node"),
+    ),
+    "job output": (
+        Key("run", "slot"),
+        Key("state", "shown|private|not_kept|not_added|unreadable|no_answer"),
+        Key("output", "text?", "the last 32 KiB"),
+        Key("bytes", "count", "the size of the whole output, if shown"),
+    ),
     "maintenance": (
         Key("name", "text"),
         Key("reason", "text"),
@@ -274,6 +290,7 @@ _CHANGE = (
     _SECONDS,
 )
 CHANGES = tuple(f"voters {word}" for word in ("add", "remove", "replace", "rule", "sync"))
+_RETIRED = Key("retired", "yes/no", "whether this was the last node, and the role is forgotten")
 _UNIT = (
     Key("unit", "text", "the last service, or else the last mount"),
     Key("members", "[text]", "addresses and units"),
@@ -431,11 +448,36 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("role", "text", ""),
         *_UNIT,
     ),
-    "service remove": (Key("outcome", "removed|not_tied|dry_run", ""), *_UNIT),
+    "service remove": (Key("outcome", "removed|not_tied|dry_run", ""), *_UNIT, _RETIRED),
     "service unblock": (
         Key("outcome", "unblocked|not_blocked", ""),
         Key("role", "text", ""),
         Key("node", "text?", "where the work may have been"),
+    ),
+    "job add": (
+        Key("outcome", "added|changed|unchanged|dry_run|no_systemd"),
+        Key("role", "text"),
+        Key("schedule", "text"),
+        Key("time_zone", "text"),
+        Key("next", "[text]", "three times"),
+        Key("change", "none|extra_run|skipped_run?", "what a new schedule causes"),
+        Key("files", "[text]", "the files that change"),
+        Key("crontab", "text?", "the line for /etc/cron.d, without systemd"),
+    ),
+    "job list": (Key("jobs", "[listed job]"), Key("silent", "[text]", "nodes whose jobs are not known")),
+    "job logs": (Key("role", "text"), Key("attempts", "[job output]", "newest last")),
+    "job run": (
+        Key("outcome", "ran|lost|not_started"),
+        Key("role", "text"),
+        Key("slot", "text?"),
+        Key("attempt", "count?"),
+        Key("exit_code", "count"),
+    ),
+    "job remove": (
+        Key("outcome", "removed|not_added|dry_run"),
+        Key("role", "text"),
+        Key("files", "[text]", "the files that change"),
+        _RETIRED,
     ),
     "init": _SETUP,
     "join": _SETUP,

@@ -62,7 +62,7 @@ def next_slot(line: str, now: datetime) -> str:
 
 def _nearest_slot(line: str, now: datetime, *, is_past: bool) -> str:
     """CronSim gets no time zone, because its search never ends at some clock changes within an hour."""
-    schedule, zone, now = _schedule_of(line), now.tzinfo, now.astimezone(UTC)
+    schedule, zone, now = schedule_of(line), now.tzinfo, now.astimezone(UTC)
     is_fixed = not any(field.startswith("*") for field in schedule.split()[:2])
     # Near a repeated hour, the clock has shown later times already, or will show earlier times again.
     shown = [(now + step).astimezone(zone).replace(tzinfo=None) - step for step in (-_DAY, 0 * _DAY, _DAY)]
@@ -70,7 +70,7 @@ def _nearest_slot(line: str, now: datetime, *, is_past: bool) -> str:
     found = []
     with suppress(CronSimError):  # each field is valid by itself
         for local in CronSim(schedule, start, reverse=is_past):
-            times = _firing_times(local.replace(tzinfo=zone), is_fixed=is_fixed)
+            times = firing_times(local.replace(tzinfo=zone), is_fixed=is_fixed)
             fitting = [time for time in times if (time <= now) == is_past]
             found += fitting
             if times and fitting == times:
@@ -80,7 +80,7 @@ def _nearest_slot(line: str, now: datetime, *, is_past: bool) -> str:
     raise _never_runs(line)
 
 
-def _firing_times(local: datetime, *, is_fixed: bool) -> list[datetime]:
+def firing_times(local: datetime, *, is_fixed: bool) -> list[datetime]:
     """When cron fires for a local time, in UTC. A line with a fixed time fires exactly once (cron(8))."""
     while True:
         first, second = (local.replace(fold=fold).astimezone(UTC) for fold in (0, 1))
@@ -94,7 +94,7 @@ def _firing_times(local: datetime, *, is_fixed: bool) -> list[datetime]:
 def times_of(line: str) -> str:
     """The times of `line` as a text that does not depend on how the line spells them. Raises BadInput."""
     try:
-        parsed = CronSim(_schedule_of(line), datetime.now(UTC))
+        parsed = CronSim(schedule_of(line), datetime.now(UTC))
     except CronSimError:
         raise _never_runs(line) from None
     weekdays = {0 if day == 7 else day for day in parsed.weekdays}
@@ -177,7 +177,7 @@ def _system_zone() -> tzinfo:
         return UTC
 
 
-def _schedule_of(line: str) -> str:
+def schedule_of(line: str) -> str:
     """The five fields of `line` in a form that CronSim reads as cron does. Raises BadInput."""
     fields = _NICKNAMES.get(line.strip().lower(), line).split()
     if line.strip().lower() == "@reboot":

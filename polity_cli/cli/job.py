@@ -1,0 +1,224 @@
+"""`polity job add`, `list`, `logs`, `run` and `remove`, and the command of the units that `add` writes."""
+
+import os
+import signal
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+import click
+
+from polity_cli.cli import job_add, job_list, job_logs, job_supervise
+from polity_cli.cli.answer import Answer
+from polity_cli.cli.interruption import stop_timer
+from polity_cli.cli.invocation import open_invocation
+from polity_cli.cli.job_options import JobCommand, definition_of, run_of
+from polity_cli.cli.options import (
+    Command,
+    CommandGroup,
+    Location,
+    Options,
+    json_option,
+    seconds_option,
+    with_location,
+    with_options,
+)
+from polity_cli.cli.retirement import retire
+from polity_cli.cli.service_add import preview
+from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.tenure import check_role
+from polity_cli.errors import BadInput, PolityError
+from polity_cli.jobs import install, manual
+from polity_cli.jobs.output import KEPT_ATTEMPTS
+from polity_cli.jobs.unit_files import JobUnits, path_of
+from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.slots.attempts import split_attempt
+from polity_cli.system import systemd
+
+_dry_run_option = click.option("--dry-run", is_flag=True, help="Show the changes, and make none.")
+_EXAMPLE = "polity job add backup --at '0 3 * * *' --retries 2 -- run-backup"
+
+
+@click.group(
+    cls=CommandGroup,
+    short_help="Run a command on a schedule, on one node each time.",
+    exits=(2,),
+    example=_EXAMPLE,
+    no_args_is_help=False,
+)
+def job() -> None:
+    """Run a command on a schedule, on one node each time, and read its output on any node."""
+
+
+@job.command(
+    cls=JobCommand,
+    short_help="Set up a job on this node, or change it.",
+    exits=(2, 8, 126, 127, 130),
+    meanings={8: "not root, or no systemd: then it prints a line for cron"},
+    example=_EXAMPLE,
+)
+@seconds_option("--timeout", QUERY_TIMEOUT_S, "How long to wait for the voters. The job is added even so.")
+@_dry_run_option
+@json_option
+@with_location
+def add(timeout: float, dry_run: bool, as_json: bool, location: Location, **given: Any) -> int:
+    """Run CMD once in the cluster at each time of a cron line. Give the same line on each node.
+
+    This writes and starts the systemd timer polity-job@ROLE, and prints the next three times. A second `add`
+    replaces all options, and says if a new schedule causes an extra or a skipped run. A run that is under way
+    goes on as it began.
+
+    CMD starts without a shell, in the home folder of its user. If it cannot start on time, because the last
+    run still works or there is no quorum, it starts as soon as it can, until its next time or --start-within.
+    Every user of this machine can read CMD, so keep secrets in a file.
+    """
+    with open_invocation("job add", Options(timeout, as_json=as_json, location=location)) as invocation:
+        definition = definition_of(given, location)
+        run_of(definition, given).bounds.check()
+        return invocation.report(job_add.carry_out(invocation, definition, dry_run=dry_run))
+
+
+@job.command(
+    "list",
+    cls=Command,
+    short_help="List the jobs of all nodes.",
+    exits=(2, 7, 8, 130),
+    example="polity job list",
+)
+@json_option
+@with_location
+def list_jobs(as_json: bool, location: Location) -> int:
+    """List each job with its schedule, its next time and its nodes. This needs no quorum.
+
+    A job has several lines if its nodes differ in schedule or command. A command shows only on its own
+    nodes. `polity status` says how the runs have ended.
+    """
+    with open_invocation("job list", Options(as_json=as_json, location=location)) as invocation:
+        return invocation.report(job_list.carry_out(invocation))
+
+
+@job.command(
+    cls=Command,
+    short_help="Show the end of a job's output, from the node that ran it.",
+    exits=(2, 4, 5, 7, 8, 130),
+    meanings={4: "the job has not run yet", 8: "the output of the last attempt cannot be shown"},
+    example="polity job logs backup",
+)
+@click.argument("role")
+@click.option(
+    "-n",
+    "count",
+    type=click.IntRange(1, KEPT_ATTEMPTS),
+    metavar="COUNT",
+    help="How many attempts to show [those of the latest slot].",
+)
+@with_options
+def logs(role: str, count: int | None, options: Options) -> int:
+    """Show the last 32 KiB of the output of a job's latest attempts, newest last. This works on any node.
+
+    The journal of the node that ran an attempt has the rest. Everybody who may use the cluster's Serf can
+    read the output, unless the job was added with --private-output.
+    """
+    with open_invocation("job logs", options) as invocation:
+        return invocation.report(job_logs.carry_out(invocation, check_role(role), count))
+
+
+@job.command(
+    cls=Command,
+    short_help="Start a job now, on this node.",
+    exits=(2, 3, 5, 6, 7, 8, 122, 124, 125, 126, 127, 130),
+    meanings={3: "nothing was started: the job runs already, is paused, or this node is drained or unfit"},
+    example="polity job run backup",
+)
+@click.argument("role")
+@json_option
+def run(role: str, as_json: bool) -> int:
+    """Start a job now, as it was added on this node. Show its output, and exit with its code.
+
+    The run counts as one more attempt for the latest slot, so a success makes up for a failed or missed run.
+    It never starts beside another attempt. Ctrl-C stops the job; if the terminal is lost, the job goes on.
+    With --json the job's output goes to stderr.
+    """
+    with open_invocation("job run", Options(as_json=as_json)) as invocation:
+        units, interruption = JobUnits.of(check_role(role)), invocation.interruption
+        if units.definition() is None:
+            raise BadInput(
+                f"the job {role} was not added on this node",
+                hint="`polity job list` shows the jobs and their nodes. For a line in a crontab, type that "
+                "line with --rerun",
+            )
+        install.check_root()
+        interruption.listen(lambda: None)
+        interruption.defer_signals()
+        report = manual.start(role, partial(_write, 2 if as_json else 1), interruption)
+        if report is None:
+            stop_timer()  # the command may take its time to end
+            if interruption.signal != signal.SIGHUP:
+                systemd.run("systemctl", "stop", "--", units.manual, timeout_s=None)
+            hint = f"`polity job logs {shell_word(role)}` shows how far the job has come"
+            raise _error("interrupted", 128 + interruption.signal, hint)
+        data = {key: report[key] for key in ("outcome", "role", "attempt", "exit_code")}
+        data["slot"] = report["slot"] and split_attempt(report["slot"])[0]
+        text = report["reason"] or f"{role} ended with {report['exit_code']}"
+        if not report["exit_code"]:
+            return invocation.report(Answer(data, note=f"polity: {text}"))
+        answer = Answer(data, error=_error(text, report["exit_code"]))
+        return invocation.report(answer, is_error_shown=report["outcome"] == "not_started")
+
+
+def _error(text: str, code: int, hint: str = "") -> PolityError:
+    error = PolityError(text, hint=hint)
+    error.exit_code = code
+    return error
+
+
+def _write(fd: int, data: bytes) -> None:
+    with suppress(OSError):  # the job goes on without a reader
+        while data:
+            data = data[os.write(fd, data) :]
+
+
+@job.command(
+    cls=Command,
+    short_help="Remove a job from this node.",
+    exits=(2, 8, 130),
+    meanings={8: "no systemd, or not root"},
+    example="polity job remove backup",
+)
+@click.argument("role")
+@_dry_run_option
+@json_option
+def remove(role: str, dry_run: bool, as_json: bool) -> int:
+    """Undo `polity job add` on this node: stop a run that is under way, and delete timer and saved output.
+
+    If all other nodes answer that they do not have the job, its role is retired, as by `polity forget`.
+    """
+    with open_invocation("job remove", Options(as_json=as_json)) as invocation:
+        units = JobUnits.of(check_role(role))
+        definition, changes = units.definition(), install.plan(units, {})
+        data = {"role": role, "files": changes.paths, "retired": False}
+        if not changes.paths:
+            text = f"the job {role} was not added on this node"
+            return invocation.report(Answer({"outcome": "not_added", **data}, text))
+        if dry_run:
+            then = [f"would stop a run on this node, and delete {units.output_folder}"]
+            return invocation.report(preview(data, changes, then))
+        install.check_root()
+        install.remove(units, changes)
+        lines = [f"{role} is removed from this node."]
+        if definition is not None:
+            data["retired"], sentence = retire(invocation, definition.role, definition.options)
+            lines.append(sentence)
+        if units.has_drop_ins():
+            lines.append(f"Your drop-ins stay in {path_of(units.service)}.d.")
+        return invocation.report(Answer({"outcome": "removed", **data}, " ".join(lines)))
+
+
+@job.command(cls=JobCommand, hidden=True)
+@click.option("--since", type=int, required=True)
+@click.option("--manual", "is_manual", is_flag=True)
+@with_location
+def supervise(since: int, is_manual: bool, location: Location, **given: Any) -> int:
+    """The command of the units that `polity job add` writes. Those units outlive upgrades."""
+    definition = definition_of(given, location)._replace(since=since)
+    return job_supervise.carry_out(definition, run_of(definition, given), location, is_manual=is_manual)

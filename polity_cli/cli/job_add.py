@@ -1,0 +1,172 @@
+"""What `polity job add` does with a job: checks it, writes its units, and says when and where it runs."""
+
+import os
+import shutil
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from datetime import UTC, datetime
+
+from polity_cli.cli import terminal
+from polity_cli.cli.answer import Answer
+from polity_cli.cli.invocation import Invocation
+from polity_cli.cli.service_add import own_program, preview
+from polity_cli.client import uses
+from polity_cli.client.reports import read_reports
+from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.uses import Kind
+from polity_cli.errors import BadInput, NoQuorum, NotFounded, PolityError, SerfError, Unfit
+from polity_cli.jobs import install, program
+from polity_cli.jobs.crontab import crontab_line
+from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.inventory import belongs_to, report_of
+from polity_cli.jobs.on_calendar import on_calendar
+from polity_cli.jobs.schedule import Effect, Schedule, effect_of_change
+from polity_cli.jobs.unit_files import JobUnits
+from polity_cli.run.slots.cron import slot_at
+from polity_cli.system import processes, systemd
+from polity_cli.system.clock import utc
+from polity_cli.units.install import tie_of_role
+from polity_cli.wire.report import Origin, WorkReport
+
+_EFFECTS = {
+    Effect.NONE: "the change causes no extra run, and skips none",
+    Effect.EXTRA: "the change causes an extra run",
+    Effect.SKIPPED: "the change skips a run, which `polity job run` can make up for",
+}
+
+
+def carry_out(invocation: Invocation, job: Definition, *, dry_run: bool) -> Answer:
+    units, schedule = JobUnits.of(job.role), job.schedule
+    calendar, old = on_calendar(schedule, datetime.now(UTC)), units.definition()
+    _check_program(job)
+    if not systemd.is_running():
+        return _for_cron(job, dry_run=dry_run)
+    if not dry_run:
+        install.check_root()
+    _check_node(invocation, job, old, calendar)
+    others = _ask_cluster(invocation, job)
+    now = datetime.now(UTC)
+    data, lines, since = _facts(job, now), [], int(now.timestamp())
+    with suppress(BadInput):  # this node may have lost the old time zone
+        if old is not None and old.schedule.has_times_of(schedule):
+            since = min(since, old.since)
+        elif old is not None:
+            data["change"] = effect = effect_of_change(old.schedule, schedule, now)
+            last, dropped = map(schedule.shown, (old.schedule.latest(now), old.schedule.next(now)))
+            lines += [_EFFECTS[effect], f"  {old.schedule} was last due {last}, and next {dropped}"]
+    lines += [f"{job.role} runs at {schedule}, next:"]
+    lines += [f"  {schedule.shown(time)}" for time in schedule.upcoming(now, 3)]
+    lines += [] if others is None else _about_others(job, others, now)
+    changes = install.plan(units, units.files(job._replace(since=since), own_program()))
+    data["files"] = changes.paths
+    if dry_run:
+        return preview(data, changes, [f"would enable and start {units.timer}", *lines])
+    outcome = "unchanged" if not install.add(units, changes) else "changed" if old else "added"
+    return Answer({"outcome": outcome, **data}, "\n".join([f"{job.role} is {outcome} on this node", *lines]))
+
+
+def _facts(job: Definition, now: datetime) -> dict[str, object]:
+    return {
+        "role": job.role,
+        "schedule": job.schedule.line,
+        "time_zone": job.schedule.zone,
+        "next": [utc(int(time.timestamp())) for time in job.schedule.upcoming(now, 3)],
+        "change": None,
+        "files": [],
+        "crontab": None,
+    }
+
+
+def _for_cron(job: Definition, *, dry_run: bool) -> Answer:
+    line = crontab_line(job, own_program())
+    error = Unfit(
+        f"{job.role} was not added, because systemd does not run this machine's services",
+        hint="save the printed line in a file in /etc/cron.d, with no dot in its name",
+    )
+    data = {"outcome": "no_systemd", **_facts(job, datetime.now(UTC)), "crontab": line}
+    return Answer(data, line, note=error.hint) if dry_run else Answer(data, line, error)
+
+
+def _check_program(job: Definition) -> None:
+    name, in_shell = job.argv[0], shutil.which(job.argv[0])
+    os.environ["PATH"] = program.PATH
+    try:
+        processes.find_program(name)
+    except PolityError as error:
+        if in_shell and not shutil.which(name):
+            error.hint = f"a job does not get your PATH: write {shell_word(in_shell)}"
+        raise
+    if in_shell and (in_job := shutil.which(name)) and not os.path.samefile(in_shell, in_job):
+        terminal.say(f"warning: the job runs {in_job}, while your shell runs {in_shell}")
+    program.check_permission(job.user, name)
+
+
+def _check_node(invocation: Invocation, job: Definition, old: Definition | None, calendar: list[str]) -> None:
+    hint = "give --time-zone with a name of `timedatectl list-timezones`, such as Europe/Berlin"
+    if job.schedule.zone in ("", "localtime"):
+        raise BadInput("the time zone of this machine has no name that other nodes would know", hint=hint)
+    try:
+        systemd.run("systemd-analyze", "calendar", "--", *calendar)  # a timer just skips a wrong line
+    except Unfit as error:
+        raise BadInput(f"systemd cannot follow {job.schedule}: {error}", hint=hint) from None
+    if tie_of_role(job.role) is not None:
+        raise _is_a_service(job.role)
+    if old is not None and not belongs_to(old, invocation.settings):
+        raise BadInput(
+            f"this machine has a job {job.role} for another namespace or another Serf",
+            hint="choose another name, or first use `polity job remove`",
+        )
+    if os.environ.get("SERF_RPC_AUTH") and not invocation.settings.rpc_auth_file:
+        terminal.say("warning: the job does not get SERF_RPC_AUTH. Set rpc_auth_file in polity.toml")
+
+
+def _is_a_service(role: str) -> BadInput:
+    return BadInput(
+        f"{role} is the role of a service, so the job would never get it",
+        hint=f"choose another name. If that service is gone: `polity forget {shell_word(role)}`",
+    )
+
+
+def _ask_cluster(invocation: Invocation, job: Definition) -> dict[str, WorkReport] | None:
+    """The job on the other nodes, if known. Machines are also set up before their cluster works."""
+    role, others = job.role, None
+    try:
+        session, deadline = invocation.connect(), invocation.deadline
+        tenure, use = session.tenure_of(role, deadline=deadline), uses.read(session, role, deadline)
+        if use is not None and use.kind is Kind.SERVICE:
+            raise _is_a_service(role)
+        if tenure.has_had(slot_at(int(job.schedule.next(datetime.now(UTC)).timestamp()))):
+            terminal.say(
+                f"warning: {role} has used the slot {tenure.slot}, and skips all times that sort before it. "
+                "Check the clocks, or choose another name"
+            )
+        if tenure.is_paused:
+            terminal.say(f"warning: {role} is paused until `polity resume {shell_word(role)}`")
+        reports = read_reports(session, roles=[role])
+        others = {node: it.work[0] for node, it in reports.items() if it.work and node != session.node}
+    except (NoQuorum, NotFounded, SerfError) as error:
+        terminal.say(f"warning: the job cannot run yet: {error}. See `polity doctor`")
+    invocation.close()
+    if invocation.interruption.signal:
+        raise NoQuorum("nothing was changed")
+    return others
+
+
+def _about_others(job: Definition, others: Mapping[str, WorkReport], now: datetime) -> Iterator[str]:
+    if others:
+        yield f"it is also set up on {', '.join(others)}"
+    else:
+        yield "no other node reports this job: give the same line on each node"
+    by_schedule = defaultdict[Schedule, list[str]](list)
+    for node, work in others.items():
+        by_schedule[Schedule(work.line, work.zone)].append(node)
+    for schedule, nodes in by_schedule.items():
+        with suppress(BadInput):
+            if not schedule.has_times_of(job.schedule):
+                yield f"the schedule on {', '.join(nodes)} is {schedule}, and the job runs on both schedules"
+                if extra := job.schedule.first_extra_of(schedule, now):
+                    yield f"  to avoid an extra run, give this line there before {job.schedule.shown(extra)}"
+    own = report_of(job).command
+    if nodes := [node for node, it in others.items() if it.origin == Origin.TIMER and it.command != own]:
+        yield f"the job has another command on {', '.join(nodes)}"

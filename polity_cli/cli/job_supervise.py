@@ -1,0 +1,90 @@
+"""What the units of a job do: a `polity run` for a slot, whose output is captured."""
+
+import os
+from collections.abc import Callable
+from contextlib import closing, suppress
+from functools import partial
+from math import inf
+from time import time
+
+from polity_cli.cli import run_command, run_report, terminal
+from polity_cli.cli.options import Location, Options
+from polity_cli.client.client import Client
+from polity_cli.errors import NotFounded, PolityError, SlotTaken
+from polity_cli.jobs import manual, output, program
+from polity_cli.jobs.capture import Capture
+from polity_cli.jobs.definition import Definition
+from polity_cli.run.held_role import HeldRole
+from polity_cli.run.job import Job
+from polity_cli.run.lifecycle import Ended
+from polity_cli.run.runner import SupervisedCommand
+from polity_cli.run.slots.cron import time_of
+from polity_cli.system.clock import Deadline
+
+
+def carry_out(definition: Definition, job: Job, location: Location, *, is_manual: bool) -> int:
+    # A timer with a new schedule fires at once if a time of that schedule has passed since it last fired.
+    # A `since` in the future comes from a wrong clock, and must not keep the job from running.
+    if not is_manual and time_of(job.slot).timestamp() <= definition.since <= time():
+        return 0
+    os.environ["CRON_TZ"] = definition.schedule.zone
+    journal = os.dup(1)
+    capture = Capture([journal, *(manual.connect_to_terminal(job.role) if is_manual else ())])
+    for fd in (1, 2):
+        os.dup2(capture.input, fd)
+    try:
+        return _run(definition, job, Options(location=location), capture, is_manual=is_manual)
+    except PolityError as error:
+        terminal.print_error(error)
+        return error.exit_code
+    finally:
+        terminal.flush()
+        capture.flush()
+        os.dup2(journal, 2)
+
+
+def _run(definition: Definition, job: Job, options: Options, capture: Capture, *, is_manual: bool) -> int:
+    report = manual.report_path(job.role) if is_manual else None
+    terminal.log_to_terminal()
+    with run_report.of_failure(report, job.role):
+        run_command.check(job._replace(line=""), options)  # without the warnings about cron
+        program.check_permission(definition.user, job.argv[0])
+        # Scripts write to /dev/stderr, which only the owner of a pipe can open.
+        os.fchown(capture.input, program.account_of(definition.user).pw_uid, -1)
+        job = job._replace(argv=program.as_user(definition.user, job.argv))
+        if is_manual:
+            job = _by_hand(job, options)
+    save = partial(output.save, definition, options.location.settings().state_dir)
+    terminal.never_wait_for_stderr()
+    return run_command.execute(
+        job,
+        options,
+        conflict_exit_code=SlotTaken.exit_code if is_manual else 0,
+        report=report,
+        new_command=partial(_CapturedCommand, capture, save),
+    )
+
+
+def _by_hand(job: Job, options: Options) -> Job:
+    with (
+        suppress(NotFounded),
+        closing(Client(options.location.settings())) as client,
+        client.session(limit_s=job.timeout_s) as session,
+    ):
+        job = job._replace(slot=manual.slot_for(session, job.role, job.slot, Deadline(job.timeout_s)))
+    return job._replace(
+        wait=False, wait_for_s=inf, retries=0, start_within_s=inf, reason=job.reason or "started by hand"
+    )
+
+
+class _CapturedCommand(SupervisedCommand):
+    def __init__(
+        self, capture: Capture, save: Callable[[str, bytes, int], None], cancelled_by: Callable[[], int]
+    ) -> None:
+        super().__init__(cancelled_by)
+        self._capture = capture
+        self._save = save
+
+    def run(self, held: HeldRole) -> Ended:
+        with self._capture.attempt(partial(self._save, held.job.slot)):
+            return super().run(held)

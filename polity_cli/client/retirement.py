@@ -1,0 +1,57 @@
+"""Retires a role once its job or service has been removed from its last node."""
+
+from typing import NamedTuple
+
+from polity_cli.client import uses
+from polity_cli.client.reports import clear_role, read_reports
+from polity_cli.client.seats import seat_name
+from polity_cli.client.session import Session
+from polity_cli.consensus.operation import Verdict
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.system.clock import Deadline
+from polity_cli.wire.report import HUNG_S, Origin, Phase, WorkReport
+
+_REASON = "removed from its last node"
+
+
+class Retirement(NamedTuple):
+    """The role stays for the `nodes` that still have its work, or else because of an `obstacle`."""
+
+    nodes: tuple[str, ...] = ()
+    obstacle: str = ""
+
+    @property
+    def is_retired(self) -> bool:
+        return not (self.nodes or self.obstacle)
+
+
+def retire_if_last(session: Session, role: str, seats: int, deadline: Deadline) -> Retirement:
+    """Call this after removing the work from this node. Raises PolityError.
+
+    Each node clears its own report before it reads the others. So of several removals at once, one sees none.
+    """
+    clear_role(session, role, [session.node])
+    reports = read_reports(session, roles=[role])
+    if nodes := tuple(node for node, report in reports.items() if any(map(_is_set_up, report.work))):
+        return Retirement(nodes)
+    # A node that has left may only be rebooting. A node whose disk hangs cannot list its jobs.
+    known = {it.name for it in session.members()}
+    known |= {it.node for it in session.electorate(deadline=deadline).voters}
+    heard = {session.node, *(node for node, report in reports.items() if report.pending_s < HUNG_S)}
+    if silent := sorted(known - heard):
+        return Retirement(obstacle=f"{', '.join(silent)} did not answer, and may still have it")
+    names = [seat_name(role, seat) for seat in range(seats, 0, -1)]
+    for name in (*names, *map(lock_of, names)):
+        if not (tenure := session.tenure_of(name, deadline=deadline)).is_vacant:
+            return Retirement(obstacle="it is paused" if tenure.is_paused else f"{tenure.holder} holds it")
+    for name in names:
+        outcome = uses.forget(session, name, deadline=deadline, retry=False, reason=_REASON)
+        if outcome.verdict not in (Verdict.FORGOTTEN, Verdict.VACANT):
+            return Retirement(obstacle="the voters have not confirmed that it is vacant")
+    clear_role(session, role)
+    return Retirement()
+
+
+def _is_set_up(work: WorkReport) -> bool:
+    """A tie whose supervisor is stopped returns with the next boot."""
+    return work.origin == Origin.TIE or work.phase != Phase.ENDED

@@ -1,0 +1,40 @@
+"""Checks the jobs that `polity job add` has set up on this node."""
+
+from collections.abc import Iterator
+from time import time
+
+from polity_cli.doctor.finding import OK, WARN, Finding
+from polity_cli.errors import BadInput
+from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.inventory import problems_of
+from polity_cli.jobs.unit_files import JobUnits, path_of
+from polity_cli.system import systemd
+from polity_cli.units.tie import read
+
+
+def check_jobs() -> Iterator[Finding]:
+    for units in JobUnits.all() if systemd.is_running() else ():
+        again = f"repeat `polity job add`; `systemctl cat {units.service}` shows the options"
+        if (job := units.definition()) is None:
+            yield Finding("jobs", WARN, f"{units.service} is not as `polity job add` wrote it", again)
+            continue
+        problems = [*problems_of(job), *((problem, again) for problem in _wrong_times(units, job))]
+        for problem, advice in problems:
+            yield Finding("jobs", WARN, f"the job {job.role}: {problem}", advice)
+        if not problems:
+            yield Finding("jobs", OK, f"{job.role} runs at {job.schedule}")
+
+
+def _wrong_times(units: JobUnits, job: Definition) -> Iterator[str]:
+    if job.since > time():
+        yield "it was added while the clock was ahead, so a missed run may go unnoticed"
+        return
+    try:
+        if _times(read(path_of(units.timer))) != _times(units.timer_text(job)):
+            yield "its timer differs from its schedule, after an edit or new rules for its time zone"
+    except BadInput as error:
+        yield str(error)
+
+
+def _times(timer: str) -> set[str]:
+    return {line for line in timer.splitlines() if line.startswith("OnCalendar=")}

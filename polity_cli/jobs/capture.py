@@ -1,0 +1,156 @@
+"""Reads the output of a run from a pipe, passes it on, and saves the end of each attempt.
+
+The command must never wait for the journal or a disk. So one thread only reads, into bounded memory, and each
+destination has a thread of its own.
+"""
+
+import fcntl
+import os
+import select
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from time import sleep
+
+from polity_cli.jobs.output import TAIL_BYTES
+from polity_cli.system.log import logger
+from polity_cli.system.stop import Stop
+from polity_cli.system.threads import start_thread
+
+_PIPE_BYTES = 1 << 20
+"""The most that Linux allows by default. One read of this size empties the pipe."""
+_BACKLOG_BYTES = 32 << 20
+_WRITE_BYTES = 64 << 10
+_GATHER_S = 0.001
+"""Without this pause, each line of the command would wake two threads."""
+_SAVE_EVERY_S = 2.0
+"""How old the output of a running attempt may be, and so how much a power cut loses."""
+_SAVE_S = 0.5
+"""How long the role is kept for the last save, so that an attempt that shows as ended has all its output."""
+_STALLED_S = 5.0
+"""At its exit, a run gives up on a destination that has taken nothing for this long."""
+
+Save = Callable[[bytes, int], object]
+"""Takes the end of the output and the size of the whole. May hang, or raise OSError."""
+
+
+class Capture:
+    """`input` is the descriptor to write to. All of the output goes on to the `destinations`."""
+
+    def __init__(self, destinations: Iterable[int]) -> None:
+        self._pipe, self.input = os.pipe()
+        os.set_blocking(self._pipe, False)
+        with suppress(OSError):
+            fcntl.fcntl(self._pipe, fcntl.F_SETPIPE_SZ, _PIPE_BYTES)
+        self._forwarders = [_Forwarder(fd) for fd in destinations]
+        self._savers: list[threading.Thread] = []
+        self._lock = threading.Lock()
+        self._tail = _Tail()
+        start_thread("output", self._read_all)
+
+    @contextmanager
+    def attempt(self, save: Save) -> Iterator[None]:
+        """Save what is written during the block."""
+        tail, ended = self._new_tail(), Stop()
+        self._savers.append(saver := start_thread("save output", tail.keep_saved, save, ended))
+        try:
+            yield
+        finally:
+            self._new_tail()
+            ended.set()
+            saver.join(_SAVE_S)
+
+    def flush(self) -> None:
+        for saver in self._savers:
+            saver.join(_STALLED_S)
+        self._read()
+        for forwarder in self._forwarders:
+            forwarder.flush()
+
+    def _new_tail(self) -> "_Tail":
+        self._read()
+        self._tail = _Tail()
+        return self._tail
+
+    def _read_all(self) -> None:
+        while select.select([self._pipe], [], []) and (size := self._read()) != 0:
+            if size is not None and size < select.PIPE_BUF:
+                sleep(_GATHER_S)
+
+    def _read(self) -> int | None:
+        """Returns the size like a raw stream: 0 at the end, and None if the pipe is empty."""
+        with self._lock, suppress(BlockingIOError):
+            data = os.read(self._pipe, _PIPE_BYTES)
+            self._tail.put(data)
+            for forwarder in self._forwarders:
+                forwarder.put(data)
+            return len(data)
+        return None
+
+
+class _Tail:
+    def __init__(self) -> None:
+        self._content = b"", 0
+
+    def put(self, data: bytes) -> None:
+        tail, size = self._content
+        self._content = (tail + data[-TAIL_BYTES:])[-TAIL_BYTES:], size + len(data)
+
+    def keep_saved(self, save: Save, ended: Stop) -> None:
+        saved, is_last = None, False
+        while not is_last:
+            is_last = ended.is_set()
+            try:
+                if (content := self._content) != saved:
+                    save(*content)
+                    saved = content
+            except OSError as error:
+                if is_last:
+                    logger.warning("cannot save the output for `polity job logs`: %s", error)
+            ended.wait(_SAVE_EVERY_S)
+
+
+class _Forwarder:
+    """Writes to a descriptor. If that lags too far, the oldest output goes, because errors come last."""
+
+    def __init__(self, fd: int) -> None:
+        self._fd = fd
+        self._changed = threading.Condition()
+        self._backlog = bytearray()
+        self._dropped = 0
+        self._is_writing = False
+        start_thread("forward output", self._write_all)
+
+    def put(self, data: bytes) -> None:
+        with self._changed:
+            self._backlog += data
+            if len(self._backlog) > _BACKLOG_BYTES:
+                self._dropped += len(self._backlog) - _PIPE_BYTES
+                del self._backlog[:-_PIPE_BYTES]
+            self._changed.notify_all()
+
+    def flush(self) -> None:
+        with self._changed:
+            while (self._backlog or self._is_writing) and self._changed.wait(_STALLED_S):
+                pass
+
+    def _write_all(self) -> None:
+        while True:
+            data = self._take()
+            with suppress(OSError):
+                while data:
+                    data = data[os.write(self._fd, data) :]
+
+    def _take(self) -> bytes:
+        with self._changed:
+            self._is_writing = False
+            self._changed.notify_all()
+            self._changed.wait_for(lambda: self._backlog)
+            data = bytes(self._backlog[:_WRITE_BYTES])
+            del self._backlog[:_WRITE_BYTES]
+            if self._dropped:
+                data = (
+                    b"\npolity: %d bytes of output came too fast, and are left out\n" % self._dropped + data
+                )
+            self._is_writing, self._dropped = True, 0
+            return data

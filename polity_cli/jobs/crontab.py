@@ -1,0 +1,29 @@
+"""The line for /etc/cron.d that does the work of a job's units, on a machine without systemd."""
+
+import shlex
+from collections.abc import Sequence
+
+from polity_cli.errors import BadInput
+from polity_cli.jobs.definition import Definition, option_words
+from polity_cli.jobs.program import PATH, account_of
+from polity_cli.run.slots.cron import schedule_of, zone_name
+
+
+def crontab_line(job: Definition, polity: Sequence[str]) -> str:
+    """Raises BadInput."""
+    if job.schedule.zone != zone_name():
+        raise BadInput(
+            "this machine has no systemd, and cron fires only in the machine's time zone",
+            hint="leave out --time-zone",
+        )
+    fields = schedule_of(job.schedule.line)
+    options = ["--slot", fields, "--wait", "--conflict-exit-code=0", *option_words(job.options)]
+    command = shlex.join([*polity, "run", *options, "--", job.role, *job.argv])
+    if not command.isprintable():
+        raise BadInput(
+            "this machine has no systemd, and a crontab cannot hold a line break or a control character",
+            hint="put the command into a script",
+        )
+    # cron ends a command at %, and drops a backslash before % or \. Empty quotes keep those apart.
+    command = command.replace("\\", "\\''").replace("%", "\\%")
+    return f"{fields}  {account_of(job.user).pw_name}  PATH={PATH} {command}"

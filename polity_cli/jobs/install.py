@@ -1,0 +1,61 @@
+"""Writes and removes the units of a job. A command that was cut short can be repeated."""
+
+import os
+import shutil
+from collections.abc import Mapping
+from contextlib import suppress
+
+from polity_cli.errors import Unfit
+from polity_cli.jobs.unit_files import JobUnits, path_of
+from polity_cli.system import systemd
+from polity_cli.units.install import Changes, apply
+from polity_cli.units.tie import read
+
+
+def check_root() -> None:
+    """Raise Unfit unless this process can change and start units."""
+    if not systemd.is_running():
+        raise Unfit("systemd does not run this machine's services", hint="use `polity run --slot` with cron")
+    if os.geteuid():
+        raise Unfit("only root can change or start a job", hint="run it with sudo")
+
+
+def plan(units: JobUnits, wanted: Mapping[str, str]) -> Changes:
+    """What differs between this machine's files of the job and the `wanted` ones."""
+    own = [] if wanted else [units.timer, units.marker, f"{units.manual}.d", units.manual, units.service]
+    return Changes(
+        {path: text for path, text in wanted.items() if read(path) != text},
+        [path for path in map(path_of, own) if os.path.islink(path) or os.path.isfile(path)],
+    )
+
+
+def add(units: JobUnits, changes: Changes) -> bool:
+    """Returns whether anything has changed. A run that is under way goes on. Raises Unfit."""
+    states = systemd.show([units.timer, units.service], ["NeedDaemonReload"])
+    is_loaded = all(state["NeedDaemonReload"] == "no" for state in states)
+    if not changes.paths and is_loaded and units.is_enabled() and units.is_active():
+        return False
+    apply(changes)
+    link = path_of(f"{units.manual}.d")
+    try:
+        with suppress(FileExistsError):
+            os.symlink(f"{units.service}.d", link)
+    except OSError as error:
+        raise Unfit(f"cannot create {link}: {error.strerror}", hint="correct that, and try again") from None
+    systemd.systemctl("enable", "--", units.timer)  # also reloads the units, and so sets the new times
+    systemd.systemctl("start", "--", units.timer, units.marker)
+    return True
+
+
+def remove(units: JobUnits, changes: Changes) -> None:
+    """Stop the job on this node, and delete its units and its saved output. Raises Unfit."""
+    names = [units.timer, units.marker, units.service, units.manual]
+    if present := [name for name in names if path_of(name) in changes.deleted]:
+        systemd.run("systemctl", "stop", "--", *present, timeout_s=None)
+    if units.timer in present:
+        systemd.systemctl("disable", "--no-reload", "--", units.timer)
+    with suppress(Unfit):  # systemd has already unloaded the units that have not failed
+        systemd.systemctl("reset-failed", "--", *names)
+    shutil.rmtree(units.output_folder, ignore_errors=True)
+    apply(changes)
+    systemd.systemctl("daemon-reload")

@@ -1,0 +1,58 @@
+"""The jobs that were added on this node, for its report. This only reads files, and raises nothing."""
+
+from collections.abc import Iterator
+
+from polity_cli.config.settings import Settings, load
+from polity_cli.consensus.uses import Kind
+from polity_cli.errors import BadInput, PolityError
+from polity_cli.jobs import program
+from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.unit_files import JobUnits
+from polity_cli.run.job import Job
+from polity_cli.run.slots.slot_user import user_of
+from polity_cli.wire.report import Origin, WorkReport
+
+
+def added_jobs(settings: Settings) -> list[WorkReport]:
+    jobs = (units.definition() for units in JobUnits.all())
+    return [report_of(job) for job in jobs if job is not None and belongs_to(job, settings)]
+
+
+def report_of(job: Definition) -> WorkReport:
+    return WorkReport(
+        job.role,
+        Kind.JOB,
+        Origin.TIMER,
+        command=user_of(Job(job.role, job.argv)).command,
+        line=job.schedule.line,
+        zone=job.schedule.zone,
+        scheduled_at=job.since,
+        failure=next((problem for problem, _ in problems_of(job)), ""),
+    )
+
+
+def belongs_to(job: Definition, settings: Settings) -> bool:
+    """A machine may have agents of several namespaces, or those of `polity demo`."""
+    try:
+        its = load(**job.location, environ={})
+    except PolityError:  # a broken file must not make the job vanish from the report
+        return job.location.get("namespace", settings.namespace) == settings.namespace
+    # One Serf has several names, such as localhost and 127.0.0.1.
+    return len({(it.namespace, it.rpc_addr.rpartition(":")[2]) for it in (its, settings)}) == 1
+
+
+def problems_of(job: Definition) -> Iterator[tuple[str, str]]:
+    """What speaks against the job here, each with advice. Only the advice may quote the command."""
+    units = JobUnits.of(job.role)
+    enable = f"run `systemctl enable --now {units.timer}`"
+    if not units.is_active():
+        yield "its timer is stopped", enable
+    elif not units.is_enabled():
+        yield "its timer is disabled, and will not start after a boot", enable
+    may_have_own_path = "/" not in job.argv[0] and units.has_drop_ins()
+    if not may_have_own_path and program.is_missing(job.argv[0]):
+        yield "its program is missing or not executable", f"install {job.argv[0]}"
+    try:
+        program.account_of(job.user)
+    except BadInput:
+        yield "its user does not exist", f"create the user {job.user}"

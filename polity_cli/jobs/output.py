@@ -1,0 +1,109 @@
+"""The end of each attempt's output: a file on the node that ran it, which that node's agent hands out.
+
+The folders belong to root, so no other user can redirect root's writes. A file belongs to the agent's user,
+unless the job keeps its output private.
+"""
+
+import os
+import re
+from contextlib import suppress
+from enum import StrEnum
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
+from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.inventory import belongs_to
+from polity_cli.jobs.unit_files import JobUnits
+from polity_cli.system import files
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.questions import Body, Topic, decode, encode
+
+TAIL_BYTES = 32 << 10
+"""An answer shares its connection with the beats of leases."""
+KEPT_ATTEMPTS = 20
+_TOPIC = "output"
+_SLOT = re.compile(r"\d[\w:+-]{0,40}", re.ASCII)
+
+
+class State(StrEnum):
+    SHOWN = "shown"
+    PRIVATE = "private"
+    NOT_KEPT = "not_kept"
+    NOT_ADDED = "not_added"
+    UNREADABLE = "unreadable"
+    NO_ANSWER = "no_answer"
+
+
+class Output(NamedTuple):
+    """`size` counts all bytes that the attempt has written."""
+
+    state: State
+    tail: bytes = b""
+    size: int = 0
+
+    @staticmethod
+    def of(body: Body | None) -> "Output":
+        match body:
+            case {"state": str(state), "tail": bytes(tail), "size": int(size)} if state in tuple(State):
+                return Output(State(state), tail[-TAIL_BYTES:], max(size, len(tail)))
+        return Output(State.UNREADABLE)
+
+
+def save(job: Definition, state_dir: str, slot: str, tail: bytes, size: int) -> None:
+    """`slot` is as the voters record it, so it names the attempt. Raises OSError."""
+    folder = Path(JobUnits.of(job.role).output_folder)
+    for each in (folder.parent, folder):
+        each.mkdir(exist_ok=True)
+        each.chmod(0o755)  # whatever the job's umask
+    others = sorted((it for it in folder.iterdir() if it.name != slot), key=os.path.getmtime, reverse=True)
+    for old in others[KEPT_ATTEMPTS - 1 :]:
+        old.unlink()
+    output = Output(State.PRIVATE if job.is_private else State.SHOWN, tail, size)
+    files.replace(str(folder / slot), encode(output._asdict()), 0o600)
+    if not job.is_private:
+        with suppress(FileNotFoundError):
+            os.chown(folder / slot, os.stat(state_dir).st_uid, -1)
+
+
+def read(settings: Settings, role: str, slot: str, *, with_private: bool = False) -> Output:
+    """What this node has kept of an attempt. Output that was private once stays private."""
+    units = JobUnits.of(role)
+    if (job := units.definition()) is None or not belongs_to(job, settings):
+        return Output(State.NOT_ADDED)
+    if job.is_private and not with_private:
+        return Output(State.PRIVATE)
+    if not _SLOT.fullmatch(slot):
+        return Output(State.NOT_KEPT)
+    try:
+        output = Output.of(decode(Path(units.output_folder, slot).read_bytes()))
+    except FileNotFoundError:
+        return Output(State.NOT_KEPT)
+    except OSError:
+        return Output(State.UNREADABLE)
+    if output.state is State.PRIVATE:
+        return output._replace(state=State.SHOWN) if with_private else Output(State.PRIVATE)
+    return output
+
+
+def output_topics(settings: Settings) -> dict[str, Topic]:
+    return {_TOPIC: Topic(partial(_answer, settings), reads_disk=True)}
+
+
+def _answer(settings: Settings, question: Body) -> Body:
+    return read(settings, str(question.get("role")), str(question.get("slot")))._asdict()
+
+
+def fetch(
+    session: Session, settings: Settings, node: str, role: str, slot: str, deadline: Deadline
+) -> Output:
+    """On its own node, the file's permissions decide first, and no agent is needed. Raises SerfError."""
+    found = Output(State.NO_ANSWER)
+    if node == session.node:
+        found = read(settings, role, slot, with_private=True)
+    if found.state is not State.SHOWN:
+        for _, answer in session.ask_agents([node], _TOPIC, {"role": role, "slot": slot}, deadline):
+            found = Output.of(answer)
+    return found

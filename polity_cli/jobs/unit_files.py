@@ -1,0 +1,151 @@
+"""The names, paths and texts of a job's units.
+
+- The *timer* starts the *service*, which is a run for the latest slot.
+- `polity job run` starts the *manual* service. It is a unit of its own, because the service may be waiting
+  for a retry. Both have the same drop-ins.
+- The *marker* keeps a folder in /run while the timer is active, which the agent sees without asking systemd.
+"""
+
+import hashlib
+import os
+import re
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from glob import glob
+from typing import NamedTuple
+
+from polity_cli.consensus.names import composed
+from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.on_calendar import on_calendar
+from polity_cli.jobs.program import PATH
+from polity_cli.system import systemd
+from polity_cli.units.tie import command_line, read, words_of
+
+OUTPUT_FOLDER = "/var/log/polity-jobs"
+_HEAD = "# Written by `polity job add`. `polity job remove` deletes it.\n"
+_PREFIX = "polity-job@"
+
+
+class JobUnits(NamedTuple):
+    """`name` follows the @ in the name of each unit."""
+
+    name: str
+
+    @staticmethod
+    def of(role: str) -> "JobUnits":
+        """A role may have any characters, and systemd's escapes could make its name too long."""
+        role = composed(role)
+        plain = re.sub(r"^\W|[^\w.-]", "_", role, flags=re.ASCII)
+        digest = hashlib.sha256(role.encode(errors="replace")).hexdigest()[:12]
+        return JobUnits(role if plain == role else f"{plain}-{digest}")
+
+    @staticmethod
+    def all() -> list["JobUnits"]:
+        names = sorted(glob(f"{_PREFIX}*.service", root_dir=systemd.FOLDER))
+        return [JobUnits(name.removeprefix(_PREFIX).removesuffix(".service")) for name in names]
+
+    @property
+    def timer(self) -> str:
+        return f"{_PREFIX}{self.name}.timer"
+
+    @property
+    def service(self) -> str:
+        return f"{_PREFIX}{self.name}.service"
+
+    @property
+    def manual(self) -> str:
+        return f"polity-job-manual@{self.name}.service"
+
+    @property
+    def marker(self) -> str:
+        return f"polity-job-marker@{self.name}.service"
+
+    @property
+    def journal_command(self) -> str:
+        return f"journalctl -t {_PREFIX}{self.name}"
+
+    @property
+    def output_folder(self) -> str:
+        return f"{OUTPUT_FOLDER}/{self.name}"
+
+    def is_enabled(self) -> bool:
+        return os.path.exists(path_of(f"timers.target.wants/{self.timer}"))
+
+    def is_active(self) -> bool:
+        return os.path.exists(f"/run/polity-job/{self.name}")
+
+    def has_drop_ins(self) -> bool:
+        return os.path.isdir(path_of(f"{self.service}.d"))
+
+    def definition(self) -> Definition | None:
+        line = read(path_of(self.service)).partition("\nExecStart=")[2].partition("\n")[0]
+        return Definition.of(words_of(line))
+
+    def files(self, job: Definition, polity: Sequence[str]) -> dict[str, str]:
+        """The text of each unit by its path. `polity` starts this program. Raises BadInput."""
+        supervise = [*polity, "job", "supervise"]
+        by_timer, by_hand = (command_line([*supervise, *it, *job.words()]) for it in ([], ["--manual"]))
+        return {
+            path_of(self.marker): self._marker_text(),
+            path_of(self.manual): self._service_text(polity[0], f"Type=oneshot\nExecStart=-{by_hand}"),
+            path_of(self.timer): self.timer_text(job),
+            path_of(self.service): self._service_text(polity[0], f"Type=exec\nExecStart={by_timer}"),
+        }
+
+    def timer_text(self, job: Definition) -> str:
+        """Raises BadInput."""
+        lines = on_calendar(job.schedule, datetime.fromtimestamp(job.since, UTC))
+        times = "\n".join(f"OnCalendar={line}" for line in lines)
+        return f"""{_HEAD}[Unit]
+Description=polity: the schedule of the job {self.name}
+Wants={self.marker}
+
+[Timer]
+{times}
+AccuracySec=1s
+
+[Install]
+WantedBy=timers.target
+"""
+
+    def _service_text(self, program: str, start: str) -> str:
+        return f"""{_HEAD}[Unit]
+Description=polity: the job {self.name}
+# At a shutdown the role is given back while Serf still runs.
+After=serf.service polity.service
+ConditionFileIsExecutable={program.replace("%", "%%")}
+StartLimitIntervalSec=0
+
+[Service]
+{start}
+# Only the command runs as --user, so that polity can end all of its processes.
+User=root
+WorkingDirectory=-~
+Environment=PATH={PATH}
+# TERM goes to polity alone, which passes it on.
+KillMode=mixed
+# polity must live to record a command that has run out of memory.
+OOMPolicy=continue
+SyslogIdentifier={_PREFIX}{self.name}
+SyslogLevelPrefix=no
+LogRateLimitBurst=1000000
+"""
+
+    def _marker_text(self) -> str:
+        return f"""{_HEAD}[Unit]
+Description=polity: shows the agent that the timer of {self.name} is active
+BindsTo={self.timer}
+After={self.timer}
+Before=polity.service
+StartLimitIntervalSec=0
+
+[Service]
+Type=oneshot
+ExecStart=true
+RemainAfterExit=yes
+RuntimeDirectory=polity-job/{self.name}
+"""
+
+
+def path_of(name: str) -> str:
+    return f"{systemd.FOLDER}/{name}"

@@ -1,0 +1,116 @@
+"""A job's units and its saved output, in folders of the test."""
+
+import json
+import os
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from polity_cli.cli.group import cli
+from polity_cli.config.settings import load
+from polity_cli.errors import BadInput
+from polity_cli.jobs import output, unit_files
+from polity_cli.jobs.crontab import crontab_line
+from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.inventory import added_jobs
+from polity_cli.jobs.output import KEPT_ATTEMPTS, Output, State
+from polity_cli.jobs.schedule import Schedule
+from polity_cli.jobs.unit_files import JobUnits
+from polity_cli.run.slots.cron import zone_name
+from polity_cli.system import systemd
+from tests.support.shapes import mismatches
+
+SETTINGS = load(environ={})
+JOB = Definition("backup", ("true", "secret"), Schedule("0 3 * * *", "UTC"), {"retries": "2"}, since=1 << 30)
+SLOT = "2026-11-24T03:00Z+try2"
+ODD = ("%H", "$HOME", ";", "", "--", "--user=x", "a\\%b\\\\", "'\"", "é")
+
+
+@pytest.fixture(autouse=True)
+def _folders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(systemd, "FOLDER", str(tmp_path))
+    monkeypatch.setattr(systemd, "is_running", lambda: False)
+    monkeypatch.setattr(unit_files, "OUTPUT_FOLDER", str(tmp_path / "output"))
+    monkeypatch.setenv("PATH", os.environ["PATH"])  # `add` sets that of a job
+
+
+def write(job: Definition) -> None:
+    for path, text in JobUnits.of(job.role).files(job, ["/usr/bin/polity"]).items():
+        Path(path).write_text(text)
+
+
+def ask(slot: object = SLOT, role: object = "backup") -> Output:
+    (topic,) = output.output_topics(SETTINGS).values()
+    return Output.of(topic.answer({"role": role, "slot": slot}))
+
+
+def test_a_job_is_read_as_it_was_written() -> None:
+    argv = "echo", *ODD, "\nExecStart=x", "\udcff"
+    jobs = [JOB._replace(role=role, argv=argv) for role in ("a b", "a_b", "a/b", "..", "--", "%n", "日" * 40)]
+    for job in jobs:
+        write(job)
+    assert [JobUnits.of(job.role).definition() for job in jobs] == jobs
+
+
+def test_the_report_has_the_jobs_of_its_own_polity_without_their_commands(tmp_path: Path) -> None:
+    write(JOB)
+    write(JOB._replace(role="other", options={"namespace": "other"}))
+    (tmp_path / "polity-job@broken.service").write_bytes(b"\nExecStart=\xff --since=x -- a b")
+    (report,) = added_jobs(SETTINGS)
+    assert (report.role, report.line, report.scheduled_at) == ("backup", "0 3 * * *", JOB.since)
+    assert "secret" not in repr(report)
+
+
+def test_only_the_latest_attempts_are_kept(tmp_path: Path) -> None:
+    write(JOB)
+    for number in range(KEPT_ATTEMPTS + 1):
+        output.save(JOB, str(tmp_path), str(number), b"end", 9)
+        os.utime(tmp_path / f"output/backup/{number}", (number, number))
+    assert (ask("0"), ask("1")) == (Output(State.NOT_KEPT), Output(State.SHOWN, b"end", 9))
+
+
+@pytest.mark.parametrize("was_private", [True, False])
+def test_output_stays_on_its_node_if_the_job_is_or_was_private(tmp_path: Path, was_private: bool) -> None:
+    output.save(JOB._replace(is_private=was_private), str(tmp_path), SLOT, b"secret", 6)
+    write(JOB._replace(is_private=not was_private))
+    assert ask() == Output(State.PRIVATE)
+    assert output.read(SETTINGS, "backup", SLOT, with_private=True) == Output(State.SHOWN, b"secret", 6)
+
+
+def test_a_question_reaches_no_other_file(tmp_path: Path) -> None:
+    write(JOB)
+    for role in ("backup", "other"):
+        output.save(JOB._replace(role=role), str(tmp_path), SLOT, b"secret", 6)
+    assert {ask(slot).state for slot in (f"../other/{SLOT}", "1\0", None, [])} == {State.NOT_KEPT}
+    assert {ask(role=role).state for role in ("other", "backup/../other", "\0", 1)} == {State.NOT_ADDED}
+
+
+def test_arguments_stay_text_in_a_crontab() -> None:
+    job = JOB._replace(argv=ODD, schedule=Schedule("@daily", zone_name()))
+    command = crontab_line(job, ["printf", "%s\\n"]).removeprefix("0 0 * * *  root  ")
+    by_cron = re.sub(r"\\([\\%])|%.*", lambda found: found[1] or "", command)
+    assert tuple(subprocess.check_output(["sh", "-c", by_cron], text=True).splitlines()[-len(ODD) :]) == ODD
+    with pytest.raises(BadInput, match="line break"):
+        crontab_line(job._replace(argv=("echo", "a\nb")), ["polity"])
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "said"),
+    [
+        ("--retries 2 true -x", 8, "--conflict-exit-code=0 --retries=2"),
+        ("--at 03:00 true", 2, "--at '0 3 * * *'"),
+        ("--time-zone ../Mars true", 2, "is not known on this node"),
+        ("--user no-such-user true", 2, "has no user"),
+        ("--retry-delay 5 true", 2, "without --retries"),
+        ("--lease 5 --grace 9 true", 2, "exclude each other"),
+        ("no-such-program", 127, "no-such-program"),
+    ],
+)
+def test_add_without_systemd(words: str, code: int, said: str) -> None:
+    done = CliRunner().invoke(cli, f"job add backup --json --at @daily {words}", catch_exceptions=False)
+    answer = json.loads(done.stdout.splitlines()[0])
+    assert (answer["exit_code"], mismatches(answer)) == (code, [])
+    assert said in done.stdout

@@ -1,0 +1,34 @@
+"""What `polity job add` says about a change of the schedule."""
+
+from datetime import UTC, datetime
+
+import pytest
+
+from polity_cli.jobs.schedule import Effect, Schedule, effect_of_change
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "hour", "effect"),
+    [
+        ("0 3 * * *", "0 5 * * *", 4, Effect.EXTRA),
+        ("0 3 * * *", "0 20 * * *", 12, Effect.EXTRA),
+        ("0 23 * * *", "0 1 * * *", 0, Effect.EXTRA),
+        ("0 5 * * *", "0 3 * * *", 4, Effect.SKIPPED),
+        ("0 20 * * *", "0 3 * * *", 12, Effect.SKIPPED),
+        ("0 3 * * wed", "0 3 * * mon", 12, Effect.SKIPPED),
+        ("0 3 * * *", "0 5 * * *", 12, Effect.NONE),
+        ("0 5 * * *", "0 3 * * *", 12, Effect.NONE),
+        ("0 3 * * *", "0 * * * *", 12, Effect.NONE),
+        ("0 * * * *", "0 3 * * *", 12, Effect.NONE),
+    ],
+)
+def test_the_effect_of_a_change(old: str, new: str, hour: int, effect: Effect) -> None:
+    tuesday = datetime(2026, 11, 24, hour, 10, tzinfo=UTC)
+    assert effect_of_change(Schedule(old, "UTC"), Schedule(new, "UTC"), tuesday) is effect
+
+
+def test_only_a_time_that_the_new_schedule_lacks_is_extra() -> None:
+    now = datetime(2026, 11, 24, 2, 10, tzinfo=UTC)
+    daily, hourly = Schedule("0 3 * * *", "UTC"), Schedule("@hourly", "UTC")
+    assert daily.first_extra_of(hourly, now) == now.replace(hour=4, minute=0)
+    assert hourly.first_extra_of(daily, now) is None
