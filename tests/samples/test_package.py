@@ -85,6 +85,13 @@ def test_an_edited_conffile_outlasts_upgrades(package, former_package):
 
 
 @pytest.mark.release
+def test_a_purge_deletes_jobs_but_not_their_drop_ins(package):
+    job = "cd /etc/systemd/system; touch polity-job@a.timer; mkdir polity-job@a.service.d"
+    link = "ln -s polity-job@a.service.d polity-job-manual@a.service.d"
+    assert apart(f"install {package}; {job}; {link}; purge; ls -d polity-job*") == "polity-job@a.service.d\n"
+
+
+@pytest.mark.release
 def test_only_a_first_installation_without_a_file_writes_the_sample(package):
     steps = f"install {package}; cat $file; rm $file; install {package}; test ! -e $file; purge"
     own = f"mkdir /etc/polity; echo '# mine' >$file; install {package}; cat $file"
