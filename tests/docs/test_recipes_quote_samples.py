@@ -14,5 +14,5 @@ def test_the_floating_address_shows_the_configuration_of_keepalived() -> None:
     assert "\n".join(["```text", *theirs, "```"]) in text("floating-address")
 
 
-def test_the_nightly_job_shows_the_line_of_its_sample() -> None:
-    assert f"\n{_settings((SAMPLES / 'cron.d-backup').read_text())[-1]}\n" in text("nightly-job")
+def test_the_guide_to_jobs_shows_the_line_of_its_sample() -> None:
+    assert f"\n{_settings((SAMPLES / 'cron.d-backup').read_text())[-1]}\n" in text("../jobs")
