@@ -1,6 +1,7 @@
-# Makes hosts that have the package the voters of a polity, and runs each release's migration on one of them.
+# Makes hosts that have the package the voters of a polity, runs each release's migration on one of them, and sets up
+# a service, a job and notifications. A second run changes nothing.
 # `inventory.yml` shows what the inventory gives every node. `-e release=2026.48` names the release.
-- name: A polity, and a migration on one of its nodes
+- name: A polity and its work
   hosts: polity
   gather_facts: false
   any_errors_fatal: true
@@ -10,6 +11,10 @@
     slot: "{{ release }}" # used once; a second try for a release needs another, such as 2026.48-2
     migrate: /usr/local/bin/run-migration
     longest_migration_s: 300
+    # Set these in the inventory. Without a variable, its task is skipped.
+    #   polity_services: [[nginx, --lease, "3"]]                 the words after `polity service add`
+    #   polity_jobs: [[backup, --at, "0 3 * * *", run-backup]]   the words after `polity job add`
+    #   polity_notify_url: https://hooks.example.org/polity      a secret, for Ansible's vault
   tasks:
     - name: The first node
       ansible.builtin.command:
@@ -49,6 +54,23 @@
       delay: 5
       changed_when: false
 
+    # Every local user can read this file. If that is too many, use `url_file`.
+    - name: The notifications
+      ansible.builtin.blockinfile:
+        path: /etc/polity/polity.toml
+        create: true
+        block: |
+          [notify]
+          url = {{ polity_notify_url | to_json }}
+      when: polity_notify_url is defined
+      register: notifications
+      no_log: true
+
+    # Not a handler, which a failure of a later task would skip for good.
+    - name: The agent reads its configuration
+      ansible.builtin.command: systemctl reload polity
+      when: notifications is changed
+
     - name: The migration, on one node
       ansible.builtin.command:
         argv:
@@ -64,3 +86,17 @@
       retries: "{{ longest_migration_s // 5 }}"
       delay: 5
       changed_when: false
+
+    - name: The services
+      ansible.builtin.command:
+        argv: "{{ ['polity', 'service', 'add', '--json'] + item }}"
+      loop: "{{ polity_services | default([]) }}"
+      register: service
+      changed_when: service.rc == 0 and (service.stdout | from_json).files | length > 0
+
+    - name: The jobs
+      ansible.builtin.command:
+        argv: "{{ ['polity', 'job', 'add', '--json'] + item }}"
+      loop: "{{ polity_jobs | default([]) }}"
+      register: job
+      changed_when: job.rc == 0 and (job.stdout | from_json).outcome != 'unchanged'

@@ -21,6 +21,11 @@ pytestmark = pytest.mark.release
 
 _ANSIBLE = Path(sys.executable).parent / "ansible-playbook"
 _LIMIT_S = 200
+WORK = {
+    "polity_services": [["web"]],
+    "polity_jobs": [["backup", "--at", "0 3 * * *", "true"]],
+    "polity_notify_url": "http://127.0.0.1:8099/secret-path",
+}
 MIGRATION = """#!/bin/sh
 # The result is visible on all hosts, like in a database.
 if [ "$1" = --check ]; then exec test -e "/run/shared/done-$2"; fi
@@ -78,6 +83,7 @@ def site(new_site: Sites) -> Site:
     hosts = {}
     for host in made.hosts:
         host.install("/usr/local/bin/run-migration", MIGRATION, mode=0o755)
+        host.install("/etc/systemd/system/web.service", "[Service]\nExecStart=sleep infinity\n")
         # Ansible has no connection type for namespaces, so this interpreter runs its modules on the host.
         python = made.shared / f"python-{host.name}"
         enter = shlex.join(host.command("--wd=/"))
@@ -88,7 +94,7 @@ def site(new_site: Sites) -> Site:
             "ansible_python_interpreter": str(python),
             "address": f"10.0.0.{host.name[2:]}",
         }
-    (made.shared / "inventory.json").write_text(json.dumps({"polity": {"hosts": hosts}}))
+    (made.shared / "inventory.json").write_text(json.dumps({"polity": {"hosts": hosts, "vars": WORK}}))
     return made
 
 
@@ -106,6 +112,7 @@ def test_the_playbook_founds_a_polity_migrates_once_and_is_idempotent(site: Site
     assert first.code == 0, first.said
     assert [line.split()[1:] for line in ran(site)] == [["2026.9"]], first.said
     tasks = {"The first node": 1, r"The other nodes\]": 2, "The migration, on": 1}
+    tasks |= {"The notifications": 3, "The services": 3, "The jobs": 3}
     for task, hosts in tasks.items():
         assert first.changed(task) == hosts, first.said
     voters = json.loads(site["db1"].do("polity voters --json"))
@@ -115,6 +122,9 @@ def test_the_playbook_founds_a_polity_migrates_once_and_is_idempotent(site: Site
     assert again.code == 0, again.said
     assert again.count("changed") == [0, 0], again.said
     assert key not in again.said
+    assert "secret-path" not in first.said + again.said
+    assert [host.property("web", "ActiveState") for host in site.hosts].count("active") == 1
+    assert "db1, db2, db3" in site["db1"].do("polity job list")
     assert len(ran(site)) == 1
 
 
