@@ -41,6 +41,7 @@ _PAGES = {
     "pause": "maintenance.md#pausing-a-role",
     "resume": "maintenance.md#pausing-a-role",
     "run": "running.md",
+    "job add": "jobs.md",
     "service add": "services.md",
     "service unblock": "services.md#a-blocked-role",
     "status": "status.md",
