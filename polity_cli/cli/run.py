@@ -150,7 +150,7 @@ def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -
     metavar="SECONDS",
     callback=whole_seconds,
     help="How soon another node may take over if this node dies. Sets --check, --grace and --kill-grace. "
-    "A lease below 10 seconds needs nodes with agents, not hooks [default: 51, without a take-over].",
+    "A lease below 10 seconds needs nodes with agents, not hooks [default: 51].",
 )
 @click.option(
     "--take-over/--no-take-over",
