@@ -46,13 +46,13 @@ def _check_wait(_: click.Context, __: click.Parameter, value: float) -> float:
     metavar="N",
     type=click.IntRange(1, MAX_TERM),
     envvar="POLITY_TERM",
-    help="The caller's term [default: $POLITY_TERM].",
+    help="The caller's term [default: the variable POLITY_TERM].",
 )
 @click.option(
     "--role",
     metavar="ROLE",
     envvar="POLITY_ROLE",
-    help="The role that FILE guards; any other role is a usage error [default: $POLITY_ROLE].",
+    help="The role that FILE guards; any other role is a usage error [default: the variable POLITY_ROLE].",
 )
 @click.option(
     "--wait",
