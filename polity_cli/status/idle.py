@@ -7,7 +7,7 @@ a role idle whose new holder still waits for the earlier command.
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from itertools import zip_longest
-from time import sleep, time
+from time import sleep
 from typing import NamedTuple
 
 from polity_cli.client import own_voter
@@ -41,7 +41,7 @@ class _Origin(NamedTuple):
 class IdleRoles:
     """Keeps track of the idle roles. A role whose lease runs in this node's ledger costs no query."""
 
-    def __init__(self, now: Callable[[], float] = time) -> None:
+    def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
         self._idle: dict[tuple[str, Tenure], str] = {}
         self._services: Collection[str] = ()

@@ -31,7 +31,16 @@ from tests.model.takeover.space import check as check_takeover
 from tests.planted_bugs.checks import Finding, RandomRuns, RandomScripts
 from tests.planted_bugs.registry import all_bugs
 from tests.simulation.campaign import CHANGES, campaign, explain
-from tests.simulation.runs import maintenance, maintenance_bugs, retry_bugs, status, status_bugs, ties
+from tests.simulation.runs import (
+    green,
+    green_bugs,
+    maintenance,
+    maintenance_bugs,
+    retry_bugs,
+    status,
+    status_bugs,
+    ties,
+)
 from tests.simulation.runs.beats import DRAWS
 from tests.simulation.runs.retries import failure_of
 
@@ -63,6 +72,9 @@ def main() -> int:
     parser.add_argument(
         "--drains", type=int, default=50, help="random drains and pauses (default %(default)s)"
     )
+    parser.add_argument(
+        "--green", type=int, default=1000, help="random faults before a kill (default %(default)s)"
+    )
     parser.add_argument("--ties", type=int, default=100, help="random faults of ties (default %(default)s)")
     parser.add_argument("--brief", action="store_true", help="do not print how each bug shows itself")
     parser.add_argument("--without-bugs", action="store_true", help="plant no bugs; the test suite does")
@@ -85,6 +97,7 @@ def main() -> int:
         beats(args.beats, jobs=args.jobs),
         tied_work(args.ties, jobs=args.jobs),
         outages(args.status, with_bugs=not args.without_bugs, jobs=args.jobs),
+        evidence(args.green, with_bugs=not args.without_bugs, jobs=args.jobs),
         drains(args.drains, with_bugs=not args.without_bugs, jobs=args.jobs),
     ):
         for row in part:
@@ -238,6 +251,20 @@ def outages(count: int, *, with_bugs: bool, jobs: int) -> Iterator[Row]:
         print(failure)
     result = "BROKEN" if failure else "kept"
     yield Row("W1-W3: the status under faults", f"{len(scripts):,} schedules", result, not failure)
+
+
+def evidence(count: int, *, with_bugs: bool, jobs: int) -> Iterator[Row]:
+    """A kill after each green status, and after each drain that succeeds."""
+    names = list(green_bugs.BUGS) * with_bugs
+    with multiprocessing.get_context("fork").Pool(jobs) as pool:
+        for name, is_found in zip(names, pool.imap(green_bugs.is_found, names), strict=True):
+            yield Row(f"bug: {name}", "1 schedule", "found" if is_found else "NOT FOUND", is_found)
+        results = pool.map(green.result_of, range(count), chunksize=5)
+    if failure := next((failure for _, failure in results if failure), ""):
+        print(failure)
+    outcomes = Counter(outcome for found, _ in results for outcome in found)
+    extent = ", ".join([f"{count:,} schedules", *(f"{n} {outcome}" for outcome, n in outcomes.most_common())])
+    yield Row("V1-V4: green and drained, at their word", extent, "BROKEN" if failure else "kept", not failure)
 
 
 def drains(count: int, *, with_bugs: bool, jobs: int) -> Iterator[Row]:

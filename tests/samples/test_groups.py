@@ -332,3 +332,33 @@ def test_the_watchdog_is_armed_only_at_work_and_starves_before_the_successor_sta
     )
     db1.do("rm /run/stuck")
     wait_for(lambda: not db1.read(FED), 30, "a checked stop to disarm, without a quorum")
+
+
+def test_a_node_whose_start_has_failed_is_unfit_with_the_true_cause(site, add):
+    db1, db2, db3 = site.hosts
+    install(site, "proxy.service", f"{SLEEPS}ExecStartPre=test ! -e /run/typo\n")
+    add("proxy")
+    db2.do("touch /run/typo")
+    done = db1.run("polity drain")
+    cause = "proxy.service did not start: ExecStartPre=test ended with 1"
+    assert (done.returncode, f"{cause}. proxy is up again on db1" in done.stderr) == (3, True), done
+    wait_for_problem(site, f"db2 is unfit to take proxy over: its last start has failed: {cause}")
+    listed = {
+        it["node"]: (it["members"], it["phase"])
+        for it in answer(db3, "service list")["services"]
+        if it["role"] == "proxy"
+    }
+    assert listed == {"db1": (["proxy.service"], "up"), "db2": (["proxy.service"], "standby")}
+    assert db3.run("polity transfer proxy --to db2 --until-up").returncode == 3
+    db2.do("rm /run/typo; polity transfer proxy --to db2 --until-up")
+    db2.run("touch /run/typo; timeout 20 systemctl restart proxy")
+    wait_for_problem(site, "db2 is unfit to take proxy over")
+
+
+def test_a_reload_fails_if_the_file_has_an_error(site):
+    toml = "/etc/polity/polity.toml"
+    done = site["db3"].run(
+        f"echo '[typo' >>{toml}; systemctl reload polity; code=$?; sed -i '$d' {toml}; exit $code"
+    )
+    assert done.returncode == 1
+    site["db3"].do("systemctl reload polity")

@@ -2,11 +2,10 @@
 
 import pytest
 
-from polity_cli.run.reasons import STILL_HERE
 from polity_cli.status.judge import judge
 from tests.status.facts import NOW, held, service
 
-NOTE = {"db1": f"{STILL_HERE}/srv is still mounted"}
+NOTE = {"db1": "/srv is still mounted"}
 
 
 @pytest.mark.parametrize(
@@ -16,7 +15,7 @@ NOTE = {"db1": f"{STILL_HERE}/srv is still mounted"}
         (service(held("db2", 2), left_on="db1", unfit=NOTE), "down", ["blocked"]),
         (service(held("db2", 11), left_on="db1"), "down", ["blocked"]),
         (service(held("(paused)", 11), left_on="db1"), "down", ["blocked"]),
-        (service(held("db2"), unfit=NOTE), "running", ["stray"]),
+        (service(held("db2"), unfit=NOTE)._replace(strays=["db1"]), "running", ["stray"]),
     ],
 )
 def test_it_is_an_error_that_names_the_node(facts, state, errors):

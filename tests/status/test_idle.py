@@ -10,11 +10,10 @@ from polity_cli.system.clock import Deadline
 
 
 @pytest.fixture
-def cluster(simulated, monkeypatch):
+def cluster(simulated):
     """All tenures start at the time of day 0."""
     made = simulated(3, 4)
     made.keep_time_of(idle)
-    monkeypatch.setattr(idle, "time", made.clock)
     for ledger in made.ledgers():
         ledger.time_of_day = 0
     return made
@@ -32,14 +31,14 @@ def renew(cluster, node, term, lease_s=5):
 def after(cluster, seconds, node="n2", roles=None):
     cluster.sleep(seconds)
     session = cluster.session(node)
-    return (roles or IdleRoles()).find(session, session.holders(), 5).get("web")
+    return (roles or IdleRoles(cluster.clock)).find(session, session.holders(), 5).get("web")
 
 
 @pytest.mark.parametrize("node", ["n2", "n4"], ids=["a voter", "no voter"])
 @pytest.mark.parametrize("how", [{}, {"leased": False, "slot": "7"}], ids=["marked", "an earlier version"])
 def test_a_run_is_idle_while_its_lease_is_over(cluster, node, how):
     run(cluster, **how)
-    roles = IdleRoles()
+    roles = IdleRoles(cluster.clock)
     assert [after(cluster, seconds, node, roles) for seconds in (1, 5)] == [None, LEASE_OVER]
     renew(cluster, "n1", 1)
     assert after(cluster, 0, node, roles) is None
@@ -95,9 +94,11 @@ def test_a_take_over_that_is_just_happening_does_not_count(cluster, monkeypatch)
 def test_a_service_is_idle_once_a_command_with_keep_has_ended(cluster):
     run(cluster, leased=False)
     session = cluster.session("n2")
-    assert IdleRoles().find(session, session.holders(), 5, services={"web"}) == {}
+    assert IdleRoles(cluster.clock).find(session, session.holders(), 5, services={"web"}) == {}
     cluster.sleep(6)
-    assert IdleRoles().find(session, session.holders(), 5, services={"web"}) == {"web": LEASE_OVER}
+    assert IdleRoles(cluster.clock).find(session, session.holders(), 5, services={"web"}) == {
+        "web": LEASE_OVER
+    }
 
 
 def test_no_take_over_is_awaited_if_nobody_stands_by(cluster, monkeypatch):
@@ -105,12 +106,14 @@ def test_no_take_over_is_awaited_if_nobody_stands_by(cluster, monkeypatch):
     cluster.sleep(6)
     monkeypatch.delattr(idle, "sleep")
     session = cluster.session("n2")
-    assert IdleRoles().find(session, session.holders(), 5, unattended={"web"}) == {"web": LEASE_OVER}
+    assert IdleRoles(cluster.clock).find(session, session.holders(), 5, unattended={"web"}) == {
+        "web": LEASE_OVER
+    }
 
 
 def test_a_role_stays_idle_while_no_quorum_answers(cluster):
     run(cluster)
-    roles, session = IdleRoles(), cluster.session("n2")
+    roles, session = IdleRoles(cluster.clock), cluster.session("n2")
     tenures = session.holders()
     assert after(cluster, 6, roles=roles) == LEASE_OVER
     cluster.kill("n1", "n3")

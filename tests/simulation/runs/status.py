@@ -26,7 +26,7 @@ from polity_cli.config.settings import load
 from polity_cli.run.job import Bounds
 from polity_cli.run.slots.cron import slot_of
 from polity_cli.status import schedules, status
-from polity_cli.status.work import Level
+from polity_cli.status.work import HAND_OVER_S, Level
 from tests.judges.operation import Violation
 from tests.simulation.runs import call as call_module
 from tests.simulation.runs.command import FakeRunner
@@ -120,7 +120,7 @@ class Watched(Simulation):
         self.verdicts: set[tuple[str, bool]] = set()
         self._rng = Random(f"status {script.seed}")
         self._faults: set[Fault] = set()
-        self._whole_since_s = 0.0
+        self._whole_since_s = self._mended_s = 0.0
         self._history: dict[str, list[_Command]] = {SERVICE: [], JOB: []}
         self._planned: dict[str, tuple[float, int]] = {}
         self._truth: dict[str, tuple[bool | None, float]] = dict.fromkeys(self._history, (None, 0.0))
@@ -310,6 +310,7 @@ class Watched(Simulation):
         if self._faults & {Fault.ELECTED, Fault.KEPT}:
             self._now("n2", Kind.RECALL)
         self._faults.clear()
+        self._mended_s = self.environment.net.now_s
         self._whole_since_s = min(self._whole_since_s, self.environment.net.now_s)
 
     def _now(self, node: str, kind: Kind, *to: str) -> None:
@@ -341,6 +342,9 @@ class Watched(Simulation):
             booted_s = max(self.environment.machines.booted_s.values(), default=0.0)
             if is_done is None or asked_s < max(since_s + limit_s, booted_s + _LONG_S):
                 continue
+            is_starting = any((it.role, it.state) == (role, "starting") for it in view.work.services)
+            if is_starting and asked_s < self._mended_s + HAND_OVER_S:
+                continue  # it is true: the faults have just ended
             self.verdicts.add((role, is_done))
             if is_done and error:
                 raise Violation(f"W2: all is well since {since_s:.0f} s, but {who} says: {error.text}")

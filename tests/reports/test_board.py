@@ -1,0 +1,130 @@
+"""What an agent remembers of its runs, on a clock that the test moves."""
+
+import threading
+from contextlib import closing
+
+import pytest
+
+from polity_cli.config.settings import Settings
+from polity_cli.reports import board as board_module
+from polity_cli.reports.board import Board
+from polity_cli.reports.inspector import Inspector
+from polity_cli.system.stop import Stop
+from polity_cli.voter.ledger import Ledger
+from polity_cli.wire.report import CLEAR, HUNG_S, REPORT, STEADY_S, NodeReport, WorkReport
+
+WEB = WorkReport("web", "service", "run", command="1234", phase="standby")
+NIGHTLY = WorkReport("backup", "job", "run", line="0 3 * * *", zone="UTC")
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    now = [1000.0]
+    for name in ("monotonic", "time"):
+        monkeypatch.setattr(board_module, name, lambda: now[0])
+    return now
+
+
+@pytest.fixture
+def board(clock):
+    return Board()
+
+
+def report(board, **question):
+    return NodeReport.of(board.topics[REPORT].answer(question))
+
+
+def run(board, work):
+    heard = []
+    with board.connection() as tell:
+        tell(work.data(), heard.append)
+    return heard
+
+
+@pytest.mark.parametrize(("up_s", "failure"), [(STEADY_S - 1, "no file"), (STEADY_S, "")])
+def test_a_failed_start_outlasts_its_run_until_a_start_has_lasted(board, clock, up_s, failure):
+    run(board, WEB._replace(failure="no file"))
+    with board.connection() as tell:
+        tell(WEB._replace(phase="up").data(), print)
+        clock[0] += up_s
+    assert [it.failure for it in report(board).work] == [failure]
+    assert run(board, WEB) == [{"is_unfit": bool(failure)}]
+
+
+def test_another_command_clears_a_failure(board):
+    run(board, WEB._replace(failure="no file"))
+    assert run(board, WEB._replace(command="5678")) == [{"is_unfit": False}]
+
+
+def test_a_waiting_run_hears_each_change_of_its_fitness(board):
+    heard = []
+    with board.connection() as tell:
+        tell(WEB._replace(failure="no file").data(), heard.append)
+        board.topics[CLEAR].answer({"role": "web"})
+        for error in ("full", "full", ""):
+            board.inspect(lambda error=error: NodeReport(write_error=error))
+    assert [it["is_unfit"] for it in heard] == [True, False, True, False]
+
+
+def test_a_restarted_agent_gives_the_runs_time_to_return(board, clock):
+    board.restore([WEB._replace(phase="")])
+    assert report(board).work[0].phase == ""
+    clock[0] += 60
+    assert report(board).work[0].phase == "ended"
+
+
+def test_a_schedule_keeps_its_age_until_it_changes(board, clock):
+    ages = []
+    for line in ("0 3 * * *", "0 3 * * *", "0 4 * * *"):
+        run(board, NIGHTLY._replace(line=line))
+        ages.append(clock[0] - report(board).work[0].scheduled_at)
+        clock[0] += 100
+    assert ages == [0, 100, 0]
+
+
+def test_the_board_answers_while_the_inspection_hangs(board, clock):
+    recovered = threading.Event()
+    assert report(board, fresh_s=1).is_stale
+    inspector = threading.Thread(target=board.inspect, args=(lambda: recovered.wait() and NodeReport(),))
+    inspector.start()
+    clock[0] += HUNG_S
+    hung = report(board, fresh_s=1)
+    recovered.set()
+    inspector.join()
+    assert (hung.is_stale, "hangs" in hung.disk_fault, report(board).disk_fault) == (False, True, "")
+
+
+def test_the_memory_is_bounded(board):
+    for number in range(3000):
+        run(board, NIGHTLY._replace(role=f"build-{number}"))
+    assert len(board.remembered()) == 1000
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_the_file_outlasts_the_agent_and_is_written_only_after_a_change(tmp_path, is_damaged):
+    settings, path = Settings("", None, str(tmp_path), "polity", None), tmp_path / "polity@n1.report"
+
+    def agent(work):
+        inspector, stop = Inspector(board := Board(), settings, "n1", lambda: settings), Stop()
+        heard = run(board, work)
+        stop.set()
+        inspector.run(stop)
+        return heard[0]["is_unfit"], path.stat().st_ino
+
+    _, inode = agent(WEB._replace(failure="no file"))
+    if is_damaged:
+        path.write_bytes(b"\x81\xa4work\xdd\xff")
+    is_unfit, later = agent(WEB)
+    assert (is_unfit, later == inode) == (not is_damaged, not is_damaged)
+
+
+def test_a_probe_writes_but_changes_nothing_and_keeps_the_log_short(tmp_path):
+    with closing(Ledger.open(str(tmp_path / "l"), "n1")) as ledger:
+        before, sizes = ledger.me(), set()
+        for _ in range(100):
+            ledger.write_probe()
+            sizes.add((tmp_path / "l-wal").stat().st_size)
+    assert len(sizes) > 10
+    assert max(sizes) < 70 * 4096
+    with closing(Ledger.open(str(tmp_path / "l"), "n1")) as ledger:
+        assert (ledger.me(), ledger.check()) == (before, [])

@@ -1,0 +1,30 @@
+"""Green statuses and drains, taken at their word. `scripts/prove` tries 1,000 schedules."""
+
+import pytest
+
+from tests.simulation.runs.green import SERVICE, Fault, Script, simulate
+from tests.simulation.runs.green_bugs import BUGS, is_found
+
+
+def test_a_service_that_no_standby_brings_up_returns():
+    script = Script((("n1", Fault.BROKEN), ("n2", Fault.BROKEN)), drains=True, workers=("n0", "n1", "n2"))
+    assert simulate(script).outcomes == ["refused", "returned", "recovered", "killed"]
+
+
+@pytest.mark.parametrize("unfit", ["n1", "n2"])
+def test_a_fit_standby_goes_first(unfit):
+    simulation = simulate(Script(((unfit, Fault.TYPO),), drains=True, workers=("n0", "n1", "n2")))
+    assert simulation.outcomes == ["drained"]
+    assert all(event.node != unfit for event in simulation.events if event.role == SERVICE)
+
+
+@pytest.mark.slow
+def test_random_faults_break_no_promise():
+    outcomes = {outcome for seed in range(16) for outcome in simulate(seed).outcomes}
+    assert outcomes >= {"killed", "drained", "refused", "recovered"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("bug", BUGS)
+def test_a_planted_bug_is_found(bug):
+    assert is_found(bug)
