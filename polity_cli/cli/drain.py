@@ -38,6 +38,18 @@ def drain(node: str | None, force: bool, reason: str, options: Options) -> int:
     work = Drain(node, reason, force=force)
     with open_invocation("drain", options) as invocation:
         work.run(invocation.patience())
-        data = {"outcome": "drained", "node": work.node, "moved": work.moved, "seconds": invocation.seconds()}
+        data = {
+            "outcome": "drained",
+            "node": work.node,
+            "moved": work.moved,
+            "warnings": work.doubts,
+            "seconds": invocation.seconds(),
+        }
         moved = f"; it has given up {', '.join(work.moved)}" if work.moved else ""
-        return invocation.report(Answer(data, printable(f"{work.node} is drained{moved}")))
+        return invocation.report(
+            Answer(
+                data,
+                printable(f"{work.node} is drained{moved}"),
+                note="\n".join(f"polity: {printable(it)}" for it in work.doubts),
+            )
+        )

@@ -123,7 +123,7 @@ def _wait_until_up(invocation: Invocation, seat: str, given: Tenure, previous: s
     patience = invocation.patience()
     patience.until(look)
     if arrival.is_steady and arrival.tenure.holder == node:
-        return f"{seat} is up on {node}"
+        return arrival.doubt or f"{seat} is up on {node}"
     why = dict(arrival.ends).get(node) or arrival.failure or "the role has moved on"
     back = Return(arrival, previous or node)
     with suppress(StillWorking):

@@ -27,7 +27,7 @@ REJOIN_S = 45.0
 class Arrival:
     """The terms of `seat` after `term`, in which one of the `candidates` should bring the service up.
 
-    There are no candidates if somebody else has moved the service. `reporting` are nodes that are known to
+    `reporting` are nodes that are known to
     report the service.
     """
 
@@ -40,7 +40,7 @@ class Arrival:
         self.ends: list[tuple[str, str]] = []
         """Node and cause of each start that has not lasted, newest first."""
         self._after = term
-        self.candidates = set(candidates)
+        self._candidates = set(candidates)
         self._reporting = set(reporting)
         self._leased_s = inf
         self._start_by = Deadline(2 * FIRST_LEASE_S)
@@ -50,11 +50,18 @@ class Arrival:
         """Why the service will not come up, by the last `look`; "" while it may."""
         causes = dict(reversed(self.ends))
         is_untried = self.tenure.holder not in (None, *causes)
-        has_tried_all = self.candidates <= causes.keys() and not self.is_up
-        is_over = causes and not is_untried and (has_tried_all or len(self.ends) > 2 * len(self.candidates))
+        has_tried_all = self._candidates <= causes.keys() and not self.is_up
+        is_over = causes and not is_untried and (has_tried_all or len(self.ends) > 2 * len(self._candidates))
         if not is_over and self._start_by.left_s():
             return ""
         return "; ".join(f"on {node}, {why}" for node, why in causes.items()) or "no standby has started it"
+
+    @property
+    def doubt(self) -> str:
+        """Says so if only a lease speaks for the service."""
+        if (node := self.tenure.holder) in self._reporting or self.tenure.is_paused:
+            return ""
+        return f"{node} has started {self.seat}, but sends no report, so nobody has seen the service up"
 
     def look(self, session: Session) -> Obstacle | None:
         """Returns None if the service has been up for long enough, or is paused. Raises PolityError."""
@@ -79,10 +86,10 @@ class Arrival:
         leases = [it for it in session.leases(self.seat, deadline=soon()) if it.left_s or it.older_s]
         if leases:  # the start is under way, or waits for the earlier holder
             self._start_by = Deadline(2 * FIRST_LEASE_S)
-        if not any(it.term == tenure.term and it.left_s for it in leases):
-            return -inf
         if found := [it for it in self._work_on(session, node) if it.is_running]:
             self._reporting.add(node)
+        if not any(it.term == tenure.term and it.left_s for it in leases):
+            return -inf
         if node in self._reporting:
             own = (it for it in found if (it.seat, it.term, it.phase) == (self.seat, tenure.term, Phase.UP))
             return max((it.phase_s for it in own), default=-inf)
@@ -118,7 +125,7 @@ class Return:
     def outcome(self) -> str:
         arrival = self._arrival
         if self._is_back:
-            return f"{arrival.seat} is up again on {arrival.tenure.holder}"
+            return arrival.doubt or f"{arrival.seat} is up again on {arrival.tenure.holder}"
         return f"{arrival.seat} is NOT up again yet"
 
     @property

@@ -8,17 +8,19 @@ A service has left the node only once it has stayed up elsewhere (`arrival.py`).
 the drain removes its mark again, so that the service returns.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from itertools import pairwise, takewhile
 from typing import NamedTuple
 
 from polity_cli.client.drains import is_drained
 from polity_cli.client.explain import shell_word
+from polity_cli.client.reports import read_reports
 from polity_cli.client.seats import seat_name, split_seat
 from polity_cli.client.session import TENURES, Session
-from polity_cli.client.waiters import has_local_queues, queue_of
+from polity_cli.client.waiters import has_local_queues, queue_of, waiting_nodes
 from polity_cli.consensus.drain_marks import drained_in, mark_of, roles_in
+from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.places import is_place
@@ -37,6 +39,10 @@ from polity_cli.run.takeover import FIRST_LEASE_S, Lapses
 from polity_cli.run.work_lock import node_with_work, strays
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
+from polity_cli.wire.report import STEADY_S, Phase
+
+_SETTLED_S = 300
+"""A start that fails its health checks ends sooner, so a longer term was no failed start."""
 
 
 class _Move(NamedTuple):
@@ -72,6 +78,8 @@ class Drain:
         self._own_term = 0
         """The term of the mark, unless somebody has drained the node again."""
         self._arrivals: dict[str, Arrival] = {}
+        self._settled: set[str] = set()
+        """The services of an earlier drain that may have said yes, after which repairs may have begun."""
         self._failure = ""
         """Why this drain gives up, and brings `_returning` back."""
         self._returning = ""
@@ -81,6 +89,16 @@ class Drain:
         self._ended: set[tuple[str, int]] = set()
         self._asked: set[tuple[str, int]] = set()
         """The roles and terms whose leases this drain has asked for one by one."""
+
+    @property
+    def doubts(self) -> list[str]:
+        """What this drain could not see."""
+        return [it.doubt for it in self._arrivals.values() if it.doubt]
+
+    @property
+    def _way_back(self) -> str:
+        node = self.node
+        return f"Unless {node} is needed down, `polity undrain {shell_word(node)}` lets the role return"
 
     def run(self, patience: Patience) -> None:
         """Return when the node runs nothing, and the quorum does not need it. Raises PolityError."""
@@ -104,7 +122,21 @@ class Drain:
                 end = next((end for end, run in pairwise(log) if run.holder == self.node), None)
                 is_out_of_sight = end is None and len(log) == TENURES and log[-1].at >= since
                 if is_out_of_sight or (end and end.at >= since and end.reason.startswith(reasons.DRAINED)):
-                    self._arrivals[seat] = Arrival(seat, tenure.term - 1, ())
+                    self._adopt(
+                        session, seat, [it for it in log if end is None or it.term >= end.term], tenures
+                    )
+
+    def _adopt(
+        self, session: Session, seat: str, log: Sequence[HistoryEntry], tenures: Mapping[str, Tenure]
+    ) -> None:
+        """`log` has the terms since the move."""
+        queue = queue_of(session, split_seat(seat)[0], deadline=Deadline(ANSWER_S))
+        nodes = {it.holder for it in log if it.holder} | {
+            *waiting_nodes(queue.places if queue else (), session.members())
+        }
+        self._arrivals[seat] = Arrival(seat, log[-1].term, nodes - drained_in(tenures).keys())
+        if len(log) < 2 or any(end.at - run.at > _SETTLED_S for end, run in pairwise(log)):
+            self._settled.add(seat)
 
     def _await_arrivals(self, session: Session, *, is_last: bool) -> Obstacle | None:
         """The next service may move once the last one is up. In the end, all must have stayed up."""
@@ -115,21 +147,23 @@ class Drain:
                 self._failure, self._returning = f"{seat} has not come up elsewhere: {arrival.failure}", seat
                 return None
             if is_last or not arrival.is_up:
-                return obstacle._replace(text=f"{self.node} is drained, but must stay up: {obstacle.text}")
+                return Obstacle(
+                    f"{self.node} is drained, but must stay up: {obstacle.text}",
+                    f"{obstacle.hint}. {self._way_back}",
+                )
         return None
 
     def _give_up(self, patience: Patience) -> None:
-        """Only the drain that has moved a service undrains: after another one, the node may be rebooting."""
+        """Only the latest drain of a living node undrains it."""
         node, seat = self.node, self._returning
 
         def remove_mark(session: Session) -> None:
-            if self._arrivals[seat].candidates:
+            if seat not in self._settled and session.status_of([node]).get(node) == "alive":
                 _remove_mark(session, node, f"{seat} has not come up elsewhere", self._own_term)
             if is_drained(session, node, soon()):
                 raise StillWorking(
                     f"{node} is drained, but {self._failure}",
-                    hint=f"see `polity status`. Unless {node} is needed down, "
-                    f"`polity undrain {shell_word(node)}` lets the role return",
+                    hint=f"see `polity status`. {self._way_back}",
                 )
 
         patience.until(remove_mark)
@@ -193,7 +227,32 @@ class Drain:
         return self._refusal
 
     def _objection(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
-        return self._lack(session, tenures, "is not drained") or self._relief(session, tenures)
+        return (
+            self._lack(session, tenures, "is not drained")
+            or self._relief(session, tenures)
+            or self._unproven(session, tenures)
+        )
+
+    def _unproven(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
+        """While a service is not up on its holder, this node may be the only one on which it can start."""
+        reports = read_reports(session, fresh_s=None)
+        own = reports[self.node].work if self.node in reports else ()
+        roles = {it.role for it in own if not (it.failure or it.why) and it.phase != Phase.STOPPED}
+        for node, report in reports.items():
+            for work in report.work if node != self.node else ():
+                is_new = work.phase == Phase.STARTING or (work.phase == Phase.UP and work.phase_s < STEADY_S)
+                # If the work may still be here, `_blocked` has the better words.
+                if (
+                    is_new
+                    and work.role in roles
+                    and tenures.get(lock_of(work.seat), VACANT).holder != self.node
+                ):
+                    return Obstacle(
+                        f"{self.node} is not drained: it stands by for {work.role}, which is starting on "
+                        f"{node}",
+                        hint=f"wait until {work.role} is up; `polity status` shows what keeps it",
+                    )
+        return None
 
     def _relief(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
         """Whether a service counts on a standby here just now.
@@ -391,8 +450,7 @@ class Drain:
                 return None
             raise StillWorking(
                 f"{role} was stopped on {self.node}, and no standby has started it",
-                hint=f"see `polity status`. Unless {self.node} is needed down, "
-                f"`polity undrain {shell_word(self.node)}` lets the role return",
+                hint=f"see `polity status`. {self._way_back}",
             )
         self._ended.add((role, move.term))
         return None

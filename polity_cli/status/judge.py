@@ -12,7 +12,7 @@ from polity_cli.consensus.slot import NO_SLOT
 from polity_cli.consensus.uses import Kind
 from polity_cli.status.evidence import with_reports
 from polity_cli.status.judge_jobs import judge_job
-from polity_cli.status.judge_nodes import Voters, judge_nodes, judge_voters
+from polity_cli.status.judge_nodes import Voters, is_time_known, judge_nodes, judge_voters
 from polity_cli.status.judge_services import age_s, judge_service, reason_of, row_of, stuck_holders
 from polity_cli.status.work import (
     Level,
@@ -39,6 +39,7 @@ def judge(
 ) -> Work:
     """`now_s` is a Unix time. `marks` has the drained nodes, and `silent` those without a report."""
     problems, services, jobs, held, vacant = list[Problem](), [], [], [], []
+    has_time = is_time_known(reports or {}, now_s)
     pauses: list[SeatFacts] = []
     for facts in with_reports(roles, reports or {}, marks or {}):
         seats = [seat for seat in facts.seats if seat.tenure.is_paused]
@@ -48,7 +49,9 @@ def judge(
             service, found = judge_service(facts, now_s)
             services.append(service)
         elif kind is Kind.JOB or (kind is None and facts.seats[0].tenure.slot != NO_SLOT):
-            job, found = judge_job(facts._replace(may_be_elsewhere=bool(silent)), now_s)
+            job, found = judge_job(
+                facts._replace(may_be_elsewhere=bool(silent)), now_s, is_time_known=has_time
+            )
             jobs.append(job)
             if job.state != "cut_off":  # that has its own words for a holder that is gone
                 found += stuck_holders(facts)

@@ -18,7 +18,7 @@ from polity_cli.wire.report import Origin
 _FAILURES = "failed", "cut_off"
 
 
-def judge_job(facts: RoleFacts, now_s: float) -> tuple[ScheduledJob, list[Problem]]:
+def judge_job(facts: RoleFacts, now_s: float, *, is_time_known: bool) -> tuple[ScheduledJob, list[Problem]]:
     seat, schedules = facts.seats[0], schedules_of(facts, now_s)
     last = seat.runs[0] if seat.runs else None
     ended = (run for run in seat.runs if run.fate is not Fate.RUNNING)
@@ -27,7 +27,7 @@ def judge_job(facts: RoleFacts, now_s: float) -> tuple[ScheduledJob, list[Proble
     upcoming = min((it.times.next for it in schedules if it.times), default=None)
     if seat.tenure.is_paused:  # the pause itself may have cut the command off
         state, upcoming, problems = "paused", None, [it for it in problems if it.kind == "failed"]
-    elif late := next(_late(facts, schedules, now_s), None):
+    elif is_time_known and (late := next(_late(facts, schedules, now_s), None)):
         state, problems = "overrun" if late.kind == "overrun" else "missed", [late]
     line, zone = schedules[0][:2] if schedules else ("", "")
     job = ScheduledJob(facts.role, state, line or None, zone or None, last, upcoming)
@@ -63,8 +63,8 @@ def _failed(facts: RoleFacts, failures: Sequence[SlotRun]) -> Problem:
         hint, again = f"`polity job logs {word}` shows its output", ". To repeat it, use `polity job run`"
     else:
         hint, again = (
-            f"`polity slots {word}` lists its latest runs",
-            ". To repeat this one, type its line with --rerun",
+            f"see `polity slots {word}`",
+            ". To repeat the run, type its line with --rerun",
         )
     if run != facts.seats[0].runs[0]:
         again = ". A new attempt is running, and its success clears this"
@@ -77,8 +77,8 @@ def _late(facts: RoleFacts, schedules: Sequence[Schedule], now_s: float) -> Iter
     if schedules and (slot_time(used) or 0) > now_s + 2 * MAY_TAKE_S:
         text = f"{role} cannot run until after {used}, because a node with a wrong clock has used that slot"
         hint = (
-            "a slot is never used twice, so it cannot be taken back. Correct the clock, give the job a new "
-            f"role on all nodes, and then retire {role} with {_retire(facts)}"
+            "first correct the clocks. A slot is never taken back, so if this stays, give the job a new role "
+            f"on all nodes, and then retire {role} with {_retire(facts)}"
         )
         yield Problem(Level.ERROR, "future_slot", role, text, hint)
     running = next((run for run in seat.runs[:1] if run.fate is Fate.RUNNING), None)

@@ -35,12 +35,13 @@ def judge_voters(voters: Voters) -> Iterator[Problem]:
 
 def judge_nodes(reports: Mapping[str, NodeReport], now_s: float) -> Iterator[Problem]:
     for node, report in reports.items():
-        for kind, text, hint in _warnings(node, report, now_s):
+        for kind, text, hint in _warnings(node, report):
             yield Problem(Level.WARNING, kind, None, text, hint, node)
+    yield from _wrong_clocks(reports, now_s)
     roles_of: dict[str, dict[str, str]] = defaultdict(dict)
     for node, report in reports.items():
         for work in report.work:
-            for member in work.members:
+            for member in work.members if work.is_running else ():
                 roles_of[member][node] = work.role
     for member, roles in sorted(roles_of.items()):
         if len(set(roles.values())) > 1:
@@ -53,7 +54,7 @@ def judge_nodes(reports: Mapping[str, NodeReport], now_s: float) -> Iterator[Pro
             yield Problem(Level.WARNING, "two_roles", min(roles.values()), text, hint)
 
 
-def _warnings(node: str, report: NodeReport, now_s: float) -> Iterator[tuple[str, str, str]]:
+def _warnings(node: str, report: NodeReport) -> Iterator[tuple[str, str, str]]:
     doctor = f"`polity doctor` on {node}"
     if report.disk_fault:
         hint = f"{node} neither votes nor starts work until you free or repair that disk. Keep the ledger"
@@ -64,10 +65,24 @@ def _warnings(node: str, report: NodeReport, now_s: float) -> Iterator[tuple[str
     if report.config_error:
         text = f"the configuration of {node} has an error, so no new run starts there"
         yield "bad_config", text, f"{doctor} shows the error"
-    if abs(off_s := report.clock_at - now_s) > CLOCK_OFF_S:
-        side = "ahead of" if off_s > 0 else "behind"
-        text = f"the clock of {node} is {duration(abs(off_s))} {side} the voters' clocks"
-        yield "clock", text, f"jobs start at wrong times there. See `timedatectl` on {node}"
+
+
+def is_time_known(reports: Mapping[str, NodeReport], now_s: float) -> bool:
+    """False if one clock stands against another, and either may be wrong."""
+    return len(reports) < 2 or sum(abs(it.clock_at - now_s) <= CLOCK_OFF_S for it in reports.values()) > 1
+
+
+def _wrong_clocks(reports: Mapping[str, NodeReport], now_s: float) -> Iterator[Problem]:
+    if not is_time_known(reports, now_s):
+        text = f"the clocks of {few([*reports])} differ, so it is not known whether jobs are on time"
+        yield Problem(Level.WARNING, "clock", None, text, "compare `timedatectl` on these nodes")
+        return
+    for node, report in reports.items():
+        if abs(off_s := report.clock_at - now_s) > CLOCK_OFF_S:
+            side = "ahead of" if off_s > 0 else "behind"
+            text = f"the clock of {node} is {duration(abs(off_s))} {side} the voters' clocks"
+            hint = f"jobs start at wrong times there. See `timedatectl` on {node}"
+            yield Problem(Level.WARNING, "clock", None, text, hint, node)
 
 
 def differences(facts: RoleFacts) -> Iterator[Problem]:

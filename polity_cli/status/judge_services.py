@@ -93,9 +93,18 @@ def _phase(facts: RoleFacts, seat: SeatFacts, now_s: float) -> str:
 
 def _slow_starts(facts: RoleFacts) -> Iterator[Problem]:
     for node, work, *_ in facts.reported:
-        if work.phase == Phase.STARTING and work.phase_s >= _BRIEF_S:
-            text = f"{facts.role} has been starting on {node} for {duration(work.phase_s)}, and is not up"
-            yield Problem(Level.ERROR, "slow_start", facts.role, text, f"see {_output(work)} on {node}", node)
+        if work.phase == Phase.STARTING and work.phase_s >= HAND_OVER_S:
+            is_long = work.phase_s >= _BRIEF_S
+            text = f"{facts.role} is not up on {node} after {duration(_BRIEF_S if is_long else HAND_OVER_S)}"
+            level, kind = (Level.ERROR, "slow_start") if is_long else (Level.WARNING, "not_up")
+            yield Problem(
+                level,
+                kind,
+                facts.role,
+                text,
+                f"if it takes longer than usual, see {_output(work)} on {node}",
+                node,
+            )
 
 
 def _unfit(facts: RoleFacts, node: str) -> Problem:

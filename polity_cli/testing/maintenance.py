@@ -25,6 +25,15 @@ class FakeDrain(Drain):
     def _note_stopping(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
         pass  # `_lack` waits for all blocks of the node
 
+    def _adopt_moves(self, session: Session) -> None:
+        pass  # a block in memory is up as soon as it holds its role
+
+    def _await_arrivals(self, session: Session, *, is_last: bool) -> None:
+        pass
+
+    def _unproven(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
+        pass
+
     def _stands_by(self, session: Session, role: str) -> bool:
         return self.node in self._blocks.waiters(role)
 
@@ -55,6 +64,8 @@ class FakeDrain(Drain):
 
 
 class _Standbys:
+    obstacle, reporting = "has no other standby", ()
+
     def __init__(self, nodes: list[str]) -> None:
         self.nodes = nodes
 

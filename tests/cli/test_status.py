@@ -31,7 +31,7 @@ DEAD = [
 def view_of(roles, spare=1):
     work = judge(roles, NOW, Voters(3, spare, ""))
     nodes = [
-        {"node": it["node"], "status": it["status"], "is_voter": True}
+        {"node": it["node"], "status": it["status"], "is_voter": True, "has_report": True, "version": "1"}
         for it in STATUS["electorate"]["voters"]
     ]
     return View(STATUS | {"work": work.data(), "nodes": nodes}, b"", work)
@@ -52,8 +52,8 @@ def test_the_screen_when_all_is_well(monkeypatch):
         "web      running  db1     2026-11-24 01:30  db2, db3",
         "address  running  db1     2026-11-24 01:30  db2, db3",
         "",
-        "JOB     STATE  LAST                     NEXT",
-        "backup  done   2026-11-24 03:00 on db2  2026-11-25 03:00",
+        "JOB     STATE  LAST                     NEXT              LAST SUCCESS",
+        "backup  done   2026-11-24 03:00 on db2  2026-11-25 03:00  2026-11-24 03:01",
         "",
         "Vacant locks and other roles: hello",
         "",
@@ -84,7 +84,7 @@ def test_hostile_names_stay_text():
         job(Fate.CUT_OFF, role=f"{name}4", reason=name),
     ]
     view = view_of(roles)
-    view.data["nodes"].append({"node": name, "status": "alive"})
+    view.data["nodes"].append({"node": name, "status": "alive", "has_report": True, "version": name})
     assert all(line.isprintable() for line in screen(view, shows_all=True))
 
 

@@ -313,6 +313,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("outcome", "drained"),
         Key("node", "text"),
         Key("moved", "[text]"),
+        _more("warnings", "[text]", "the moved services of which it is not known whether they are up"),
         _SECONDS,
     ),
     "undrain": (

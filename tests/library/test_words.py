@@ -24,8 +24,10 @@ ONLY_COMMANDS = {
     "run/reload.py": "a block reloads no settings",
     "run/slots/cron.py": "a block has no cron line",
     "run/slots/runs.py:too_old": "a block has no cron line",
-    "status/judge.py": "the status describes the runs of the whole cluster",
-    "status/judge_jobs.py": "the status describes the runs of the whole cluster",
+    **dict.fromkeys(
+        (f"status/{name}.py" for name in ("judge_services", "judge_jobs", "judge_nodes", "work")),
+        "the status describes the runs of the whole cluster",
+    ),
     "system/systemd.py": "the options of systemctl and journalctl",
     "testing/agents.py:_start": "an option of `polity found`, which it runs",
     "voter/identity.py:hint": "the options of `polity join`",

@@ -128,7 +128,7 @@ def _check_alone(
     most = ROUND_TRIPS_AFTER_CHANGES if schedule.has_changes else ROUND_TRIPS
     net.run(net.now_s + PATIENCE_S, done=lambda: not op.is_active or op.state.round_trips > most)
     outcome: Outcome | None = op.outcome
-    if schedule.has_changes:
+    if schedule.has_changes or (may_fail and outcome and outcome.verdict is Verdict.UNKNOWN):
         net.run(net.now_s + 1.0)  # until the announcement has arrived
     if not may_fail and (outcome is None or outcome.verdict in _NO_ANSWER):
         raise Violation(f"L1: {purpose.value} is stuck, alone with {len(alive)} voters: {outcome}")

@@ -54,7 +54,7 @@ def kinds(work):
     ],
 )
 def test_what_speaks_against_a_standby(standby, expected, words):
-    work = judged([service(held("db1"), waiting=["db2"])], node(UP), standby)
+    work = judged([service(held("db1"), waiting=["db2"])], node(UP), standby, node())
     assert kinds(work) == expected
     assert words in " ".join(f"{it.text} {it.hint}" for it in work.problems)
 
@@ -65,6 +65,7 @@ def test_what_speaks_against_a_standby(standby, expected, words):
         (node(UP), ("running", True, [])),
         (None, ("running", None, [])),
         (node(UP._replace(phase="starting")), ("starting", False, [])),
+        (node(UP._replace(phase="starting", phase_s=12)), ("starting", False, ["not_up"])),
         (node(UP._replace(term=7)), ("starting", False, [])),
         (node(UP._replace(phase="starting", phase_s=700)), ("starting", False, ["slow_start"])),
     ],
@@ -139,6 +140,11 @@ def test_voters_that_cannot_write_are_no_quorum():
 @pytest.mark.parametrize("off_s", [-DAY, DAY])
 def test_one_wrong_clock_changes_no_verdict(off_s):
     assert cluster_time({"a": node(clock_at=NOW + off_s), "b": node(), "c": node()}, "abc") == NOW
+
+
+def test_one_clock_against_another_accuses_neither_a_node_nor_a_job():
+    work = judged([job(slot="2026-11-25T03:00Z")], node(), node(clock_at=NOW + DAY))
+    assert [(it.kind, it.node) for it in work.problems] == [("clock", None)]
 
 
 def test_programs_can_still_unpack_the_records():

@@ -14,7 +14,7 @@ from polity_cli.wire.report import REPORT, NodeReport
 def future_slot(session: Session, job: Job, deadline: Deadline) -> Unfit | None:
     """The error for a slot whose time is far off by most of the voters' clocks that are known.
 
-    One clock against one refuses nothing unless a third node decides, because either may be the wrong one.
+    One clock among several voters refuses nothing, because it may be the wrong one.
     """
     voters = {it.node for it in session.electorate().voters}
     earliest = time_of(job.plain_slot).timestamp() - MAY_TAKE_S
@@ -27,7 +27,7 @@ def future_slot(session: Session, job: Job, deadline: Deadline) -> Unfit | None:
                 behind.append(clock_at)
             if 2 * max(agreeing, len(behind)) > len(voters):
                 break
-    if len(behind) <= agreeing:
+    if len(behind) <= agreeing or len(behind) < min(2, len(voters)):
         return None
     return Unfit(
         f"nothing was started for the slot {job.plain_slot} of {job.role}: by the voters' clocks it is only "

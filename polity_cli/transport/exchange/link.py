@@ -64,6 +64,10 @@ class Link:
         """Whether all answers are lost, as behind a firewall that drops packets. TCP is slower to notice."""
         return monotonic() - self._silent_since_s >= _LOST_AFTER_S
 
+    @property
+    def unanswered(self) -> int:
+        return len(self._pending)
+
     def is_opening(self, within_s: float) -> bool:
         """Whether a handshake has begun within this time, and follows no failure."""
         is_pending = self._task is not None and self._connection is None and not self.has_failed

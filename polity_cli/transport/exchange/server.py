@@ -80,6 +80,8 @@ _BEAT_LINK_IDLE_S = 60.0
 _MAX_QUEUED = 100
 """How many messages may wait for a worker. More are dropped."""
 _PER_COMMIT, _MAX_QUEUED_VOTES = 256, 4096
+_MAX_UNANSWERED = 32
+"""Questions leave half of a link's window to the beats."""
 _MAX_CALLS = 1024
 
 
@@ -399,7 +401,8 @@ class Exchange:
         for node in nodes:
             if node != self._node and node in self._links and node not in self._beat_links:
                 self._beat_links[node] = Link(self._links[node].peer, self._client_context, self._tasks)
-            if (link := self._beat_links.get(node)) is not None:
+            link = self._beat_links.get(node)
+            if link is not None and (link.unanswered < _MAX_UNANSWERED or not message.startswith(QUESTION)):
                 link.ask(message, partial(forward, node), is_timed=False)
             elif node == self._node:
                 self._answer(message, partial(forward, node))

@@ -99,7 +99,7 @@ def test_a_slot_is_due_some_minutes_after_its_time(
 ) -> None:
     at = datetime.fromisoformat(f"2026-11-24T03:{now}+00:00")
     monkeypatch.setattr(slots, "time", at.timestamp)
-    monkeypatch.setattr(slots, "latest_slots", lambda line, count: _slots_before(line, at, count))
+    monkeypatch.setattr(slots, "latest_slots", lambda line, count, now: _slots_before(line, at, count))
     assert slots.due_slots("0 3 * * *", 1) == due
 
 

@@ -13,6 +13,7 @@ import os
 import sys
 from datetime import UTC, datetime
 from enum import Enum
+from functools import partial
 from math import inf
 from random import Random
 from tempfile import TemporaryDirectory
@@ -44,7 +45,6 @@ from tests.simulator.electorates import ROLE as SERVICE
 
 JOB, _LINE = "backup", "* * * * *"
 _BOUNDS = Bounds.of_lease(20)
-_HEALTH = HealthCheck("check", interval_s=4.0, retries=2)
 _SHOW_S, _MINUTE_S = 15.0, 60.0
 _GOES_ON_S = 130.0
 """A lease, the turn of each standby that fails, and a whole slot of the job."""
@@ -75,6 +75,9 @@ class Script(NamedTuple):
     has_health: bool = False
     shape: str = "3"
     seed: int = 0
+    check_s: float = 4.0
+    drain_limits_s: tuple[float, ...] = (75.0,)
+    """A drain that runs out of time is typed again."""
 
 
 class Trusting(Simulation):
@@ -115,7 +118,7 @@ class Trusting(Simulation):
         self._restart_runs()
         self._pass(1.0)
         self._unwanted.clear()
-        self._pass(10.0)
+        self._pass(6.0 + self.script.check_s)
 
     def _play_commands(self, patch):
         execute, start, wait = call_module.execute, FakeRunner.start, FakeRunner.wait
@@ -149,7 +152,14 @@ class Trusting(Simulation):
     def _restart_runs(self, _=None):
         self._net.call_at(self._net.now_s + 2.0, self._restart_runs)
         for node in sorted(set(self.script.workers) - self._unwanted - {it.plan.node for it in self._runs()}):
-            self._start(node, wait=True, seconds=inf, health=_HEALTH if self.script.has_health else None)
+            self._start(
+                node,
+                wait=True,
+                seconds=inf,
+                health=HealthCheck("check", self.script.check_s, retries=2)
+                if self.script.has_health
+                else None,
+            )
 
     def _cron(self, _):
         self._net.call_at(self._net.now_s + _MINUTE_S, self._cron)
@@ -194,12 +204,16 @@ class Trusting(Simulation):
     def _drain(self):
         node, was_up = self._victim(), self._server()
 
-        def drain(client):
+        def drain(limit_s, client):
             say = self.environment.say
-            Drain(node, "", force=False).run(Patience(client.session, Deadline(_MINUTE_S), Stop(), say))
+            Drain(node, "", force=False).run(Patience(client.session, Deadline(limit_s), Stop(), say))
 
         began_s = self._net.now_s
-        is_drained = self._command(self._rng.choice(self._living()), f"drain of {node}", drain) is None
+        is_drained = any(
+            self._command(self._rng.choice(self._living()), f"drain of {node}", partial(drain, limit_s))
+            is None
+            for limit_s in self.script.drain_limits_s
+        )
         self.outcomes.append("drained" if is_drained else "refused")
         if is_drained:
             self._now(node, Kind.CRASH)
@@ -315,7 +329,8 @@ def draw(seed):
     workers, job_nodes = (tuple(rng.sample(nodes, rng.choice((2, 3)))) for _ in range(2))
     faults = tuple((rng.choice([*nodes, *workers[1:]]), kind) for kind in kinds)
     victim = rng.choice(("", "", rng.choice(nodes)))
-    return Script(faults, rng.random() < 0.5, victim, workers, job_nodes, rng.random() < 0.5, shape, seed)
+    script = Script(faults, rng.random() < 0.5, victim, workers, job_nodes, rng.random() < 0.5, shape, seed)
+    return script._replace(check_s=rng.choice((4.0, 12.0)), drain_limits_s=rng.choice(((75.0,), (6.0, 75.0))))
 
 
 def simulate(script):

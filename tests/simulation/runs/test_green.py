@@ -11,6 +11,17 @@ def test_a_service_that_no_standby_brings_up_returns():
     assert simulate(script).outcomes == ["refused", "returned", "recovered", "killed"]
 
 
+def test_a_drain_that_is_typed_again_brings_the_service_back_too():
+    script = Script((("n1", Fault.BROKEN),), drains=True, has_health=True, drain_limits_s=(6.0, 75.0))
+    assert simulate(script).outcomes[:2] == ["refused", "returned"]
+
+
+@pytest.mark.parametrize(("drains", "outcome"), [(True, "refused"), (False, "recovered")])
+def test_a_standby_is_needed_while_the_holder_is_not_up(drains, outcome):
+    script = Script((("n1", Fault.FAILED),), drains, "n0", has_health=True, check_s=20.0)
+    assert simulate(script).outcomes[0] == outcome
+
+
 @pytest.mark.parametrize("unfit", ["n1", "n2"])
 def test_a_fit_standby_goes_first(unfit):
     simulation = simulate(Script(((unfit, Fault.TYPO),), drains=True, workers=("n0", "n1", "n2")))

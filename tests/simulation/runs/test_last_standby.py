@@ -97,6 +97,7 @@ def test_a_renewal_that_one_voter_has_missed_is_no_sign_of_life(monkeypatch) -> 
     monkeypatch.setattr(standbys, "queue_of", lambda *_, **__: SimpleNamespace(places=[place]))
     monkeypatch.setattr(standbys, "_ask", lambda *_: None)
     monkeypatch.setattr(standbys, "monotonic", lambda: 0.0)
+    monkeypatch.setattr(standbys, "read_reports", lambda *_, **__: {})
     watch = standbys.Standbys("web")
 
     def is_ready(**left_s: int) -> bool:
