@@ -32,6 +32,7 @@ COMMANDS = (
     "watch",
     "guard",
     "forget",
+    "clear",
     "doctor",
     "voters",
     "found",
