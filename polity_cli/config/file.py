@@ -16,7 +16,7 @@ from polity_cli.errors import BadConfiguration
 from polity_cli.system.text import decoded
 
 _KEYS = ("rpc_addr", "rpc_auth_file", "rpc_user", "state_dir", "namespace")
-_TABLES = ("voters", "direct", "http", "watch", "roles")
+_TABLES = ("voters", "direct", "http", "watch", "notify", "roles")
 _VOTERS_KEYS = ("tend_every_s", "leave_grace_s", "strike_failed_after_s")
 
 # For a line that tomllib rejects, the first pattern that matches supplies the hint.
@@ -62,7 +62,7 @@ def read_config(path: str) -> ConfigFile:
         tables[name] = table
     hint = (
         f"known settings: {', '.join(_KEYS)}; in [voters]: {', '.join(_VOTERS_KEYS)}; "
-        "the tables [direct], [http], [watch] and [roles.NAME]"
+        "the tables [direct], [http], [notify], [watch] and [roles.NAME]"
     )
     check_keys(path, "", document, _KEYS, hint)
     check_keys(path, "voters", tables.get("voters", {}), _VOTERS_KEYS, hint)

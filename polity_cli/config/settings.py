@@ -17,6 +17,7 @@ from polity_cli.config.environment import (
 from polity_cli.config.failover import FailoverPolicy, failover_policies
 from polity_cli.config.file import locate, read_config, read_text, setting_error
 from polity_cli.config.http import HttpSettings, http_settings
+from polity_cli.config.notify import NotifySettings, notify_settings
 from polity_cli.config.paths import expanded
 from polity_cli.config.watch import WatchSettings, watch_settings
 from polity_cli.consensus.names import as_seen, composed
@@ -66,6 +67,7 @@ class Settings(NamedTuple):
     direct: DirectSettings | None = None
     http: HttpSettings | None = None
     rpc_user: str | None = None
+    notify: NotifySettings | None = None
 
     def failover_of(self, role: str) -> FailoverPolicy | None:
         """Return the policy in the table [roles.ROLE], or None if the role has no table."""
@@ -117,6 +119,7 @@ def load(
         direct=direct_settings(tables["direct"], path) if "direct" in tables else None,
         http=http_settings(tables["http"], path) if "http" in tables else None,
         watch=watch_settings(tables["watch"], path) if "watch" in tables else None,
+        notify=notify_settings(tables["notify"], path) if "notify" in tables else None,
         roles=failover_policies(tables.get("roles", {}), path),
     )
 

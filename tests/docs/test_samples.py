@@ -58,7 +58,7 @@ def test_the_commented_configuration_is_valid_and_fits_the_service(tmp_path: Pat
     (tmp_path / "token").write_text("secret")
     environ = {"POLITY_RPC_AUTH_FILE": str(tmp_path / "token")}
     every = load(config=str(file), environ=environ)
-    assert text.count("\n# [") == 5
+    assert text.count("\n# [") == 6
     assert every.http is not None
     assert every.direct == DirectSettings()
     assert every.reconcile == ReconcileSettings()
