@@ -11,7 +11,7 @@ import select
 import signal
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from time import monotonic, sleep
 from typing import Protocol
 
@@ -121,9 +121,17 @@ class CommandSink:
         self._kill_grace_s = kill_grace_s
 
     def deliver(self, change: RoleChange) -> None:
+        variables = {
+            "POLITY_ROLE": change.role,
+            "POLITY_TERM": str(change.term),
+            "POLITY_HOLDER": change.holder or "",
+            "POLITY_HOLDER_ADDRESS": change.address or "",
+            "POLITY_HOLDER_TAGS": json.dumps(dict(change.tags)),
+            "POLITY_NODE": change.node,
+        }
         fd = self._lock()
         try:
-            self._run(change, () if fd is None else (fd,))
+            self.run(variables, fds=() if fd is None else (fd,))
         finally:
             if fd is not None:
                 # Closing is not enough: a background process of the command may still have the descriptor.
@@ -152,22 +160,17 @@ class CommandSink:
             raise DeliveryStopped
         return fd
 
-    def _run(self, change: RoleChange, fds: tuple[int, ...]) -> None:
+    def run(
+        self, variables: Mapping[str, str], *, stdin: int = subprocess.DEVNULL, fds: tuple[int, ...] = ()
+    ) -> None:
+        """Run the command once, without the lock. Raises DeliveryFailed and DeliveryStopped."""
         # Stdout belongs to the watcher's own lines. Without stderr, descriptor 2 may be any file.
         output = subprocess.DEVNULL if sys.stderr is None else 2
         try:
             process = subprocess.Popen(
                 ["/bin/sh", "-c", self._command],
-                env={
-                    **os.environ,
-                    "POLITY_ROLE": change.role,
-                    "POLITY_TERM": str(change.term),
-                    "POLITY_HOLDER": change.holder or "",
-                    "POLITY_HOLDER_ADDRESS": change.address or "",
-                    "POLITY_HOLDER_TAGS": json.dumps(dict(change.tags)),
-                    "POLITY_NODE": change.node,
-                },
-                stdin=subprocess.DEVNULL,
+                env={**os.environ, **variables},
+                stdin=stdin,
                 stdout=output,
                 stderr=output,
                 pass_fds=fds,

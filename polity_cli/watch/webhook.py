@@ -17,7 +17,7 @@ from concurrent import futures
 from email.utils import parsedate_to_datetime
 from time import time
 from types import ModuleType
-from typing import NamedTuple
+from typing import Any, NamedTuple, TypeVar
 from urllib.parse import quote, urlsplit
 
 from polity_cli.config.environment import unquoted
@@ -35,6 +35,8 @@ MIN_SECRET_BYTES = 16
 _TEMPORARY_REFUSALS = (408, 425, 429)
 _BAD_SIGNATURE = (400, 401, 403)
 _MAX_HANGING = 4
+
+T = TypeVar("T")
 
 
 def import_requests() -> ModuleType:
@@ -107,6 +109,32 @@ class _Answer(NamedTuple):
     pause_s: float
 
 
+class BoundedRequests:
+    """Limits the whole time of each request to one receiver. `receiver` is its name in errors."""
+
+    def __init__(self, receiver: str, timeout_s: float, stop: Stop) -> None:
+        self._receiver = receiver
+        self._timeout_s = timeout_s
+        self._stop_requested = stop
+        self._unfinished: list[futures.Future[Any]] = []
+
+    def call(self, post: Callable[[], T]) -> T:
+        """Raises DeliveryFailed and DeliveryStopped."""
+        self._unfinished = [request for request in self._unfinished if not request.done()]
+        if len(self._unfinished) >= _MAX_HANGING:
+            raise DeliveryFailed(f"{self._receiver}: {_MAX_HANGING} earlier requests have not ended yet")
+        # The time-outs of a socket limit neither the DNS lookup nor an answer that arrives byte by byte. So
+        # the request runs in a thread, which can be abandoned.
+        request = run_in_thread("webhook request", post)
+        self._unfinished.append(request)
+        is_stopped = self._stop_requested.wait(CONNECT_TIMEOUT_S + self._timeout_s, until=request)
+        if not request.done():
+            if is_stopped:
+                raise DeliveryStopped
+            raise DeliveryFailed(f"{self._receiver}: no answer for {self._timeout_s:g} s")
+        return request.result()
+
+
 class WebhookSink:
     """Posts each change to `url`. Reads the secret for every request, so that it can be rotated.
 
@@ -128,24 +156,11 @@ class WebhookSink:
         self._url = url
         self._secret_file = secret_file
         self._timeout_s = timeout_s
-        self._stop_requested = stop
         self._now_s = now_s
-        self._unfinished: list[futures.Future[_Answer]] = []
+        self._bounded = BoundedRequests(self._host(), timeout_s, stop)
 
     def deliver(self, change: RoleChange) -> None:
-        self._unfinished = [request for request in self._unfinished if not request.done()]
-        if len(self._unfinished) >= _MAX_HANGING:
-            raise DeliveryFailed(f"{self._host()}: {_MAX_HANGING} earlier requests have not ended yet")
-        # The time-outs of `requests` limit neither the DNS lookup nor an answer that arrives byte by byte. So
-        # the request runs in a thread, which can be abandoned.
-        request = run_in_thread("webhook request", lambda: self._post(change))
-        self._unfinished.append(request)
-        is_stopped = self._stop_requested.wait(CONNECT_TIMEOUT_S + self._timeout_s, until=request)
-        if not request.done():
-            if is_stopped:
-                raise DeliveryStopped
-            raise DeliveryFailed(f"{self._host()}: no answer for {self._timeout_s:g} s")
-        code, pause_s = request.result()
+        code, pause_s = self._bounded.call(lambda: self._post(change))
         if 200 <= code < 300:
             return
         if 400 <= code < 500 and code not in _TEMPORARY_REFUSALS:
