@@ -19,6 +19,7 @@ from polity_cli.consensus.drain_marks import is_mark
 from polity_cli.consensus.history import HistoryEntry, merged
 from polity_cli.consensus.tenure import PAUSED, Tenure
 from polity_cli.errors import NoQuorum
+from polity_cli.run.reasons import RUN_STARTS, Cause, ending_of
 from polity_cli.run.slots.runs import Fate, SlotRun, judged_by_lease, read_log, slot_runs
 from polity_cli.run.slots.slot_user import split_note
 from polity_cli.system.clock import DAY_S, Deadline, utc
@@ -262,11 +263,18 @@ def _lacks_reason(entry: HistoryEntry, now: float) -> bool:
 
 
 def _changes(role: str, log: Sequence[HistoryEntry]) -> Iterator[HolderChange]:
-    """Yield the changes of holder in a log, without slots and brief vacancies."""
+    """Yield the changes of holder in a log, without slots, brief vacancies and starts on the holder."""
     for index, entry in enumerate(log):
         served = log[index + 1] if entry.holder is None and index + 1 < len(log) else entry
-        if not served.slot and not (index and _is_brief(log, index)):
+        if not served.slot and not (index and _is_brief(log, index)) and not _is_start(log, index):
             yield _change(role, log, index)
+
+
+def _is_start(log: Sequence[HistoryEntry], index: int) -> bool:
+    """A run that is given a role transfers the role to its own node, to get a term of its own."""
+    entry, *before = log[index : index + 2]
+    stays = before[0].holder == entry.holder if before else _reason(entry) == RUN_STARTS
+    return entry.is_transfer and stays and ending_of(_reason(entry)).cause is not Cause.LEASE_OVER
 
 
 def _change(role: str, log: Sequence[HistoryEntry], index: int) -> HolderChange:

@@ -100,7 +100,7 @@ def test_page(nodes, url, tmp_path):
     ask(n2, "elect", HOSTILE, "--reason", "why not")
     ask(n1, "elect", LONG, "--reason", "kernel upgrade of n3, which took longer than planned")
     n3.polity("run", "backup", "--slot-id", "7", "--", "false")
-    rows = "document.querySelectorAll('#roles tr').length"
+    rows = "document.querySelectorAll('tbody tr').length"
     with Browser(tmp_path / "profile") as browser:
         browser.open(url)
         browser.wait_for("document.querySelector('#headline').innerText == 'Work is not being done: backup.'")
@@ -131,7 +131,7 @@ def test_page(nodes, url, tmp_path):
 
 def cells(role):
     """A script for the texts of a role's row, by the classes of its cells."""
-    return f"""Object.fromEntries([...document.querySelectorAll('#roles tr')]
+    return f"""Object.fromEntries([...document.querySelectorAll('tbody tr')]
         .filter((row) => row.firstChild.innerText == {json.dumps(role)})
         .flatMap((row) => [...row.querySelectorAll('td')]).map((td) => [td.classList[0], td.innerText]))"""
 
@@ -155,10 +155,10 @@ def test_the_page_says_what_is_and_what_to_do(cluster, tmp_path):
         assert "polity init" in browser.run(text_of("#advice"))
 
         with at_work(nodes), ExitStack() as runs:
-            look_when(f"{cells('web')}.waiting?.length == 8 && {cells('backup')}.why", "healthy")
+            look_when(f"{cells('web')}.waiting?.length == 8 && {cells('backup')}.runs", "healthy")
             assert browser.run(text_of("#headline")) == "All work is being done: 1 service and 1 job."
             row = browser.run(cells("web"))
-            assert (row["holder"], row["term"]) == (f"db1 {host_of(db1)}", "1")
+            assert row["holder"] == f"db1 {host_of(db1)}\nterm 1"
             assert sorted(row["waiting"].split(", ")) == ["db2", "db3"]
             assert browser.run(text_of("#voters")).split()[-2:] == ["db3", host_of(db3)]
 
@@ -167,7 +167,7 @@ def test_the_page_says_what_is_and_what_to_do(cluster, tmp_path):
             db2.polity("run", "import", "--", "false")
             runs.enter_context(db2.popen("run", "import", *FOREVER))
             runs.enter_context(db2.popen("run", "report", "--slot-id", "4", *FOREVER))
-            is_running = f"{cells('report')}.why == 'for the slot 4' && {cells('import')}.term == 3"
+            is_running = f"{cells('report')}.state == 'running' && {cells('import')}.term == 3"
             look_when(is_running, "running")
             assert browser.run(cells("import"))["why"] == ""
             changes = browser.run(text_of("#changes"))
@@ -176,18 +176,18 @@ def test_the_page_says_what_is_and_what_to_do(cluster, tmp_path):
 
             for node in nodes.nodes:
                 node.polity("run", "api", "--wait", "--lease", "10", "--", "false")
-            look_when(f"{cells('api')}.holder == 'fails again and again'", "bad-deploy")
+            look_when(f"{cells('api')}.state?.startsWith('fails again and again')", "bad-deploy")
             assert browser.run(text_of("#headline")) == "Work is not being done: api."
             assert "on db1, db2, db3: the command ended with 1" in browser.run(text_of("#problems"))
             polity(db1, "forget", "api")
 
             polity(db3, "elect", "--", UNRULY)
             runs.enter_context(db3.popen("run", "sync", "--slot-id", "1", *FOREVER))
-            browser.wait_for(f"{cells('sync')}.why == 'for the slot 1'")
+            browser.wait_for(f"{cells('sync')}.state == 'running'")
             db3.kill()
             look_when(f"{cells(UNRULY)}.help", "dead-holder")
             assert browser.run(cells(UNRULY))["holder"].endswith("has failed")
-            assert "on db3, started, but the node is gone" in browser.run(text_of("#slots"))
+            assert "on db3, started, but the node is gone" in browser.run(text_of("#jobs"))
             command = browser.run(cells(UNRULY))["help"].splitlines()[-1]
             assert shlex.split(command) == [
                 "polity",
@@ -201,9 +201,9 @@ def test_the_page_says_what_is_and_what_to_do(cluster, tmp_path):
             ]
             for role in (UNRULY, "sync"):
                 polity(db2, *shlex.split(browser.run(cells(role))["help"].splitlines()[-1])[1:])
-            look_when(f"{cells('sync')}.holder == 'cut off'", "slots")
+            look_when(f"{cells('sync')}.state.startsWith('cut off')", "slots")
             assert browser.run(cells(UNRULY))["holder"] == "vacant"
-            marks = browser.run("[...document.querySelectorAll('#slots .mark')].map((it) => it.classList[1])")
+            marks = browser.run("[...document.querySelectorAll('#jobs .mark')].map((it) => it.classList[1])")
             assert sorted(marks) == ["cut_off", "done", "done", "failed", "running", "running"]
 
             db2.pause()  # for db1 this is a partition

@@ -48,7 +48,7 @@ def main(path: str) -> None:
         Browser(Path(folder) / "profile") as browser,
     ):
         browser.open(url_of(cluster["db1"]), width=WIDTH)
-        browser.wait_for("document.querySelector('#roles')?.innerText.includes('for the slot')")
+        browser.wait_for("document.querySelector('#jobs')?.innerText.includes('running')")
         bottom = browser.run("document.querySelector('#held').getBoundingClientRect().bottom")
         browser.run("document.documentElement.style.scrollbarWidth = 'none'")
         browser.emulate(width=WIDTH, height=round(bottom) + 20)

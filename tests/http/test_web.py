@@ -7,7 +7,7 @@ import pytest
 
 from polity_cli.http.server import HttpResponse
 from polity_cli.http.web import file_routes
-from polity_cli.status.work import Level, Problem, Service, Work
+from polity_cli.status.work import Level, Problem, ScheduledJob, Service, Work
 from tests.docs.json_reference import HTTP
 from tests.http.servers import blocking_route, serving
 from tests.status.statuses import AT, STATUS
@@ -87,12 +87,12 @@ def test_the_page_shows_idle_roles_and_waiters(show):
         ROW | {"idle": "no_run", "waiting": ["n1"], "recall": "polity recall '<i>  `a`'"},
     ]
     problem = Problem(Level.ERROR, "idle", "web", "<i>web</i> is idle", "see `polity log web`")
-    work = Work([problem], [Service("web", "idle", ["n2"], 1, AT, [], {}, [])]).data()
+    work = Work([problem], [Service("web", "idle", ["n2"], 1, AT, ["n1"], {}, [])]).data()
     browser = show(roles=roles, work=work, electorate=STATUS["electorate"] | {"voters": VOTERS[:2]})
     assert browser.run("document.querySelector('#state').className") == "trouble"
     assert browser.run("document.title") == "Work is not being done: web · polity"
     assert texts(browser, "#problems li") == ["<i>web</i> is idle\nsee polity log web"]
-    assert texts(browser, ".holder") == ["n2 10.0.0.2\nno run works there", "n2 10.0.0.2"]
+    assert texts(browser, ".holder") == ["n2 10.0.0.2\nno run works there\nterm 1", "n2 10.0.0.2"]
     assert texts(browser, ".waiting") == ["n1", "<b>n3</b>, n4, n5, n6, n7 and 2 more"]
     assert texts(browser, ".help") == [
         "Start polity run on n2, or free the role from any node:\npolity recall '<i>  `a`'"
@@ -103,10 +103,59 @@ def test_the_page_shows_idle_roles_and_waiters(show):
 
 
 @pytest.mark.slow
+def test_services_and_jobs_have_tables_of_their_own_with_causes_in_full(show, tmp_path):
+    web = Service("web", "running", ["n2", "n1"], 3, AT, [], {"n3": "no disk"}, ["n4"])
+    web.members = ["10.0.0.100/24", "srv.mount", "<b>shop.service"]
+    backup = ScheduledJob("backup", "failed", "0 3 * * *", "Europe/Berlin", None, AT)
+    backup.last_success, backup.failures = AT, 2
+    new = ScheduledJob("added", "unknown", "0 4 * * *", "UTC", None, AT)
+    cause = "<i>backup has failed: " + "a long cause, " * 20 + "to its end"
+    run = {"role": "backup", "slot": "1", "node": "n2", "term": 1, "begun": AT, "ended": AT, "reason": ""}
+    browser = show(
+        work=Work([Problem(Level.ERROR, "failed", "backup", cause, "")], [web], [new, backup]).data(),
+        roles=[ROW, ROW | {"role": "web#2", "holder": "n1"}, ROW | {"role": "lock"}],
+        slots=[run | {"attempt": 1, "fate": "ended", "exit_code": code} for code in (2, 2, 0)],
+    )
+    names = [texts(browser, f"#{table} th") for table in ("services", "jobs", "roles")]
+    assert names == [["web"], ["backup", "added"], ["lock"]]
+    assert texts(browser, "#services td")[1:] == [
+        "n2 10.0.0.2\nn1 10.0.0.1\n2 of 3 seats",
+        "none\nunfit: n3\ndrained: n4",
+        "\n".join(web.members),
+    ]
+    assert texts(browser, "#jobs .state") == ["failed\n2 failures in a row", "has not run yet"]
+    assert browser.run("document.querySelector('.success time').dateTime") == AT
+    marks = browser.run("[...document.querySelectorAll('#jobs .mark')].map((it) => it.classList[1])")
+    assert (marks, texts(browser, ".cause")) == (["done", "failed", "failed"], [cause])
+    for width in (1400, 390):
+        browser.emulate(width=width)
+        browser.screenshot(tmp_path / f"{width}.png", whole=True)
+        assert browser.run("document.documentElement.scrollWidth") <= width
+
+
+@pytest.mark.slow
+def test_a_voter_that_cannot_write_does_not_count_and_a_missing_report_shows(show):
+    voters = [VOTERS[0] | {"can_write": False, "disk_fault": "full"}, *VOTERS[1:]]
+    nodes = [
+        {"node": node, "status": "alive", "is_voter": True, "has_report": bool(version), "version": version}
+        for node, version in (("n1", "1.0"), ("n2", "1.1"), ("n4", None))
+    ]
+    browser = show(electorate=STATUS["electorate"] | {"voters": voters, "has_quorum": False}, nodes=nodes)
+    assert texts(browser, "#detail") == [
+        "n3 does not answer. n1 cannot write, and does not count. No role can change hands."
+    ]
+    assert texts(browser, "#voters .accent")[0] == "n1 10.0.0.1 cannot write"
+    assert texts(browser, "#nodes li") == [
+        "No report from n4: disk, clock and starts are not known there.",
+        "Versions differ: 1.0 on n1; 1.1 on n2.",
+    ]
+
+
+@pytest.mark.slow
 def test_columns_have_visible_headings(show):
     headings = ["Role", "Held by", "Standing by", "Term", "Since", "Why"]
     browser = show(roles=[ROW | {"holder": "constructor"}])
-    on_top = """[...document.querySelectorAll('thead th')].map((heading) => heading.getBoundingClientRect())
+    on_top = """[...document.querySelectorAll('.roles thead th')].map((it) => it.getBoundingClientRect())
         .map((box) => document.elementFromPoint(box.x + 5, box.y + 5).innerText)"""
     assert browser.run(on_top) == headings
     assert texts(browser, ".holder") == ["constructor"]

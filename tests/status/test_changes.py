@@ -55,6 +55,15 @@ def test_a_tenure_has_its_own_reason_and_a_vacancy_that_was_seen_is_not_listed_t
     ]
 
 
+def test_a_transfer_to_a_run_is_one_change(cluster):
+    History(cluster, "web").fill("n1", -900)
+    cluster.session("n1").transfer("web", "n2", reason="new kernel")
+    cluster.session("n2").transfer("web", "n2", anew=True, leased=True, reason=changes.RUN_STARTS)
+    update(cluster, found := RecentChanges())
+    assert found.latest("web").term == 5
+    assert rows(found.newest()) == [("web", "n1", "n2", "new kernel"), ("web", None, "n1", "")]
+
+
 def test_slots_are_listed_apart_from_changes(cluster):
     job = History(cluster, "job").fill("n1", -900, "by hand").empty(-800, "enough")
     for at in range(1, 12):

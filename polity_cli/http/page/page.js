@@ -3,14 +3,13 @@
 
 const EVERY_MS = 3000;
 const TIMEOUT_MS = 20000;
-const FIRST_ROLES = 24; // how many roles are listed before "Show all" is clicked
+const FIRST_ROLES = 24; // how many rows each table has before "Show all" is clicked
 const FIRST_WAITERS = 5;
 const FIRST_PROBLEMS = 8;
 const PAUSED = "(paused)";
 const STATES = { crashing: "fails again and again", cut_off: "cut off", overrun: "still runs at its next time" };
 
 const $ = (id) => document.getElementById(id);
-const HEADINGS = [...document.querySelectorAll("thead th")].map((heading) => heading.textContent);
 let state = null; // the latest response
 let answeredAt = null;
 let isUnreachable = false; // the latest request has failed
@@ -72,9 +71,9 @@ const isGone = (row) => ![null, PAUSED].includes(row.holder) && !["alive", "leav
 const isIdle = (row) => Boolean(row.idle);
 // A node without a quorum blames no holder, because it may itself be the node that is gone.
 const needsHelp = (row) => state.outcome === "told" && (isGone(row) || isIdle(row));
-const workOf = (role) => [...(state.work?.services ?? []), ...(state.work?.jobs ?? [])].find((one) => one.role === role);
-const hasError = (row) => (state.work?.problems ?? []).some((one) => one.role === row.role && one.level === "error");
-const isUrgent = (row) => needsHelp(row) || hasError(row);
+const problemsOf = (role) => (state.work?.problems ?? []).filter((one) => one.role === role);
+const hasError = (row) => problemsOf(row.role).some((one) => one.level === "error");
+const cannotWrite = (voter) => voter.can_write === false;
 const isCurrent = () => !isUnreachable && state.outcome === "told";
 // A node may be named "constructor". A page that stays open may meet an agent that sends no addresses.
 const addressOf = (node) => (node !== null && Object.hasOwn(state.addresses ?? {}, node) ? state.addresses[node] : "");
@@ -131,17 +130,22 @@ function verdict() {
     return isShort ? [sentence(error), old, sentence(hint)] : [`${node} cannot read the state of the cluster.`, `${sentence(error)} ${old}`, sentence(hint)];
   }
   const enrolled = electorate.voters.filter((voter) => voter.enrolled);
-  const silent = enrolled.filter((voter) => !voter.answers).map((voter) => voter.node);
+  const silent = enrolled.filter((voter) => !voter.answers && !cannotWrite(voter)).map((voter) => voter.node);
+  const unwritable = enrolled.filter(cannotWrite).map((voter) => voter.node);
+  const doNot = (nodes) => (nodes.length === 1 ? "does not" : "do not");
+  const faults = [
+    silent.length && `${listed(silent)} ${doNot(silent)} answer.`,
+    unwritable.length && `${listed(unwritable)} cannot write, and ${doNot(unwritable)} count.`,
+  ].filter(Boolean).join(" ");
   const spare = electorate.may_fail;
-  const more = silent.length ? " more" : "";
-  const rest = spare
+  const more = faults ? " more" : "";
+  const rest = spare > 0
     ? `Even if ${spare}${more} ${spare === 1 ? "voter fails" : "voters fail"}, roles can change hands.`
-    : `If 1${more} voter fails, no role can change hands.`;
-  const voters = silent.length
-    ? `${listed(silent)} ${silent.length === 1 ? "does" : "do"} not answer.`
-    : enrolled.length === 1 ? "The only voter answers." : `All ${enrolled.length} voters answer.`;
+    : electorate.has_quorum ? `If 1${more} voter fails, no role can change hands.` : "No role can change hands.";
+  const voters = faults || (enrolled.length === 1 ? "The only voter answers." : `All ${enrolled.length} voters answer.`);
+  const advice = state.work?.problems.slice(0, FIRST_PROBLEMS).some((one) => one.hint === electorate.hint) ? "" : electorate.hint;
   // A page that stays open may meet an agent of an earlier version, which judges no work.
-  return state.work ? [`${state.work.headline}.`, `${voters} ${rest}`, electorate.hint] : [voters, rest, electorate.hint];
+  return state.work ? [`${state.work.headline}.`, `${voters} ${rest}`, advice] : [voters, rest, advice];
 }
 
 // A backtick in a role's name must not end the code in a hint.
@@ -169,13 +173,27 @@ const address = (text) => (text ? [" ", make("span", "address", text)] : []);
 function voterItem([voter, ip]) {
   const states = [];
   if (voter.set_back) states.push("rolled back");
+  else if (cannotWrite(voter)) states.push("cannot write");
   else if (!voter.answers) states.push(voter.status === "left" ? "has left" : "does not answer");
   if (!voter.enrolled) states.push("not enrolled");
   if (voter.joins) states.push("joins");
   if (voter.leaves) states.push("leaves");
-  const item = make("li", voter.answers && voter.enrolled ? "" : "accent", named(voter.node), ...address(ip));
+  const item = make("li", voter.answers && voter.enrolled && !cannotWrite(voter) ? "" : "accent", named(voter.node), ...address(ip));
   if (states.length) item.append(" ", make("span", "status", states.join(", ")));
   return item;
+}
+
+// What the nodes' reports leave open, and in which versions the nodes differ.
+function nodeNotes() {
+  const nodes = state.nodes ?? [];
+  const names = (test) => listed(nodes.filter(test).map((one) => one.node));
+  const unseen = names((one) => one.status === "alive" && one.has_report === false);
+  const versions = [...new Set(nodes.map((one) => one.version).filter(Boolean))];
+  const where = versions.map((version) => `${version} on ${names((one) => one.version === version)}`);
+  return [
+    unseen && `No report from ${unseen}: disk, clock and starts are not known there.`,
+    versions.length > 1 && `Versions differ: ${where.join("; ")}.`,
+  ].filter(Boolean);
 }
 
 function queue(nodes) {
@@ -196,34 +214,73 @@ function help(row) {
   return [...text, make("code", "command", row.recall)];
 }
 
-function vacancyText(work) {
-  if (work?.next) return ["next run ", time(work.next)];
-  return [["starting", "finished"].includes(work?.state) ? work.state : "vacant"];
+function withRole(role, element) {
+  element.setAttribute("role", role);
+  return element;
+}
+
+const cell = (className, ...children) => withRole("cell", make("td", className, ...children.filter(Boolean)));
+const line = (className, ...children) => make("div", className, ...children.filter(Boolean));
+
+// Each cell gets the heading of its column, for narrow screens. Causes and advice take lines of their own.
+function tableRow(id, { role, causes = [], seats }, cells) {
+  const head = withRole("rowheader", make("th", "", named(role)));
+  head.scope = "row";
+  const headings = $(id).parentElement.querySelectorAll("thead th");
+  cells.forEach((one, index) => (one.dataset.heading = headings[index + 1].textContent));
+  const notes = [
+    ...causes.map(({ level, text }) => cell(`cause ${level === "error" ? "accent" : "soft"}`, named(unbroken(text)))),
+    ...seats.filter((seat) => seat.recall).map((seat) => cell("help", ...help(seat))),
+  ];
+  return withRole("row", make("tr", "", head, ...cells, ...notes));
+}
+
+const isHeld = (seat) => ![null, PAUSED].includes(seat.holder);
+const holderOf = (seat) => [named(seat.holder), ...address(seat.address), seat.needsHelp && make("span", "accent", trouble(seat))];
+const stateOf = (work) => line(work.hasError ? "accent" : "", STATES[work.state] ?? work.state);
+
+function serviceRow(service) {
+  const held = service.seats.filter(isHeld);
+  const others = [["unfit", Object.keys(service.unfit)], ["drained", service.drained_standbys ?? []]];
+  const standbys = service.standbys?.length ? line("", ...queue(service.standbys)) : line("soft", service.standbys ? "none" : "not known");
+  return tableRow("services", service, [
+    cell("state", stateOf(service), service.since && line("soft", "since ", time(service.since))),
+    cell(
+      "holder",
+      ...held.map((seat) => line("", ...holderOf(seat))),
+      service.most > 1 ? line("soft", `${held.length} of ${service.most} seats`) : held.length && line("soft", `term ${held[0].term}`),
+    ),
+    cell("waiting", standbys, ...others.map(([what, nodes]) => nodes.length && line("soft", `${what}: `, ...queue(nodes)))),
+    cell("members", ...(service.members ?? []).map((member) => line("", named(member)))),
+  ]);
+}
+
+function jobRow(job) {
+  const [latest] = job.runs;
+  const failures = job.failures && line("soft", `${job.failures} ${job.failures === 1 ? "failure" : "failures in a row"}`);
+  const result = latest && (latest.fate === "ended" ? !latest.exit_code : latest.isNodeGone) && `, ${unbroken(slotText(latest))}`;
+  return tableRow("jobs", job, [
+    cell("state", latest || job.state !== "unknown" ? stateOf(job) : line("soft", "has not run yet"), failures),
+    cell("runs", latest && line("", strip(job.runs)), latest && line("soft", ...startOf(latest), result)),
+    cell("success", time(job.last_success) || make("span", "soft", "none known")),
+    cell(
+      "schedule",
+      job.line && line("", make("code", "", job.line), ...address(job.zone)),
+      job.next && line("soft", "next run ", time(job.next)),
+    ),
+  ]);
 }
 
 function roleRow(row) {
-  const element = (tag, role, className, ...children) => {
-    const made = make(tag, className, ...children.filter((child) => child !== ""));
-    made.setAttribute("role", role);
-    return made;
-  };
-  const cell = (className, ...children) => element("td", "cell", className, ...children);
-  const head = element("th", "rowheader", "", named(row.role));
-  head.scope = "row";
-  const vacancy = row.hasError ? [] : [make("span", "soft", ...vacancyText(row.work))];
-  const holder = row.holder === null ? vacancy : row.holder === PAUSED ? [make("span", "soft", "paused")] : [named(row.holder), ...address(row.address)];
-  const problem = row.needsHelp ? trouble(row) : row.hasError ? STATES[row.work.state] ?? row.work.state : "";
+  const holder = isHeld(row) ? holderOf(row) : [make("span", "soft", row.holder === PAUSED ? "paused" : "vacant")];
   const slot = row.slot ? ["for the slot ", make("bdi", "slot", row.slot), row.reason && "; "] : [];
-  const cells = [
-    cell("holder", ...holder, problem && make("span", "accent", problem)),
+  return tableRow("roles", { role: row.role, seats: [row] }, [
+    cell("holder", ...holder),
     cell("waiting", ...queue(row.waiting ?? [])),
     cell("term", `${row.term}`),
     cell("since soft", time(row.since)),
     cell("why soft", ...slot, unbroken(row.reason)),
-  ];
-  cells.forEach((one, index) => (one.dataset.heading = HEADINGS[index + 1]));
-  if (row.recall) cells.push(cell("help", ...help(row)));
-  return element("tr", "row", "", head, ...cells);
+  ]);
 }
 
 // A role with what its row needs from the rest of the state.
@@ -234,8 +291,6 @@ function withDetails(row) {
     address: addressOf(row.holder),
     slot: run?.slot,
     needsHelp: needsHelp(row),
-    hasError: hasError(row),
-    work: workOf(row.role),
     recall: isCurrent() ? row.recall : null,
   };
 }
@@ -265,9 +320,10 @@ function slotText(run) {
   return `cut off${after}${run.reason && `: ${run.reason}`}`;
 }
 
-function slotItem([role, runs]) {
-  const latest = runs[0];
-  const isBad = (run) => run.fate === "cut_off" || Boolean(run.exit_code);
+const isBad = (run) => run.fate === "cut_off" || Boolean(run.exit_code);
+const startOf = (run) => (run.begun && run.node ? [time(run.begun), " on ", named(run.node)] : [run.slot]);
+
+function strip(runs) {
   const marks = [...runs].reverse().map((run) => {
     const mark = make("span", `mark ${run.fate !== "ended" ? run.fate : run.exit_code ? "failed" : "done"}`);
     const start = run.begun && run.node ? `${when(new Date(run.begun))} on ${run.node}` : run.slot;
@@ -277,9 +333,13 @@ function slotItem([role, runs]) {
   const row = make("span", "marks", ...marks);
   row.setAttribute("role", "img");
   row.setAttribute("aria-label", `the latest ${runs.length}: ${runs.filter(isBad).length} failed`);
+  return row;
+}
+
+function slotItem([role, runs]) {
+  const [latest] = runs;
   const text = make("span", isBad(latest) || latest.isNodeGone ? "accent" : "", slotText(latest));
-  const start = latest.begun && latest.node ? [time(latest.begun), " on ", named(latest.node)] : [latest.slot];
-  return make("li", "", make("span", "line", make("b", "", named(role)), row), make("span", "soft", ...start, ", ", text));
+  return make("li", "", make("span", "line", make("b", "", named(role)), strip(runs)), make("span", "soft", ...startOf(latest), ", ", text));
 }
 
 // Replaces a part of the page only if it has changed, which preserves the selection and the focus.
@@ -290,19 +350,61 @@ function show(id, data, makeItem) {
   return data.length > 0;
 }
 
+function runsByRole() {
+  const runs = new Map();
+  const gone = new Set(state.roles.filter((row) => needsHelp(row) && isGone(row)).map((row) => row.role));
+  for (const run of state.slots) {
+    const isNodeGone = run.fate === "running" && gone.has(run.role);
+    runs.set(run.role, [...(runs.get(run.role) ?? []), { ...run, isNodeGone }]);
+  }
+  return runs;
+}
+
+// Without a quorum no work is judged, so services and jobs show among the other roles.
+function tables(runs) {
+  const detailed = (work) => ({
+    ...work,
+    most: work.seats,
+    seats: [],
+    runs: runs.get(work.role) ?? [],
+    causes: problemsOf(work.role),
+    hasError: hasError(work),
+  });
+  const [services, jobs] = [state.work?.services ?? [], state.work?.jobs ?? []].map((found) => found.map(detailed));
+  const byRole = new Map([...services, ...jobs].map((work) => [work.role, work]));
+  const others = [];
+  for (const row of state.roles) {
+    const work = byRole.get(row.role) ?? byRole.get(row.role.replace(/#\d+$/, "")); // web#2 is a seat of web
+    (work?.seats ?? others).push(withDetails(row));
+  }
+  return [["services", services, serviceRow], ["jobs", jobs, jobRow], ["roles", others, roleRow]];
+}
+
 function showRoles() {
   const wanted = $("filter").value.trim().toLowerCase();
-  const matches = (row) => [row.role, row.holder ?? "vacant", ...(row.waiting ?? [])].join("\n").toLowerCase().includes(wanted);
-  const rows = state.roles.filter(matches).sort((a, b) => isUrgent(b) - isUrgent(a) || byName(a.role, b.role));
-  const total = state.roles.length;
-  const isLong = rows.length > FIRST_ROLES && !showsAll;
-  show("roles", (isLong ? rows.slice(0, FIRST_ROLES) : rows).map(withDetails), roleRow);
-  $("filter").hidden = total <= FIRST_ROLES / 2;
-  $("count").textContent = wanted ? `${rows.length} of ${total}` : total > FIRST_ROLES / 2 ? `${total}` : "";
+  const nodesOf = (row) => (row.seats ?? [row]).flatMap((seat) => [seat.holder ?? "vacant", ...(seat.waiting ?? [])]);
+  const matches = (row) => [row.role, ...nodesOf(row), ...(row.members ?? []), row.last?.node].join("\n").toLowerCase().includes(wanted);
+  const urgency = (row) => (row.hasError || row.needsHelp ? 2 : row.causes?.length ? 1 : 0);
+  const runs = runsByRole();
+  let [total, found, isLong] = [0, 0, false];
+  for (const [id, all, makeRow] of tables(runs)) {
+    const rows = all.filter(matches).sort((a, b) => urgency(b) - urgency(a) || byName(a.role, b.role));
+    $(id).closest("section").hidden = !show(id, showsAll ? rows : rows.slice(0, FIRST_ROLES), makeRow);
+    if (id === "roles") $("roles-title").textContent = total ? "Other roles" : "Roles";
+    total += all.length;
+    found += rows.length;
+    isLong ||= rows.length > FIRST_ROLES && !showsAll;
+  }
+  $("filter").hidden = total <= FIRST_ROLES / 2 && !wanted;
+  $("count").textContent = wanted ? `${found} of ${total}` : total > FIRST_ROLES / 2 ? `${total} roles` : "";
   $("all").hidden = !isLong;
-  $("all").textContent = `Show all ${rows.length}`;
-  $("held").querySelector("table").hidden = !rows.length;
-  if (!total) $("count").replaceChildren(...withCommands("None yet. `polity run ROLE -- COMMAND` creates one."));
+  $("all").textContent = `Show all ${found}`;
+  if (!total) $("count").replaceChildren(...withCommands("No roles yet. `polity service add` and `polity job add` create them."));
+  const jobs = state.work?.jobs ?? [];
+  for (const job of jobs) runs.delete(job.role);
+  $("slots").parentElement.hidden = !show("slots", [...runs], slotItem);
+  const withMarks = $(jobs.length ? "jobs" : "slots").closest("section");
+  if (!withMarks.contains($("key"))) withMarks.append($("key"));
 }
 
 function render() {
@@ -325,15 +427,9 @@ function render() {
   $("data").classList.toggle("old", isOld);
   $("seen").textContent = `${state.node ? `seen by ${state.node} at ` : ""}${answeredAt.toLocaleTimeString("en-GB")}`;
   $("electorate").hidden = !show("voters", voters.map((voter) => [voter, addressOf(voter.node)]), voterItem);
+  show("nodes", isOld ? [] : nodeNotes(), (text) => make("li", "", text));
   $("data").hidden = isOld && !state.roles.length;
   showRoles();
-  const slots = new Map();
-  const gone = new Set(state.roles.filter((row) => needsHelp(row) && isGone(row)).map((row) => row.role));
-  for (const run of state.slots) {
-    const isNodeGone = run.fate === "running" && gone.has(run.role);
-    slots.set(run.role, [...(slots.get(run.role) ?? []), { ...run, isNodeGone }]);
-  }
-  $("slots").parentElement.hidden = !show("slots", [...slots], slotItem);
   $("changes").parentElement.hidden = !show("changes", state.changes, changeItem);
 }
 
