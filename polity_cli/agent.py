@@ -1,7 +1,7 @@
 """`polity agent`: the long-running service of a node.
 
 The agent answers the queries that the Serf agent receives, calls absent voters, keeps the electorate in line
-with the cluster, and runs what the configuration's tables [watch], [roles.NAME] and [http] ask for.
+with the cluster, and runs what the configuration's tables [watch], [notify], [roles.NAME] and [http] ask for.
 
 Its voter keeps all state in the ledger, as the hook does. So an agent may run beside a hook, may be killed at
 any time, and survives any number of restarts of Serf. While the agent is down, its voter is merely silent.
@@ -54,6 +54,7 @@ from polity_cli.transport.endpoint import withdraw
 from polity_cli.transport.exchange.keyring import KeyWatch
 from polity_cli.transport.exchange.server import Exchange
 from polity_cli.transport.own_tag import OwnTag
+from polity_cli.transport.questions import Topic
 from polity_cli.transport.serf_queries import VOTER_TAG, leave_no_lock_file
 from polity_cli.transport.subscription import subscribe
 from polity_cli.voter.beats import BeatVoter
@@ -112,6 +113,8 @@ class Agent:
         self._beats = BeatVoter(self._wake_waiters)
         self._beats_thread: threading.Thread | None = None
         self._board = Board()
+        self._notify_topics: dict[str, Topic] = {}
+        self._notify_thread: threading.Thread | None = None
         self._inspector_thread: threading.Thread | None = None
         self._voters_serf: SerfClient | None = None
         self._exchange: Exchange | None = None
@@ -185,7 +188,7 @@ class Agent:
             if self._exchange is not None and self._exchange_thread is not None:
                 self._exchange.stop()
                 self._exchange_thread.join(_JOIN_TIMEOUT_S)
-            for thread in (self._beats_thread, self._inspector_thread):
+            for thread in (self._beats_thread, self._inspector_thread, self._notify_thread):
                 if thread is not None and self._stopping.is_set():
                     thread.join(_JOIN_TIMEOUT_S)
             if self._ledger is not None:
@@ -246,6 +249,7 @@ class Agent:
         self._tag = OwnTag(self._settings.namespace, node)
         self._set_votes(self._voter.votes(partial(self._tag.is_set, client)))
         if self._exchange_thread is None:
+            self._start_notifying(node)
             self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
             start_thread("orphans", self._give_back_orphans, node)
             start_thread("rejoin", self._call_absent_voters)
@@ -261,6 +265,14 @@ class Agent:
             self._watcher.wake_up.wake_for_all()  # events may have been missed
         if self._http is not None:
             self._http.start_answering(node, self._ledger.path)
+
+    def _start_notifying(self, node: str) -> None:
+        if self._settings.notify is not None:
+            from polity_cli.notify.service import NotifyService  # noqa: PLC0415 - an HTTP client takes memory
+
+            service = NotifyService(self._settings, node, lambda: self._votes, self._stopping)
+            self._notify_topics, self._board.notify_error = service.topics, service.error
+            self._notify_thread = start_thread("notify", service.run)
 
     def _set_votes(self, votes: bool) -> None:
         self._votes = votes
@@ -303,7 +315,7 @@ class Agent:
             on_announcement=lambda message: self._wake_readers(UserEvent(namespace, 0, message, False)),
             lender=Lender(state_dir, namespace, node),
             answer_beat=self._beats.answer,
-            topics=self._board.topics,
+            topics=self._board.topics | self._notify_topics,
             listen_to_run=self._board.connection,
         )
         start_thread(

@@ -17,6 +17,7 @@ LAYERS = [
     ["setup"],
     ["api"],
     ["doctor", "http", "library"],
+    ["notify"],
     ["status", "units", "maintenance", "reports"],
     ["failover", "fencing", "run", "watch"],
     ["membership"],

@@ -29,6 +29,7 @@ COMMANDS = (
     "elect",
     "resign",
     "watch",
+    "notify",
     "guard",
     "forget",
     "clear",

@@ -27,6 +27,7 @@ from polity_cli.doctor.node import (
     other_voters,
     own_ledger,
 )
+from polity_cli.doctor.notify import check_notify
 from polity_cli.doctor.serf_unit import serf_failure
 from polity_cli.doctor.tables import check_roles, check_tables, check_voters_table
 from polity_cli.doctor.units import check_units
@@ -124,6 +125,7 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
         client.read_disk(node)
         with client.session() as session:
             findings = list(check_electorate(session, votes, other_voters(settings, node)))
+            findings += check_notify(settings, session)
     yield from findings
     if ledger := own_ledger(settings, node):
         with closing(ledger), suppress(LedgerError):

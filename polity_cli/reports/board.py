@@ -36,6 +36,7 @@ class Board:
 
     def __init__(self) -> None:
         self.wake: Callable[[], object] = lambda: None
+        self.notify_error: Callable[[], str] = lambda: ""
         self._lock = threading.Lock()
         self._started_s = monotonic()
         self._entries: dict[object, _Entry] = {}
@@ -125,6 +126,7 @@ class Board:
             clock_at=time(),
             is_stale=is_stale,
             pending_s=pending_s,
+            notify_error=self.notify_error(),
             work=tuple(work[:MOST_WORK]),
         ).data()
 
@@ -139,6 +141,8 @@ class Board:
             yield added._replace(
                 called_at=told.called_at,
                 succeeded_at=told.succeeded_at,
+                retries=told.retries,
+                retry_delay_s=told.retry_delay_s,
                 failure=added.failure or told.failure,
             )
         is_certain = now_s >= self._started_s + _RUNS_RETURN_S

@@ -150,5 +150,7 @@ def _definition(job: Job) -> WorkReport:
         seats=job.seats,
         line=use.line,
         zone=use.zone,
+        retries=job.retries,
+        retry_delay_s=job.retry_delay_s if job.retries else 0.0,
         phase=Phase.STANDBY if use.kind is Kind.SERVICE else "",
     )

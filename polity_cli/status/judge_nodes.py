@@ -64,6 +64,9 @@ def _warnings(node: str, report: NodeReport, now_s: float) -> Iterator[tuple[str
     if report.config_error:
         text = f"the configuration of {node} has an error, so no new run starts there"
         yield "bad_config", text, f"{doctor} shows the error"
+    if report.notify_error:
+        hint = f"once `polity notify test` succeeds on {node}, run `systemctl reload polity` there"
+        yield "cannot_notify", f"{node} cannot send notifications: {report.notify_error}", hint
     if abs(off_s := report.clock_at - now_s) > CLOCK_OFF_S:
         side = "ahead of" if off_s > 0 else "behind"
         text = f"the clock of {node} is {duration(abs(off_s))} {side} the voters' clocks"

@@ -5,7 +5,7 @@ depend on the number of browsers that show the page.
 """
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from time import monotonic, thread_time, time
 from typing import Any, NamedTuple
 
@@ -18,6 +18,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, TwoPolities
 from polity_cli.membership.advice import advice_on_voters, summary
 from polity_cli.membership.voters import VoterList, answering_voters
+from polity_cli.status.changes import HolderChange
 from polity_cli.status.judge_nodes import Voters
 from polity_cli.status.survey import Survey
 from polity_cli.status.work import RoleFacts, Work
@@ -55,19 +56,32 @@ class View(NamedTuple):
     body: bytes
     work: Work | None = None
     error: PolityError | None = None
+    facts: Sequence[RoleFacts] = ()
+    changes: Sequence[HolderChange] = ()
 
 
 class Status:
-    """Reads and caches the state of the cluster. For `is_once`, see `RecentChanges`."""
+    """Reads and caches the state of the cluster. For `is_once`, see `RecentChanges`.
 
-    def __init__(self, settings: Settings, *, is_once: bool = False, client: Client | None = None) -> None:
+    A reader that `is_constant` looks day and night, at its own pace, so only `_MAX_CPU_SHARE` holds it back.
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        *,
+        is_once: bool = False,
+        is_constant: bool = False,
+        client: Client | None = None,
+    ) -> None:
         self._is_once = is_once
+        self._is_constant = is_constant
         self._client = client or Client(settings)
         self._view = View({}, b"")
         self._expires_s = self._cpu_s = 0.0
         self._node: str | None = None
         self._polity: bytes | None = None
-        self._survey = Survey(is_once=is_once)
+        self._survey = Survey(is_once=is_once, is_constant=is_constant)
         self._facts: list[RoleFacts] = []
         self._nodes: list[dict[str, object]] = []
         self._roles: list[dict[str, object]] = []
@@ -81,8 +95,8 @@ class Status:
             self._view = self._ask()
             previous_cpu_s, self._cpu_s = self._cpu_s, thread_time() - cpu_before_s
             cost_s = min(previous_cpu_s, self._cpu_s)  # a single read may have a backlog to work off
-            cache_s = min(cost_s / _TARGET_CPU_SHARE, _MAX_CACHE_S)
-            self._expires_s = monotonic() + max(_MIN_CACHE_S, cache_s, cost_s / _MAX_CPU_SHARE)
+            cache_s = max(_MIN_CACHE_S, min(cost_s / _TARGET_CPU_SHARE, _MAX_CACHE_S))
+            self._expires_s = monotonic() + max(0 if self._is_constant else cache_s, cost_s / _MAX_CPU_SHARE)
         return self._view
 
     def _ask(self) -> View:
@@ -122,7 +136,9 @@ class Status:
             "changes": [change.data() for change in changes.newest()],
             "slots": [{"role": role, **run.data()} for role, run in changes.slots()],
         }
-        return View(data, json.dumps(data, separators=(",", ":")).encode(), work, error)
+        return View(
+            data, json.dumps(data, separators=(",", ":")).encode(), work, error, self._facts, changes.newest()
+        )
 
     def _read_roles(self, session: Session, found: VoterList | None) -> None:
         """Ask a quorum who holds what. Raises NoQuorum.
@@ -132,7 +148,7 @@ class Status:
         polity = session.electorate(deadline=Deadline(_ROLES_S)).polity
         if polity != self._polity:  # the terms of different polities are unrelated
             self._polity, self._confirmed_at = polity, None
-            self._roles, self._survey = [], Survey(is_once=self._is_once)
+            self._roles, self._survey = [], Survey(is_once=self._is_once, is_constant=self._is_constant)
         long_timeout_s = _ONCE_ROLES_S if self._is_once else _MANY_ROLES_S
         has_quorum = found is not None and found.spare >= 0
         try:

@@ -28,6 +28,8 @@ from polity_cli.wire.report import NodeReport
 
 _QUEUES_S, _IDLE_S = 1.0, 1.5
 """Short, because these steps share the time of a scrape with the list of roles."""
+_CONSTANT_FRESH_S = 60.0
+"""Notifications must not make each node write all day, and they send a warning only after minutes."""
 _WATCHED_FRESH_S = 8.0
 """Each inspection is a write on each node. A disk that hangs still shows within 15 s."""
 _ONCE_S = 10.0
@@ -41,8 +43,9 @@ class Survey:
     drained nodes. `reports` are those of the latest `ask_nodes`, and `silent` the living nodes without one.
     """
 
-    def __init__(self, *, is_once: bool) -> None:
+    def __init__(self, *, is_once: bool, is_constant: bool = False) -> None:
         self._is_once = is_once
+        self._fresh_s = NOW_S if is_once else _CONSTANT_FRESH_S if is_constant else _WATCHED_FRESH_S
         self._idle = IdleRoles(self._now)
         self.changes = RecentChanges(is_once=is_once, now=self._now)
         self.waiting: Mapping[str, list[str]] = {}
@@ -58,7 +61,7 @@ class Survey:
     def ask_nodes(self, session: Session) -> None:
         """Read the reports. Do that after the registers, so that no report is older than its node's term."""
         alive = alive_nodes(session)
-        self.reports = read_reports(session, alive, fresh_s=NOW_S if self._is_once else _WATCHED_FRESH_S)
+        self.reports = read_reports(session, alive, fresh_s=self._fresh_s)
         self.silent = set(alive) - self.reports.keys()
         voters = {it.node for it in session.electorate().voters}
         self._asked_at, self._asked_s = cluster_time(self.reports, voters), monotonic()

@@ -67,6 +67,8 @@ class WorkReport(NamedTuple):
     called_at: int = 0
     """When a run of the job last started on the node, whether or not it won."""
     succeeded_at: int = 0
+    retries: int = 0
+    retry_delay_s: float = 0.0
     phase: str = ""
     """Empty for a job, and while the agent cannot know."""
     phase_s: float = 0.0
@@ -104,6 +106,8 @@ class NodeReport(NamedTuple):
     free_bytes: int = 0
     size_bytes: int = 0
     config_error: str = ""
+    notify_error: str = ""
+    """Why the agent cannot deliver notifications."""
     work: tuple[WorkReport, ...] = ()
 
     @property

@@ -42,6 +42,7 @@ from tests.bench.idle import measure_idle_services
 from tests.bench.jobs import measure_jobs
 from tests.bench.links import measure_links
 from tests.bench.load import measure_load
+from tests.bench.notify import measure_notifications
 from tests.bench.queue import measure_queue
 from tests.bench.recipes import measure_recipes
 from tests.bench.soak import measure_long_life
@@ -79,6 +80,7 @@ def main() -> None:
             "recipes",
             "fleet",
             "status",
+            "notify",
         ),
         default="elections",
         help="elections; how long a role has no living holder (needs root); many roles and voters; "
@@ -94,6 +96,7 @@ def main() -> None:
         "how soon the samples are back after a pulled plug (needs root); "
         "five voters among 100 nodes; "
         "`polity status` for 500 roles; "
+        "the delay of notifications; "
         "or whether 100,000 elections in one process leave memory and open files where they were",
     )
     parser.add_argument("--quick", action="store_true", help="a quarter of the rounds, or a tenth")
@@ -124,6 +127,8 @@ def main() -> None:
         measure_fleet(report, options.nodes, options.part or PARTS, options.quick)
     elif options.what == "status":
         measure_status(report, options.nodes, 3 if options.quick else 9)
+    elif options.what == "notify":
+        measure_notifications(report, cpu_s)
     elif options.what == "busy":
         measure_busy_machine(report, 30 if options.quick else 600, options.lease, options.only_writer)
     elif options.what == "idle":

@@ -315,6 +315,12 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("moved", "[text]"),
         _SECONDS,
     ),
+    "notify test": (
+        Key("outcome", "sent"),
+        Key("node", "text"),
+        Key("has_heartbeat", "yes/no", "whether the heartbeat's URL was called too"),
+        Key("warnings", "[text]", "what keeps the agents from sending"),
+    ),
     "undrain": (
         Key("outcome", "undrained"),
         Key("node", "text"),

@@ -1,0 +1,50 @@
+"""Checks whether the table [notify] has an effect. It sends no message."""
+
+import os
+from collections.abc import Iterator
+
+from polity_cli.client.reports import read_reports
+from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
+from polity_cli.doctor.finding import OK, WARN, Finding
+from polity_cli.notify import peers
+from polity_cli.notify.channel import read_url
+from polity_cli.watch.sinks import DeliveryFailed
+
+_RELOAD = "`systemctl reload polity`"
+_ON_VOTERS = f"put the same table [notify] on every voter, and run {_RELOAD} there"
+
+
+def check_notify(settings: Settings, session: Session) -> Iterator[Finding]:
+    """Finds nothing on a node without the table. Raises SerfError."""
+    if settings.notify is None:
+        return
+    for path in filter(None, (settings.notify.url_file, settings.notify.heartbeat_url_file)):
+        try:
+            if os.access(path, os.R_OK) or not os.path.exists(path):  # the file may be for the agent alone
+                read_url(path)
+        except DeliveryFailed as error:
+            yield Finding("notify", WARN, str(error), f"save the URL in that file, and run {_RELOAD}")
+    yield Finding("notify", *_verdict(settings, session))
+
+
+def _verdict(settings: Settings, session: Session) -> tuple[str, str, str]:
+    node, voters = session.node, peers.living_voters(session)
+    if settings.direct is not None and not settings.direct.enabled:
+        text = "without direct connections, each voter's agent sends its own copy of every notification"
+        return WARN, text, "remove enabled = false from the table [direct]"
+    senders = sorted(peers.ask(session, {node, *voters})[0])
+    report = read_reports(session, [node], roles=(), fresh_s=None).get(node)
+    if report and report.notify_error:
+        text = f"the agent of {node} cannot send notifications: {report.notify_error}"
+        return WARN, text, f"once `polity notify test` succeeds, run {_RELOAD}"
+    if node in voters and node not in senders:
+        if report is None:
+            text = f"{node} sends no notifications: `polity agent` does not answer, and a hook sends none"
+            return WARN, text, "start the agent, which may run beside a hook: `systemctl enable --now polity`"
+        return WARN, f"the agent of {node} has not read the table [notify] yet", f"run {_RELOAD}"
+    if not senders:
+        return WARN, f"no voter sends notifications, and {node} sends none as a non-voter", _ON_VOTERS
+    if len(senders) == 1 < len(voters):
+        return WARN, f"only {senders[0]} sends notifications, so nobody is told if it fails", _ON_VOTERS
+    return OK, f"notifications are sent by one of: {', '.join(senders)}", ""

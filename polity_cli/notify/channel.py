@@ -1,0 +1,118 @@
+"""Delivers a message to the URL or the command of [notify], and calls the heartbeat's URL.
+
+The reason of a failure goes into logs and into the node's report, so it has no part of a URL, and no text
+from the receiver, which may repeat the URL. `urllib` is enough here, and Debian's package lacks `requests`.
+"""
+
+import json
+import os
+import ssl
+from base64 import b64encode
+from http.client import HTTPException
+from time import time
+from urllib.error import URLError
+from urllib.parse import unquote_to_bytes, urlsplit
+from urllib.request import HTTPHandler, HTTPSHandler, OpenerDirector, ProxyHandler, Request, UnknownHandler
+
+from polity_cli.config.environment import unquoted
+from polity_cli.config.file import read_text
+from polity_cli.config.notify import URL_HINT, NotifySettings, is_url
+from polity_cli.notify.message import Message, for_chat
+from polity_cli.system.stop import Stop
+from polity_cli.version import __version__
+from polity_cli.watch.sinks import CommandSink, DeliveryFailed
+from polity_cli.watch.webhook import BoundedRequests, retry_after_s
+
+_TEXT = "text/plain; charset=utf-8"
+
+
+class Channel:
+    """Files are read for each request, so a URL can be rotated. Raises DeliveryFailed and DeliveryStopped."""
+
+    def __init__(self, settings: NotifySettings, node: str, stop: Stop) -> None:
+        self.has_heartbeat = bool(settings.heartbeat_url or settings.heartbeat_url_file)
+        self._settings = settings
+        self._node = node
+        self._stop = stop
+        self._messages = BoundedRequests("the receiver", settings.timeout_s, stop)
+        self._heartbeats = BoundedRequests("the receiver", settings.timeout_s, stop)
+
+    def send(self, message: Message) -> None:
+        settings = self._settings
+        if settings.exec:
+            self._run(settings.exec, message)
+            return
+        body, kind = message.text, _TEXT
+        if settings.format == "slack":
+            body, kind = json.dumps({"text": for_chat(body)}), "application/json"
+        self._messages.call(lambda: self._post(settings.url or read_url(settings.url_file), body, kind))
+
+    def beat(self) -> None:
+        url, path = self._settings.heartbeat_url, self._settings.heartbeat_url_file
+        self._heartbeats.call(lambda: self._post(url or read_url(path), "", _TEXT))
+
+    def _run(self, command: str, message: Message) -> None:
+        variables = {
+            "POLITY_SUBJECT": message.subject,
+            "POLITY_MESSAGE": message.text,
+            "POLITY_LEVEL": message.level,
+            "POLITY_NODE": self._node,
+        }
+        sink = CommandSink(command, timeout_s=self._settings.timeout_s, lock_path=None, stop=self._stop)
+        try:
+            # A file in memory needs no room on a disk, and no reader.
+            with open(os.memfd_create("message"), "w+b") as stdin:
+                stdin.write(f"{message.text}\n".encode())
+                stdin.seek(0)
+                sink.run(variables, stdin=stdin.fileno())
+        except OSError as error:
+            raise DeliveryFailed(f"cannot start the command: {error.strerror}") from error
+
+    def _post(self, url: str, body: str, content_type: str) -> None:
+        headers = {"Content-Type": content_type, "User-Agent": f"polity/{__version__}"}
+        parts = urlsplit(url)
+        login, _, server = parts.netloc.rpartition("@")
+        if login:
+            headers["Authorization"] = f"Basic {b64encode(unquote_to_bytes(login)).decode()}"
+        opener = OpenerDirector()  # without the handler that follows redirections to other servers
+        for handler in (ProxyHandler(), HTTPHandler(), HTTPSHandler(), UnknownHandler()):
+            opener.add_handler(handler)
+        try:
+            request = Request(parts._replace(netloc=server).geturl(), body.encode(), headers)
+            with opener.open(request, timeout=self._settings.timeout_s) as response:
+                code, pause = response.status, response.headers.get("Retry-After", "")
+        except (OSError, HTTPException, ValueError) as error:
+            raise DeliveryFailed(f"cannot reach the receiver: {_reason(error)}") from None
+        if not 200 <= code < 300:
+            redirection = ", and polity follows no redirection" * (300 <= code < 400)
+            raise DeliveryFailed(f"the receiver answers {code}{redirection}", retry_after_s(pause, time()))
+
+
+def read_url(path: str | None) -> str:
+    """Raises DeliveryFailed."""
+    try:
+        url = unquoted(read_text(path or ""))
+    except OSError as error:
+        raise DeliveryFailed(f"cannot read the URL from {path}: {error.strerror}") from None
+    except UnicodeDecodeError:
+        url = ""
+    if not is_url(url):
+        raise DeliveryFailed(f"{path} must contain only a URL: {URL_HINT}")
+    return url
+
+
+def _reason(error: object) -> str:
+    match error:
+        case URLError():
+            return _reason(error.reason)
+        case ssl.SSLCertVerificationError():
+            return "its certificate has expired, is for another name, or is not trusted (see ca-certificates)"
+        case ssl.SSLError():
+            return "the TLS handshake has failed"
+        case TimeoutError():
+            return "no answer within timeout_s"
+        case OSError(strerror=str(text)):
+            return text
+        case HTTPException():
+            return "it gives no answer in HTTP"
+    return "its host name is invalid, or the proxy refuses it"

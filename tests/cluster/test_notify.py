@@ -1,0 +1,95 @@
+"""Notifications from real agents to a receiver on loopback."""
+
+import pytest
+
+from polity_cli.devcluster import wait_for
+from tests.cluster.notifying import SERVICE, Inbox, configured, leader_of
+from tests.support.commands import answer_of
+from tests.support.forked_commands import run_on
+from tests.support.watching import receiver
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
+
+
+@pytest.fixture
+def inbox():
+    return Inbox()
+
+
+@pytest.fixture
+def env(inbox, tmp_path):
+    with receiver(inbox.answer) as server:
+        yield configured(tmp_path, server.url)
+
+
+@pytest.fixture
+def nodes(cluster, env):
+    made = cluster(3, voters="agent", env=env)
+    assert run_on(made["n1"], "found", "--expect", "3", "--min-votes", "2", "--wait").returncode == 0
+    return made
+
+
+def problems(node):
+    return answer_of(run_on(node, "status", "--json"))["work"]["problems"]
+
+
+def test_no_message_is_lost_although_the_receiver_is_down_and_the_sender_dies(nodes, inbox):
+    n1 = nodes["n1"]
+    wait_for(lambda: inbox.beats, 60, "a heartbeat")
+    assert "sent by one of: n1, n2, n3" in run_on(n1, "doctor").stdout
+    inbox.is_down = True
+    run_on(n1, "run", "backup", "--slot-id", "1", "--", "false")
+    run_on(n1, *SERVICE, "false")
+    wait_for(lambda: any("not delivered" in it.log_tail() for it in nodes.nodes), 60, "a failed delivery")
+    shown = wait_for(lambda: [it for it in problems(n1) if it["kind"] == "cannot_notify"], 60, "a warning")
+    assert "answers 503" in shown[0]["text"]
+    leader_of(nodes).kill()
+    inbox.is_down = False
+    inbox.wait_for("FAIL failed", "FAIL down")
+
+    survivor = nodes.running[0]
+    with survivor.popen(*SERVICE, "sleep", "600"):
+        run_on(survivor, "run", "backup", "--slot-id", "2", "--", "true")
+        inbox.wait_for("OK failed", "OK down")
+    assert sorted(inbox.entries) == ["FAIL down", "FAIL failed", "OK down", "OK failed"]
+    assert "hidden" not in str([shown, inbox.messages, *(it.voter_log.read_text() for it in nodes.nodes)])
+
+
+def test_the_trial_sends_by_itself_and_says_that_a_hook_sends_nothing(cluster, env, inbox, tmp_path):
+    (node,) = cluster(1, voters="hook", env=env).nodes
+    (warning,) = answer_of(run_on(node, "notify", "test", "--json"))["warnings"]
+    assert "a hook sends none" in warning
+    assert (inbox.messages, inbox.beats) == (["[polity] TEST n1 can send notifications"], 1)
+    node.kill()
+    inbox.is_down = True
+    done = run_on(node, "notify", "test")
+    assert (done.returncode, "answers 503" in done.stderr, "hidden" in done.stderr) == (8, True, False)
+    (tmp_path / "polity.toml").write_text("")
+    assert "has no table [notify]" in run_on(node, "notify", "test").stderr
+
+
+@pytest.mark.release
+def test_a_retry_and_a_transfer_are_silent_and_a_take_over_and_a_lost_quorum_are_not(nodes, inbox, tmp_path):
+    n1, n2, n3 = nodes.nodes
+    fails_once = ("sh", "-c", f"! mkdir {tmp_path}/tried")
+    done = n1.polity(
+        "run", "job", "--slot-id", "1", "--retries", "1", "--retry-delay", "20", "--", *fails_once
+    )
+    assert done.returncode == 0, done.stderr
+    with n2.popen(*SERVICE, "sleep", "600"):
+        wait_for(lambda: run_on(n3, "who", "web").returncode == 0, 60, "a holder")
+        with n1.popen(*SERVICE, "sh", "-c", f"touch {tmp_path}/moved; exec sleep 600"):
+            wait_for(lambda: run_on(n3, "transfer", "web", "--to", "n1").returncode == 0, 60, "a transfer")
+            wait_for((tmp_path / "moved").exists, 60, "the start")
+            with n3.popen(*SERVICE, "sleep", "600"):
+                n1.kill()
+                inbox.wait_for("MOVED take_over")
+                run_on(n3, "pause", "web")
+    n2.kill()
+    inbox.wait_for("FAIL no_quorum")
+    wait_for(lambda: "about no_quorum" in n3.log_tail(), 60, "the agent to note the delivery")
+    n3.terminate()  # only its file knows of the incident now
+    nodes.heal()
+    inbox.wait_for("OK no_quorum")
+    print(*inbox.messages, sep="\n\n")
+    assert inbox.entries == ["MOVED take_over", "FAIL no_quorum", "OK no_quorum"]

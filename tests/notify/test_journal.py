@@ -1,0 +1,33 @@
+"""Copies of the journal agree, stay small, and bear anything that another process sends."""
+
+from itertools import permutations
+from random import Random
+
+from polity_cli.config.notify import NotifySettings
+from polity_cli.notify.journal import ALL, BEGINNING, Incident, Journal, incidents_in
+from polity_cli.notify.message import compose
+from polity_cli.transport.questions import decode, encode
+
+
+def test_an_incident_that_ends_while_its_beginning_is_sent_still_needs_its_all_clear():
+    versions = Incident("a"), Incident("a", ended_at=5, serial=2), Incident("a", told=BEGINNING, serial=3)
+    for order in permutations(versions):
+        assert Journal(order).untold == [Incident("a", ended_at=5, told=BEGINNING, serial=3)]
+
+
+def test_only_incidents_of_an_earlier_change_are_forgotten():
+    journal = Journal().changed([Incident("open"), Incident("untold", ended_at=1)])
+    for change in "ab":
+        journal = journal.changed(Incident(f"{change}{n}", ended_at=1, told=ALL) for n in range(600))
+        assert {it.id for it in journal} == {"open", "untold", *(f"{change}{n}" for n in range(600))}
+
+
+def test_any_data_gives_a_journal_that_can_be_stored_and_told():
+    rng = Random(0)
+    values = [None, True, -1, 0, 1, 7, 2**37, 2**63, 1.5, "", "a", "\n\0😀" * 999, b"x", [], {}]
+    for _ in range(50):
+        rows = [{key: rng.choice(values) for key in (*Incident._fields, "new")} for _ in range(20)]
+        journal = Journal(incidents_in([*rows, *values])).changed([Incident("sound")])
+        assert Journal(incidents_in(decode(encode({"i": journal.data()}))["i"])).digest == journal.digest
+        assert len(compose(journal.untold, journal.open, NotifySettings(), "n1").text.encode()) < 4096
+    assert not any(list(incidents_in(value)) for value in values)

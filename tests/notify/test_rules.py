@@ -1,0 +1,248 @@
+"""What is told, when, and by which voter, on a simulated clock. Each planted bug must fail its test."""
+
+import inspect
+import textwrap
+
+import pytest
+
+from polity_cli.notify import tracker
+from polity_cli.notify.notifier import Notifier
+from polity_cli.notify.takeovers import TakeOver
+from polity_cli.notify.tracker import Retries, Tracker
+from polity_cli.run.slots.runs import Fate, SlotRun
+from polity_cli.status.work import ScheduledJob, Service
+from tests.notify.world import EPOCH, World, error, warning
+
+FAILED = error("failed", "backup")
+RETRIES = {"backup": Retries(2, 60)}
+
+
+def web(state):
+    return [Service("web", state, ["n2"], 1, None, [], {}, [])]
+
+
+def backup(state, attempt=1):
+    run = SlotRun("1", Fate.RUNNING if state == "running" else Fate.ENDED, "n2", attempt=attempt)
+    return [ScheduledJob("backup", state, None, None, run, None)]
+
+
+def moved(world, term, ago_s=0):
+    return [TakeOver("web", "web", term, "n2", "n1", EPOCH + int(world.now_s) - ago_s, "its lease was over")]
+
+
+def test_an_outage_is_one_message_and_one_all_clear_whatever_its_kind():
+    world = World()
+    assert world.show(14, error()) == ["FAIL"]
+    world.show(60, error("crashing", node="n3"))
+    assert world.show(60, services=web("starting")) == ["FAIL"]
+    assert world.show(60, services=web("running"), take_overs=moved(world, 3)) == ["FAIL", "OK"]
+    assert world.messages[1].subject == "[polity] OK web is running on n2"
+
+
+def test_an_outage_that_becomes_a_block_is_news_and_no_all_clear():
+    world = World()
+    world.show(60, error())
+    world.show(60, error("blocked"))
+    assert world.show(60) == ["FAIL", "FAIL", "OK OK"]
+
+
+def test_a_hand_over_is_silent_but_a_flicker_is_not():
+    world = World()
+    for _ in range(10):
+        world.show(2, error())
+        assert world.show(40) == []
+    for _ in range(10):
+        world.show(2, error())
+        world.show(2)
+    assert world.told == ["FAIL"]
+
+
+def test_problems_that_begin_together_arrive_together():
+    world = World()
+    world.show(4, error())
+    assert world.show(60, error(), FAILED) == ["FAIL FAIL"]
+
+
+def test_flapping_is_damped():
+    world = World()
+    for _ in range(10):
+        world.show(60, FAILED)
+        world.show(60)
+    assert world.show(300) == ["FAIL", "OK", "FAIL", "OK"]
+
+
+def test_a_rolling_reboot_is_silent_and_a_node_that_stays_away_is_not():
+    world = World()
+    for name in world.names * 2:
+        world.kill(name)
+        world.show(600, warning())
+        world.start(name)
+        world.cut = {name}
+        world.run(20)
+        world.cut = set()
+        assert world.show(6) == []
+    assert world.show(920, warning()) == ["WARN"]
+
+
+def test_an_attempt_that_a_retry_mends_is_silent():
+    world = World()
+    world.show(64, FAILED, jobs=backup("failed"), retries=RETRIES)
+    world.show(600, FAILED, jobs=backup("running", 2), retries=RETRIES)
+    assert world.show(60, jobs=backup("done", 2)) == []
+
+
+@pytest.mark.parametrize(("attempt", "seconds"), [(3, 14), (1, 110)])
+def test_the_last_attempt_and_a_retry_that_never_comes_are_told(attempt, seconds):
+    world = World()
+    assert world.show(seconds, FAILED, jobs=backup("failed", attempt), retries=RETRIES) == ["FAIL"]
+    assert world.show(60, jobs=backup("unknown")) == ["FAIL"]
+    assert world.show(60, jobs=backup("done")) == ["FAIL", "OK"]
+
+
+def test_a_lost_quorum_is_told_once_and_is_no_all_clear():
+    world = World(size=5)
+    world.show(60, error())
+    world.kill("n1", "n2", "n3")
+    assert world.run(200) == ["FAIL", "FAIL"]
+    world.start("n1", "n2", "n3")
+    assert world.run(60) == ["FAIL", "FAIL", "OK"]
+    assert "a quorum answers" in world.messages[2].subject
+
+
+def test_a_silent_node_is_no_all_clear_for_its_disk():
+    world = World()
+    world.show(920, warning("disk", node="n9"), reports={"n9": True})
+    assert world.show(60, reports={"n9": False}) == ["WARN"]
+    assert world.show(60, reports={"n9": True}) == ["WARN", "OK"]
+
+
+def test_a_take_over_is_told_once_and_frequent_ones_are_damped():
+    world = World()
+    assert world.show(20, take_overs=moved(world, 1, ago_s=86_400)) == []
+    world.show(20, take_overs=moved(world, 3))
+    world.kill(world.leader)
+    assert world.run(60) == ["MOVED"]
+    for term in range(5, 20, 2):
+        world.show(20, take_overs=moved(world, term))
+    assert world.told == ["MOVED"] * 3
+    assert "not reported" in world.messages[-1].text
+
+
+def test_the_leader_may_die_at_any_moment():
+    for seconds in range(0, 22, 2):
+        world = World(seconds)
+        world.show(seconds, error())
+        is_in_doubt = world.told and any(it.journal.untold for it in world.up.values())
+        world.kill(world.leader)
+        world.run(30)
+        assert world.show(30) == ["FAIL", "OK"] or (is_in_doubt and world.told == ["FAIL", "FAIL", "OK"])
+
+
+def test_a_leader_that_cannot_read_the_status_is_replaced():
+    world = World()
+    world.hung = {world.leader}
+    assert world.show(120, error()) == ["FAIL"]
+    assert "web is down" in world.messages[0].subject
+
+
+def test_another_voter_delivers_for_the_leader_which_shows_its_failure():
+    world = World()
+    world.mute = {world.leader}
+    assert world.show(90, error()) == ["FAIL"]
+    assert {name for name, it in world.up.items() if it.error} == world.mute
+
+
+def test_a_receiver_that_was_down_hears_once_what_it_has_missed():
+    for seed in range(20):
+        world = World(seed, size=5)
+        world.mute = set(world.names)
+        world.show(30, error())
+        world.show(200, FAILED)
+        assert not any(it.vouches for it in world.up.values())
+        world.kill(world.leader)
+        world.mute = set()
+        assert world.run(90) == ["FAIL OVER"]
+        assert not any(it.error for it in world.up.values())
+        assert sum(it.vouches for it in world.up.values()) == 1
+
+
+def test_a_receiver_gets_the_pause_that_it_asks_for():
+    world = World()
+    world.mute, world.pause_s = set(world.names), 300
+    world.show(290, error())
+    assert world.tries == 1
+
+
+def test_a_restart_of_all_agents_repeats_and_loses_nothing():
+    world = World()
+    world.show(30, error())
+    world.kill(*world.names)
+    world.start(*world.names)
+    assert world.run(60) == ["FAIL"]
+    assert world.show(60) == ["FAIL", "OK"]
+
+
+def test_one_voter_reads_the_status_and_the_others_ask_only_that_voter():
+    world = World(size=9)
+    world.questions = world.looks = 0
+    world.run(2)
+    assert (world.looks, world.questions) == (1, 16)
+
+
+@pytest.mark.parametrize("seeds", [20, pytest.param(1000, marks=pytest.mark.release)])
+def test_after_any_faults_each_problem_was_told_and_its_last_word_is_the_end(seeds):
+    for seed in range(seeds):
+        world = World(seed, size=5)
+        rng, names = world.rng, world.names
+        world.skew_s = {name: rng.choice((0, 0, -86_400, 86_400)) for name in names}
+        for number in range(6):
+            for is_bearable in (False, True):
+                world.start(*(it for it in names if it not in world.up))
+                ill = rng.sample(names, rng.randint(0, 2 if is_bearable else 5))
+                world.cut, world.hung, world.mute = set(), set(), set(rng.sample(names, rng.randint(0, 5)))
+                for name in ill:
+                    rng.choice((world.kill, world.cut.add, world.hung.add))(name)
+                world.show(20 if is_bearable else rng.randint(0, 40), error(role=f"r{number}"))
+        world.start(*(it for it in names if it not in world.up))
+        world.cut, world.hung, world.mute = set(), set(), set()
+        world.show(100)
+        while any(it.journal.open or it.journal.untold for it in world.up.values()):
+            assert world.now_s < 3000, seed
+            world.run(20)
+        for number in range(6):
+            about = [it.text for it in world.messages if f"r{number} is down" in it.text]
+            assert about, seed
+            assert f"FAIL r{number} " not in about[-1], seed
+
+
+BUGS = [
+    (tracker._subject, "_SAME_AS.get(problem.kind, problem.kind)", "problem.kind", "whatever_its_kind"),
+    (tracker._is_unsettled, '"starting"', '""', "whatever_its_kind"),
+    (tracker._is_unsettled, "has_error or ", "", "becomes_a_block"),
+    (tracker._may_be_hidden, "incident.needs_report", "False", "silent_node"),
+    (tracker._moves, "is_outage or ", "", "whatever_its_kind"),
+    (tracker._moves, " or abs(now.at - move.at) > _RECENT_S", "", "take_over"),
+    (Tracker._time, "subject.startswith(Level.ERROR)", "True", "rolling_reboot"),
+    (Tracker._time, "subject.startswith(Level.ERROR)", "False", "flicker"),
+    (Tracker._patience_s, " and self._has_seen_work", "", "rolling_reboot"),
+    (Tracker._patience_s, "return inf", "pass", "retry_mends"),
+    (Tracker._ended, "if returns", "if False", "flapping"),
+    (Tracker.changes, "self._gone_since = {}\n        return begun", "sight = Sight(Work())", "lost_quorum"),
+    (Notifier.hear, "merged(incidents)", "merged(())", "may_die"),
+    (Notifier.hear, "everyone[it].is_blind, ", "", "is_replaced"),
+    (Notifier.hear, "if has_recovered and", "if", "delivers_for"),
+    (Notifier.claim, " + _GATHER_S", "", "arrive_together"),
+    (Notifier.claim, "it.leads and it.is_failing", "False", "delivers_for"),
+    (Notifier.batch, "it.is_sending for", "False for", "was_down"),
+]
+
+
+@pytest.mark.parametrize(("function", "right", "wrong", "finder"), BUGS)
+def test_a_planted_bug_is_found(monkeypatch, function, right, wrong, finder):
+    (test,) = (it for name, it in globals().items() if name.startswith("test_") and finder in name)
+    source, made = textwrap.dedent(inspect.getsource(function)), {}
+    assert right in source
+    exec(source.replace(right, wrong), function.__globals__, made)
+    monkeypatch.setattr(function, "__code__", made[function.__name__].__code__)
+    with pytest.raises(AssertionError):
+        test()

@@ -1,0 +1,84 @@
+"""The agent's thread on a node where Serf, the disk or the thread itself fails."""
+
+import threading
+import time
+from contextlib import contextmanager
+from unittest.mock import Mock
+
+import pytest
+
+from polity_cli.client.client import Client
+from polity_cli.config.notify import NotifySettings
+from polity_cli.config.settings import Settings
+from polity_cli.errors import SerfUnreachable
+from polity_cli.notify import lookout, peers, service
+from polity_cli.status.status import Status
+from polity_cli.system.stop import Stop
+from polity_cli.system.threads import start_thread
+from tests.support.watching import receiver, until
+
+
+@pytest.fixture(autouse=True)
+def sessions(monkeypatch):
+    """Serf is down, and time passes 200 times as fast."""
+    for module in (service, lookout):
+        monkeypatch.setattr(module, "monotonic", lambda: 200 * time.monotonic())
+    monkeypatch.setattr(Client, "session", Mock(side_effect=SerfUnreachable("serf is away")))
+    return Client.session
+
+
+@pytest.fixture
+def hang():
+    released = threading.Event()
+    yield lambda *_, **__: released.wait()
+    released.set()
+
+
+class QuickStop(Stop):
+    waits = 0
+
+    def wait(self, timeout_s, *, until=None):
+        self.waits += 1
+        return super().wait(timeout_s / 200, until=until)
+
+
+@contextmanager
+def running(folder, *, votes=True, **table):
+    settings = Settings("", None, str(folder), "polity", None, notify=NotifySettings(timeout_s=9000, **table))
+    made = service.NotifyService(settings, "n1", lambda: votes, stop := QuickStop())
+    thread = start_thread("notify", made.run)
+    try:
+        yield made, stop
+    finally:
+        stop.set()
+        thread.join(0.2)
+
+
+@pytest.mark.parametrize("cause", ["serf is away", "the read hangs", "log has the error"])
+def test_a_node_without_status_and_disk_says_so_and_sends_no_heartbeat(tmp_path, monkeypatch, hang, cause):
+    monkeypatch.setattr(service.files, "replace", hang)
+    if "serf" not in cause:
+        monkeypatch.setattr(Status, "read", hang if "hangs" in cause else Mock(side_effect=KeyError))
+    with receiver() as server, running(tmp_path, url=server.url, heartbeat_url=server.url):
+        until(lambda: server.requests, "a message")
+    (request,) = server.requests
+    assert all(it in request.body.decode() for it in ("FAIL n1 cannot tell", cause, "#no_status"))
+
+
+def test_a_thread_that_hangs_leaves_the_lead_to_others_and_shows_in_the_report(tmp_path, sessions, hang):
+    with running(tmp_path, exec="true") as (made, _):
+        answer = made.topics[peers.TOPIC].answer
+        until(lambda: answer({}).get("card", {}).get("leads"), "the node to lead")
+        sessions.side_effect = hang
+        until(lambda: answer({}) == {} and "hangs" in made.error(), "the card to expire")
+
+
+def test_a_missing_file_shows_before_any_message_is_due(tmp_path):
+    with running(tmp_path, url_file=str(tmp_path / "absent")) as (made, stop):
+        until(lambda: stop.waits and "cannot read the URL" in made.error(), "the error")
+
+
+def test_a_non_voter_asks_nobody(tmp_path, sessions):
+    with running(tmp_path, votes=False, exec="true") as (made, stop):
+        until(lambda: stop.waits > 3, "some rounds")
+        assert (sessions.call_count, made.error(), made.topics[peers.TOPIC].answer({})) == (0, "", {})
