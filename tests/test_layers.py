@@ -18,6 +18,7 @@ LAYERS = [
     ["api"],
     ["doctor", "http", "library"],
     ["jobs"],
+    ["notify"],
     ["status", "units", "maintenance", "reports"],
     ["failover", "fencing", "run", "watch"],
     ["membership"],

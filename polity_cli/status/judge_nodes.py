@@ -65,6 +65,9 @@ def _warnings(node: str, report: NodeReport) -> Iterator[tuple[str, str, str]]:
     if report.config_error:
         text = f"the configuration of {node} has an error, so no new run starts there"
         yield "bad_config", text, f"{doctor} shows the error"
+    if report.notify_error:
+        hint = f"once `polity notify test` succeeds on {node}, run `systemctl reload polity` there"
+        yield "cannot_notify", f"{node} cannot send notifications: {report.notify_error}", hint
 
 
 def is_time_known(reports: Mapping[str, NodeReport], now_s: float) -> bool:

@@ -333,6 +333,12 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         _more("warnings", "[text]", "the moved services of which it is not known whether they are up"),
         _SECONDS,
     ),
+    "notify test": (
+        Key("outcome", "sent"),
+        Key("node", "text"),
+        Key("has_heartbeat", "yes/no", "whether the heartbeat's URL was called too"),
+        Key("warnings", "[text]", "what keeps the agents from sending"),
+    ),
     "undrain": (
         Key("outcome", "undrained"),
         Key("node", "text"),
