@@ -85,10 +85,9 @@ def health_of(
             raise BadInput("--health-cmd is empty, so it would never fail", hint=hint)
         if finds_itself(command):
             terminal.say(
-                "polity: --health-cmd may never fail: `pgrep -f` and `ps | grep` also find the check's own "
-                "words, which stand in polity's command line\n  use `pgrep -x NAME`, or write the pattern as "
-                "'[n]ame'"
+                "polity: --health-cmd may never fail: its pattern also matches polity's command line"
             )
+            terminal.say("  use `pgrep -x NAME`, or write the pattern as '[n]ame'")
         return HealthCheck(command, interval_s, timeout_s, retries, start_period_s)
     context = click.get_current_context()
     for name in context.params:

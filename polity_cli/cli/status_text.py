@@ -80,9 +80,9 @@ def _job_row(job: ScheduledJob) -> _Row:
         started = _local(datetime.fromtimestamp(run.begun_at)) if job.line and run.begun_at else run.slot
         attempt = f", attempt {run.attempt}" if run.attempt > 1 else ""
         last = f"{started}{f' on {run.node}' if run.node else ''}{attempt}"
-    success = _local(datetime.fromisoformat(job.last_success)) if job.last_success else "-"
+    success = _local(datetime.fromisoformat(job.last_success)) if job.last_success else "none"
     if job.failures:
-        success += f", {counted(job.failures, 'failure')} since"
+        success += f", {counted(job.failures, 'failure')} in a row"
     return (
         job.role,
         job.state.replace("_", " "),

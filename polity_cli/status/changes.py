@@ -134,7 +134,7 @@ class RecentChanges:
         self._tenures[role] = tenure
         for outdated in (self._latest, self._logs, self._to_ask, self._unexplained):
             outdated.pop(role, None)
-        known = _own_log(session, role, tenure)
+        known = _up_to(tenure, _own_log(session, role, tenure))
         had_slot = any(run.recorded == tenure.slot for run in self._slots.get(role, ()))
         if not self._store(role, tenure, known):
             self._store_slots(role, [*slot_runs([], tenure), *self._earlier_runs(role, tenure)])
@@ -190,6 +190,7 @@ class RecentChanges:
 
     def _store(self, role: str, tenure: Tenure, log: Sequence[HistoryEntry]) -> bool:
         """Store the changes and slots of a log, newest first. Return False if the log lacks `tenure`."""
+        log = _up_to(tenure, log)
         if not log or (log[0].term, log[0].claim) != (tenure.term, tenure.claim):
             return False
         self._store_slots(role, slot_runs(log, tenure))
@@ -220,6 +221,11 @@ class RecentChanges:
         for known in (self._tenures, self._to_ask, self._unexplained, self._latest, self._logs, self._slots):
             known.pop(role, None)
         self._changes = {key: change for key, change in self._changes.items() if key[0] != role}
+
+
+def _up_to(tenure: Tenure, log: Sequence[HistoryEntry]) -> list[HistoryEntry]:
+    """A service that crashes moves on while its log is read."""
+    return [entry for entry in log if entry.term <= tenure.term]
 
 
 def _is_maintenance(role: str, tenure: Tenure) -> bool:

@@ -54,7 +54,7 @@ def test_a_full_disk_counts_neither_as_a_voter_nor_as_a_standby(cluster, tmp_pat
         for words, refusal in ((("drain", "--timeout", "1"), 3), (("transfer", "web", "--to", "n2"), 2)):
             code, answer = told(n1, *words)
             assert (code, "n2 cannot write" in answer["error"]) == (refusal, True)
-        assert run_on(n1, "voters", "remove", "n3", "--yes").returncode == 8
+        assert run_on(n1, "voters", "remove", "n3").returncode == 8
         assert work.runs("web")
         make_room(n2.state_dir)
         await_problems(n3)

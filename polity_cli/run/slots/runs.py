@@ -363,7 +363,8 @@ def _error_of(runs: Sequence[SlotRun], job: Job, node: str) -> SlotTaken | None:
             f"nothing was started for the slot {slot} of {role}: the later slot {runs[0].slot} is used, and "
             "the voters know of no command for this one",
             is_news=True,
-            hint="compare the clocks and time zones of the nodes",
+            hint="if the line is new, its next time will run. Else compare the clocks and time zones of the "
+            "nodes",
         )
     # A node that starts late on purpose finds that another node has run the command. A node that finds its
     # own command of hours ago is started at times that --slot does not name.
