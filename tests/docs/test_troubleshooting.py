@@ -7,9 +7,9 @@ import shutil
 import subprocess
 
 import pytest
+
 from polity_cli.notify.journal import TAKE_OVER
 from polity_cli.notify.tracker import NO_QUORUM, NO_STATUS
-
 from tests.docs.command_lines import ROOT
 from tests.support.needs import demand
 from tests.support.pages import anchors
@@ -17,7 +17,11 @@ from tests.support.pages import anchors
 PAGE = ROOT / "docs/troubleshooting.md"
 RULES = ROOT / "docs/samples/prometheus-rules.yml"
 # The functions that pass `Problem` no literal, with their kinds or the function whose tuples start with them.
-_COMPUTED = {"judge_service": {"crashing"}, "_failed": {"failed", "cut_off"}}
+_COMPUTED = {
+    "judge_service": {"crashing"},
+    "_failed": {"failed", "cut_off"},
+    "_slow_starts": {"slow_start", "not_up"},
+}
 _IN_TUPLES = {"judge_nodes": "_warnings", "_forgotten": "_forgotten"}
 
 

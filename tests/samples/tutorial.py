@@ -89,8 +89,9 @@ def follow_tutorial(site):
     assert [host.property("clock", "ActiveState") for host in (db1, db2)] == ["active", "inactive"]
     site.pull_plug(db1)
     wait_for(lambda: db2.property("clock", "ActiveState") == "active", _LIMIT_S, "a take-over", seen=db2.log)
-    type_in(site, after := steps(page, "4. Pull the plug"))
+    type_in(site, steps(page, "4. Pull the plug"))
     site.plug_in(db1)
     wait_for(lambda: not db3.run("polity status --strict").returncode, _LIMIT_S, "db1's return", seen=db1.log)
-    type_in(site, [*after, *steps(page, "5. Move the work on purpose"), *steps(page, "6. Clean up")])
+    assert db3.do("polity who -q clock") == "db2\n"
+    type_in(site, [*steps(page, "5. Move the work on purpose"), *steps(page, "6. Clean up")])
     db3.do("polity status --strict")
