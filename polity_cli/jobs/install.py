@@ -9,7 +9,7 @@ from polity_cli.errors import Unfit
 from polity_cli.jobs.unit_files import JobUnits, path_of
 from polity_cli.system import systemd
 from polity_cli.units.install import Changes, apply
-from polity_cli.units.tie import read
+from polity_cli.units.tie import DROP_IN, read
 
 
 def check_root() -> None:
@@ -22,10 +22,10 @@ def check_root() -> None:
 
 def plan(units: JobUnits, wanted: Mapping[str, str]) -> Changes:
     """What differs between this machine's files of the job and the `wanted` ones."""
-    own = [] if wanted else [units.timer, units.marker, f"{units.manual}.d", units.manual, units.service]
+    own = [] if wanted else [units.timer, units.marker, _copy_of(units), units.manual, units.service]
     return Changes(
         {path: text for path, text in wanted.items() if read(path) != text},
-        [path for path in map(path_of, own) if os.path.islink(path) or os.path.isfile(path)],
+        [path for path in map(path_of, own) if os.path.lexists(path)],
     )
 
 
@@ -36,15 +36,30 @@ def add(units: JobUnits, changes: Changes) -> bool:
     if not changes.paths and is_loaded and units.is_enabled() and units.is_active():
         return False
     apply(changes)
-    link = path_of(f"{units.manual}.d")
-    try:
-        with suppress(FileExistsError):
-            os.symlink(f"{units.service}.d", link)
-    except OSError as error:
-        raise Unfit(f"cannot create {link}: {error.strerror}", hint="correct that, and try again") from None
     systemd.systemctl("enable", "--", units.timer)  # also reloads the units, and so sets the new times
     systemd.systemctl("start", "--", units.timer, units.marker)
     return True
+
+
+def copy_drop_ins(units: JobUnits) -> None:
+    """Give a start by hand the settings of the timer's service. systemd ignores a link to their folder.
+
+    Raises Unfit.
+    """
+    (state,) = systemd.show([units.service], ["DropInPaths"])
+    shared = systemd.names_in(systemd.show([units.manual], ["DropInPaths"])[0]["DropInPaths"])
+    sources = [it for it in systemd.names_in(state["DropInPaths"]) if it not in shared]
+    path = path_of(_copy_of(units))
+    text = "".join(f"# `polity job run` has copied this from {it}.\n{read(it)}\n\n" for it in sources)
+    if text != read(path):
+        apply(Changes({path: ""}, []))
+        os.chmod(path, 0o600)  # the sources may be closed to other users
+        apply(Changes({path: text}, []))
+        systemd.systemctl("daemon-reload")
+
+
+def _copy_of(units: JobUnits) -> str:
+    return f"{units.manual}.d/{DROP_IN}"
 
 
 def remove(units: JobUnits, changes: Changes) -> None:

@@ -16,6 +16,7 @@ from typing import Any
 from polity_cli.client.session import Session
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import Busy, SlotTaken, Unfit
+from polity_cli.jobs.install import copy_drop_ins
 from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.run.slots.retries import described
@@ -74,6 +75,7 @@ def start(role: str, show: Callable[[bytes], object], stop: Stop) -> dict[str, A
             fcntl.flock(pipe, fcntl.LOCK_EX | fcntl.LOCK_NB)
             if not is_down(systemd.show([units.manual], ["ActiveState"])[0]):
                 raise busy
+            copy_drop_ins(units)
             report.unlink(missing_ok=True)
             _follow(units.manual, pipe.fileno(), show, stop)
             return None if stop.is_set() else dict(json.loads(report.read_bytes()))

@@ -2,7 +2,7 @@
 
 - The *timer* starts the *service*, which is a run for the latest slot.
 - `polity job run` starts the *manual* service. It is a unit of its own, because the service may be waiting
-  for a retry. Both have the same drop-ins.
+  for a retry. It gets a copy of the service's drop-ins.
 - The *marker* keeps a folder in /run while the timer is active, which the agent sees without asking systemd.
 """
 

@@ -61,7 +61,8 @@ def test_a_job_from_add_to_remove(site: Site) -> None:
         host.install(f"{UNITS}/polity-job@backup.service.d/own.conf", "[Service]\nEnvironment=FROM=drop-in\n")
         assert answer(host, "job add", line)["outcome"] == "added"
     assert answer(db1, "job add", line)["outcome"] == "unchanged"
-    db1.do("systemctl start --wait polity-job@backup")
+    db1.do("systemctl start polity-job@backup")
+    wait_for(lambda: db1.property("polity-job@backup", "SubState") == "dead", 30, "the run to end")
     assert answer(db3, "job logs", "backup")["exit_code"] == 4, "the latest slot was before the job was added"
 
     said = "".join(f"<{word}>" for word in ["nobody", "drop-in", *ODD])
@@ -124,6 +125,7 @@ def test_a_service_is_retired_with_its_last_node(site: Site) -> None:
 
 
 @pytest.mark.release
+@pytest.mark.timeout(600)
 def test_a_job_each_minute_survives_a_plug_a_drain_and_a_new_schedule(site: Site) -> None:
     (record := site.shared / "ticks").touch()
     command = "sh -c 'echo $POLITY_SLOT $POLITY_NODE | tee -a /run/shared/ticks'"
@@ -169,7 +171,7 @@ def test_a_job_each_minute_survives_a_plug_a_drain_and_a_new_schedule(site: Site
 def test_retries_a_full_disk_and_agents_of_another_user(site: Site) -> None:
     db1, db2, db3 = site.hosts
     for host in (db1, db2):
-        host.install(f"{UNITS}/polity.service.d/user.conf", "[Service]\nUser=daemon\n")
+        host.install(f"{UNITS}/polity.service.d/user.conf", "[Service]\nUser=daemon\nEnvironment=POLITY_STATE_DIR=%S/polity\n")
         restart_agent(site, host)
     wait_for(lambda: time.gmtime().tm_sec < 45, 30, "enough time before the next minute")
     at = f"--at '{(time.gmtime().tm_min + 1) % 60} * * * *' --retries 2 --retry-delay 1"
