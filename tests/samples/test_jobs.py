@@ -171,7 +171,10 @@ def test_a_job_each_minute_survives_a_plug_a_drain_and_a_new_schedule(site: Site
 def test_retries_a_full_disk_and_agents_of_another_user(site: Site) -> None:
     db1, db2, db3 = site.hosts
     for host in (db1, db2):
-        host.install(f"{UNITS}/polity.service.d/user.conf", "[Service]\nUser=daemon\nEnvironment=POLITY_STATE_DIR=%S/polity\n")
+        host.install(
+            f"{UNITS}/polity.service.d/user.conf",
+            "[Service]\nUser=daemon\nEnvironment=POLITY_STATE_DIR=%S/polity\n",
+        )
         restart_agent(site, host)
     wait_for(lambda: time.gmtime().tm_sec < 45, 30, "enough time before the next minute")
     at = f"--at '{(time.gmtime().tm_min + 1) % 60} * * * *' --retries 2 --retry-delay 1"

@@ -6,6 +6,7 @@ import json
 import shutil
 import signal
 import subprocess
+import sys
 import urllib.request
 from contextlib import suppress
 from dataclasses import replace
@@ -84,6 +85,13 @@ def test_the_files_have_checksums_and_the_package_sorts_above_the_snapshots(pack
     run("dpkg", "--compare-versions", run("dpkg-deb", "--field", package, "Version").strip(), "gt", "0.1.0")
 
 
+def test_all_commands_load_without_the_libraries_that_debian_may_lack(package, tmp_path):
+    run("dpkg-deb", "--extract", package, tmp_path)
+    code = "import sys; sys.modules.update(cronsim=None, requests=None); from polity_cli.cli import main"
+    modules = tmp_path / "usr/lib/python3/dist-packages"
+    run("env", "-C", modules, sys.executable, "-c", f"{code}; main.main()", "--help")
+
+
 def test_an_edited_conffile_outlasts_upgrades(package, former_package):
     steps = f"install {former_package}; echo '[http]' >>$file; install {package}; install {package}"
     assert apart(f"{steps}; cat $file; purge") == "# former\n[http]\n"
@@ -91,7 +99,7 @@ def test_an_edited_conffile_outlasts_upgrades(package, former_package):
 
 @pytest.mark.release
 def test_a_purge_deletes_jobs_but_not_their_drop_ins(package):
-    job = "cd /etc/systemd/system; touch polity-job@a.timer; mkdir polity-job@a.service.d"
+    job = "cd /etc/systemd/system; touch polity-job@a.timer; install -D /dev/null polity-job@a.service.d/own.conf"
     copy = "mkdir polity-job-manual@a.service.d"
     assert apart(f"install {package}; {job}; {copy}; purge; ls -d polity-job*") == "polity-job@a.service.d\n"
 

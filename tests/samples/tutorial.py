@@ -4,6 +4,7 @@ import os
 import re
 import select
 import subprocess
+from functools import partial
 
 from tests.samples.hosts import wait_for
 from tests.samples.machine import ROOT
@@ -91,7 +92,8 @@ def follow_tutorial(site):
     wait_for(lambda: db2.property("clock", "ActiveState") == "active", _LIMIT_S, "a take-over", seen=db2.log)
     type_in(site, steps(page, "4. Pull the plug"))
     site.plug_in(db1)
-    wait_for(lambda: not db3.run("polity status --strict").returncode, _LIMIT_S, "db1's return", seen=db1.log)
+    status = partial(db3.run, "polity status --strict")
+    wait_for(lambda: not status().returncode, _LIMIT_S, "db1's return", seen=lambda: status().stdout)
     assert db3.do("polity who -q clock") == "db2\n"
     type_in(site, [*steps(page, "5. Move the work on purpose"), *steps(page, "6. Clean up")])
     db3.do("polity status --strict")
