@@ -99,7 +99,8 @@ def test_an_edited_conffile_outlasts_upgrades(package, former_package):
 
 @pytest.mark.release
 def test_a_purge_deletes_jobs_but_not_their_drop_ins(package):
-    job = "cd /etc/systemd/system; touch polity-job@a.timer; install -D /dev/null polity-job@a.service.d/own.conf"
+    job = "cd /etc/systemd/system; mkdir polity-job@a.service.d"
+    job += "; touch polity-job@a.timer polity-job@a.service.d/own.conf"
     copy = "mkdir polity-job-manual@a.service.d"
     assert apart(f"install {package}; {job}; {copy}; purge; ls -d polity-job*") == "polity-job@a.service.d\n"
 
