@@ -88,14 +88,17 @@ def test_no_slot_runs_twice_when_clocks_jump(nodes: DevCluster, tmp_path: Path) 
     n1, n2, n3 = nodes.nodes
     codes = []
     for node, off_s in ((n2, 0.0), (n1, 3 * HOUR_S), (n2, 0.0), (n3, -3 * HOUR_S), (n1, -2 * HOUR_S)):
-        step(node, off_s)
+        for each in nodes.nodes:  # the voters would refuse the slot of a single clock
+            step(each, off_s)
         with running(node, *line) as run:
             codes.append(end(run)[0])
     # Even if an hour begins during the test, a clock that was ahead has already used its slot.
     assert codes == [OK, OK, NO, NO, NO]
     slots = lines(runs)
     assert len(set(slots)) == len(slots) == 2
-    step(n2, 4 * HOUR_S)
+    assert "slots cannot run until after" in n3.polity("status").stdout
+    for each in nodes.nodes:
+        step(each, 4 * HOUR_S)
     with running(n2, *line) as run:
         assert end(run)[0] == OK, "a slot after all used ones runs"
     assert lines(runs) == sorted(set(lines(runs)))

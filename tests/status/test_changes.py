@@ -55,6 +55,24 @@ def test_a_tenure_has_its_own_reason_and_a_vacancy_that_was_seen_is_not_listed_t
     ]
 
 
+def test_a_role_that_moves_on_during_the_read_keeps_its_log(cluster):
+    web = History(cluster, "web").fill("n1", -9)
+    listed = {"web": cluster.ledger("n2").register("web").confirmed}
+    web.empty(-1, "the command ended with 1")
+    (found := RecentChanges()).update(cluster.session("n1"), listed, services={"web"})
+    assert [entry.term for entry in found.log("web")] == [1]
+
+
+def test_the_runs_of_a_job_reach_back_to_its_last_success(cluster):
+    job = History(cluster, "job")
+    for at in range(30):
+        job.fill("n2", 10 * at - 500, slot=f"W{at}").empty(
+            10 * at - 495, f"the command ended with {int(at > 4)}"
+        )
+    update(cluster, found := RecentChanges())
+    assert [run.exit_code for run in found.runs("job")] == [1] * 25 + [0]
+
+
 def test_slots_are_listed_apart_from_changes(cluster):
     job = History(cluster, "job").fill("n1", -900, "by hand").empty(-800, "enough")
     for at in range(1, 12):
