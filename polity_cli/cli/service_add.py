@@ -22,7 +22,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.systemd import State
 from polity_cli.units import inspection, install, neighbours
 from polity_cli.units.definition import Definition, Fence, fed_for_s, fenced_bounds, is_mount
-from polity_cli.units.members import Members, is_down
+from polity_cli.units.members import UNCHECKED, Members, is_down
 from polity_cli.units.supervisor import BLOCKED, RUNS, STANDS_BY, UNFIT
 from polity_cli.units.tie import Tie
 from polity_cli.units.watchdog_owner import TIMEOUTS_S
@@ -214,7 +214,8 @@ def _wait_for_outcome(invocation: Invocation, members: Members, node: str) -> tu
             raise Unfit(
                 f"{tied}, but {node} {status}", hint="the node stands by as soon as that is corrected"
             )
-        if status.startswith(BLOCKED) or not deadline.left_s() or invocation.interruption.wait(_LOOK_S):
+        is_blocked = status.startswith(BLOCKED) and UNCHECKED not in status  # a first look may only be slow
+        if is_blocked or not deadline.left_s() or invocation.interruption.wait(_LOOK_S):
             why = "is still starting" if holds or not status else f"does not run yet; polity says: {status}"
             return "waiting", f"{tied}, and {why}. {journal} shows the progress"
         has_held |= holds

@@ -1,5 +1,6 @@
 """Finds the container that a unit starts. A container may live outside of the unit's control group."""
 
+import os
 import re
 import shlex
 from contextlib import suppress
@@ -18,6 +19,8 @@ _ENGINE = re.compile(r"\b(docker|podman)\b")
 _OTHER_ENGINE = re.compile(r"\b((DOCKER|CONTAINER)_(HOST|CONTEXT)|runuser|su|sudo|setpriv|ssh)\b")
 _REVIVING = "always|unless-stopped|on-failure"
 _DOWN = ("created", "configured", "initialized", "exited", "stopped", "dead")
+_ENDING = ("stopping", "removing")
+"""Podman stays in these states for good if systemd ends the process that cleans up after a container."""
 
 
 def uses_engine(state: State) -> bool:
@@ -47,7 +50,13 @@ class Container(NamedTuple):
     def presence(self) -> str:
         """Returns "" if the container does not run. Raises Unfit if the engine does not tell."""
         status = self._inspect("State.Status")
+        if status in _ENDING and self._has_no_process():
+            return ""
         return "" if status is None or status in _DOWN else f"the container {self.name} is {status}"
+
+    def _has_no_process(self) -> bool:
+        pid = self._inspect("State.Pid")
+        return pid is None or (pid.isdecimal() and not os.path.exists(f"/proc/{pid}"))
 
     def end(self, *, kills: bool) -> None:
         """Raises Unfit."""

@@ -356,9 +356,8 @@ def test_a_node_whose_start_has_failed_is_unfit_with_the_true_cause(site, add):
 
 
 def test_a_reload_fails_if_the_file_has_an_error(site):
-    toml = "/etc/polity/polity.toml"
-    done = site["db3"].run(
-        f"echo '[typo' >>{toml}; systemctl reload polity; code=$?; sed -i '$d' {toml}; exit $code"
-    )
-    assert done.returncode == 1
-    site["db3"].do("systemctl reload polity")
+    db3 = site["db3"]
+    db3.do("mkdir -p /etc/polity; echo '[typo' >/etc/polity/polity.toml")
+    code = db3.run("systemctl reload polity").returncode
+    db3.do("rm /etc/polity/polity.toml; systemctl reload polity")
+    assert code == 1

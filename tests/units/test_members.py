@@ -102,3 +102,18 @@ def test_a_stop_command_may_fail_only_after_a_crash(kind, stop, has_crashed, mus
     }
     debt = debt_of(state)
     assert (debt and debt.must_succeed) == must_succeed
+
+
+@pytest.mark.parametrize(
+    ("status", "pid", "is_here"),
+    [
+        ("removing", "0", False),
+        ("stopping", "4194305", False),
+        ("stopping", "1", True),
+        ("removing", "", True),
+        ("restarting", "0", True),
+    ],
+)
+def test_a_container_that_is_stuck_in_its_end_counts_by_its_process(monkeypatch, status, pid, is_here):
+    monkeypatch.setattr("polity_cli.system.systemd.run", lambda *words: pid if "Pid" in words[3] else status)
+    assert bool(Container("podman", "web").presence()) == is_here
