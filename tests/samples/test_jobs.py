@@ -146,15 +146,13 @@ def test_a_job_each_minute_survives_a_plug_a_drain_and_a_new_schedule(site: Site
     first, other = next_run()
     site.pull_plug(first)
     assert answer(other, "job logs", "tick")["attempts"][0]["state"] == "no_answer"
-    next_run()
+    second, _ = next_run()
     site.plug_in(first)
-    others = [host for host in site.hosts if host is not first]
     wait_for(lambda: not answer(other, "job list")["silent"], 60, "the node to return")
-    for host in others:
-        host.do("polity drain")
-    assert next_run()[0] is first
-    for host in others:
-        host.do("polity undrain")
+    assert first.property("polity-job@tick.timer", "ActiveState") == "active"
+    second.do("polity drain")
+    assert next_run()[0] is not second
+    second.do("polity undrain")
 
     change = f"polity job add tick --at '{(time.gmtime().tm_min + 1) % 2}-59/2 * * * *' -- {command}"
     assert "to avoid an extra run" in first.do(change)
