@@ -17,7 +17,7 @@ LAYERS = [
     ["setup"],
     ["api"],
     ["doctor", "http", "library"],
-    ["jobs"],
+    ["jobs", "notify"],
     ["status", "units", "maintenance", "reports"],
     ["failover", "fencing", "run", "watch"],
     ["membership"],

@@ -30,6 +30,7 @@ COMMANDS = (
     "elect",
     "resign",
     "watch",
+    "notify",
     "guard",
     "forget",
     "clear",

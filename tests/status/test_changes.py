@@ -73,6 +73,15 @@ def test_the_runs_of_a_job_reach_back_to_its_last_success(cluster):
     assert [run.exit_code for run in found.runs("job")] == [1] * 25 + [0]
 
 
+def test_a_transfer_to_a_run_is_one_change(cluster):
+    History(cluster, "web").fill("n1", -900)
+    cluster.session("n1").transfer("web", "n2", reason="new kernel")
+    cluster.session("n2").transfer("web", "n2", anew=True, leased=True, reason=changes.RUN_STARTS)
+    update(cluster, found := RecentChanges())
+    assert found.latest("web").term == 5
+    assert rows(found.newest()) == [("web", "n1", "n2", "new kernel"), ("web", None, "n1", "")]
+
+
 def test_slots_are_listed_apart_from_changes(cluster):
     job = History(cluster, "job").fill("n1", -900, "by hand").empty(-800, "enough")
     for at in range(1, 12):
