@@ -134,8 +134,9 @@ LogRateLimitBurst=1000000
     def _marker_text(self) -> str:
         return f"""{_HEAD}[Unit]
 Description=polity: shows the agent that the timer of {self.name} is active
-BindsTo={self.timer}
-After={self.timer}
+# Not After= the timer, which may wait for a time server, and would so hold up the agent.
+PartOf={self.timer}
+StopWhenUnneeded=yes
 Before=polity.service
 StartLimitIntervalSec=0
 

@@ -87,6 +87,7 @@ if [ -n "$is_blank" ]; then
     head -c 16 /dev/urandom | od -An -tx1 | tr -d ' ' >/etc/machine-id
     mkdir -p "$units" /var/lib/systemd/timers /etc/systemd/system/service.d
     for target in $targets; do echo '[Unit]' >"$units/$target.target"; done
+    echo Wants=timers.target >>"$units/multi-user.target"
     for unit in serf cron; do
         [ ! -e "/lib/systemd/system/$unit.service" ] || cp "/lib/systemd/system/$unit.service" "$units/"
     done
