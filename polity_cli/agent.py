@@ -318,7 +318,7 @@ class Agent:
             on_announcement=lambda message: self._wake_readers(UserEvent(namespace, 0, message, False)),
             lender=Lender(state_dir, namespace, node),
             answer_beat=self._beats.answer,
-            topics=self._board.topics | output_topics(self._settings) | self._notify_topics,
+            topics=self._board.topics | self._notify_topics | output_topics(self._settings),
             listen_to_run=self._board.connection,
         )
         start_thread(
