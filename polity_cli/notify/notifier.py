@@ -74,6 +74,7 @@ class Notifier:
             self._forget_failures()  # the receiver was down, which says nothing against this node
         if not self.card.leads:
             self._is_current = any(it.leads and not it.is_blind for it in cards.values())
+            self._tracker.has_had_quorum |= self._is_current
         if asked_all:
             everyone = {**cards, self._node: self.card}
             leader = min(everyone, key=lambda it: (everyone[it].is_blind, not everyone[it].leads, it))
@@ -96,7 +97,8 @@ class Notifier:
 
     def claim(self, now_s: float) -> bool:
         """Whether this node wants to send. If so, ask all voters, call `hear`, and then `batch`."""
-        self._gathered_s = min(self._gathered_s, now_s + _GATHER_S) if self.journal.untold else inf
+        gather_s = 0 if self.card.is_blind else _GATHER_S  # a blind node finds nothing more
+        self._gathered_s = min(self._gathered_s, now_s + gather_s) if self.journal.untold else inf
         is_on_duty = self.card.leads or any(it.leads and it.is_failing for it in self._others.values())
         if self.card.is_sending or not is_on_duty or now_s < max(self._gathered_s, self._retry_s):
             return False

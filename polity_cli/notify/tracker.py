@@ -78,7 +78,7 @@ class Tracker:
         self._suspects: dict[str, _Suspect] = {}
         self._previous: Collection[str] = ()
         self._gone_since: dict[str, Moment] = {}
-        self._has_seen_work = False
+        self.has_had_quorum = False
 
     def interrupt(self) -> None:
         """Call this while the node does not look. What it has not seen counts neither way."""
@@ -93,7 +93,7 @@ class Tracker:
         if sight.work is None:
             self._gone_since = {}
             return begun
-        self._has_seen_work = True
+        self.has_had_quorum = True
         absent = [it for it in journal.open if it.subject not in present]
         gone = [it for it in absent if not _may_be_hidden(it, sight.work, sight.reports, blind)]
         return [*begun, *self._ended(journal, sight.work, gone, now), *_moves(journal, sight, now)]
@@ -138,7 +138,7 @@ class Tracker:
     def _patience_s(self, problem: Problem, sight: Sight) -> float:
         """How long a problem must last to be an incident."""
         if sight.work is None:
-            return _CONFIRM_S if problem.kind == NO_QUORUM and self._has_seen_work else _RESTART_S
+            return _CONFIRM_S if problem.kind == NO_QUORUM and self.has_had_quorum else _RESTART_S
         if problem.level is Level.WARNING:
             return self._warn_after_s
         job, retries = _row(sight.work, problem.role), sight.retries.get(problem.role or "")

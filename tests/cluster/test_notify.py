@@ -3,6 +3,7 @@
 import pytest
 
 from polity_cli.devcluster import wait_for
+from polity_cli.transport.questions import decode
 from tests.cluster.notifying import SERVICE, Inbox, configured, leader_of
 from tests.support.commands import answer_of
 from tests.support.forked_commands import run_on
@@ -29,6 +30,11 @@ def nodes(cluster, env):
     return made
 
 
+def knows_of_a_delivery(node):
+    saved = (decode(path.read_bytes()) for path in node.state_dir.glob("*.notify"))
+    return any(it.get("told") for journal in saved for it in journal["incidents"])
+
+
 def problems(node):
     return answer_of(run_on(node, "status", "--json"))["work"]["problems"]
 
@@ -40,7 +46,6 @@ def test_no_message_is_lost_although_the_receiver_is_down_and_the_sender_dies(no
     inbox.is_down = True
     run_on(n1, "run", "backup", "--slot-id", "1", "--", "false")
     run_on(n1, *SERVICE, "false")
-    wait_for(lambda: any("not delivered" in it.log_tail() for it in nodes.nodes), 60, "a failed delivery")
     shown = wait_for(lambda: [it for it in problems(n1) if it["kind"] == "cannot_notify"], 60, "a warning")
     assert "answers 503" in shown[0]["text"]
     leader_of(nodes).kill()
@@ -85,9 +90,10 @@ def test_a_retry_and_a_transfer_are_silent_and_a_take_over_and_a_lost_quorum_are
                 n1.kill()
                 inbox.wait_for("MOVED take_over")
                 run_on(n3, "pause", "web")
+    wait_for(lambda: knows_of_a_delivery(n3), 60, "n3 to hear of the delivery, which it would else repeat")
     n2.kill()
     inbox.wait_for("FAIL no_quorum")
-    wait_for(lambda: "about no_quorum" in n3.log_tail(), 60, "the agent to note the delivery")
+    wait_for(lambda: "about no_quorum" in n3.voter_log.read_text(), 60, "the agent to note the delivery")
     n3.terminate()  # only its file knows of the incident now
     nodes.heal()
     inbox.wait_for("OK no_quorum")

@@ -103,7 +103,7 @@ def test_a_lost_quorum_is_told_once_and_is_no_all_clear():
     world = World(size=5)
     world.show(60, error())
     world.kill("n1", "n2", "n3")
-    assert world.run(200) == ["FAIL", "FAIL"]
+    assert world.run(16) == world.run(200) == ["FAIL", "FAIL"]
     world.start("n1", "n2", "n3")
     assert world.run(60) == ["FAIL", "FAIL", "OK"]
     assert "a quorum answers" in world.messages[2].subject
@@ -224,14 +224,15 @@ BUGS = [
     (tracker._moves, " or abs(now.at - move.at) > _RECENT_S", "", "take_over"),
     (Tracker._time, "subject.startswith(Level.ERROR)", "True", "rolling_reboot"),
     (Tracker._time, "subject.startswith(Level.ERROR)", "False", "flicker"),
-    (Tracker._patience_s, " and self._has_seen_work", "", "rolling_reboot"),
+    (Tracker._patience_s, " and self.has_had_quorum", "", "rolling_reboot"),
     (Tracker._patience_s, "return inf", "pass", "retry_mends"),
     (Tracker._ended, "if returns", "if False", "flapping"),
     (Tracker.changes, "self._gone_since = {}\n        return begun", "sight = Sight(Work())", "lost_quorum"),
     (Notifier.hear, "merged(incidents)", "merged(())", "may_die"),
     (Notifier.hear, "everyone[it].is_blind, ", "", "is_replaced"),
     (Notifier.hear, "if has_recovered and", "if", "delivers_for"),
-    (Notifier.claim, " + _GATHER_S", "", "arrive_together"),
+    (Notifier.hear, "|= self._is_current", "|= False", "lost_quorum"),
+    (Notifier.claim, " + gather_s", "", "arrive_together"),
     (Notifier.claim, "it.leads and it.is_failing", "False", "delivers_for"),
     (Notifier.batch, "it.is_sending for", "False for", "was_down"),
 ]
