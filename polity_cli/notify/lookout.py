@@ -10,7 +10,7 @@ from polity_cli.notify.notifier import ROUND_S
 from polity_cli.notify.takeovers import take_overs
 from polity_cli.notify.tracker import NO_QUORUM, NO_STATUS, Retries, Sight
 from polity_cli.status.status import Status, View
-from polity_cli.status.work import Level, Problem, RoleFacts
+from polity_cli.status.work import Level, Problem
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
@@ -70,7 +70,7 @@ class Lookout:
             work,
             take_overs=list(take_overs(view.facts, view.changes)),
             reports={it["node"]: it["has_report"] for it in view.data["nodes"]},
-            retries={it.role: max(found) for it in view.facts if (found := _retries(it))},
+            retries=_retries(view),
         )
 
     def _blind(self, why: str) -> Sight:
@@ -79,8 +79,10 @@ class Lookout:
         return Sight(obstacle=Problem(Level.ERROR, NO_STATUS, None, text, hint, self._node))
 
 
-def _retries(facts: RoleFacts) -> list[Retries]:
-    return [Retries(it.work.retries, it.work.retry_delay_s) for it in facts.reported if it.work.retries]
+def _retries(view: View) -> dict[str, Retries]:
+    """If nodes differ, the most retries count, because any node may make the next attempt."""
+    jobs = (it for report in view.reports.values() for it in report.work if it.retries)
+    return dict(sorted((it.role, Retries(it.retries, it.retry_delay_s)) for it in jobs))
 
 
 def _has_hooks(view: View) -> bool:

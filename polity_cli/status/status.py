@@ -58,6 +58,7 @@ class View(NamedTuple):
     error: PolityError | None = None
     facts: Sequence[RoleFacts] = ()
     changes: Sequence[HolderChange] = ()
+    reports: Mapping[str, NodeReport] = {}
 
 
 class Status:
@@ -137,7 +138,13 @@ class Status:
             "slots": [{"role": role, **run.data()} for role, run in changes.slots()],
         }
         return View(
-            data, json.dumps(data, separators=(",", ":")).encode(), work, error, self._facts, changes.newest()
+            data,
+            json.dumps(data, separators=(",", ":")).encode(),
+            work,
+            error,
+            self._facts,
+            changes.newest(),
+            self._survey.reports,
         )
 
     def _read_roles(self, session: Session, found: VoterList | None) -> None:

@@ -40,19 +40,23 @@ def problems(node):
 
 
 def test_no_message_is_lost_although_the_receiver_is_down_and_the_sender_dies(nodes, inbox):
-    n1 = nodes["n1"]
     wait_for(lambda: inbox.beats, 60, "a heartbeat")
-    assert "sent by one of: n1, n2, n3" in run_on(n1, "doctor").stdout
+    survivor = next(it for it in nodes.nodes if it is not leader_of(nodes))
+    assert "sent by one of: n1, n2, n3" in run_on(survivor, "doctor").stdout
     inbox.is_down = True
-    run_on(n1, "run", "backup", "--slot-id", "1", "--", "false")
-    run_on(n1, *SERVICE, "false")
-    shown = wait_for(lambda: [it for it in problems(n1) if it["kind"] == "cannot_notify"], 60, "a warning")
+    retried = ("run", "retried", "--slot-id", "1", "--retries", "1", "--retry-delay", "600", "--", "false")
+    with survivor.popen(*retried):  # its retry is not overdue before the end of this test
+        wait_for(lambda: problems(survivor), 60, "the first attempt to fail")
+    run_on(survivor, "run", "backup", "--slot-id", "1", "--", "false")
+    run_on(survivor, *SERVICE, "false")
+    shown = wait_for(
+        lambda: [it for it in problems(survivor) if it["kind"] == "cannot_notify"], 60, "a warning"
+    )
     assert "answers 503" in shown[0]["text"]
     leader_of(nodes).kill()
     inbox.is_down = False
     inbox.wait_for("FAIL failed", "FAIL down")
 
-    survivor = nodes.running[0]
     with survivor.popen(*SERVICE, "sleep", "600"):
         run_on(survivor, "run", "backup", "--slot-id", "2", "--", "true")
         inbox.wait_for("OK failed", "OK down")
