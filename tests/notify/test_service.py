@@ -57,6 +57,7 @@ def running(folder, *, votes=True, **table):
 @pytest.mark.parametrize("cause", ["serf is away", "the read hangs", "log has the error"])
 def test_a_node_without_status_and_disk_says_so_and_sends_no_heartbeat(tmp_path, monkeypatch, hang, cause):
     monkeypatch.setattr(service.files, "replace", hang)
+    monkeypatch.setattr(lookout, "_HUNG_S", 30 if "hangs" in cause else float("inf"))
     if "serf" not in cause:
         monkeypatch.setattr(Status, "read", hang if "hangs" in cause else Mock(side_effect=KeyError))
     with receiver() as server, running(tmp_path, url=server.url, heartbeat_url=server.url):
