@@ -2,11 +2,10 @@
 
 import json
 
-from polity_cli.config.notify import NotifySettings
-
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.environment import DEFAULT_NAMESPACE
 from polity_cli.config.failover import FailoverPolicy
+from polity_cli.config.notify import NotifySettings
 from polity_cli.config.settings import DEFAULT_RPC_ADDR, ReconcileSettings
 from polity_cli.config.watch import WatchSettings
 from tests.docs.cli_reference import fill, table
@@ -71,8 +70,8 @@ TABLES = {
             "url": "The URL to which messages are posted.",
             "url_file": "A file with that URL, which hides it from users who can read `polity.toml`.",
             "exec": "A shell command that gets each message on stdin.",
-            "format": "The form of the post: `slack`, also for Mattermost, or `text`, as for ntfy.",
-            "heartbeat_url": "A URL that is called each minute, so that its service notices a dead cluster.",
+            "format": "`slack` posts JSON with the key `text`, and `text` posts the bare message.",
+            "heartbeat_url": "Gets an empty POST each minute, so that its service notices a dead cluster.",
             "heartbeat_url_file": "A file with that URL.",
             "name": "The word with which each message starts, to tell your clusters apart.",
             "runbook": "The path or URL of [Troubleshooting](troubleshooting.md), to which messages point.",

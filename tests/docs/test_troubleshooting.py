@@ -73,3 +73,7 @@ def test_an_alert_names_the_runbook_of_its_problem(tmp_path):
     }
     (file := tmp_path / "test.json").write_text(json.dumps({"rule_files": [str(RULES)], "tests": [test]}))
     subprocess.run(["promtool", "test", "rules", file], check=True)
+
+
+def test_the_page_on_status_links_each_kind():
+    assert set(kinds()) <= set(re.findall(r"troubleshooting.md#(\w+)", (ROOT / "docs/status.md").read_text()))
