@@ -36,6 +36,8 @@ def unsafe_uses(text):
 
 def unsafe_hints(source):
     """The commands in f-strings that have a raw value, or options after a name, which may bring a `--`."""
+    if re.search(r"\bword = .*shell_word\(", source):  # quoted at its assignment
+        source = source.replace("{word}", "{shell_word(word)}")
     strings = [node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.JoinedStr)]
     commands = COMMAND.findall("`".join("`" + "".join(map(_shape, node.values)) + "`" for node in strings))
     return [command for command in commands if re.search(r"<raw>|<name> (<name>|--\w)", command)]
@@ -56,6 +58,8 @@ def test_the_checks_find_what_is_unsafe():
         'ssh "$(polity who -q a)"',
     ):
         assert unsafe_uses(line)
+    assert unsafe_hints('word = shell_word(role)\nf"use `polity log {role}`"')
+    assert not unsafe_hints('word = shell_word(role)\nf"use `polity log {word}`"')
     assert unsafe_hints('f"use `polity voters add {node}`"')
     assert unsafe_hints('f"use `polity run {shell_word(role)} --wait`"')
 

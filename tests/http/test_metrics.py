@@ -198,12 +198,17 @@ def test_a_node_that_is_cut_off_raises_the_right_alarms(tmp_path):
             ({"voter": "n3"}, "The voter of n3 does not answer; run `polity doctor` there"),
         ],
     }
+    runbooks = {
+        "PolityNoQuorum": "docs/troubleshooting.md#no_quorum",
+        "PolityVoterSilent": "docs/troubleshooting.md#a-node-does-not-answer",
+    }
     alerts = [
         {
             "eval_time": "8m",
             "alertname": name,
             "exp_alerts": [
-                {"exp_labels": labels, "exp_annotations": {"summary": text}} for labels, text in found
+                {"exp_labels": labels, "exp_annotations": {"summary": text, "runbook": runbooks[name]}}
+                for labels, text in found
             ],
         }
         for name, found in expected.items()
