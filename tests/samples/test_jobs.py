@@ -161,7 +161,7 @@ def test_a_job_each_minute_survives_a_plug_a_drain_and_a_new_schedule(site: Site
     on_all(site, change)
     next_run()
     assert [(time_of(b) - time_of(a)).seconds for (a, _), (b, _) in pairwise(ticks())] == [60, 60, 60, 120]
-    assert on_all(site, "systemctl --failed --no-legend 'polity-job*'") == [""] * 3
+    assert on_all(site, "systemctl list-units --failed --no-legend 'polity-job*'") == [""] * 3
     on_all(site, "polity job remove tick")
 
 

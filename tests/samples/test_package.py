@@ -86,8 +86,9 @@ def test_an_edited_conffile_outlasts_upgrades(package, former_package):
 
 @pytest.mark.release
 def test_a_purge_deletes_jobs_but_not_their_drop_ins(package):
-    job = "cd /etc/systemd/system; touch polity-job@a.timer; mkdir polity-job@a.service.d"
-    copy = "mkdir polity-job-manual@a.service.d"
+    job = "cd /etc/systemd/system; touch polity-job@a.timer"
+    job += "; mkdir polity-job@a.service.d; touch polity-job@a.service.d/own.conf"
+    copy = "mkdir polity-job-manual@a.service.d; touch polity-job-manual@a.service.d/zz-polity.conf"
     assert apart(f"install {package}; {job}; {copy}; purge; ls -d polity-job*") == "polity-job@a.service.d\n"
 
 
