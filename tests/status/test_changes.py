@@ -55,6 +55,15 @@ def test_a_tenure_has_its_own_reason_and_a_vacancy_that_was_seen_is_not_listed_t
     ]
 
 
+def test_a_transfer_to_a_run_is_one_change(cluster):
+    History(cluster, "web").fill("n1", -900)
+    cluster.session("n1").transfer("web", "n2", reason="new kernel")
+    cluster.session("n2").transfer("web", "n2", anew=True, leased=True, reason=changes.RUN_STARTS)
+    update(cluster, found := RecentChanges())
+    assert found.latest("web").term == 5
+    assert rows(found.newest()) == [("web", "n1", "n2", "new kernel"), ("web", None, "n1", "")]
+
+
 def test_a_role_that_moves_on_during_the_read_keeps_its_log(cluster):
     web = History(cluster, "web").fill("n1", -9)
     listed = {"web": cluster.ledger("n2").register("web").confirmed}
@@ -71,15 +80,6 @@ def test_the_runs_of_a_job_reach_back_to_its_last_success(cluster):
         )
     update(cluster, found := RecentChanges())
     assert [run.exit_code for run in found.runs("job")] == [1] * 25 + [0]
-
-
-def test_a_transfer_to_a_run_is_one_change(cluster):
-    History(cluster, "web").fill("n1", -900)
-    cluster.session("n1").transfer("web", "n2", reason="new kernel")
-    cluster.session("n2").transfer("web", "n2", anew=True, leased=True, reason=changes.RUN_STARTS)
-    update(cluster, found := RecentChanges())
-    assert found.latest("web").term == 5
-    assert rows(found.newest()) == [("web", "n1", "n2", "new kernel"), ("web", None, "n1", "")]
 
 
 def test_slots_are_listed_apart_from_changes(cluster):
