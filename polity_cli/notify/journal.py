@@ -78,7 +78,9 @@ class Journal:
         return self.merged(it._replace(serial=serial) for it in incidents)
 
     def data(self) -> list[dict[str, object]]:
-        return [{key: value for key, value in it._asdict().items() if value} for it in self]
+        """Nobody needs the words of what is told and over, and the journal shares a link with the beats."""
+        short = (it._replace(text="", hint="", outcome="") if it.told == ALL else it for it in self)
+        return [{key: value for key, value in it._asdict().items() if value} for it in short]
 
 
 def _newest(incidents: list[Incident]) -> list[Incident]:

@@ -141,4 +141,5 @@ class Notifier:
     def vouches(self) -> bool:
         """Whether this node may send the heartbeat, which says that a problem would be reported."""
         is_stuck = self.card.is_failing and bool(self.journal.untold)
-        return self.card.leads and not self.card.is_blind and not is_stuck
+        lacks_url = bool(self.error) and not self._failures
+        return self.card.leads and not (self.card.is_blind or is_stuck or lacks_url)

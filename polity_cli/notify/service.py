@@ -24,6 +24,7 @@ from polity_cli.notify.message import compose
 from polity_cli.notify.notifier import ROUND_S, Card, Notifier
 from polity_cli.notify.tracker import Moment
 from polity_cli.system import files
+from polity_cli.system.clock import backoff_s
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread, start_thread
@@ -164,7 +165,9 @@ class NotifyService:
         if not isinstance(error, DeliveryFailed):  # its text may have the URL
             error = DeliveryFailed(f"an unexpected {type(error).__name__}")
         self._failures += 1
-        self._notifier.failed(str(error), error.pause_s, monotonic())
+        # A command may tell one receiver before it fails, and each try then repeats that message.
+        pause_s = backoff_s(self._failures, 1.0, inf) if self._settings.exec else error.pause_s
+        self._notifier.failed(str(error), pause_s, monotonic())
         logger.warning(
             "notify: a message is not delivered yet, and will be tried again: %s. See `polity notify test`",
             error,

@@ -9,7 +9,8 @@ from typing import NamedTuple
 from polity_cli.consensus.shell import shell_word
 from polity_cli.notify.journal import ALL, NOTHING, TAKE_OVER, Incident, Journal
 from polity_cli.notify.takeovers import TakeOver
-from polity_cli.run.slots.runs import Fate
+from polity_cli.run.slots.cron import time_of
+from polity_cli.run.slots.runs import MAY_TAKE_S, Fate
 from polity_cli.status.work import Level, Problem, ScheduledJob, Service, Work
 from polity_cli.system.clock import backoff_s
 
@@ -96,7 +97,11 @@ class Tracker:
         self.has_had_quorum = True
         absent = [it for it in journal.open if it.subject not in present]
         gone = [it for it in absent if not _may_be_hidden(it, sight.work, sight.reports, blind)]
-        return [*begun, *self._ended(journal, sight.work, gone, now), *_moves(journal, sight, now)]
+        return [
+            *begun,
+            *self._ended(journal, sight.work, gone, now),
+            *_moves(journal, sight, now, self._gone_since),
+        ]
 
     def _time(self, present: Mapping[str, Problem], now: Moment, *, is_known: bool) -> None:
         # Each node of a rolling reboot causes the same warnings anew, so warnings must not add up.
@@ -145,7 +150,8 @@ class Tracker:
         if _is_failed_job(problem.kind) and isinstance(job, ScheduledJob) and (last := job.last) and retries:
             if last.fate is Fate.RUNNING and last.attempt > 1:
                 return inf  # an attempt that hangs becomes the problem `overrun`
-            if last.attempt <= retries.most:  # but the retry may never come
+            fits = not job.next or (last.ended_at or 0) + retries.delay_s < time_of(job.next).timestamp()
+            if last.attempt <= retries.most and fits:  # but the retry may never come
                 took_s = max(0, (last.ended_at or 0) - (last.begun_at or 0))
                 return last.attempt * (retries.delay_s + _RETRY_S) + (last.attempt - 1) * took_s
         return _CONFIRM_S
@@ -194,6 +200,12 @@ def _may_be_hidden(
     if incident.needs_report and reports.get(incident.node) is False:
         return True
     row = _row(work, incident.role)
+    if incident.kind == "missed" and row is None:  # a job that never ran is known only by reports
+        return not all(reports.values())
+    if incident.kind == "missed" and isinstance(row, ScheduledJob) and row.state != "paused":
+        begun_at = row.last.begun_at if row.last else 0
+        if begun_at is not None and begun_at < incident.began_at - MAY_TAKE_S:
+            return True  # a new schedule hides the missed slot, but the job has not run yet
     is_in_doubt = _is_failed_job(incident.kind) and row is not None and row.state == "unknown"
     return is_in_doubt or _is_unsettled(work, incident.role)
 
@@ -215,7 +227,9 @@ def _outcome(incident: Incident, work: Work) -> str:
     return f"{role} is {row.state}"
 
 
-def _moves(journal: Journal, sight: Sight, now: Moment) -> Iterator[Incident]:
+def _moves(
+    journal: Journal, sight: Sight, now: Moment, gone_since: Mapping[str, Moment]
+) -> Iterator[Incident]:
     known = {it.id for it in journal}
     recent = Counter(it.subject for it in journal if abs(now.at - it.ended_at) < _FLAPPING_S)
     for move in sight.take_overs:
@@ -225,7 +239,8 @@ def _moves(journal: Journal, sight: Sight, now: Moment) -> Iterator[Incident]:
         if sight.work is None or _is_unsettled(sight.work, move.role):
             continue
         # The all-clear of an outage says where the service runs now.
-        is_outage = any(it.role == move.role and it.level == Level.ERROR for it in journal.open)
+        errors = [it for it in journal.open if it.role == move.role and it.level == Level.ERROR]
+        is_outage = any(it.id not in gone_since or move.at <= gone_since[it.id].at for it in errors)
         recent[subject] += 1
         hint = f"`polity log {shell_word(move.seat)}` has the history"
         if recent[subject] == _MOST_TAKE_OVERS:

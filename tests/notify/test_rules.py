@@ -46,6 +46,32 @@ def test_an_outage_that_becomes_a_block_is_news_and_no_all_clear():
     assert world.show(60) == ["FAIL", "FAIL", "OK OK"]
 
 
+def timed(state, at, upcoming=None):
+    run = SlotRun("1", Fate.ENDED, "n2", begun_at=at, ended_at=at)
+    return [ScheduledJob("backup", state, None, None, run, upcoming)]
+
+
+def test_only_a_later_run_ends_a_missed_slot():
+    world = World()
+    world.show(60, error("missed", "backup"), jobs=timed("missed", EPOCH - 86_400))
+    world.show(60, reports={"n2": False})
+    assert world.show(60, jobs=timed("done", EPOCH - 86_400)) == ["FAIL"]
+    assert world.show(60, jobs=timed("done", EPOCH + 200)) == ["FAIL", "OK"]
+
+
+def test_no_attempt_is_awaited_that_the_next_slot_overtakes():
+    jobs = timed("failed", 5, "1970-01-01T00:01Z")
+    assert World().show(14, FAILED, jobs=jobs, retries=RETRIES) == ["FAIL"]
+
+
+def test_a_move_is_news_while_an_earlier_outage_only_calms_down():
+    world = World()
+    for _ in range(2):
+        world.show(30, error())
+        world.show(30, services=web("running"))
+    assert world.show(30, services=web("running"), take_overs=moved(world, 9))[-1] == "MOVED"
+
+
 def test_a_hand_over_is_silent_but_a_flicker_is_not():
     world = World()
     for _ in range(10):
