@@ -54,22 +54,30 @@
       delay: 5
       changed_when: false
 
-    # Every local user can read this file. If that is too many, use `url_file`.
+    # Not in polity.toml, which every local user can read.
+    - name: The URL of the notifications
+      ansible.builtin.copy:
+        dest: /etc/polity-notify-url
+        content: "{{ polity_notify_url }}"
+        mode: "600"
+      when: polity_notify_url is defined
+      no_log: true
+
     - name: The notifications
       ansible.builtin.blockinfile:
         path: /etc/polity/polity.toml
         create: true
         block: |
           [notify]
-          url = {{ polity_notify_url | to_json }}
+          url_file = "/etc/polity-notify-url"
       when: polity_notify_url is defined
       register: notifications
-      no_log: true
 
     # Not a handler, which a failure of a later task would skip for good.
     - name: The agent reads its configuration
-      ansible.builtin.command: systemctl reload polity
+      ansible.builtin.shell: systemctl reload polity && sleep 3
       when: notifications is changed
+      throttle: 1 # services need the other voters meanwhile
 
     - name: The migration, on one node
       ansible.builtin.command:

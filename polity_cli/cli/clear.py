@@ -45,7 +45,7 @@ def clear(role: str, node: str | None, options: Options) -> int:
             nodes = [node]
         with suppress(NoQuorum):
             role = session.name_of(role, deadline=invocation.deadline)
-        if not (answers := clear_role(session, role, nodes)):
+        if not (answers := clear_role(session, role, nodes, keeps_tie=True)):
             raise Unfit(
                 f"no agent has answered on {', '.join(nodes)}",
                 hint="only `polity agent` remembers failed starts. If it should run there, see `polity "

@@ -76,8 +76,10 @@ def clear_words(role: str, node: str) -> str:
     return f"polity clear --node {shlex.quote(node)} {shell_word(role)}"
 
 
-def clear_role(session: Session, role: str, nodes: Collection[str] | None = None) -> dict[str, WorkReport]:
+def clear_role(
+    session: Session, role: str, nodes: Collection[str] | None = None, *, keeps_tie: bool = False
+) -> dict[str, WorkReport]:
     """Have these nodes, by default all, forget what they have seen of a role, and return that."""
     asked = alive_nodes(session) if nodes is None else nodes
-    answers = session.ask_agents(asked, CLEAR, {"role": role}, Deadline(ANSWER_S))
+    answers = session.ask_agents(asked, CLEAR, {"role": role, "keeps_tie": keeps_tie}, Deadline(ANSWER_S))
     return {node: WorkReport.of(answer) for node, answer in answers}

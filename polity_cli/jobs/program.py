@@ -27,8 +27,10 @@ def as_user(user: str, argv: Sequence[str]) -> tuple[str, ...]:
     if not uid:
         return tuple(argv)
     folder = home if os.path.isdir(home) and os.access(home, os.X_OK) else "/"
-    env = "env", f"--chdir={folder}", f"HOME={home}", f"USER={name}", f"LOGNAME={name}", "SHELL=/bin/sh"
-    return *env, "setpriv", f"--reuid={uid}", f"--regid={gid}", "--init-groups", "--", *argv
+    # Root runs these two, and a drop-in may have put a folder of the user into PATH.
+    env_path, setpriv = (shutil.which(it, path=PATH) or f"/usr/bin/{it}" for it in ("env", "setpriv"))
+    env = env_path, f"--chdir={folder}", f"HOME={home}", f"USER={name}", f"LOGNAME={name}", "SHELL=/bin/sh"
+    return *env, setpriv, f"--reuid={uid}", f"--regid={gid}", "--init-groups", "--", *argv
 
 
 def check_permission(user: str, program: str) -> None:

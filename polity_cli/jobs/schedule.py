@@ -8,7 +8,8 @@ from polity_cli.errors import BadInput
 from polity_cli.run.slots.cron import next_slot, slot_of, time_of, times_of, zone_named
 
 _COMPARED = 60
-_SHORTEST_DAY = timedelta(hours=23)
+_PERIODS = [(timedelta(days, hours=-1), name) for days, name in ((28, "%Y-%m"), (7, "%G-%V"), (1, "%F"))]
+"""The shortest month, week and day, each with the format that names one."""
 
 
 class Schedule(NamedTuple):
@@ -62,12 +63,13 @@ def effect_of_change(old: Schedule, new: Schedule, now: datetime) -> Effect:
         return Effect.NONE
     shorter, longer = sorted([dropped - last, first - passed])
 
-    def share_a_day(*times: datetime) -> bool:
-        """People count the runs of a daily job by the calendar."""
-        return shorter >= _SHORTEST_DAY and len({it.astimezone(new.tzinfo).date() for it in times}) == 1
+    def share_a_period(*times: datetime) -> bool:
+        """People count the runs of a daily, weekly or monthly job by the calendar."""
+        period = next((name for length, name in _PERIODS if shorter >= length), "")
+        return bool(period) and len({it.astimezone(new.tzinfo).strftime(period) for it in times}) == 1
 
-    if first - last <= shorter / 2 or share_a_day(last, first):
+    if first - last <= shorter / 2 or share_a_period(last, first):
         return Effect.EXTRA
-    if first - last >= longer + shorter / 2 or share_a_day(passed, dropped):
+    if first - last >= longer + shorter / 2 or share_a_period(passed, dropped):
         return Effect.SKIPPED
     return Effect.NONE

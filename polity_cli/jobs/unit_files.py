@@ -23,6 +23,8 @@ from polity_cli.units.tie import command_line, read, words_of
 
 OUTPUT_FOLDER = "/var/log/polity-jobs"
 _HEAD = "# Written by `polity job add`. `polity job remove` deletes it.\n"
+_STOP_S = 90
+"""systemd's default, which must not cut a longer --kill-grace short."""
 _PREFIX = "polity-job@"
 
 
@@ -87,9 +89,9 @@ class JobUnits(NamedTuple):
         by_timer, by_hand = (command_line([*supervise, *it, *job.words()]) for it in ([], ["--manual"]))
         return {
             path_of(self.marker): self._marker_text(),
-            path_of(self.manual): self._service_text(polity[0], f"Type=oneshot\nExecStart=-{by_hand}"),
+            path_of(self.manual): self._service_text(job, polity[0], f"Type=oneshot\nExecStart=-{by_hand}"),
             path_of(self.timer): self.timer_text(job),
-            path_of(self.service): self._service_text(polity[0], f"Type=exec\nExecStart={by_timer}"),
+            path_of(self.service): self._service_text(job, polity[0], f"Type=exec\nExecStart={by_timer}"),
         }
 
     def timer_text(self, job: Definition) -> str:
@@ -108,7 +110,8 @@ AccuracySec=1s
 WantedBy=timers.target
 """
 
-    def _service_text(self, program: str, start: str) -> str:
+    def _service_text(self, job: Definition, program: str, start: str) -> str:
+        stop_s = _STOP_S + float(job.options.get("kill_grace", 0))
         return f"""{_HEAD}[Unit]
 Description=polity: the job {self.name}
 # At a shutdown the role is given back while Serf still runs.
@@ -124,6 +127,7 @@ WorkingDirectory=-~
 Environment=PATH={PATH}
 # TERM goes to polity alone, which passes it on.
 KillMode=mixed
+TimeoutStopSec={stop_s:.0f}
 # polity must live to record a command that has run out of memory.
 OOMPolicy=continue
 SyslogIdentifier={_PREFIX}{self.name}

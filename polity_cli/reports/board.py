@@ -14,7 +14,17 @@ from typing import NamedTuple
 from polity_cli.consensus.uses import Kind
 from polity_cli.transport.questions import Body, Topic
 from polity_cli.version import __version__
-from polity_cli.wire.report import CLEAR, HUNG_S, MOST_WORK, REPORT, STEADY_S, NodeReport, Phase, WorkReport
+from polity_cli.wire.report import (
+    CLEAR,
+    HUNG_S,
+    MOST_WORK,
+    REPORT,
+    STEADY_S,
+    NodeReport,
+    Origin,
+    Phase,
+    WorkReport,
+)
 
 _MOST_REMEMBERED = MOST_WORK // 2
 _RUNS_RETURN_S = 10.0
@@ -154,7 +164,8 @@ class Board:
         role = str(question.get("role"))
         with self._lock:
             old = self._remembered.pop(role, WorkReport())
-            if old.role and any(entry.work.role == role for entry in self._entries.values()):
+            is_tied = old.origin == Origin.TIE and question.get("keeps_tie") is True
+            if is_tied or (old.role and any(entry.work.role == role for entry in self._entries.values())):
                 self._remembered[role] = old._replace(failure="")
             self._update_runs()
         self.wake()

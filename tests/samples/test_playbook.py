@@ -112,7 +112,7 @@ def test_the_playbook_founds_a_polity_migrates_once_and_is_idempotent(site: Site
     assert first.code == 0, first.said
     assert [line.split()[1:] for line in ran(site)] == [["2026.9"]], first.said
     tasks = {"The first node": 1, r"The other nodes\]": 2, "The migration, on": 1}
-    tasks |= {"The notifications": 3, "The services": 3, "The jobs": 3}
+    tasks |= {"The URL of the notifications": 3, "The notifications": 3, "The services": 3, "The jobs": 3}
     for task, hosts in tasks.items():
         assert first.changed(task) == hosts, first.said
     voters = json.loads(site["db1"].do("polity voters --json"))
