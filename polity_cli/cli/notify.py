@@ -14,8 +14,12 @@ from polity_cli.doctor.notify import check_notify
 from polity_cli.errors import BadConfiguration, PolityError, Unfit
 from polity_cli.notify.channel import Channel
 from polity_cli.notify.message import trial
+from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.stop import Stop
 from polity_cli.watch.sinks import DeliveryFailed
+
+_RELOAD_S = 2.0
+"""The usual test follows a reload, from which the agent is back within this time."""
 
 
 @click.group(
@@ -75,7 +79,11 @@ def _ask_agents(settings: Settings) -> tuple[str, list[str]]:
     """This node's name, and what keeps the agents from sending."""
     try:
         with Client(settings, uses_ledger=False) as client, client.session() as session:
-            findings = check_notify(settings, session)
-            return session.node, [f"{it.text}; {it.advice}" for it in findings if it.level != OK]
+            reloaded = Deadline(_RELOAD_S)
+            while (
+                findings := [it for it in check_notify(settings, session) if it.level != OK]
+            ) and reloaded.left_s():
+                sleep(_RELOAD_S / 4)
+            return session.node, [f"{it.text}; {it.advice}" for it in findings]
     except PolityError as error:
         return socket.gethostname(), [f"cannot check whether the agents send: {error}"]

@@ -68,7 +68,7 @@ def _service_row(service: Service) -> _Row:
     return (
         service.role,
         service.state,
-        _names(service.holders) + seats,
+        _names(service.holders) + seats + " (next)" * (service.state == "down" and bool(service.holders)),
         _local(datetime.fromisoformat(service.since)) if service.since else "-",
         "?" if service.standbys is None else _names(standbys),
     )
@@ -82,7 +82,7 @@ def _job_row(job: ScheduledJob) -> _Row:
         last = f"{started}{f' on {run.node}' if run.node else ''}{attempt}"
     success = _local(datetime.fromisoformat(job.last_success)) if job.last_success else "none"
     if job.failures:
-        success += f", {counted(job.failures, 'failure')} in a row"
+        success += f"; {job.failures} failed"
     return (
         job.role,
         job.state.replace("_", " "),

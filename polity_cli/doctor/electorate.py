@@ -116,7 +116,12 @@ def _check_quorum(electorate: Electorate, present: Present, status: Mapping[str,
         for e in sorted(roll.voters, key=lambda e: e.node)
         if e.node not in present or present[e.node].voter != e.voter
     )
-    text += f", silent: {silent}" if silent else ""
+    if "cannot write" in status.values():
+        text = (
+            f"{answering} of {roll.n} voters count, the quorum is {roll.q}, not counted: {silent or 'none'}"
+        )
+    elif silent:
+        text += f", silent: {silent}"
     if spare > 0:
         return Finding("quorum", OK, f"{text}: {spare} may still fail")
     if spare < 0:

@@ -14,7 +14,8 @@ from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import queue_of
 from polity_cli.consensus.tenure import VACANT, Tenure
-from polity_cli.maintenance.patience import Obstacle, soon
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.maintenance.patience import Obstacle, blocked, soon
 from polity_cli.run.reasons import Cause, ending_of
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline
@@ -75,6 +76,11 @@ class Arrival:
             return None
         if self.is_up:
             text = f"checking that {self.seat} stays up on {tenure.holder}"
+        elif (last := session.tenure_of(lock_of(self.seat), deadline=soon()).holder) not in (
+            None,
+            tenure.holder,
+        ):
+            return blocked(self.seat, str(last))
         else:
             text = f"{self.seat} is not up yet{f' on {tenure.holder}' if tenure.holder else ''}"
         return Obstacle(text, hint="wait longer with --timeout. `polity status` shows how far the service is")

@@ -531,7 +531,7 @@ class Run:
             self.held = None
             raise
         limit = Deadline(min(ANSWER_S, first_lease_s(self.job.bounds) / 4))
-        if self.job.is_cron_slot and (early := future_slot(session, self.job, limit)):
+        if self.job.is_cron_slot and (early := future_slot(session, self.job, held.tenure.slot, limit)):
             self._reporter.on_failed_start(
                 f"its clock was far ahead, and named the slot {self.job.plain_slot}"
             )

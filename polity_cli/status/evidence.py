@@ -45,6 +45,10 @@ def _compared(facts: RoleFacts, found: list[Reported], reports: Mapping[str, Nod
     holders = {seat.tenure.holder for seat in facts.seats}
     seen |= {it.node: it.why_unfit for it in found if it.why_unfit and it.node not in holders}
     out = seen.keys() | {it.node for it in found if it.work.phase in (Phase.ENDED, Phase.STOPPED)}
+    # A voter may have missed that the holder has left the queue.
+    out |= {it.node for it in found if it.node in holders} - {
+        it.node for it in found if it.work.phase == Phase.STANDBY
+    }
     return facts._replace(
         waiting=None if facts.waiting is None else [node for node in facts.waiting if node not in out],
         drained=[node for node in facts.drained if node not in out],

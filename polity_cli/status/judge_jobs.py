@@ -119,7 +119,7 @@ def _lack_of_nodes(facts: RoleFacts, nodes: Sequence[str]) -> Iterator[Problem]:
     for node, work, *_ in found:
         if work.failure:
             text = f"{node} cannot run {role}: {work.failure}"
-            hint = f"correct that on {node}. If this stays: `{clear_words(role, node)}`"
+            hint = f"see `polity doctor` on {node}. If this outlasts the repair: `{clear_words(role, node)}`"
             yield Problem(Level.WARNING, "unfit", role, text, hint, node)
     fit = [it.node for it in found if not (it.why_unfit or it.is_drained)]
     if facts.origin == Origin.TIMER and len(fit) < 2 and not facts.may_be_elsewhere:

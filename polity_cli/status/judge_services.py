@@ -67,7 +67,10 @@ def judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Problem
     seats = facts.use.seats if facts.use else 1
     if working and state in ("running", "starting") and facts.waiting is not None and not facts.waiting:
         some = f"; {len(working)} of its {seats} seats work" if len(working) < seats else ""
-        hint = _why_none_waits(facts) or f"start the same {facts.command} on another node"
+        hint = (
+            _why_none_waits(facts)
+            or f"bring its other nodes back, or start the same {facts.command} on one more"
+        )
         problems.append(Problem(Level.WARNING, "no_standby", role, f"{role} has no standby{some}", hint))
     stuck = [seat for seat in unfinished if age_s(seat, now_s) >= HAND_OVER_S]
     if state == "running" and facts.waiting and stuck and len(working) < seats:
@@ -136,7 +139,7 @@ def _blocked(facts: RoleFacts, seat: SeatFacts) -> Problem:
     why = f": {facts.unfit[node]}" if node in facts.unfit else ""
     text = f"{seat.name} is blocked, because its work may still be on {node}{why}"
     hint = (
-        f"it goes on once {node} sees that work gone. If {node} cannot, as when it is switched off, "
+        f"{seat.name} starts once {node} has stopped that work. If {node} does not answer, "
         f"`polity service unblock {shell_word(seat.name)}` says what to do"
     )
     return Problem(Level.ERROR, "blocked", facts.role, text, hint)
@@ -163,7 +166,7 @@ def _down(facts: RoleFacts, seat: SeatFacts) -> Problem:
 
 def _why_none_waits(facts: RoleFacts) -> str:
     if facts.drained:
-        return f"the runs on {', '.join(facts.drained)} stand by again after the drain"
+        return f"the runs on {', '.join(facts.drained)} stand by again once their nodes are undrained"
     for node, work, *_ in facts.reported:
         if work.phase == Phase.STOPPED and (units := [it for it in work.members if it.endswith(".service")]):
             start = f"systemctl start {shell_word(units[-1])}"

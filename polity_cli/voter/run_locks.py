@@ -455,5 +455,6 @@ def _lock(path: str, *, create: bool) -> RunLock | None:
 def _unwritable(path: str, error: OSError) -> BadConfiguration:
     return BadConfiguration(
         f"{path} cannot be written: {error.strerror}",
-        hint="free some space, run the command as the owner of the folder, or name another with --state-dir",
+        hint="free some space but keep the ledger, run the command as the owner of the folder, or name "
+        "another with --state-dir",
     )

@@ -58,7 +58,7 @@ def test_a_job_shows_no_stored_digests(slot: str, reason: str, details: str) -> 
             "n1",
             True,
             "polity run begins a term of its own",
-            "starts the work for the role that it already held",
+            "a run on this node takes the role up",
         ),
         ("n1", False, "nightly", "nightly"),
     ],

@@ -68,6 +68,9 @@ def test_the_watchdog_waits_while_a_run_stands_but_not_while_it_stands_by(nodes:
     for node in (n2, n3):
         os.kill(node.voter_pid, signal.SIGSTOP)
     with running(n1, "job", "--keep", "--", "/bin/sh", "-c", "echo $PPID") as run:
+        wait_for(
+            lambda: any(n1.state_dir.rglob("*.run")), 10, "the lock, which follows the probe of the disk"
+        )
         wait_for(lambda: any(children(run.pid)), 10, "the watchdog, before a quorum can answer")
         watchdog = watchdog_of(run)
         for node in (n2, n3):

@@ -19,6 +19,7 @@ ONLY_COMMANDS = {
     "client/explain.py:recall_words": "part of an operator's command",
     "client/local.py:open_ledger": "for --cached",
     "config/failover.py": "the configuration file has commands",
+    "config/notify.py": "the configuration file has commands",
     "config/settings.py:namespace_words": "part of an operator's command",
     "run/reasons.py": "the reasons in a role's log are protocol",
     "run/reload.py": "a block reloads no settings",

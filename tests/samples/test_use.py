@@ -13,7 +13,6 @@ from tests.samples.conftest import Sites
 from tests.samples.hosts import node_json, on_all, wait_for, wait_until_together
 from tests.samples.machine import Host, Site
 from tests.samples.page import installation
-from tests.samples.recipe_pages import commands
 from tests.support.needs import demand
 
 pytestmark = pytest.mark.slow
@@ -83,7 +82,7 @@ def cron(site: Site) -> Site:
         host.install(
             "/usr/local/bin/run-backup", JOB.replace("/var/log/jobs", "/var/log/cron-jobs"), mode=0o755
         )
-        host.do("\n".join(commands("nightly-job", "Set it up")))
+        host.do("install -m 644 /usr/share/polity/docs/samples/cron.d-backup /etc/cron.d/backup")
         # Run every minute instead of every night, and use another role than the timer.
         host.do("sed -i 's/0 3 [*] [*] [*]/* * * * */g; s/run backup/run minutely/' /etc/cron.d/backup")
     on_all(site, "systemctl start cron")

@@ -11,6 +11,7 @@ Only Serf's agents, the ledgers' files and the clocks are replaced. `simulated` 
 from __future__ import annotations
 
 import re
+import threading
 from contextlib import ExitStack
 from math import inf
 from pathlib import Path
@@ -100,7 +101,13 @@ class SessionCluster(Cluster):
     def keep_time_of(self, *modules):
         """Make these modules read the simulated clock, and sleep by it. A `Stop` then waits by it too."""
         if modules != (clock,):
-            self._patch.setattr(Stop, "wait", lambda stop, timeout_s=inf: self._wait(stop, timeout_s))
+            # A thread that an earlier test has left must not move the clock.
+            real, others = Stop.wait, set(threading.enumerate()) - {threading.current_thread()}
+
+            def wait(stop, timeout_s=inf):
+                return (real if threading.current_thread() in others else self._wait)(stop, timeout_s)
+
+            self._patch.setattr(Stop, "wait", wait)
         for module in modules:
             for name, own in (("monotonic", self.clock), ("boottime_s", self.clock), ("sleep", self.sleep)):
                 if hasattr(module, name):

@@ -76,6 +76,10 @@ def test_a_service_starts_until_its_holder_has_seen_it_up(holder, verdict):
     assert ("All work" in work.headline) == (verdict[0] == "running")
 
 
+def test_a_holder_is_not_its_own_standby():
+    assert kinds(judged([service(held("db1"), waiting=["db1"])], node(UP))) == ["no_standby"]
+
+
 def test_a_service_that_no_node_was_ever_fit_for_is_down():
     unfit = TIE._replace(phase="unfit", why="no watchdog device", phase_s=60)
     assert kinds(judged([], node(unfit))) == ["down", "unfit"]

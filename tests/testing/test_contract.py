@@ -53,7 +53,7 @@ def test_a_waiter_starts_only_when_the_block_that_lost_has_ended(nodes):
     first = n1.hold("c").acquire()
     with ThreadPoolExecutor() as pool, n2:
         second = pool.submit(n2.hold("c").acquire)
-        nodes.wait_for(lambda: n1.waiters("c") == ["n2"])
+        nodes.wait_for(lambda: n2.waiters("c") == ["n2"])  # agents that have just started may lack a link
         nodes.revoke("c")
         assert first.lost.wait(30)
         nodes.wait_for(lambda: n1.query_role("c") == "n2")

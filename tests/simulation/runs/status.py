@@ -342,9 +342,8 @@ class Watched(Simulation):
             booted_s = max(self.environment.machines.booted_s.values(), default=0.0)
             if is_done is None or asked_s < max(since_s + limit_s, booted_s + _LONG_S):
                 continue
-            is_starting = any((it.role, it.state) == (role, "starting") for it in view.work.services)
-            if is_starting and asked_s < self._mended_s + HAND_OVER_S:
-                continue  # it is true: the faults have just ended
+            if not error and asked_s < self._mended_s + HAND_OVER_S:
+                continue  # a voter that was cut off dates a tenure that it has missed from now
             self.verdicts.add((role, is_done))
             if is_done and error:
                 raise Violation(f"W2: all is well since {since_s:.0f} s, but {who} says: {error.text}")

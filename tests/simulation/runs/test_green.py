@@ -22,6 +22,10 @@ def test_a_standby_is_needed_while_the_holder_is_not_up(drains, outcome):
     assert simulate(script).outcomes[0] == outcome
 
 
+def test_one_clock_against_another_locks_no_job_out():
+    assert "recovered" in simulate(Script((("n2", Fault.DOWN), ("n1", Fault.AHEAD)), drains=True)).outcomes
+
+
 @pytest.mark.parametrize("unfit", ["n1", "n2"])
 def test_a_fit_standby_goes_first(unfit):
     simulation = simulate(Script(((unfit, Fault.TYPO),), drains=True, workers=("n0", "n1", "n2")))
