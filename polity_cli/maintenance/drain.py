@@ -236,22 +236,25 @@ class Drain:
     def _unproven(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
         """While a service is not up on its holder, this node may be the only one on which it can start."""
         reports = read_reports(session, fresh_s=None)
-        own = reports[self.node].work if self.node in reports else ()
-        roles = {it.role for it in own if not (it.failure or it.why) and it.phase != Phase.STOPPED}
-        for node, report in reports.items():
-            for work in report.work if node != self.node else ():
-                is_new = work.phase == Phase.STARTING or (work.phase == Phase.UP and work.phase_s < STEADY_S)
-                # If the work may still be here, `_blocked` has the better words.
-                if (
-                    is_new
-                    and work.role in roles
-                    and tenures.get(lock_of(work.seat), VACANT).holder != self.node
-                ):
-                    return Obstacle(
-                        f"{self.node} is not drained: it stands by for {work.role}, which is starting on "
-                        f"{node}",
-                        hint=f"wait until {work.role} is up; `polity status` shows what keeps it",
-                    )
+        own = reports.pop(self.node).work if self.node in reports else ()
+        fit = {it.role: it for it in own if not (it.failure or it.why) and it.phase != Phase.STOPPED}
+        for node, work in ((node, it) for node, report in reports.items() for it in report.work):
+            # If the work may still be here, `_blocked` has the better words.
+            if work.role not in fit or tenures.get(lock_of(work.seat), VACANT).holder == self.node:
+                continue
+            is_down = work.role in tenures and tenures[work.role].holder in (None, node)
+            may_return = fit[work.role].phase != Phase.UP and (work.is_running or fit[work.role].is_running)
+            if work.phase == Phase.STARTING or (work.phase == Phase.UP and work.phase_s < STEADY_S):
+                state = "is starting"
+            elif work.failure and is_down and may_return:
+                state = "has failed to start"
+            else:
+                continue
+            return Obstacle(
+                f"{self.node} is not drained: it stands by for {work.role}, which {state} on {node}",
+                hint=f"wait until {work.role} is up; `polity status` shows what keeps it. --force does not "
+                "wait",
+            )
         return None
 
     def _relief(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:

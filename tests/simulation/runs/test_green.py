@@ -22,6 +22,10 @@ def test_a_standby_is_needed_while_the_holder_is_not_up(drains, outcome):
     assert simulate(script).outcomes[0] == outcome
 
 
+def test_a_drain_waits_for_a_service_that_is_on_its_way_back():
+    assert simulate(145).outcomes[:2] == ["refused", "returned"]
+
+
 def test_one_clock_against_another_locks_no_job_out():
     assert "recovered" in simulate(Script((("n2", Fault.DOWN), ("n1", Fault.AHEAD)), drains=True)).outcomes
 
