@@ -21,6 +21,7 @@ This module knows neither terminal nor signals: those belong to the `Frontend` a
 from collections import Counter
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
+from errno import ENOSPC
 from math import ceil
 from typing import NamedTuple
 
@@ -400,6 +401,9 @@ class Run:
     def _may_retry(self, error: PolityError) -> bool:
         # A refused founding is worth a retry, because the missing voters may still come.
         is_final = isinstance(error, BadInput | Unfit | SlotTaken) and not isinstance(error, FoundingRefused)
+        # A standby outlasts a full disk, or freeing the disk would not bring it back.
+        if getattr(error.__cause__, "errno", 0) == ENOSPC and is_service(self.job) and self.why_waiting:
+            is_final = False
         # While an earlier command is awaited, even a job that does not wait retries. Otherwise one error
         # would cost the role and its slot.
         is_handing_over = self.held is not None and boottime_s() < self._earlier_until_s

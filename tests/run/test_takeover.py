@@ -1,7 +1,9 @@
 """When a run on n1 takes its role from n2, and how it waits in the queue."""
 
+import errno
 import os
 from contextlib import closing
+from math import inf
 from random import Random
 from unittest.mock import Mock
 
@@ -15,7 +17,16 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.places import Place
 from polity_cli.consensus.uses import Kind, uses_in
-from polity_cli.errors import Busy, LostElection, NoQuorum, NotFit, OutcomeUnknown, PolityError, SlotTaken
+from polity_cli.errors import (
+    BadConfiguration,
+    Busy,
+    LostElection,
+    NoQuorum,
+    NotFit,
+    OutcomeUnknown,
+    PolityError,
+    SlotTaken,
+)
 from polity_cli.run import candidacy, lifecycle, queue, seats, takeover, unfit, waiter
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
@@ -23,7 +34,7 @@ from polity_cli.run.lifecycle import Run
 from polity_cli.run.use import record_use
 from polity_cli.status.survey import Survey
 from polity_cli.system.clock import Deadline
-from polity_cli.voter.run_locks import lock_number
+from polity_cli.voter.run_locks import RunLock, lock_number
 from tests.simulator.calls import Died, alter
 from tests.simulator.cluster import roll
 
@@ -181,6 +192,19 @@ def test_a_renewal_that_races_with_the_take_over_is_waited_for(cluster):
     n2 = n2_holds(cluster, lease_s=2)
     cluster.before("transfer", lambda: n2.renew("job", 1, 9, deadline=Deadline(5)))
     assert acquire(cluster, SERVICE).confirmed_s > 11.0
+
+
+def test_a_standby_outlasts_a_full_disk(cluster, monkeypatch):
+    n2_holds(cluster, lease_s=2, renews_until_s=5)
+    write = RunLock.write
+
+    def write_unless_full(lock, role, term):
+        if 3 < cluster.clock() < 20:
+            raise BadConfiguration("full") from OSError(errno.ENOSPC, "")
+        write(lock, role, term)
+
+    monkeypatch.setattr(RunLock, "write", write_unless_full)
+    assert acquire(cluster, SERVICE._replace(wait_for_s=inf)).confirmed_s >= 20
 
 
 def test_a_kept_role_has_no_mark(cluster):
