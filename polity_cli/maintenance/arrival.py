@@ -19,7 +19,7 @@ from polity_cli.maintenance.patience import Obstacle, blocked, soon
 from polity_cli.run.reasons import Cause, ending_of
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline
-from polity_cli.wire.report import STEADY_S, Phase, WorkReport
+from polity_cli.wire.report import LONGEST_START_S, STEADY_S, Phase, WorkReport
 
 REJOIN_S = 45.0
 """A standby leaves its queue when it sees the mark. It is back this long after a step back (`DrainWatch`)."""
@@ -37,7 +37,7 @@ class Arrival:
     ) -> None:
         self.seat = seat
         self.tenure = VACANT
-        self.is_up = self.is_steady = False
+        self.is_up = self.is_steady = self._hangs = False
         self.ends: list[tuple[str, str]] = []
         """Node and cause of each start that has not lasted, newest first."""
         self._after = term
@@ -53,7 +53,7 @@ class Arrival:
         is_untried = self.tenure.holder not in (None, *causes)
         has_tried_all = self._candidates <= causes.keys() and not self.is_up
         is_over = causes and not is_untried and (has_tried_all or len(self.ends) > 2 * len(self._candidates))
-        if not is_over and self._start_by.left_s():
+        if not (is_over or self._hangs) and self._start_by.left_s():
             return ""
         return "; ".join(f"on {node}, {why}" for node, why in causes.items()) or "no standby has started it"
 
@@ -68,7 +68,7 @@ class Arrival:
         """Returns None if the service has been up for long enough, or is paused. Raises PolityError."""
         tenure = session.tenure_of(self.seat, deadline=soon())
         if tenure.term != self.tenure.term:
-            self.ends = self._read_ends(session, tenure)
+            self.ends, self._hangs = self._read_ends(session, tenure), False
             self.tenure, self._leased_s, self._start_by = tenure, inf, Deadline(2 * FIRST_LEASE_S)
         up_s = inf if tenure.is_paused else self._up_s(session, tenure)
         self.is_up, self.is_steady = up_s >= 0, up_s >= STEADY_S
@@ -96,6 +96,12 @@ class Arrival:
             self._reporting.add(node)
         if not any(it.term == tenure.term and it.left_s for it in leases):
             return -inf
+        if (
+            any(it.phase == Phase.STARTING and it.phase_s >= LONGEST_START_S for it in found)
+            and not self._hangs
+        ):
+            self._hangs = True
+            self.ends.insert(0, (node, f"it is not up after {LONGEST_START_S // 60} min"))
         if node in self._reporting:
             own = (it for it in found if (it.seat, it.term, it.phase) == (self.seat, tenure.term, Phase.UP))
             return max((it.phase_s for it in own), default=-inf)
@@ -153,5 +159,5 @@ class Return:
             queue = queue_of(session, split_seat(seat)[0], deadline=soon())
             if queue and any(place.node == self._node for place in queue.places):
                 reason = f"it returns to {self._node}"
-                session.recall(seat, term=arrival.tenure.term, reason=reason, deadline=soon())
+                session.transfer(seat, self._node, term=arrival.tenure.term, reason=reason, deadline=soon())
         return Obstacle(f"{seat} has not come up elsewhere, and returns to {self._node}")

@@ -121,7 +121,9 @@ class Drain:
                 log = session.tenures(seat, current=tenure, deadline=soon())
                 end = next((end for end, run in pairwise(log) if run.holder == self.node), None)
                 is_out_of_sight = end is None and len(log) == TENURES and log[-1].at >= since
-                if is_out_of_sight or (end and end.at >= since and end.reason.startswith(reasons.DRAINED)):
+                # The move may be of a drain long ago, but the log's times may be of a wrong clock.
+                is_moved = end and end.reason.startswith(reasons.DRAINED)
+                if is_out_of_sight or (is_moved and (tenure.exit_code != 0 or log[0].at >= since)):
                     self._adopt(
                         session, seat, [it for it in log if end is None or it.term >= end.term], tenures
                     )

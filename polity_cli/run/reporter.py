@@ -59,10 +59,12 @@ class Reporter:
 
     def tell(self, phase: Phase, why: str = "", *, seat: str = "", term: int = 0) -> None:
         """Say what a service does now. `seat` and `term` stay until the next ones are given."""
+        if (phase, why, term) == (self._work.phase, self._work.why, 0):
+            return  # a holder calls this at each renewal
         with self._lock:
             old = self._work
             new = old._replace(phase=phase, why=why, seat=seat or old.seat, term=term or old.term)
-            if old.kind != Kind.SERVICE or new == old:
+            if old.kind != Kind.SERVICE:
                 return
             if new._replace(why=old.why) != old:
                 self._was_steady |= old.phase == Phase.UP and monotonic() >= self._since_s + STEADY_S
@@ -90,18 +92,23 @@ class Reporter:
         self._closed.set()
         with self._lock:
             if self._link is not None:
-                self._link.close()
+                self._link.hang_up()
 
     def close_inherited(self) -> None:
-        """After a fork, where another thread may have held the lock."""
+        """After a fork, where another thread may have held the lock. The parent's connection stays."""
         self._lock = threading.Lock()
-        self.close()
+        self._closed.set()
+        if self._link is not None:
+            self._link.close()
 
     def _stay_connected(self) -> None:
         looks = 1
         while not self._closed.wait(backoff_s(looks, _RECONNECT_S, _WITHOUT_AGENT_S)):
             self._reconnect()
             looks = looks + 1 if self._link is None else 1
+            if (link := self._link) is not None:
+                with suppress(OSError, ValueError):  # another thread has closed the link
+                    link.wait(_WITHOUT_AGENT_S)
 
     def _reconnect(self) -> AgentLink | None:
         """Returns the link if it is new. Connecting may take a call to Serf, so it takes no lock."""

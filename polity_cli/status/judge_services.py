@@ -19,7 +19,7 @@ from polity_cli.status.work import (
     Service,
 )
 from polity_cli.system.clock import utc
-from polity_cli.wire.report import Origin, Phase, WorkReport
+from polity_cli.wire.report import LONGEST_START_S, Origin, Phase, WorkReport
 
 _CRASHES = 3
 _BRIEF_S = 600
@@ -97,8 +97,8 @@ def _phase(facts: RoleFacts, seat: SeatFacts, now_s: float) -> str:
 def _slow_starts(facts: RoleFacts) -> Iterator[Problem]:
     for node, work, *_ in facts.reported:
         if work.phase == Phase.STARTING and work.phase_s >= HAND_OVER_S:
-            is_long = work.phase_s >= _BRIEF_S
-            text = f"{facts.role} is not up on {node} after {duration(_BRIEF_S if is_long else HAND_OVER_S)}"
+            is_long = work.phase_s >= LONGEST_START_S
+            text = f"{facts.role} is not up on {node} after {duration(LONGEST_START_S if is_long else HAND_OVER_S)}"
             level, kind = (Level.ERROR, "slow_start") if is_long else (Level.WARNING, "not_up")
             yield Problem(
                 level,

@@ -8,6 +8,7 @@ voter may safely handle a message twice, so either answer may arrive first.
 
 import random
 import select
+import socket
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
@@ -156,6 +157,13 @@ class AgentLink:
             self._socket.close()
         if self._for_news is not None:
             self._for_news.close()
+
+    def hang_up(self) -> None:
+        """Like `close`, and end the `wait` of another thread, which would keep the connection open."""
+        if self.is_open:
+            with suppress(OSError):
+                self._socket.shutdown(socket.SHUT_RDWR)
+        self.close()
 
     def ask(self, data: bytes, nodes: list[str] | None) -> int:
         """Send a message to the voters on `nodes`, or to all voters if the list is empty.

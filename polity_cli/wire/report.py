@@ -16,6 +16,8 @@ HUNG_S = 3.0
 """An election takes up to three writes, so a slower disk fails it within the default time limit."""
 STEADY_S = 5.0
 """A start has succeeded once the service has been up this long. Most servers read their files sooner."""
+LONGEST_START_S = 600
+"""A service that is not up after this time hangs. A database may need minutes to recover."""
 MOST_WORK = 2000
 _LONGEST_TEXT = 400
 _MOST_MEMBERS = 64

@@ -97,10 +97,10 @@ def waiting(host: Host) -> list[str]:
     return json.loads(host.run("polity who reboot --json").stdout).get("waiting") or []
 
 
-def patch_badly(site: Site, good: Host, command: str) -> None:
+def patch_badly(site: Site, good: Host, settings: str) -> None:
     for host in site.hosts:
         if host is not good:
-            host.install(BAD_PATCH, f"[Service]\nExecStartPre={command}\nTimeoutStartSec=infinity\n")
+            host.install(BAD_PATCH, f"[Service]\n{settings}\n")
             host.do("systemctl daemon-reload")
     good.do("sed -i 's/^GO_WITHIN_S = .*/GO_WITHIN_S = 10/' /usr/local/bin/polity-reboot")
 
@@ -213,7 +213,7 @@ def test_a_drain_of_somebody_else_stays_and_a_failed_drain_is_undone(site: Site,
 
 def test_the_operators_check_notices_a_successor_that_hangs(site: Site, power: Power) -> None:
     good = steady_holder(site, "web")
-    patch_badly(site, good, "sleep infinity")
+    patch_badly(site, good, "Type=simple\nPIDFile=\nExecStart=\nExecStart=sleep infinity\nExecStop=")
     good.install(CHECK, f"#!/bin/sh\nsocat -u /dev/null TCP:{ADDRESS}:80,connect-timeout=1\n", mode=0o755)
     good.do("systemctl start --no-block reboot-in-turn")
     wait_until_halted(site, good)
@@ -234,7 +234,7 @@ def test_the_last_node_on_which_a_service_starts_does_not_reboot(site: Site, pow
     for host in site.hosts:
         if host is not good:
             host.do("polity-reboot cancel")
-    patch_badly(site, good, "false")
+    patch_badly(site, good, "ExecStartPre=false")
     good.do("polity resume reboot")
     wait_until_halted(site, good)
     wait_for(lambda: is_served(site), 90, "nginx to answer again")

@@ -105,7 +105,7 @@ class _RunLink:
         self._board = None
         self._ends.close()
 
-    kill = close
+    kill = hang_up = close
 
     def wait(self, timeout_s):
         pass

@@ -2,6 +2,8 @@
 
 import pytest
 
+from polity_cli.maintenance import arrival
+from polity_cli.run.holder import Holder
 from tests.simulation.runs.green import SERVICE, Fault, Script, simulate
 from tests.simulation.runs.green_bugs import BUGS, is_found
 
@@ -24,6 +26,17 @@ def test_a_standby_is_needed_while_the_holder_is_not_up(drains, outcome):
 
 def test_a_drain_waits_for_a_service_that_is_on_its_way_back():
     assert simulate(145).outcomes[:2] == ["refused", "returned"]
+
+
+def test_a_drain_gives_up_on_a_start_that_hangs(monkeypatch):
+    monkeypatch.setattr(arrival, "LONGEST_START_S", 20)
+    monkeypatch.setattr(Holder, "fail", lambda *_: None)
+    script = Script((("n1", Fault.BROKEN),), drains=True, has_health=True)
+    assert simulate(script).outcomes[:2] == ["refused", "returned"]
+
+
+def test_a_repeated_drain_does_not_go_by_the_times_of_a_wrong_clock():
+    assert simulate(731).outcomes[0] == "refused"
 
 
 def test_one_clock_against_another_locks_no_job_out():
