@@ -98,7 +98,8 @@ def _slow_starts(facts: RoleFacts) -> Iterator[Problem]:
     for node, work, *_ in facts.reported:
         if work.phase == Phase.STARTING and work.phase_s >= HAND_OVER_S:
             is_long = work.phase_s >= LONGEST_START_S
-            text = f"{facts.role} is not up on {node} after {duration(LONGEST_START_S if is_long else HAND_OVER_S)}"
+            after = duration(LONGEST_START_S if is_long else HAND_OVER_S)
+            text = f"{facts.role} is not up on {node} after {after}"
             level, kind = (Level.ERROR, "slow_start") if is_long else (Level.WARNING, "not_up")
             yield Problem(
                 level,
