@@ -254,8 +254,7 @@ class Drain:
                 continue
             return Obstacle(
                 f"{self.node} is not drained: it stands by for {work.role}, which {state} on {node}",
-                hint=f"wait until {work.role} is up; `polity status` shows what keeps it. --force does not "
-                "wait",
+                hint=f"wait until {work.role} is up; `polity status` shows what keeps it",
             )
         return None
 

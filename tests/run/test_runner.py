@@ -133,6 +133,7 @@ def test_a_stopped_watchdog_cannot_keep_the_command_running(tmp_path: Path) -> N
     def stop_the_watchdog() -> None:
         pid = tmp_path / "pid"
         wait_for(lambda: pid.exists() and pid.read_text().endswith("\n"), 20, "the command to run")
+        wait_for(lambda: runner._pid, 20, "the watchdog to report the start")
         os.kill(runner._watchdog.pid, signal.SIGSTOP)
         # A runner that does not notice would wait for the watchdog for ever.
         if not is_over.wait(20):
