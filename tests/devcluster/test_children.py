@@ -84,7 +84,9 @@ def test_nothing_is_left_however_the_owner_ends(way: str) -> None:
 
 
 def test_nothing_is_left_when_the_owner_is_killed_while_it_starts(tmp_path: Path) -> None:
+    # Python tries TMPDIR once, with a file that a kill would leave behind.
     program = (
+        "import tempfile; tempfile.gettempdir()\n"
         "from polity_cli.devcluster import DevCluster\n"
         "print('now', flush=True)\n"
         "DevCluster(5, voters='none').start()"
@@ -111,7 +113,9 @@ def test_nothing_is_left_when_the_owner_is_killed_while_it_starts(tmp_path: Path
         owner.kill()
         owner.communicate()
         wait_for(lambda mark=mark: not marked(mark), 5, f"everything to end, killed after {delay_ms} ms")
-    wait_for(lambda: not list(tmp_path.iterdir()), 5, "the folders to go")
+    wait_for(
+        lambda: not list(tmp_path.iterdir()), 5, "the folders to go", seen=lambda: str(os.listdir(tmp_path))
+    )
     assert len(seen) > 2, "the owner should have been killed at different points of its start"
 
 
