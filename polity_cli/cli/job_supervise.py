@@ -16,9 +16,9 @@ from polity_cli.jobs.capture import Capture
 from polity_cli.jobs.definition import Definition
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
-from polity_cli.run.lifecycle import Ended
 from polity_cli.run.runner import SupervisedCommand
 from polity_cli.run.slots.cron import time_of
+from polity_cli.run.work import Ended
 from polity_cli.system.clock import Deadline
 
 

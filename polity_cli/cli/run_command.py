@@ -14,12 +14,13 @@ from polity_cli.client.seats import check_seats
 from polity_cli.consensus.names import invisible_in
 from polity_cli.errors import BadConfiguration, LostElection, OutcomeUnknown, PolityError, SlotTaken
 from polity_cli.run.job import Job
-from polity_cli.run.lifecycle import Ended, Run, not_started
+from polity_cli.run.lifecycle import Run, not_started
 from polity_cli.run.reasons import ending_of
 from polity_cli.run.runner import ROLE_LOST, UNHEALTHY, SupervisedCommand
 from polity_cli.run.slots.cron import warnings_about
 from polity_cli.run.slots.retries import Attempts, described
 from polity_cli.run.slots.runs import Fate, SlotRun
+from polity_cli.run.work import Ended
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.disks import hung_disk

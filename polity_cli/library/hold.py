@@ -34,7 +34,8 @@ from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import Order
 from polity_cli.run.job import Job
-from polity_cli.run.lifecycle import Ended, Run, Work
+from polity_cli.run.lifecycle import Run
+from polity_cli.run.work import Ended, Work
 from polity_cli.system.arguments import checks_types
 from polity_cli.system.callers import Callers
 from polity_cli.system.clock import boottime_s

@@ -17,7 +17,6 @@ from polity_cli.consensus.uses import Kind
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import TOO_OLD, Order
 from polity_cli.run.job import Job
-from polity_cli.run.lifecycle import Ended, Work
 from polity_cli.run.process.checker import Checker
 from polity_cli.run.process.command import KILL_TAKES_S, exit_code_of
 from polity_cli.run.process.orphans import Orphans
@@ -26,6 +25,7 @@ from polity_cli.run.process.watchdog_link import WatchdogLink, environment_of
 from polity_cli.run.reasons import TIMED_OUT_CODE
 from polity_cli.run.renewals import Renewals, log_notices
 from polity_cli.run.use import use_of
+from polity_cli.run.work import Ended, Work
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger

@@ -18,10 +18,10 @@ from polity_cli.library.hold import Hold
 from polity_cli.run.candidacy import run_under_way
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
-from polity_cli.run.lifecycle import Ended
 from polity_cli.run.reasons import NOT_STARTED, RUN_STARTS
 from polity_cli.run.slots.runs import slot_paused
 from polity_cli.run.use import is_service, use_of
+from polity_cli.run.work import Ended
 from polity_cli.system.stop import Stop
 from polity_cli.testing.memory import FakeSession, Voters
 

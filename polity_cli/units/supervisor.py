@@ -13,10 +13,11 @@ from polity_cli.errors import NotFounded, PolityError, Unfit
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S
-from polity_cli.run.lifecycle import Ended, Run, Work
+from polity_cli.run.lifecycle import Run
 from polity_cli.run.reasons import STILL_HERE
 from polity_cli.run.reporter import Reporter
 from polity_cli.run.unfit import UnfitStandby
+from polity_cli.run.work import Ended, Work
 from polity_cli.run.work_lock import WorkLock
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger

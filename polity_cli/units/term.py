@@ -19,10 +19,10 @@ from math import inf
 from polity_cli.errors import PolityError, Unfit
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import Holder, Order
-from polity_cli.run.lifecycle import Ended
 from polity_cli.run.process.checker import Checker
 from polity_cli.run.renewals import Renewals, log_notices
 from polity_cli.run.runner import ROLE_LOST, UNHEALTHY
+from polity_cli.run.work import Ended
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop

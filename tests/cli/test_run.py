@@ -17,7 +17,8 @@ from polity_cli.cli.run_command import execute
 from polity_cli.errors import BadConfiguration, BadInput, NoQuorum
 from polity_cli.run import runner
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.lifecycle import Ended, Run
+from polity_cli.run.lifecycle import Run
+from polity_cli.run.work import Ended
 from tests.run.jobs import held_role
 
 OPTIONS = Options(15.0, False, False, False, Location())

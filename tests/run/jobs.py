@@ -12,9 +12,9 @@ from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Bounds, Job
-from polity_cli.run.lifecycle import Ended
 from polity_cli.run.process.watchdog_link import WatchdogLink
 from polity_cli.run.runner import Runner
+from polity_cli.run.work import Ended
 from polity_cli.system.clock import boottime_s
 from polity_cli.voter import run_locks
 

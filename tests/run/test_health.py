@@ -13,7 +13,7 @@ import pytest
 from polity_cli.devcluster import wait_for
 from polity_cli.run import runner as runner_module
 from polity_cli.run.job import Bounds, HealthCheck
-from polity_cli.run.lifecycle import Ended
+from polity_cli.run.work import Ended
 from polity_cli.system.processes import children, is_running
 from tests.run.jobs import make_runner, run
 from tests.run.process.watchdogs import shell, written

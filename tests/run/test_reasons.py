@@ -5,9 +5,9 @@ import signal
 import pytest
 
 from polity_cli.consensus.tenure import usable_reason
-from polity_cli.run.lifecycle import Ended
 from polity_cli.run.reasons import Cause, Ending, ending_of, lease_over
 from polity_cli.run.slots.runs import slot_runs
+from polity_cli.run.work import Ended
 from tests.run.slots.test_runs import log
 
 LOST = "no quorum has confirmed it for 30 s"

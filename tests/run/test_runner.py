@@ -20,7 +20,7 @@ from polity_cli.errors import NoQuorum
 from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Bounds
-from polity_cli.run.lifecycle import Ended
+from polity_cli.run.work import Ended
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.processes import is_running
 from polity_cli.voter import run_locks

@@ -8,8 +8,9 @@ from polity_cli.client.client import Client
 from polity_cli.errors import PolityError
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.holder import Order
-from polity_cli.run.lifecycle import Ended, Run, Work
+from polity_cli.run.lifecycle import Run
 from polity_cli.run.renewals import Renewals
+from polity_cli.run.work import Ended, Work
 from polity_cli.system.stop import Stop
 from tests.judges.runs import Event
 from tests.simulation.runs.call import Call

@@ -41,7 +41,7 @@ from tests.simulation.runs.schedule import IN_MEMORY, Simulation
 from tests.simulator.electorates import ROLE
 
 if TYPE_CHECKING:
-    from polity_cli.run.lifecycle import Ended
+    from polity_cli.run.work import Ended
     from tests.simulation.runs.call import Call
 
 SLOT = "2026-11-24T03:00Z"
