@@ -6,6 +6,7 @@ from collections.abc import Sequence
 import click
 
 from polity_cli.cli.answer import Answer
+from polity_cli.cli.blocked import note_on_block
 from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, cached_option, with_options
 from polity_cli.cli.results import FROM_LEDGER, local_time
@@ -70,6 +71,8 @@ def log(role: str, limit: int, cached: bool, options: Options) -> int:
         else:
             session = invocation.connect()
             term, entries = invocation.with_retries(lambda: _ask(session, role, limit, invocation.deadline))
+            if entries and entries[0].term == term:
+                note = note_on_block(session, role, entries[0].holder, invocation.deadline)
         lacks_early = lacks_start(entries, limit) or (term > 0 and not entries)
         data = {
             "role": role,

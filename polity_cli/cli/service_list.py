@@ -5,12 +5,17 @@ from contextlib import suppress
 import click
 
 from polity_cli.cli.answer import Answer
+from polity_cli.cli.blocked import blocking_node
 from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, with_options
 from polity_cli.cli.terminal import columns, printable
+from polity_cli.client.drains import is_drained, seems_drained
 from polity_cli.client.reports import read_reports, why_unfit
+from polity_cli.client.session import Session
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import PolityError
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import ANSWER_S
 from polity_cli.units.definition import Fence
 from polity_cli.units.tie import Tie
 from polity_cli.wire.report import Origin, Phase, WorkReport
@@ -44,7 +49,11 @@ def list_services(options: Options) -> int:
         found.sort(key=lambda it: (it[1].role, it[0]))
         silent = sorted(it.name for it in session.members() if it.status != "left" and it.name not in reports)
         head = "ROLE", "NODE", "LEASE", "FENCE", "MEMBERS", "STATE"
-        lines = columns([head, *(_row(*it) for it in found)]) if found else ["No service is known"]
+        rows = [
+            _row(node, work, why, _remark(session, node, work, invocation.deadline))
+            for node, work, why in found
+        ]
+        lines = columns([head, *rows]) if found else ["No service is known"]
         lines += [printable(f"No report from {', '.join(silent)}")] * bool(silent)
         data = {"services": [_data(*it) for it in found], "silent": silent}
         return invocation.report(Answer(data, "\n".join(lines)))
@@ -60,13 +69,23 @@ def _own_ties() -> list[WorkReport]:
     return []
 
 
-def _row(node: str, work: WorkReport, why: str) -> tuple[str, ...]:
+def _remark(session: Session, node: str, work: WorkReport, deadline: Deadline) -> str:
+    """What holds the work back, although the node's report does not say so."""
+    if work.phase == Phase.STARTING and (other := blocking_node(session, work.seat, node, deadline)):
+        return f" (waits for the work on {other} to stop)"
+    with suppress(PolityError):
+        if seems_drained(session, node) and is_drained(session, node, deadline.within(ANSWER_S)):
+            return " (the node is drained)"
+    return ""
+
+
+def _row(node: str, work: WorkReport, why: str, remark: str) -> tuple[str, ...]:
     state = "not running" if work.phase == Phase.ENDED else work.phase or "not known"
     if why and work.phase == Phase.STANDBY:
         state = Phase.UNFIT
     members = " ".join(work.members) or ("(Python)" if work.origin == Origin.BLOCK else "(polity run)")
     lease = f"{work.lease_s} s" if work.lease_s else "?"
-    return work.role, node, lease, work.fence or "-", members, f"{state}{why and f': {why}'}"
+    return work.role, node, lease, work.fence or "-", members, f"{state}{remark}{why and f': {why}'}"
 
 
 def _data(node: str, work: WorkReport, why: str) -> dict[str, object]:

@@ -7,6 +7,7 @@ from contextlib import suppress
 import click
 
 from polity_cli.cli.answer import Answer
+from polity_cli.cli.blocked import note_on_block
 from polity_cli.cli.decision import decide
 from polity_cli.cli.invocation import Invocation, open_invocation
 from polity_cli.cli.options import Command, Options, cached_option, max_option, with_options
@@ -169,7 +170,9 @@ def _ask_quorum(invocation: Invocation, role: str, quiet: bool) -> Answer:
         timeout_s = min(max(decision.seconds, _MIN_QUEUE_S), _MAX_QUEUE_S, invocation.deadline.left_s())
         waiting = _waiting(session, role, tenure, Deadline(timeout_s))
     answer = decision._replace(error=answer.error).answer({**answer.data, "waiting": waiting}, answer.text)
-    return _with_waiters(answer, waiting)
+    answer = _with_waiters(answer, waiting)
+    block = "" if quiet else note_on_block(session, role, tenure.holder, invocation.deadline)
+    return answer._replace(note="\n".join(filter(None, (answer.note, block))))
 
 
 def _waiting(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> list[str] | None:

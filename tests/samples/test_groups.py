@@ -174,10 +174,19 @@ def test_a_stop_command_that_fails_blocks_the_role_until_a_person_unblocks_it(si
     db1.do(signal_polity("KILL", "busy"))
     wait_for(lambda: db1.log().count("blocked: ExecStop= of busy") == 2, 30, "the next supervisor to go on")
     assert "a shared disk is destroyed" in db3.run("polity service unblock busy").stderr
+    wait_for(lambda: "starting (waits for the work on db1" in db3.do("polity service list"), 30, "the block")
+    for command in ("who", "log"):
+        assert "only when its work on db1 has stopped" in db3.run(f"polity {command} busy").stderr
     assert db2.property("busy", "ActiveEnterTimestampMonotonic") == "0"
     assert answer(db3, "service unblock busy --yes")["node"] == "db1"
     assert running(site, "busy") is db2
     wait_until_standing_by(db1, "busy")
+    assert "only when" not in db3.run("polity who busy").stderr
+    db1.do("polity drain --force")
+    try:
+        wait_for(lambda: "(the node is drained)" in db3.do("polity service list"), 30, "the drain")
+    finally:
+        db1.do("polity undrain")
     db1.do("polity service remove busy")
 
 
