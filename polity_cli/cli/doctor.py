@@ -35,7 +35,9 @@ def doctor(as_json: bool, location: Location) -> int:
         error = None
         if failed:
             error_class = SerfError if "serf" in failed else Unfit
-            error = error_class(f"this node is not fit: {', '.join(failed)}")
+            error = error_class(
+                f"doctor has found problems on this node: see the lines marked FAIL ({', '.join(failed)})"
+            )
         data = {
             "outcome": "unfit" if failed else "fit",
             "findings": [finding._asdict() for finding in findings],

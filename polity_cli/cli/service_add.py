@@ -126,7 +126,7 @@ def stop_times(definition: Definition, bounds: Bounds, states: dict[str, State])
         )
         calm += f", and {definition.patience_s:g} s in all" if definition.patience_s < inf else ""
     if definition.fence == Fence.MANUAL:
-        hurried = "as long. No other node starts until this node is back, or a person unblocks the role"
+        hurried = f"{calm}. No other node takes over until this node is back, or a person unblocks the role"
     elif definition.fence == Fence.WATCHDOG:
         lock = fenced_bounds(bounds, timeout_s := TIMEOUTS_S[0])
         reset_s = fed_for_s(lock, timeout_s) + timeout_s - lock.grace_s
@@ -136,7 +136,7 @@ def stop_times(definition: Definition, bounds: Bounds, states: dict[str, State])
     else:
         rest_s = bounds.lease_s - bounds.grace_s
         hurried = f"{bounds.kill_grace_s:g} s before KILL, and about {rest_s:g} s before another node starts"
-    return [f"with a quorum, a stop may take {calm}", f"without a quorum, it may take {hurried}"]
+    return [f"with a quorum, a stop may take {calm}", f"without a quorum, a stop may take {hurried}"]
 
 
 def _check_cluster(invocation: Invocation, definition: Definition, lasting: list[str]) -> str:

@@ -124,10 +124,16 @@ def _check_quorum(electorate: Electorate, present: Present, status: Mapping[str,
         text += f", silent: {silent}"
     if spare > 0:
         return Finding("quorum", OK, f"{text}: {spare} may still fail")
+    unwritable = sorted(e.node for e in roll.voters if status.get(e.node) == "cannot write")
+    steps = [f"free disk space or repair the disk on {', '.join(unwritable)}"] if unwritable else []
+    has_silent = answering + len(unwritable) < roll.n
+    if has_silent:
+        steps.append("bring the silent voters back")
+    advice = ", and ".join(steps)
     if spare < 0:
-        advice = "nothing can be decided: bring voters back, see `polity voters`"
-        return Finding("quorum", FAIL, text, advice)
-    advice = "bring the others back; `polity voters remove NODE` is for a node that is gone for good"
+        return Finding("quorum", FAIL, text, f"nothing can be decided: {advice}; see `polity voters`")
+    if has_silent:
+        advice += "; `polity voters remove NODE` is for a node that is gone for good"
     if answering == roll.n:
         advice = way_to_spare(roll)
     return Finding("quorum", WARN, f"{text}: none of them may fail", advice)

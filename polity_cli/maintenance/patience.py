@@ -93,7 +93,7 @@ class Patience:
                 raise ElectionAborted(
                     f"interrupted; {obstacle.text}",
                     may_take_effect=True,
-                    hint="`polity status` shows what is drained or paused now",
+                    hint="what was already done is not undone; `polity status` shows the current state",
                 )
 
 

@@ -194,7 +194,8 @@ class Work(NamedTuple):
         counts = (services, "service"), (sum(job.state != "paused" for job in self.jobs), "job")
         what = " and ".join(f"{count} {noun}{'s' * (count > 1)}" for count, noun in counts if count)
         warnings = len(self.problems)
-        but = f", with {warnings} warning{'s' * (warnings > 1)}" if warnings else ""
+        subjects = list(dict.fromkeys(it.role or it.node or "the cluster" for it in self.problems))
+        but = f"; {warnings} warning{'s' * (warnings > 1)} about {few(subjects)}" if warnings else ""
         states = {
             "starting": [it.role for it in self.services if it.state == "starting"],
             "paused": [it.name for it in self.paused],

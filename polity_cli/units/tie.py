@@ -11,6 +11,7 @@
 
 import os
 import re
+import shlex
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -32,21 +33,27 @@ _LONGEST_NAME = 255 - len(f"{_SUPERVISOR}.d")
 _OTHER_TYPES = ("socket", "target", "device", "automount", "swap", "timer", "path", "slice", "scope")
 
 
+def _mount_hint(path: str) -> str:
+    """Name the unit of a mount point, as `systemd-escape --path` does."""
+    if not path.startswith("/"):
+        path = "/srv/data"
+    inner = os.fsencode(os.path.normpath(path).strip("/"))
+    escaped = re.sub(rb"^\.|[^\w:./]", lambda it: b"\\x%02x" % ord(it[0]), inner).decode()
+    unit = f"{escaped.replace('/', '-') or '-'}.mount"
+    return f"give the name of the mount's unit: for {path!r} that is {shlex.quote(unit)}"
+
+
 def unit_named(name: str) -> str:
     """The whole name of a unit as a user types it. Raises BadInput."""
     unit = name if name.endswith((".service", ".mount")) else f"{name}.service"
     if not re.fullmatch(r"[\w:.\\-]+(@[\w:.\\@-]*)?\.(service|mount)", unit, re.ASCII):
-        hint = (
-            "the mount at /srv/data is srv-data.mount"
-            if "/" in name
-            else "`systemctl list-unit-files` has the names"
-        )
-        raise BadInput(f"{name!r} is no name of a unit", hint=hint)
+        hint = _mount_hint(name) if "/" in name else "`systemctl list-unit-files` has the names"
+        raise BadInput(f"{name!r} is not the name of a systemd unit", hint=hint)
     if len(unit.removesuffix(".service") + ".service") > _LONGEST_NAME:
         raise BadInput(f"the name of the unit has over {_LONGEST_NAME} characters", hint="rename the unit")
     if "." in name and name.rpartition(".")[2] in _OTHER_TYPES:
         raise BadInput(
-            f"{name} is no service and no mount",
+            f"{name} is neither a service nor a mount",
             hint="name the service: its sockets, and units bound to it, follow it",
         )
     if unit.partition("@")[2] == ".service":

@@ -16,11 +16,11 @@ from polity_cli.units.tie import Tie, command_line
 @pytest.mark.parametrize(
     ("name", "complaint"),
     [
-        ("", "no name of a unit"),
-        ("web*", "no name of a unit"),
-        ("../web", "no name of a unit"),
-        ("web\n", "no name of a unit"),
-        ("w%h", "no name of a unit"),
+        ("", "not the name of a systemd unit"),
+        ("web*", "not the name of a systemd unit"),
+        ("../web", "not the name of a systemd unit"),
+        ("web\n", "not the name of a systemd unit"),
+        ("w%h", "not the name of a systemd unit"),
         ("w" * 240, "characters"),
         ("web.socket", "is no service"),
         ("web@", "is a template"),
