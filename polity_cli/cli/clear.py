@@ -53,7 +53,7 @@ def clear(role: str, node: str | None, options: Options) -> int:
             )
         found = {name: it.failure or it.line for name, it in sorted(answers.items()) if it.failure or it.line}
         silent = [name for name in nodes if name not in answers]
-        lines = [f"{name} has forgotten: {what}" for name, what in found.items()] or [
+        lines = [f"cleared on {name}: {what}" for name, what in found.items()] or [
             f"{role} had nothing to clear"
         ]
         lines += [f"no answer from {', '.join(silent)}"] * bool(silent)

@@ -157,7 +157,7 @@ def _about_others(job: Definition, others: Mapping[str, WorkReport], now: dateti
     if others:
         yield f"it is also set up on {', '.join(others)}"
     else:
-        yield "no other node reports this job: give the same line on each node"
+        yield "no other node reports this job: run the same `polity job add` on each node"
     by_schedule = defaultdict[Schedule, list[str]](list)
     for node, work in others.items():
         by_schedule[Schedule(work.line, work.zone)].append(node)
@@ -166,7 +166,10 @@ def _about_others(job: Definition, others: Mapping[str, WorkReport], now: dateti
             if not schedule.has_times_of(job.schedule):
                 yield f"the schedule on {', '.join(nodes)} is {schedule}, and the job runs on both schedules"
                 if extra := job.schedule.first_extra_of(schedule, now):
-                    yield f"  to avoid an extra run, give this line there before {job.schedule.shown(extra)}"
+                    yield (
+                        "  to avoid an extra run, run the same `polity job add` there before "
+                        f"{job.schedule.shown(extra)}"
+                    )
     own = report_of(job).command
     if nodes := [node for node, it in others.items() if it.origin == Origin.TIMER and it.command != own]:
         yield f"the job has another command on {', '.join(nodes)}"

@@ -37,7 +37,11 @@ def carry_out(invocation: Invocation, role: str, count: int | None) -> Answer:
             silent.add(node)
         why = _WHY.get(output.state, "").format(node=node, journal=journal)
         if node not in alive:
-            why = f"{node} is down, and has the output" if node else "the voters no longer know the node"
+            why = (
+                f"the output is on {node}, which is down"
+                if node
+                else "the voters no longer know which node ran it"
+            )
         text = output.tail.decode(errors="backslashreplace")
         lines = (
             re.split(r"\r*\n|\r", text.rstrip("\r\n").expandtabs()) if text else [f"({why or 'no output'})"]

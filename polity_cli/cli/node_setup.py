@@ -190,7 +190,7 @@ def _advice(machine: LocalMachine, node: NodeSetup, standing: Standing) -> Itera
         return
     is_enrolled = any(voter.node == node.name for voter in electorate.voters)
     if is_enrolled and not node.votes:
-        yield "This node is still enrolled: take its seat away with `polity voters remove`"
+        yield "This node is still enrolled: remove it from the voters with `polity voters remove`"
     if node.votes and len(electorate.voters) > _USUAL_VOTERS:
         yield f"More than {_USUAL_VOTERS} voters decide more slowly: join further nodes with --no-vote"
     former = machine.config.text("node_name")

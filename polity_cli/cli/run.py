@@ -62,9 +62,11 @@ def _signal(_: click.Context, __: click.Parameter, name: str) -> int:
         word = name.upper().removeprefix("SIG")
         number = signal.Signals(int(word)) if word.isdecimal() else signal.Signals[f"SIG{word}"]
     except (KeyError, ValueError):
-        raise click.BadParameter(f"{name!r} is no signal: give a name such as TERM, INT or QUIT") from None
+        raise click.BadParameter(f"{name!r} is not a signal: give a name such as TERM, INT or QUIT") from None
     if number in (signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU, signal.SIGCONT):
-        raise click.BadParameter(f"{number.name} ends no command: give a name such as TERM, INT or QUIT")
+        raise click.BadParameter(
+            f"{number.name} does not end a command: give a name such as TERM, INT or QUIT"
+        )
     return number
 
 
@@ -290,7 +292,10 @@ def with_attempts(job: Job, retries: int, delay_s: float, rerun: bool, within_s:
     if has_delay and not retries:
         raise BadInput("--retry-delay has no effect without --retries", hint="add --retries N, such as 2")
     if within_s is not None and not job.line:
-        raise BadInput("--start-within needs --slot", hint="only the slot of a cron line has a time")
+        raise BadInput(
+            "--start-within needs --slot",
+            hint="add --slot with the job's cron schedule, from whose times the limit counts",
+        )
     if retries or rerun:
         _check_attempts(job, "--rerun" if rerun else "--retries")
     if rerun:  # a user has added it to the job's usual line

@@ -123,7 +123,7 @@ def _with_job(function: Function) -> Function:
 
 def _check(definition: Definition, lease_s: int, seats: int) -> None:
     if not definition.text:
-        raise BadInput("there is nothing to tie", hint="name a unit, or give --ip")
+        raise BadInput("no unit and no address was given", hint="name a unit, or give --ip")
     if definition.units and lease_s < SHORTEST_LEASE_S:
         raise BadInput(
             f"a unit needs a --lease of at least {SHORTEST_LEASE_S} s", hint="give a longer --lease"

@@ -96,15 +96,16 @@ def _choose_tie(definition: Definition) -> tuple[Tie, Definition]:
         its = other.definition()
         raise BadInput(
             f"{its.text} has the role {its.role} already",
-            hint="name all members of a role in one line. A member has one role, and `polity service remove` "
-            "unties it",
+            hint="name all units and addresses of a role in one `polity service add`. Each can have "
+            "only one role; `polity service remove` stops it here and frees it from its role",
         )
     before = tie.definition() if known else definition
     if dropped := [unit for unit in before.units if unit not in definition.units]:
         raise BadInput(
             f"the role {before.role} guards {', '.join(dropped)}, which this line would let start on each "
             "node",
-            hint="name each unit again. Or pause the role, and remove the tie on all nodes first",
+            hint="name each unit again. Or pause the role, and run `polity service remove` on all "
+            "nodes first",
         )
     if before.role != definition.role and (before.mounts or (is_default and not definition.is_plain)):
         raise BadInput(
@@ -151,8 +152,8 @@ def _check_cluster(invocation: Invocation, definition: Definition, lasting: list
         if lasting and not tenure.is_paused:
             raise BadInput(
                 f"other nodes may still have {', '.join(lasting)}, so {role} must not run during this change",
-                hint=f"when {role} may stop, pause it with `polity pause`, give this line on each node, and "
-                "then use `polity resume`",
+                hint=f"when {role} may stop, pause it with `polity pause`, repeat this "
+                "`polity service add` on each node, and then use `polity resume`",
             )
         is_elsewhere = tenure.is_leased and tenure.holder != session.node
         if definition.is_plain or not is_elsewhere or session.tenure_of(lock_of(role)).holder:
@@ -161,7 +162,7 @@ def _check_cluster(invocation: Invocation, definition: Definition, lasting: list
             raise Unfit(
                 f"{tenure.holder} runs {role} without checking its stops, by `polity run` or an earlier "
                 "version",
-                hint=f"upgrade polity on all nodes, and give this line on {tenure.holder} first",
+                hint=f"upgrade polity on all nodes, and run this command on {tenure.holder} first",
             )
     invocation.close()
     return session.node

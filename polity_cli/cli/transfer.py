@@ -104,7 +104,7 @@ def _check_service(session: Session, role: str, deadline: Deadline) -> None:
     use = uses.read(session, name, deadline) or uses.read(session, split_seat(name)[0], deadline)
     if use is None or use.kind is not Kind.SERVICE:
         raise BadInput(
-            f"{role} is no service, so nothing could come up, and nothing was transferred",
+            f"{role} is not a service, so --until-up has nothing to wait for; nothing was transferred",
             hint="leave out --until-up; `polity status` lists the services",
         )
 
@@ -124,7 +124,7 @@ def _wait_until_up(invocation: Invocation, seat: str, given: Tenure, previous: s
     patience.until(look)
     if arrival.is_steady and arrival.tenure.holder == node:
         return arrival.doubt or f"{seat} is up on {node}"
-    why = dict(arrival.ends).get(node) or arrival.failure or "the role has moved on"
+    why = dict(arrival.ends).get(node) or arrival.failure or "that node no longer holds the role"
     back = Return(arrival, previous or node)
     with suppress(StillWorking):
         patience.until(back.look)

@@ -94,7 +94,7 @@ def watch(
         check_role(role)
     last_terms = dict(_parse_since(text, roles) for text in since)
     if (webhook is None) != (webhook_secret_file is None):
-        raise click.UsageError("--webhook and --webhook-secret-file go together")
+        raise click.UsageError("--webhook and --webhook-secret-file must be given together")
     if webhook is not None and webhook_secret_file is not None:
         check_url(webhook)
         read_secrets(webhook_secret_file)

@@ -45,7 +45,7 @@ def error_of(
                 holder=tenure.holder,
                 term=tenure.term,
                 is_gone=bool(gone),
-                hint=f"if {tenure.holder} {why}, `{recall_words(role, tenure)}` empties the role",
+                hint=f"if {tenure.holder} {why}, `{recall_words(role, tenure)}` makes the role vacant",
             )
         case Verdict.TAKEN:
             assert tenure is not None
@@ -60,7 +60,7 @@ def error_of(
             if purpose is Purpose.FORGET:
                 return GuardFailed(
                     f"{tenure.holder} holds {role} (term {tenure.term}), so it was not forgotten",
-                    hint=f"empty it first: `{recall_words(role, tenure)}`",
+                    hint=f"make the role vacant first: `{recall_words(role, tenure)}`",
                 )
             return GuardFailed(
                 f"{role} is held by {tenure.holder} in term {tenure.term}, so nothing was "
@@ -127,7 +127,7 @@ def why_vacant(role: str) -> str:
     No record can rule that out: runs of earlier versions leave none, nor do runs that have yet to start.
     """
     log = f"`polity log {shell_word(role)}`"
-    return f"a job or a service fills it while it runs; {log} shows why it is vacant"
+    return f"a job or a service holds its role only while it runs; {log} shows why it is vacant"
 
 
 def slot_taken(role: str, tenure: Tenure) -> SlotTaken:

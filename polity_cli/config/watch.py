@@ -65,7 +65,7 @@ def watch_settings(table: dict[str, object], path: str) -> WatchSettings:
         message = "watch has neither exec nor webhook"
         raise setting_error(path, "watch", message, "add exec, or webhook and secret_file")
     if ("webhook" in values) != ("secret_file" in values):
-        message = "watch.webhook and watch.secret_file go together"
+        message = "watch.webhook and watch.secret_file must be set together"
         raise setting_error(path, "watch", message, "the secret signs the requests")
 
     try:

@@ -66,7 +66,7 @@ def check_electorate(session: Session, votes: bool, others: Mapping[str, bytes])
     reports = read_reports(session, {*present, node}, roles=())
     faults = {name: report.disk_fault for name, report in reports.items() if report.disk_fault}
     for name, fault in faults.items():
-        advice = "free or repair that disk, and never delete the ledger"
+        advice = "free space on that disk or repair it, and never delete the ledger"
         yield Finding("writes", FAIL if name == node else WARN, f"{name} cannot write: {fault}", advice)
     writers = {name: page for name, page in present.items() if name not in faults}
     yield _check_quorum(electorate, writers, status | dict.fromkeys(faults, "cannot write"))

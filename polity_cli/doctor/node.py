@@ -57,7 +57,12 @@ def check_state_dir(settings: Settings) -> Iterator[Finding]:
             "move it to a disk: a voter that loses its ledger must be enrolled again",
         )
     elif free_mb < _LITTLE_SPACE_MB:
-        yield Finding("state directory", WARN, f"only {free_mb} MB are free at {path}", "free some space")
+        yield Finding(
+            "state directory",
+            WARN,
+            f"only {free_mb} MB are free at {path}",
+            "free some space, and never delete the ledger",
+        )
     else:
         missing = "" if os.path.isdir(path) else "does not exist yet; "
         yield Finding("state directory", OK, f"{path} ({missing}{kind}, {free_mb} MB free)")

@@ -61,7 +61,7 @@ def check_voters_table(limits: ReconcileSettings) -> Finding:
             "stay" if limits.strike_failed_after_s is None else f"after {limits.strike_failed_after_s:g} s"
         )
         text = f"voters that left Serf are removed {left}, failed ones {failed}"
-        text += "; no removal lowers the number that may fail"
+        text += "; no removal lowers the number of voters that may fail"
     return Finding("automatic changes", OK, text)
 
 

@@ -98,7 +98,9 @@ class Drain:
     @property
     def _way_back(self) -> str:
         node = self.node
-        return f"Unless {node} is needed down, `polity undrain {shell_word(node)}` lets the role return"
+        return (
+            f"If the maintenance of {node} can wait, `polity undrain {shell_word(node)}` lets the role return"
+        )
 
     def run(self, patience: Patience) -> None:
         """Return when the node runs nothing, and the quorum does not need it. Raises PolityError."""
@@ -192,7 +194,7 @@ class Drain:
         if not (electorate.is_joint or electorate.is_quorum(others)):
             raise StillWorking(
                 f"{self.node} {state}: no quorum is possible without it",
-                hint=f"add voters until one may fail{more}",
+                hint=f"add voters first, so that the others are a quorum without this node{more}",
             )
 
     def _mark(self, session: Session) -> Obstacle | None:
@@ -217,7 +219,7 @@ class Drain:
         )
         self._own_term = decided(session, Purpose.TRANSFER, mark, outcome).term
         if outcome.verdict is not Verdict.TRANSFERRED:
-            return Obstacle(f"somebody else drains or undrains {node}")
+            return Obstacle(f"somebody else is draining or undraining {node}")
         return None
 
     def _step_back_if_needed(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
@@ -254,7 +256,7 @@ class Drain:
                 continue
             return Obstacle(
                 f"{self.node} is not drained: it stands by for {work.role}, which {state} on {node}",
-                hint=f"wait until {work.role} is up; `polity status` shows what keeps it",
+                hint=f"wait until {work.role} is up; `polity status` shows what it is waiting for",
             )
         return None
 
@@ -285,7 +287,7 @@ class Drain:
                     self._is_counted_on = True
                     return Obstacle(
                         f"{self.node} is not drained: it stands by for {role}, which {why}",
-                        hint=f"wait until {role} runs again; `polity status` shows what keeps it",
+                        hint=f"wait until {role} runs again; `polity status` shows what it is waiting for",
                     )
         return None
 
@@ -475,8 +477,9 @@ class Drain:
             if it.node != self.node and it not in rest
         ]
         return Obstacle(
-            f"{self.node} {state}: {', '.join(['the other voters are no quorum', *away])}",
-            hint="bring the other voters back first, and undrain each once it is well",
+            f"{self.node} {state}: {', '.join(['the other voters are too few for a quorum', *away])}",
+            hint="bring the other voters back first, and undrain each drained voter once its "
+            "maintenance is over",
         )
 
 

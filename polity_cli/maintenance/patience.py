@@ -80,7 +80,7 @@ class Patience:
                 if not self._has_begun:
                     raise failure
                 raise OutcomeUnknown(
-                    f"it is not known how far this has come: {failure}",
+                    f"it is not known how much of the operation was done: {failure}",
                     hint="`polity status` shows that once a quorum answers; repeating this is safe",
                 ) from failure
             if obstacle.text != self._reported:

@@ -45,8 +45,8 @@ def advice_on_voters(voter_list: VoterList) -> str:
     if rolled_back:
         parts.append(f"{rollback_advice(rolled_back)}.")
     parts += [
-        f"{node} cannot write, so its vote does not count: {fault}. Free or repair that disk, and keep the "
-        "ledger."
+        f"{node} cannot write, so its vote does not count: {fault}. Free space on that disk or repair "
+        "it, and keep the ledger."
         for node, fault in voter_list.disk_faults.items()
     ]
     if copies:

@@ -192,7 +192,8 @@ def wish_to_add(session: Session, nodes: Iterable[str], found: VoterList) -> Wis
             )
         if fault := found.disk_faults.get(name):
             raise Unfit(
-                f"{name} cannot write, so it cannot vote: {fault}", hint="free or repair that disk first"
+                f"{name} cannot write, so it cannot vote: {fault}",
+                hint="free space on that disk, or repair it, and then try again",
             )
         same = [node for node, voter in found.present if voter == present[name] and node != name]
         elsewhere = found.electorate.node_of(present[name]) or next(iter(same), None)

@@ -114,5 +114,5 @@ def _reason(error: object) -> str:
         case OSError(strerror=str(text)):
             return text
         case HTTPException():
-            return "it gives no answer in HTTP"
+            return "its answer is not HTTP"
     return "its host name is invalid, or the proxy refuses it"

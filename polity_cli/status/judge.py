@@ -92,7 +92,7 @@ def _forgotten(
             if (hours := age_s(seat, now_s) // 3600) >= _FORGOTTEN_H:
                 time = f"for {hours:.0f} h" if seat.log else "since an unknown time"
                 why = f": {reason}" if (reason := reason_of(seat, 0)) else ""
-                hint = f"if that is over, and only then: `polity {command} {shell_word(name)}`"
+                hint = f"only if the maintenance is over, run `polity {command} {shell_word(name)}`"
                 role = name if found is paused else None
                 yield Problem(
                     Level.WARNING,

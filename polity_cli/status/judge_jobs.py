@@ -100,13 +100,13 @@ def _late(facts: RoleFacts, schedules: Sequence[Schedule], now_s: float) -> Iter
 def _why_missed(facts: RoleFacts) -> str:
     seat = facts.seats[0]
     if seat.tenure.is_of_a_run and not seat.idle:
-        return f"another command works under the role on {seat.tenure.holder}"
+        return f"the role is in use by another command on {seat.tenure.holder}"
     if not seat.tenure.is_vacant:
         recall = recall_words(seat.name, seat.tenure)
         return f"{seat.tenure.holder} holds the role. If no command runs there: `{recall}`"
     is_added = facts.origin == Origin.TIMER
     where = "`journalctl -u 'polity-job*'` on its nodes" if is_added else "the crontabs and cron's mail"
-    return f"check {where}. {_retire(facts)} retires a role"
+    return f"check {where}. To retire the job: {_retire(facts)}"
 
 
 def _retire(facts: RoleFacts) -> str:
@@ -119,7 +119,10 @@ def _lack_of_nodes(facts: RoleFacts, nodes: Sequence[str]) -> Iterator[Problem]:
     for node, work, *_ in found:
         if work.failure:
             text = f"{node} cannot run {role}: {work.failure}"
-            hint = f"see `polity doctor` on {node}. If this outlasts the repair: `{clear_words(role, node)}`"
+            hint = (
+                f"see `polity doctor` on {node}. If this warning stays after the repair: "
+                f"`{clear_words(role, node)}`"
+            )
             yield Problem(Level.WARNING, "unfit", role, text, hint, node)
     fit = [it.node for it in found if not (it.why_unfit or it.is_drained)]
     if facts.origin == Origin.TIMER and len(fit) < 2 and not facts.may_be_elsewhere:
@@ -128,5 +131,5 @@ def _lack_of_nodes(facts: RoleFacts, nodes: Sequence[str]) -> Iterator[Problem]:
             if fit
             else f"no node can run {role}"
         )
-        hint = "bring its other nodes back, or give the same `polity job add` on another node"
+        hint = "bring its other nodes back, or run the same `polity job add` on another node"
         yield Problem(Level.WARNING, "one_node", role, text, hint)

@@ -49,7 +49,8 @@ def judge_nodes(reports: Mapping[str, NodeReport], now_s: float) -> Iterator[Pro
                 f"{member} is tied to several roles, so it can be on several nodes: {grouped(roles.items())}"
             )
             hint = (
-                "`polity service list` shows the ties. If this is one service, give all nodes the same --role"
+                "`polity service list` shows the role on each node. If this is one service, give "
+                "all nodes the same --role"
             )
             yield Problem(Level.WARNING, "two_roles", min(roles.values()), text, hint)
 
@@ -57,7 +58,10 @@ def judge_nodes(reports: Mapping[str, NodeReport], now_s: float) -> Iterator[Pro
 def _warnings(node: str, report: NodeReport) -> Iterator[tuple[str, str, str]]:
     doctor = f"`polity doctor` on {node}"
     if report.disk_fault:
-        hint = f"{node} neither votes nor starts work until you free or repair that disk. Keep the ledger"
+        hint = (
+            f"{node} neither votes nor starts work until you free space on that disk or repair it. "
+            "Keep the ledger"
+        )
         yield "cannot_write", f"{node} cannot write: {report.disk_fault}", hint
     elif report.free_bytes < min(_LOW_SHARE * report.size_bytes, _LOW_BYTES):
         text = f"the disk of the ledger on {node} is nearly full: {report.free_bytes >> 20} MB are free"

@@ -158,10 +158,10 @@ def _down(facts: RoleFacts, seat: SeatFacts) -> Problem:
         unit = "its unit polity-service@" if facts.origin == Origin.TIE else "its systemd unit"
         hint = (
             _why_none_waits(facts)
-            or f"no run stands by: {start}{f' on {last}' if last else ''}, as by {unit}"
+            or f"no run stands by: {start}{f' on {last}' if last else ''}, e.g. with {unit}"
         )
     retire = "polity service remove" if facts.origin == Origin.TIE else "polity forget"
-    hint += f". `polity log {shell_word(role)}` has the history, and `{retire}` retires a role"
+    hint += f". `polity log {shell_word(role)}` shows why. To retire the service: `{retire}`"
     return Problem(Level.ERROR, "down", role, f"{role} is down{cause}", hint)
 
 
@@ -171,7 +171,7 @@ def _why_none_waits(facts: RoleFacts) -> str:
     for node, work, *_ in facts.reported:
         if work.phase == Phase.STOPPED and (units := [it for it in work.members if it.endswith(".service")]):
             start = f"systemctl start {shell_word(units[-1])}"
-            return f"somebody has stopped it on {node}, which stands by again after `{start}` there"
+            return f"somebody has stopped it on {node}. To let that node stand by again, run `{start}` there"
     return "all nodes that could run it are unfit" if facts.unfit else ""
 
 

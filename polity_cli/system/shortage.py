@@ -10,7 +10,7 @@ import threading
 
 from polity_cli.errors import Unfit
 
-_MEMORY = "not enough memory", "free some, or raise the limit: ulimit -v, or MemoryMax= of the service"
+_MEMORY = "not enough memory", "free some memory, or raise the limit: ulimit -v, or MemoryMax= of the service"
 _FILES = "too many open files", "raise the limit: ulimit -n, or LimitNOFILE= of the service"
 _TASKS = (
     "no other process or thread can be started",

@@ -55,7 +55,9 @@ class FakeDrain(Drain):
     def _lack(self, session: Session, tenures: Mapping[str, Tenure], state: str) -> Obstacle | None:
         out, electorate = {*drained_in(tenures), self.node}, session.electorate()
         if not electorate.is_quorum({it.voter for it in electorate.voters if it.node not in out}):
-            return Obstacle(f"{self.node} {state}: the other voters are no quorum", hint="undrain them first")
+            return Obstacle(
+                f"{self.node} {state}: the other voters are too few for a quorum", hint="undrain them first"
+            )
         for role, tenure in tenures.items():
             is_stopping = tenure.holder != self.node and self.node in self._blocks.working_nodes(role)
             if is_stopping and self.node in drained_in(tenures):

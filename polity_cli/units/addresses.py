@@ -21,7 +21,7 @@ class Address:
         try:
             self._own = own = ip_interface(text)
         except ValueError:
-            raise BadInput(f"{text!r} is no IP address with a prefix", hint=hint) from None
+            raise BadInput(f"{text!r} is not an IP address with a prefix length", hint=hint) from None
         self.ip, network = own.ip, own.network
         if "/" not in text:
             raise BadInput(f"{text} lacks the length of its prefix", hint=hint)

@@ -74,7 +74,8 @@ def check(definition: Definition, states: Mapping[str, State], state_dir: str) -
         for other in sorted(systemd.closure([unit], ["After"]).keys() & later) if later else ():
             raise BadInput(
                 f"systemd starts {unit} after {other}",
-                hint=f"name {other} first. To change the order of a tie, remove the tie first",
+                hint=f"name {other} first. To change the order of units that already have a role, run "
+                "`polity service remove` first",
             )
         if not definition.is_plain and (it := Container.of(state)) and (revival := it.revival(state)):
             raise BadInput(revival[0], hint=revival[1])
@@ -106,7 +107,7 @@ def _check_device(unit: str, members: Mapping[str, State]) -> None:
     for point in sorted(points - {state["Where"] for state in members.values()}):
         raise BadInput(
             f"{point} is on {mount.device} too, which only one node may use",
-            hint="name all mounts of that device in this line",
+            hint="name all mounts of that device in this command",
         )
 
 
@@ -138,7 +139,9 @@ def _check_service(unit: str, state: State) -> None:
             f"polity itself starts only after {unit}", hint="name a unit that polity does not need"
         )
     if state["Type"] == "oneshot" and state["RemainAfterExit"] != "yes":
-        raise BadInput(f"{unit} is a job, which ends by itself", hint="run jobs by `polity run --slot`")
+        raise BadInput(
+            f"{unit} is a job, which ends by itself", hint="schedule it with `polity job add` instead"
+        )
     if has_lost_its_daemon(state):
         raise BadInput(
             f"{unit} is active without a process, which polity would take for a failure",

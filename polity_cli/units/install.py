@@ -139,7 +139,7 @@ def _stop_supervisor(tie: Tie) -> None:
 
 def _blocked(left: str) -> Unfit:
     return Unfit(
-        f"the tie stays as it is, because its work may still be on this node: {left}",
+        f"the service's set-up was not changed, because its work may still be on this node: {left}",
         hint="end that work, and run this command again. See also `polity service unblock --help`",
     )
 

@@ -81,7 +81,7 @@ def first_usable() -> Device:
             return Device(name)
         except OSError as error:
             problems.append(f"/dev/{name}: {error.strerror}")
-    raise OSError(0, "; ".join(problems) or "the kernel knows none")
+    raise OSError(0, "; ".join(problems) or "the kernel lists no such device")
 
 
 class Owner:

@@ -332,7 +332,7 @@ def ledger_error(error: Exception, path: str) -> LedgerError:
     if name.startswith(("SQLITE_READONLY", "SQLITE_CANTOPEN", "SQLITE_PERM")) or isinstance(error, OSError):
         return LedgerError(
             f"{where} cannot be opened for writing: {error}",
-            hint="check the rights of its folder, or name another with --state-dir or POLITY_STATE_DIR",
+            hint="check the permissions of its folder, or name another with --state-dir or POLITY_STATE_DIR",
         )
     if name.startswith("SQLITE_BUSY"):
         return LedgerError(

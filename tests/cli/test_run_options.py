@@ -51,8 +51,8 @@ def test_limits_and_signals_are_read_as_people_write_them(job_of):
         ("--lease 0", "not in the range"),
         ("--lease 3 --grace 30", "--lease and --grace exclude each other"),
         ("--wait-for 0", "above 0"),
-        ("--stop-signal HALT", "is no signal"),
-        ("--stop-signal STOP", "ends no command"),
+        ("--stop-signal HALT", "is not a signal"),
+        ("--stop-signal STOP", "does not end a command"),
     ],
 )
 def test_bad_values_are_refused(job_of, words, message):

@@ -100,7 +100,7 @@ def test_only_one_of_three_voters_may_go(cluster, tmp_path):
             lambda: next((it for it in drains if drains[it].poll() == 0), None), PATIENCE_S, "a drain"
         )
         (other,) = drains.keys() - {gone}
-        await_message(drains[other], f"the other voters are no quorum, {gone.name} is drained")
+        await_message(drains[other], f"the other voters are too few for a quorum, {gone.name} is drained")
         wait_for(lambda: told(n1, "roles")[1]["drained"] == [gone.name], PATIENCE_S, "the other to step back")
         assert drains[other].poll() is None
         assert told(gone, "undrain")[0] == 0
@@ -109,7 +109,8 @@ def test_only_one_of_three_voters_may_go(cluster, tmp_path):
     other.kill()
     with gone.popen("drain") as waiting:
         await_message(
-            waiting, f"{gone.name} is not drained: the other voters are no quorum, {other.name} does not"
+            waiting,
+            f"{gone.name} is not drained: the other voters are too few for a quorum, {other.name} does not",
         )
         waiting.send_signal(signal.SIGTERM)
         assert end(waiting)[0] == 143

@@ -57,8 +57,8 @@ def test_every_key(tmp_path: Path) -> None:
         ('[watch]\nexec = "x"\nevery_s = nan', "every_s must be a number of seconds"),
         ('[watch]\nexec = "x"\nexec_timeout_s = true', "exec_timeout_s must be a number"),
         ('[watch]\nexec = "x"\nwebhook_timeout_s = "3x"', "webhook_timeout_s must be a number"),
-        ('[watch]\nwebhook = "http://x/"', "go together"),
-        ('[watch]\nexec = "x"\nsecret_file = "x"', "go together"),
+        ('[watch]\nwebhook = "http://x/"', "must be set together"),
+        ('[watch]\nexec = "x"\nsecret_file = "x"', "must be set together"),
         ('[watch]\nwebhook = "ftp://x/"\nsecret_file = "x"', "invalid webhook URL"),
     ],
 )

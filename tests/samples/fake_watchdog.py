@@ -17,7 +17,7 @@ class Device:
 
     def __init__(self):
         if not os.path.exists("/etc/has-watchdog"):
-            raise OSError(0, "the kernel knows none")
+            raise OSError(0, "the kernel lists no such device")
         self.feed()
 
     def feed(self):

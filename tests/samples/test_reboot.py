@@ -126,7 +126,7 @@ def test_three_seats_and_a_dead_voter_never_cost_the_quorum(site_of: Callable[[i
         site.pull_plug(db3)
         for host in (db1, db2):
             host.do("systemctl start --no-block reboot-in-turn")
-            wait_until_said(site, "the other voters are no quorum, db3 does not answer", host)
+            wait_until_said(site, "the other voters are too few for a quorum, db3 does not answer", host)
         assert (power.rebooted, drained(db1)) == ([], {})
         site.plug_in(db3)
         db3.do("systemctl start --no-block reboot-in-turn")

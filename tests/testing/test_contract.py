@@ -149,7 +149,7 @@ def test_a_drain_moves_a_block_to_its_waiter(nodes):
         with pytest.raises(lib.Drained):
             n2.run_transfer("q", "n1").result()
         successor.result(30).release()
-    with pytest.raises(lib.StillWorking, match="the other voters are no quorum"):
+    with pytest.raises(lib.StillWorking, match="the other voters are too few for a quorum"):
         n1.drain("n2", timeout_s=0.1)
     assert [it.name for it in n1.status().drained] == ["n1"]
     assert (n1.undrain(), n1.undrain()) == (True, False)

@@ -22,7 +22,7 @@ from polity_cli.units.tie import Tie, command_line
         ("web\n", "not the name of a systemd unit"),
         ("w%h", "not the name of a systemd unit"),
         ("w" * 240, "characters"),
-        ("web.socket", "is no service"),
+        ("web.socket", "is neither a service nor a mount"),
         ("web@", "is a template"),
     ],
 )
@@ -50,3 +50,12 @@ def test_it_needs_systemd_and_root(monkeypatch: pytest.MonkeyPatch) -> None:
     check_systemd(as_root=False)
     with pytest.raises(Unfit, match="only root"):
         check_systemd(as_root=True)
+
+
+@pytest.mark.parametrize(
+    ("path", "word"), [("/var/lib/data", "var-lib-data.mount"), ("/srv//my-db/", r"'srv-my\x2ddb.mount'")]
+)
+def test_a_mount_point_gets_the_name_of_its_unit(path: str, word: str) -> None:
+    with pytest.raises(BadInput) as caught:
+        Tie.of(path)
+    assert str(caught.value.hint).endswith(f" {word}")

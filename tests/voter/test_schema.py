@@ -448,7 +448,7 @@ def test_the_ledger_of_another_user_cannot_be_written(public_folder, left_by):
     kind, text, hint = as_user(NOBODY, use)
     assert kind == "LedgerError"
     assert "cannot be opened for writing" in text
-    assert "rights" in hint
+    assert "permissions" in hint
 
 
 @as_root
@@ -466,7 +466,7 @@ def test_the_folder_of_another_user_cannot_be_written(public_folder):
         kind, text, hint = as_user(NOBODY, functools.partial(opener, f"{public_folder}/{name}", NODE))
         assert kind == "LedgerError", name
         assert "cannot be opened for writing" in text
-        assert "rights" in hint
+        assert "permissions" in hint
 
 
 @as_root

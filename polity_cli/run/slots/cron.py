@@ -183,7 +183,7 @@ def schedule_of(line: str) -> str:
     if line.strip().lower() == "@reboot":
         raise BadInput("@reboot names no time, so it has no slots", hint=_HINT)
     if line.strip().startswith("@") and len(fields) == 1:
-        raise BadInput(f"cron knows no {line!r}", hint=f"one of {', '.join(_NICKNAMES)}")
+        raise BadInput(f"{line!r} is not a cron schedule", hint=f"one of {', '.join(_NICKNAMES)}")
     if len(fields) != len(_FIELDS):
         raise BadInput(
             f"{line!r} is not a cron schedule: it has {len(fields)} fields instead of {len(_FIELDS)}",

@@ -267,7 +267,9 @@ class Attempts:
         if not has_failed(latest):
             if not latest.reason and ended_s < QUERY_TIMEOUT_S and left_s > 0:
                 return _LOOK_S  # a voter that has the reason may answer the next time
-            raise self._last_word(latest, "only a proven failure is tried again", is_told=False)
+            raise self._last_word(
+                latest, "it is not retried, because it is not certain that it failed", is_told=False
+            )
         if latest.attempt > job.retries:
             raise self._last_word(latest, "", is_told=True)
         if why := self._why_over():

@@ -112,7 +112,7 @@ def test_later_times_have_later_slots() -> None:
         ("0 3 * * sunday", "'sunday' is not a valid day-of-week", "three letters"),
         ("0 0 30 2 *", "never runs", "crontab"),
         ("@reboot", "@reboot names no time", "@daily"),
-        ("@nightly", "cron knows no '@nightly'", "@daily"),
+        ("@nightly", "'@nightly' is not a cron schedule", "@daily"),
     ],
 )
 def test_a_line_that_has_no_slots_is_refused_by_name(line: str, message: str, hint: str) -> None:
