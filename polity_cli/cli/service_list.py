@@ -53,8 +53,10 @@ def list_services(options: Options) -> int:
             _row(node, work, why, _remark(session, node, work, invocation.deadline))
             for node, work, why in found
         ]
-        lines = columns([head, *rows]) if found else ["No service is known"]
-        lines += [printable(f"No report from {', '.join(silent)}")] * bool(silent)
+        lines = columns([head, *rows]) if found else ["No service is known; `polity service add` sets one up"]
+        lines += [printable(f"No report from {', '.join(silent)}, so services there may be missing")] * bool(
+            silent
+        )
         data = {"services": [_data(*it) for it in found], "silent": silent}
         return invocation.report(Answer(data, "\n".join(lines)))
 

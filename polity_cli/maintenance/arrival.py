@@ -158,6 +158,6 @@ class Return:
         ):  # it may take minutes to fail again
             queue = queue_of(session, split_seat(seat)[0], deadline=soon())
             if queue and any(place.node == self._node for place in queue.places):
-                reason = f"it returns to {self._node}"
+                reason = "moved back, because no other node brought the service up"
                 session.transfer(seat, self._node, term=arrival.tenure.term, reason=reason, deadline=soon())
         return Obstacle(f"{seat} has not come up elsewhere, and returns to {self._node}")

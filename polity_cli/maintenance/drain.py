@@ -227,7 +227,7 @@ class Drain:
         if not (self._force or self._refusal):
             self._refusal = self._objection(session, tenures)
         if self._refusal is not None:
-            _remove_mark(session, self.node, "another node went at the same time", self._new_term)
+            _remove_mark(session, self.node, "another node was drained at the same time", self._new_term)
         return self._refusal
 
     def _objection(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:

@@ -460,7 +460,7 @@ class Run:
         limit = Deadline(min(ANSWER_S, first_lease_s(self.job.bounds) / 4))
         if self.job.is_cron_slot and (early := future_slot(session, self.job, held.tenure.slot, limit)):
             self._reporter.on_failed_start(
-                f"its clock was far ahead, and named the slot {self.job.plain_slot}"
+                f"its clock was far ahead when it chose the slot {self.job.plain_slot}"
             )
             raise early
         self._is_cleared = True

@@ -349,7 +349,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     "resume": (Key("outcome", "resumed"), _ROLE_NAME, Key("was_paused", "yes/no"), _SECONDS),
     "elect": (
         _ROLE_NAME,
-        Key("outcome", "won|held|lost|no_quorum|unknown", "`held`: this node already held the role"),
+        Key("outcome", "won|held|lost|no_quorum|unknown", "`held`: the node already held the role"),
         _HOLDER,
         Key("term", "count?", _TERM),
         Key("candidate", "text"),
