@@ -12,7 +12,7 @@ from time import monotonic
 from polity_cli.client.reports import read_reports
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import queue_of
+from polity_cli.client.waiters import queue_of, waiting_nodes
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.maintenance.patience import Obstacle, blocked, soon
@@ -28,8 +28,7 @@ REJOIN_S = 45.0
 class Arrival:
     """The terms of `seat` after `term`, in which one of the `candidates` should bring the service up.
 
-    `reporting` are nodes that are known to
-    report the service.
+    `reporting` are nodes that are known to report the service.
     """
 
     def __init__(
@@ -44,6 +43,8 @@ class Arrival:
         self._candidates = set(candidates)
         self._reporting = set(reporting)
         self._leased_s = inf
+        self._up_by: Deadline | None = None
+        """Runs only once the earlier work is gone: a slow stop says nothing against the new holder."""
         self._start_by = Deadline(2 * FIRST_LEASE_S)
 
     @property
@@ -68,7 +69,7 @@ class Arrival:
         """Returns None if the service has been up for long enough, or is paused. Raises PolityError."""
         tenure = session.tenure_of(self.seat, deadline=soon())
         if tenure.term != self.tenure.term:
-            self.ends, self._hangs = self._read_ends(session, tenure), False
+            self.ends, self._hangs, self._up_by = self._read_ends(session, tenure), False, None
             self.tenure, self._leased_s, self._start_by = tenure, inf, Deadline(2 * FIRST_LEASE_S)
         up_s = inf if tenure.is_paused else self._up_s(session, tenure)
         self.is_up, self.is_steady = up_s >= 0, up_s >= STEADY_S
@@ -80,6 +81,7 @@ class Arrival:
             None,
             tenure.holder,
         ):
+            self._up_by = None
             return blocked(self.seat, str(last))
         else:
             text = f"{self.seat} is not up yet{f' on {tenure.holder}' if tenure.holder else ''}"
@@ -96,10 +98,8 @@ class Arrival:
             self._reporting.add(node)
         if not any(it.term == tenure.term and it.left_s for it in leases):
             return -inf
-        if (
-            any(it.phase == Phase.STARTING and it.phase_s >= LONGEST_START_S for it in found)
-            and not self._hangs
-        ):
+        self._up_by = self._up_by or Deadline(LONGEST_START_S)
+        if any(it.phase == Phase.STARTING for it in found) and not (self._up_by.left_s() or self._hangs):
             self._hangs = True
             self.ends.insert(0, (node, f"it is not up after {LONGEST_START_S // 60} min"))
         if node in self._reporting:
@@ -153,11 +153,14 @@ class Return:
             return None
         if arrival.tenure.holder != self._node and not self._standing_by.left_s():
             return None
-        if (
-            arrival.tenure.holder in self._failed_on and not arrival.is_up
-        ):  # it may take minutes to fail again
+        if arrival.tenure.holder == self._node and not arrival.tenure.is_leased and arrival.failure:
+            # No standby takes a role over that a transfer has left on a node without a run.
+            session.recall(seat, term=arrival.tenure.term, reason="no run has taken it up", deadline=soon())
+            return None
+        # A node that has failed may take minutes to fail again.
+        if arrival.tenure.holder in self._failed_on and not arrival.is_up:
             queue = queue_of(session, split_seat(seat)[0], deadline=soon())
-            if queue and any(place.node == self._node for place in queue.places):
+            if queue and self._node in waiting_nodes(queue.places, session.members()):
                 reason = "moved back, because no other node brought the service up"
                 session.transfer(seat, self._node, term=arrival.tenure.term, reason=reason, deadline=soon())
         return Obstacle(f"{seat} has not come up elsewhere, and returns to {self._node}")

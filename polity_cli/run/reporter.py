@@ -58,7 +58,10 @@ class Reporter:
                 self._has_thread = True
 
     def tell(self, phase: Phase, why: str = "", *, seat: str = "", term: int = 0) -> None:
-        """Say what a service does now. `seat` and `term` stay until the next ones are given."""
+        """Say what a service does now. `seat` and `term` stay until the next ones are given.
+
+        With a `term`, the phase begins anew.
+        """
         if (phase, why, term) == (self._work.phase, self._work.why, 0):
             return  # a holder calls this at each renewal
         with self._lock:
@@ -66,7 +69,7 @@ class Reporter:
             new = old._replace(phase=phase, why=why, seat=seat or old.seat, term=term or old.term)
             if old.kind != Kind.SERVICE:
                 return
-            if new._replace(why=old.why) != old:
+            if term or new._replace(why=old.why) != old:
                 self._was_steady |= old.phase == Phase.UP and monotonic() >= self._since_s + STEADY_S
                 self._was_steady &= phase != Phase.STARTING
                 self._since_s = monotonic()

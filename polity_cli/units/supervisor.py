@@ -148,6 +148,7 @@ class Supervisor(Frontend, Work):
         lock = term.take_lock(self.stop, lambda why: self._show(f"holds {tenure}, but {why}", level=INFO))
         if isinstance(lock, Ended):
             return lock
+        self._reporter.tell(Phase.STARTING, term=held.tenure.term)  # the wait was no part of the start
         self._patrolled.set()
         self._show(f"{RUNS} {node.definition.text} for {tenure}")
         with showing_command(held.lock.name, held.tenure.term):

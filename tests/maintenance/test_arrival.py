@@ -1,0 +1,74 @@
+"""Waits that are too long for real agents. `tests/simulation/runs/test_green.py` has whole drains."""
+
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.maintenance import arrival
+from polity_cli.maintenance.arrival import Arrival, Return
+from polity_cli.wire.report import LONGEST_START_S, Phase, WorkReport
+
+
+@pytest.fixture
+def session(monkeypatch):
+    """n2 holds db and reports a start since time 0. n1 has the work lock, and a place in the queue."""
+    made = Mock(now_s=0.0)
+    made.held = {"db": Tenure(3, "n2", b"claim"), lock_of("db"): Tenure(1, "n1", b"claim")}
+    made.tenure_of = lambda name, deadline: made.held[name]
+    made.tenures.return_value = []
+    made.leases.return_value = [SimpleNamespace(term=3, left_s=10, older_s=0)]
+    made.members.return_value = [SimpleNamespace(name="n1", status="alive")]
+
+    def deadline(limit_s):
+        end_s = made.now_s + limit_s
+        return SimpleNamespace(left_s=lambda: max(0, end_s - made.now_s))
+
+    monkeypatch.setattr(arrival, "Deadline", deadline)
+    monkeypatch.setattr(arrival, "queue_of", lambda *_, **__: Mock(places=[Mock(node="n1")]))
+    monkeypatch.setattr(
+        Arrival, "_work_on", lambda *_: [WorkReport(phase=Phase.STARTING, phase_s=made.now_s)]
+    )
+    return made
+
+
+def failure_after(session, watched, seconds):
+    watched.look(session)
+    session.now_s += seconds
+    watched.look(session)
+    return watched.failure
+
+
+def way_back(session):
+    session.held[lock_of("db")] = Tenure(3, "n2", b"claim")
+    failed = Arrival("db", 1, ["n2"])
+    assert failure_after(session, failed, LONGEST_START_S)
+    return Return(failed, "n1")
+
+
+def test_a_slow_stop_is_no_part_of_the_next_start(session):
+    watched = Arrival("db", 1, ["n2"])
+    assert not failure_after(session, watched, 2 * LONGEST_START_S)
+    session.held[lock_of("db")] = Tenure(3, "n2", b"claim")
+    assert not failure_after(session, watched, LONGEST_START_S - 1)
+    assert failure_after(session, watched, 1) == "on n2, it is not up after 10 min"
+
+
+def test_no_service_returns_to_a_node_that_has_died(session):
+    session.members.return_value[0].status = "failed"
+    assert way_back(session).look(session)
+    session.transfer.assert_not_called()
+
+
+def test_a_role_that_has_returned_to_no_run_is_left_to_the_standbys(session):
+    back = way_back(session)
+    assert back.look(session)
+    assert session.transfer.call_args.args == ("db", "n1")
+    session.held["db"], session.leases.return_value = Tenure(5, "n1", b"claim"), []
+    assert back.look(session)
+    session.recall.assert_not_called()
+    session.now_s += 60
+    assert back.look(session) is None
+    assert (session.recall.call_args.kwargs["term"], back.outcome) == (5, "db is NOT up again yet")
