@@ -78,6 +78,8 @@ class Drain:
         self._own_term = 0
         """The term of the mark, unless somebody has drained the node again."""
         self._arrivals: dict[str, Arrival] = {}
+        self._serving: dict[str, int] = {}
+        """The seat and term of each service that was on the node at the last look."""
         self._settled: set[str] = set()
         """The services of an earlier drain that may have said yes, after which repairs may have begun."""
         self._failure = ""
@@ -117,18 +119,33 @@ class Drain:
         tenures = session.holders(deadline=soon())
         marks = session.tenures(mark_of(self.node), deadline=soon())
         since = min((it.at for it in takewhile(lambda it: it.holder, marks)), default=0)
-        services = {role for role, use in uses_in(tenures).items() if use.kind is Kind.SERVICE}
-        for seat, tenure in roles_in(tenures).items():
-            if tenure.holder != self.node and services & {seat, split_seat(seat)[0]}:
+        for seat, tenure in _services_in(tenures).items():
+            if tenure.holder != self.node:
                 log = session.tenures(seat, current=tenure, deadline=soon())
                 end = next((end for end, run in pairwise(log) if run.holder == self.node), None)
                 is_out_of_sight = end is None and len(log) == TENURES and log[-1].at >= since
                 # The move may be of a drain long ago, but the log's times may be of a wrong clock.
                 is_moved = end and end.reason.startswith(reasons.DRAINED)
-                if is_out_of_sight or (is_moved and (tenure.exit_code != 0 or log[0].at >= since)):
+                is_owed = is_moved and (tenure.exit_code != 0 or log[0].at >= since)
+                if is_out_of_sight or is_owed or (end and end.at >= since and _has_failed(end)):
                     self._adopt(
                         session, seat, [it for it in log if end is None or it.term >= end.term], tenures
                     )
+
+    def _adopt_failures(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
+        """The mark keeps a service that fails on the node from starting there again, so it must move too."""
+        for seat, term in self._serving.items():
+            tenure = tenures.get(seat, VACANT)
+            if tenure.term > term and tenure.holder != self.node and seat not in self._arrivals:
+                log = [it for it in session.tenures(seat, current=tenure, deadline=soon()) if it.term > term]
+                if log and _has_failed(log[-1]):
+                    self._adopt(session, seat, log, tenures)
+                    self._settled.discard(seat)
+        self._serving = {
+            seat: it.term
+            for seat, it in _services_in(tenures).items()
+            if it.holder == self.node and (seat, it.term) != self.kept
+        }
 
     def _adopt(
         self, session: Session, seat: str, log: Sequence[HistoryEntry], tenures: Mapping[str, Tenure]
@@ -360,6 +377,8 @@ class Drain:
         self._seen |= {(role, it.term) for role, it in held.items()}
         for role in held:  # the recall has not taken effect, or the role was forced back
             self._arrivals.pop(role, None)
+        if not self._force:
+            self._adopt_failures(session, tenures)
         if not held and (obstacle := self._blocked(session, tenures)):
             return obstacle
         if not has_looked and (
@@ -481,6 +500,17 @@ class Drain:
             hint="bring the other voters back first, and undrain each drained voter once its "
             "maintenance is over",
         )
+
+
+def _services_in(tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
+    services = {role for role, use in uses_in(tenures).items() if use.kind is Kind.SERVICE}
+    return {seat: it for seat, it in roles_in(tenures).items() if services & {seat, split_seat(seat)[0]}}
+
+
+def _has_failed(end: HistoryEntry) -> bool:
+    """Whether a run has given its role back although nobody had asked it to stop."""
+    is_failure = reasons.ending_of(end.reason).is_failure and end.reason != reasons.NOT_STARTED
+    return end.holder is None and (is_failure or reasons.UNCONFIRMED in end.reason)
 
 
 def _absence(voter: VoterStatus) -> str:

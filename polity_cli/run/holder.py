@@ -20,6 +20,7 @@ from typing import NamedTuple
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
 from polity_cli.run.job import Job
+from polity_cli.run.reasons import UNCONFIRMED
 
 TOO_OLD = "its last confirmation is too old"
 """The reason of a loss before the work has started."""
@@ -153,7 +154,7 @@ class Holder:
 
     def on_deadline(self, now_s: float) -> None:
         """A watchdog may act on a deadline before it hears of the next deadline."""
-        silence = f"no quorum has confirmed it for {self._job.bounds.grace_s:g} s"
+        silence = f"{UNCONFIRMED}{self._job.bounds.grace_s:g} s"
         self.lose(silence if self._started_s < inf else TOO_OLD, now_s)
 
     def _expire(self, now_s: float) -> None:

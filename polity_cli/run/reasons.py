@@ -24,6 +24,7 @@ STILL_HERE = "still here: "
 """Starts the note of a standby that sees a member of its tie, and cannot end it."""
 CLOSED = "its program has stopped it"
 """A block that is a service has been left without an error."""
+UNCONFIRMED = "no quorum has confirmed it for "
 DETACHED = "the command ended with 0, but left processes behind, which polity has stopped"
 """Only for a service, whose server has put itself into the background."""
 
@@ -78,6 +79,13 @@ class Ending(NamedTuple):
     def is_complete(self) -> bool:
         """Whether `code` is the result of a job. A job that was stopped is cut off, unless it succeeded."""
         return self.cause in (Cause.ENDED, Cause.TIMED_OUT) or self.code == 0
+
+    @property
+    def is_failure(self) -> bool:
+        """Whether the work has failed on its node, as opposed to being stopped or cut off."""
+        if self.cause in (Cause.ENDED, Cause.TIMED_OUT):
+            return self.code != 0
+        return self.cause in (Cause.UNHEALTHY, Cause.DETACHED, Cause.KILLED, Cause.NOT_STARTED)
 
 
 _PATTERNS = {

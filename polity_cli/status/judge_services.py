@@ -196,7 +196,9 @@ def _crashes(facts: RoleFacts, seat: SeatFacts, now_s: float) -> list[tuple[str,
         lasted_s = after.at - entry.at
         vacant_s = (seat.log[index - 1].at if index else now_s) - after.at
         is_restart = is_repeated and ending_of(reason) == (Cause.ENDED, 0) and vacant_s <= _RESTART_S
-        is_crash = (_is_failure(reason) and lasted_s <= _BRIEF_S) or (is_restart and lasted_s <= _STEADY_S)
+        is_crash = (ending_of(reason).is_failure and lasted_s <= _BRIEF_S) or (
+            is_restart and lasted_s <= _STEADY_S
+        )
         if not is_crash or _has_recovered(lasted_s, longest_s):
             crashes, longest_s = [], 0
         if is_crash:
@@ -208,12 +210,6 @@ def _crashes(facts: RoleFacts, seat: SeatFacts, now_s: float) -> list[tuple[str,
 
 def _has_recovered(ran_s: float, longest_failure_s: float) -> bool:
     return ran_s > max(_STEADY_S, 2 * longest_failure_s)
-
-
-def _is_failure(reason: str) -> bool:
-    cause, code = ending_of(reason)
-    is_bad_code = cause in (Cause.ENDED, Cause.TIMED_OUT) and code != 0
-    return is_bad_code or cause in (Cause.UNHEALTHY, Cause.DETACHED, Cause.KILLED, Cause.NOT_STARTED)
 
 
 def stuck_holders(facts: RoleFacts, level_if_idle: Level = Level.WARNING) -> Iterator[Problem]:

@@ -18,7 +18,7 @@ from polity_cli.library.hold import Hold
 from polity_cli.run.candidacy import run_under_way
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
-from polity_cli.run.reasons import NOT_STARTED, RUN_STARTS
+from polity_cli.run.reasons import NOT_STARTED, RUN_STARTS, UNCONFIRMED
 from polity_cli.run.slots.runs import slot_paused
 from polity_cli.run.use import is_service, use_of
 from polity_cli.run.work import Ended
@@ -109,7 +109,7 @@ class FakeRun:
     def why_lost(self) -> str:
         assert self.held is not None
         if not self._voters.has_quorum:
-            return f"no quorum has confirmed it for {self._job.bounds.grace_s:g} s"
+            return f"{UNCONFIRMED}{self._job.bounds.grace_s:g} s"
         now = self._voters.tenures[self.held.job.role]
         holder = f"{now.holder} holds it" if now.holder else "it is vacant"
         return "" if self.held.is_held_in(now) else f"{holder} (term {now.term})"

@@ -28,6 +28,9 @@ class FakeDrain(Drain):
     def _adopt_moves(self, session: Session) -> None:
         pass  # a block in memory is up as soon as it holds its role
 
+    def _adopt_failures(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
+        pass
+
     def _await_arrivals(self, session: Session, *, is_last: bool) -> None:
         pass
 

@@ -44,7 +44,7 @@ from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import check_given_back
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.lifecycle import not_started
-from polity_cli.run.reasons import DRAINED, Cause, ending_of, lease_over
+from polity_cli.run.reasons import DRAINED, UNCONFIRMED, Cause, ending_of, lease_over
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.run.slots.cron import cron_zone, next_slot, time_of
 from polity_cli.run.slots.runs import (
@@ -77,7 +77,7 @@ _AGENTS_HANDICAP_S, _HOOKS_HANDICAP_S = 3.0, 15.0
 _PASSING = NoQuorum, OutcomeUnknown, SerfError, NotFounded
 _FAILED = Cause.KILLED, Cause.LEASE_OVER, Cause.STOPPED, Cause.UNHEALTHY
 LOSSES = (
-    "no quorum has confirmed it for ",
+    UNCONFIRMED,
     "the watchdog of its command was killed",
     f"{HOLDER_GONE} ",
     DRAINED,

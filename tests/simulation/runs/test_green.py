@@ -4,7 +4,7 @@ import pytest
 
 from polity_cli.maintenance import arrival
 from polity_cli.run.holder import Holder
-from tests.simulation.runs.green import SERVICE, Fault, Script, simulate
+from tests.simulation.runs.green import SERVICE, Fault, Script, Trusting, simulate
 from tests.simulation.runs.green_bugs import BUGS, is_found
 
 
@@ -33,6 +33,28 @@ def test_a_drain_gives_up_on_a_start_that_hangs(monkeypatch):
     monkeypatch.setattr(Holder, "fail", lambda *_: None)
     script = Script((("n1", Fault.BROKEN),), drains=True, has_health=True)
     assert simulate(script).outcomes[:2] == ["refused", "returned"]
+
+
+@pytest.mark.parametrize("limits_s", [(150.0,), (12.0, 100.0)])
+def test_a_service_that_fails_while_the_drain_waits_is_not_left_down(monkeypatch, limits_s):
+    shipped, on_checks = Trusting._drain, Holder.on_checks
+
+    def drain(self):
+        sick_s = self._net.now_s + 2
+
+        def check(holder, results, now_s):
+            on_checks(holder, ["sick"] if sick_s < self._net.now_s < sick_s + 9 else results, now_s)
+
+        monkeypatch.setattr(Holder, "on_checks", check)
+        if len(limits_s) > 1:  # a repeated drain leaves the mark to a person
+            monkeypatch.setattr(self, "_has_quorum", lambda: False)
+        return shipped(self)
+
+    monkeypatch.setattr(Trusting, "_drain", drain)
+    script = Script((("n1", Fault.KILLED),), drains=True, has_health=True, drain_limits_s=limits_s)
+    simulation = simulate(script)
+    assert simulation.outcomes[0] == "refused"
+    assert any("has not come up elsewhere" in line for line in simulation.environment.lines)
 
 
 def test_a_repeated_drain_does_not_go_by_the_times_of_a_wrong_clock():
