@@ -25,7 +25,7 @@ _TAKE_OVER = "by a take-over"
 _TAKE_OVER_REASON = re.compile(f"{lease_over('.+')}|{HOLDER_GONE} for .+ s")
 _FORMER_RUN_STARTS = "polity run begins a term of its own"
 """What earlier versions write for RUN_STARTS."""
-_STARTED_HERE = "the node already held the role, and now starts the work"
+_STARTED_HERE = "the node already held the role, and takes a new term for its work"
 _PLAIN = {
     RUN_STARTS: _STARTED_HERE,
     _FORMER_RUN_STARTS: _STARTED_HERE,

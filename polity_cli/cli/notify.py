@@ -18,8 +18,8 @@ from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.stop import Stop
 from polity_cli.watch.sinks import DeliveryFailed
 
-_RELOAD_S = 2.0
-"""The usual test follows a reload, from which the agent is back within this time."""
+_RELOAD_S, _POLL_S = 5.0, 0.5
+"""The usual test follows a reload, from which even a busy agent is back within this time."""
 
 
 @click.group(
@@ -83,7 +83,7 @@ def _ask_agents(settings: Settings) -> tuple[str, list[str]]:
             while (
                 findings := [it for it in check_notify(settings, session) if it.level != OK]
             ) and reloaded.left_s():
-                sleep(_RELOAD_S / 4)
+                sleep(_POLL_S)
             return session.node, [f"{it.text}; {it.advice}" for it in findings]
     except PolityError as error:
         return socket.gethostname(), [f"cannot check whether the agents send: {error}"]

@@ -116,7 +116,11 @@ def _wait_until_up(invocation: Invocation, seat: str, given: Tenure, previous: s
 
     def look(session: Session) -> Obstacle | None:
         obstacle = arrival.look(session)
-        return None if arrival.ends or arrival.failure or arrival.tenure.holder != node else obstacle
+        if obstacle is None or arrival.ends or arrival.failure or arrival.tenure.holder != node:
+            return None
+        return obstacle._replace(
+            hint=f"the transfer to {node} stays in effect; `polity status` shows its progress"
+        )
 
     if not invocation.options.has_timeout:
         invocation.deadline = Deadline(TIMEOUT_S)

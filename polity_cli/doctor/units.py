@@ -16,7 +16,7 @@ def check_units() -> Iterator[Finding]:
     for tie in Tie.all() if systemd.is_running() else ():
         with suppress(BadInput, Unfit):  # a file that `add` has not written, or a systemd out of reach
             yield from list(_problems(tie)) or [
-                Finding("units", OK, f"{tie.definition().text} runs only while this node holds its role")
+                Finding("units", OK, f"{tie.definition().text} may run only while this node holds its role")
             ]
 
 

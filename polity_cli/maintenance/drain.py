@@ -34,6 +34,7 @@ from polity_cli.maintenance.standbys import Standbys
 from polity_cli.membership.voters import VoterStatus, voter_list
 from polity_cli.run import reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
+from polity_cli.run.holder import UNCONFIRMED
 from polity_cli.run.nesting import enclosing_run
 from polity_cli.run.takeover import FIRST_LEASE_S, Lapses
 from polity_cli.run.work_lock import node_with_work, strays
@@ -497,8 +498,7 @@ class Drain:
         ]
         return Obstacle(
             f"{self.node} {state}: {', '.join(['the other voters are too few for a quorum', *away])}",
-            hint="bring the other voters back first, and undrain each drained voter once its "
-            "maintenance is over",
+            hint="repair those voters first, or undrain them once their maintenance is over",
         )
 
 
@@ -510,7 +510,7 @@ def _services_in(tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
 def _has_failed(end: HistoryEntry) -> bool:
     """Whether a run has given its role back although nobody had asked it to stop."""
     is_failure = reasons.ending_of(end.reason).is_failure and end.reason != reasons.NOT_STARTED
-    return end.holder is None and (is_failure or reasons.UNCONFIRMED in end.reason)
+    return end.holder is None and (is_failure or UNCONFIRMED in end.reason)
 
 
 def _absence(voter: VoterStatus) -> str:

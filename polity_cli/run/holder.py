@@ -20,10 +20,11 @@ from typing import NamedTuple
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
 from polity_cli.run.job import Job
-from polity_cli.run.reasons import UNCONFIRMED
 
 TOO_OLD = "its last confirmation is too old"
 """The reason of a loss before the work has started."""
+UNCONFIRMED = "no quorum has confirmed it for "
+"""Starts a reason that logs keep (`reasons.py`), so the text must never change."""
 
 
 class Order(Enum):

@@ -24,7 +24,6 @@ STILL_HERE = "still here: "
 """Starts the note of a standby that sees a member of its tie, and cannot end it."""
 CLOSED = "its program has stopped it"
 """A block that is a service has been left without an error."""
-UNCONFIRMED = "no quorum has confirmed it for "
 DETACHED = "the command ended with 0, but left processes behind, which polity has stopped"
 """Only for a service, whose server has put itself into the background."""
 

@@ -131,5 +131,5 @@ def _lack_of_nodes(facts: RoleFacts, nodes: Sequence[str]) -> Iterator[Problem]:
             if fit
             else f"no node can run {role}"
         )
-        hint = "bring its other nodes back, or run the same `polity job add` on another node"
+        hint = "repair or undrain its other nodes, or run the same `polity job add` on another node"
         yield Problem(Level.WARNING, "one_node", role, text, hint)

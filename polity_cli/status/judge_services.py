@@ -69,7 +69,7 @@ def judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Problem
         some = f"; {len(working)} of its {seats} seats work" if len(working) < seats else ""
         hint = (
             _why_none_waits(facts)
-            or f"bring its other nodes back, or start the same {facts.command} on one more"
+            or f"bring its other nodes back, or use the same {facts.command} on another node"
         )
         problems.append(Problem(Level.WARNING, "no_standby", role, f"{role} has no standby{some}", hint))
     stuck = [seat for seat in unfinished if age_s(seat, now_s) >= HAND_OVER_S]
@@ -167,7 +167,7 @@ def _down(facts: RoleFacts, seat: SeatFacts) -> Problem:
 
 def _why_none_waits(facts: RoleFacts) -> str:
     if facts.drained:
-        return f"the runs on {', '.join(facts.drained)} stand by again once their nodes are undrained"
+        return f"{', '.join(facts.drained)} will stand by again once undrained"
     for node, work, *_ in facts.reported:
         if work.phase == Phase.STOPPED and (units := [it for it in work.members if it.endswith(".service")]):
             start = f"systemctl start {shell_word(units[-1])}"

@@ -17,8 +17,9 @@ from polity_cli.errors import Busy, ElectionAborted, NoQuorum, PolityError, Role
 from polity_cli.library.hold import Hold
 from polity_cli.run.candidacy import run_under_way
 from polity_cli.run.held_role import HeldRole
+from polity_cli.run.holder import UNCONFIRMED
 from polity_cli.run.job import Job
-from polity_cli.run.reasons import NOT_STARTED, RUN_STARTS, UNCONFIRMED
+from polity_cli.run.reasons import NOT_STARTED, RUN_STARTS
 from polity_cli.run.slots.runs import slot_paused
 from polity_cli.run.use import is_service, use_of
 from polity_cli.run.work import Ended

@@ -19,6 +19,7 @@ import os
 import socket
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
+from errno import EDQUOT, ENOSPC
 from itertools import count
 from time import time
 from typing import NamedTuple, Protocol
@@ -453,8 +454,8 @@ def _lock(path: str, *, create: bool) -> RunLock | None:
 
 
 def _unwritable(path: str, error: OSError) -> BadConfiguration:
-    return BadConfiguration(
-        f"{path} cannot be written: {error.strerror}",
-        hint="free some space but keep the ledger, run the command as the owner of the folder, or name "
-        "another with --state-dir",
-    )
+    if error.errno in (ENOSPC, EDQUOT):
+        hint = "free some space, but keep the ledger"
+    else:
+        hint = "run the command as the owner of the folder, or name another with --state-dir"
+    return BadConfiguration(f"{path} cannot be written: {error.strerror}", hint=hint)

@@ -42,9 +42,10 @@ from polity_cli.errors import (
 )
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import check_given_back
+from polity_cli.run.holder import UNCONFIRMED
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.lifecycle import not_started
-from polity_cli.run.reasons import DRAINED, UNCONFIRMED, Cause, ending_of, lease_over
+from polity_cli.run.reasons import DRAINED, Cause, ending_of, lease_over
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.run.slots.cron import cron_zone, next_slot, time_of
 from polity_cli.run.slots.runs import (
