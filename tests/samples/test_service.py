@@ -265,7 +265,7 @@ def test_seats_and_a_unit_without_processes(site: Site) -> None:
     wait_for(lambda: third.run("test -e /run/up").returncode == 0, 30, "the third host to take the seat")
 
     assert "already" in str(answer(third, "service add cron --role mark")["error"])
-    assert "mark.service runs only" in third.run("polity doctor").stdout
+    assert "mark.service may run only" in third.run("polity doctor").stdout
     third.do(f"rm {LASTING_FOLDER}/mark.service.d/*; systemctl daemon-reload")
     assert "can run without its role" in third.run("polity doctor").stdout
     on_all(site, "polity service remove mark")
