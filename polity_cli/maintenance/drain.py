@@ -80,7 +80,7 @@ class Drain:
         """The term of the mark, unless somebody has drained the node again."""
         self._arrivals: dict[str, Arrival] = {}
         self._serving: dict[str, int] = {}
-        """The seat and term of each service that was on the node at the last look."""
+        """The term of each service that the node held at the previous poll."""
         self._settled: set[str] = set()
         """The services of an earlier drain that may have said yes, after which repairs may have begun."""
         self._failure = ""
