@@ -48,7 +48,8 @@ class Definition(NamedTuple):
     @property
     def is_plain(self) -> bool:
         """Whether standbys may be of a version that ignores the work lock, and waits only for the role."""
-        return self == Definition(self.role, tuple(self.services[:1]))
+        has_options = bool(self.addresses) or self.fence is not None or self.stop_timeout_s is not None
+        return len(self.units) <= 1 and not self.mounts and not has_options
 
     @property
     def is_fenced(self) -> bool:

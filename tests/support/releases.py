@@ -12,6 +12,8 @@ ROOT = Path(__file__).parents[2]
 RELEASES = ("691cdb0", "290e780", "eca6b01", "4a22099b", "6632b7d2", "a8c065f")
 LATEST = RELEASES[-1]
 """CI mixes this release with the current version. Clusters with older releases have the mark `release`."""
+BEFORE_PINS = "3245c83"
+"""A release whose supervisors have work locks, but cannot replace themselves and know no pins."""
 BEFORE_STATUS = RELEASES[:4]
 """The releases without records of uses, and without beats."""
 BEFORE_TAKE_OVER = "290e780"
