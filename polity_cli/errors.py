@@ -147,6 +147,10 @@ class StillWorking(PolityError):
     exit_code = 3
 
 
+class Pinned(StillWorking):
+    """The service is pinned to its node, so nothing may move or stop it."""
+
+
 class GuardFailed(PolityError):
     exit_code = 3
 

@@ -29,12 +29,14 @@ from polity_cli.consensus.slot import NO_SLOT, check_slot
 from polity_cli.consensus.tenure import (
     LEASED,
     MAX_NODE_BYTES,
+    PINNED,
     Tenure,
     check_name,
     check_visible,
     exited_claim,
     forgetting_claim,
     leased_claim,
+    pinned_claim,
     usable_reason,
 )
 from polity_cli.consensus.work_locks import check_no_lock
@@ -295,6 +297,7 @@ class Session:
         anew: bool = False,
         if_slot: str | None = None,
         leased: bool = False,
+        pinned: bool = False,
         reason: str = "",
     ) -> Outcome:
         """Transfer `role` to the node `to`. If `holder` or `term` is given, the current tenure must match.
@@ -302,7 +305,7 @@ class Session:
         The role is not vacant in between. The verdict is TRANSFERRED, HELD (`to` already holds the role),
         VACANT, GUARD, NO_QUORUM or UNKNOWN. With `anew`, a new term begins even if `to` already holds the
         role. Raises BadInput if Serf does not show `to` alive, except with `anew`. `if_slot` is a further
-        guard: the newest slot that was used. For `leased` see `elect`.
+        guard: the newest slot that was used. For `leased` see `elect`, and for `pinned` `run/pins.py`.
         """
         to = self._node_named(check_name(to, "node name", MAX_NODE_BYTES))
         alive = sorted(node.name for node in self.members() if node.status == "alive")
@@ -315,7 +318,7 @@ class Session:
             Purpose.TRANSFER,
             role,
             self.node,
-            self._claim(leased),
+            pinned_claim(self.voters.rng.id()) if pinned else self._claim(leased),
             holder=holder,
             term=term,
             if_slot=if_slot,
@@ -511,7 +514,7 @@ class Session:
         claim = self.voters.rng.id()
         if leased:
             return leased_claim(claim)
-        return self._claim(False) if claim.startswith(LEASED) else claim
+        return self._claim(False) if claim.startswith((LEASED, PINNED)) else claim
 
     def _node_named(self, name: str) -> str:
         """Return Serf's spelling of a node name, which may have been typed in another form or case."""

@@ -29,6 +29,8 @@ FORGOTTEN = bytes(4)
 """The prefix of the claim in the vacancy of a forgotten role."""
 LEASED = b"\xa7run"
 """The prefix of the claim in a tenure that needs its lease, because a run without --keep started it."""
+PINNED = b"\xa7pin"
+"""The prefix of the claim in a work lock's tenure that keeps the work on its node (`run/pins.py`)."""
 EXITED = b"\xa7ex"
 """The prefix of the claim in a vacancy after a command that ended by itself. Its exit code follows."""
 PAUSED = "(paused)"
@@ -72,6 +74,11 @@ class Tenure(NamedTuple):
     def is_leased(self) -> bool:
         """True if the holder is a run that other runs may depose once its lease is over."""
         return self.holder is not None and self.claim.startswith(LEASED)
+
+    @property
+    def is_pinned(self) -> bool:
+        """True for the work lock of a pinned service. To earlier versions it is any lock without a lease."""
+        return self.holder is not None and self.claim.startswith(PINNED)
 
     @property
     def exit_code(self) -> int | None:
@@ -141,6 +148,11 @@ def forgetting_claim(claim: bytes) -> bytes:
 def leased_claim(claim: bytes) -> bytes:
     """Turn a random claim into the claim of a tenure that needs its lease."""
     return LEASED + claim[len(LEASED) :]
+
+
+def pinned_claim(claim: bytes) -> bytes:
+    """Turn a random claim into the claim of a pin."""
+    return PINNED + claim[len(PINNED) :]
 
 
 def exited_claim(claim: bytes, code: int) -> bytes:

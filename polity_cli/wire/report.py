@@ -80,6 +80,17 @@ class WorkReport(NamedTuple):
     term: int = 0
     failure: str = ""
     """Why the last start on this node has failed."""
+    is_pinned: bool = False
+    """Whether the work stays here without a quorum. The node then has no deadline, and is not reset."""
+    pin_reason: str = ""
+    pinned_at: int = 0
+    lock_term: int = 0
+    """The latest term of the work lock whose pin, or lack of a pin, is in force on the node."""
+    can_reload: bool = False
+    """Whether the supervisor can replace itself under its work. Only such a supervisor knows pins."""
+    reload_error: str = ""
+    version: str = ""
+    """Of the supervisor, which may be older than the node's agent."""
 
     @property
     def is_running(self) -> bool:

@@ -1,0 +1,139 @@
+"""Reads and changes pins. A pin keeps the work of a tie on its node, whatever happens.
+
+A pin is a tenure of the work lock that needs no lease, so no other node takes the lock over. Each step is a
+transfer from the holder to itself, guarded by the term. None releases the earlier tenure or notes its end.
+
+| step       | taken by   | the new tenure          | when the holder learns that it was chosen       |
+| ---------- | ---------- | ----------------------- | ----------------------------------------------- |
+| `pin`      | any node   | marked, without a lease | it drops its deadline, and disarms              |
+| `unpin`    | any node   | without a lease         | it confirms a lease, takes a deadline, and arms |
+| afterwards | the holder | with a lease            | it renews that lease                            |
+
+So the lock can lapse only while its holder has a deadline. `--fence manual` leaves out the last step.
+`units/custody.py` has the holder's part.
+"""
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+from polity_cli.client.reports import alive_nodes, read_reports
+from polity_cli.client.seats import split_seat
+from polity_cli.client.session import Session
+from polity_cli.client.waiters import queue_of
+from polity_cli.consensus.operation import Outcome
+from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.errors import Pinned
+from polity_cli.system.clock import Deadline
+from polity_cli.wire.report import NodeReport, Origin
+
+# The log of a work lock keeps these reasons, so they must not change.
+PIN = "pinned"
+"""A colon and the user's reason may follow."""
+UNPIN = "unpinned"
+LEASED_AGAIN = "the lock needs its lease again"
+
+
+class Pin(NamedTuple):
+    """`since` is a Unix time. It is 0, and `reason` is empty, if the voters lack the entry in their logs."""
+
+    node: str
+    reason: str = ""
+    since: int = 0
+
+
+def pin_of(session: Session, seat: str, deadline: Deadline) -> Pin | None:
+    """Return the pin of a seat, by the name that the voters know. Raises PolityError."""
+    lock = session.tenure_of(lock_of(seat), deadline=deadline)
+    return pin_in(session, seat, lock, deadline)
+
+
+def pin_in(session: Session, seat: str, lock: Tenure, deadline: Deadline) -> Pin | None:
+    """Like `pin_of`, for a caller that has read the lock. Only a pin costs a query."""
+    if lock.holder is None or not lock.is_pinned:
+        return None
+    for entry in session.tenures(lock_of(seat), current=lock, limit=1, deadline=deadline):
+        if entry.term == lock.term:
+            return Pin(lock.holder, entry.reason.partition(": ")[2], entry.at)
+    return Pin(lock.holder)
+
+
+def check_unpinned(session: Session, seat: str, deadline: Deadline) -> None:
+    """Raise Pinned if the seat is pinned. Raises PolityError."""
+    if found := pin_of(session, seat, deadline):
+        raise refusal(seat, found)
+
+
+def refusal(seat: str, found: Pin) -> Pinned:
+    """Return the error for anything that would move or stop a pinned seat."""
+    reason = f" ({found.reason})" if found.reason else ""
+    role, _ = split_seat(seat)
+    return Pinned(
+        f"{seat} is pinned to {found.node}{reason}, so polity neither moves nor stops it",
+        hint=f"once that maintenance is over, run `polity unpin {shell_word(role)}`",
+    )
+
+
+def pin(session: Session, name: str, lock: Tenure, reason: str, deadline: Deadline) -> Outcome:
+    """Propose a pin after this tenure of the lock `name`. Raises PolityError."""
+    return _succeed(session, name, lock, f"{PIN}: {reason}" if reason else PIN, deadline, pinned=True)
+
+
+def unpin(session: Session, name: str, lock: Tenure, deadline: Deadline) -> Outcome:
+    """Propose the end of a pin. The lock still cannot lapse. Raises PolityError."""
+    return _succeed(session, name, lock, UNPIN, deadline)
+
+
+def lease_again(session: Session, name: str, lock: Tenure, deadline: Deadline) -> Outcome:
+    """Propose that the lock can lapse. Only its holder may, once it has a deadline. Raises PolityError."""
+    return _succeed(session, name, lock, LEASED_AGAIN, deadline, leased=True)
+
+
+def _succeed(
+    session: Session,
+    name: str,
+    lock: Tenure,
+    reason: str,
+    deadline: Deadline,
+    *,
+    leased: bool = False,
+    pinned: bool = False,
+) -> Outcome:
+    assert lock.holder is not None
+    with session.changing_work_locks():
+        return session.transfer(
+            name,
+            lock.holder,
+            term=lock.term,
+            anew=True,
+            leased=leased,
+            pinned=pinned,
+            reason=reason,
+            deadline=deadline,
+        )
+
+
+def contenders(session: Session, seat: str, deadline: Deadline) -> set[str]:
+    """Return the living nodes that hold a seat or may stand by for it. Raises PolityError."""
+    role, _ = split_seat(seat)
+    alive = set(alive_nodes(session))
+    queue = queue_of(session, role, deadline=deadline)
+    if queue is None:  # voters of early versions know no queues
+        return alive
+    holder = session.tenure_of(seat, deadline=deadline).holder
+    return alive & {holder, *(place.node for place in queue.places)}
+
+
+def lock_ignorers(session: Session, seat: str, nodes: Collection[str], deadline: Deadline) -> list[str]:
+    """Return those of the `nodes` that may start the seat's work without its work lock. Raises PolityError.
+
+    `polity run` does so. And supervisors have had work locks for as long as they have had reports.
+    """
+    role, _ = split_seat(seat)
+    reports = read_reports(session, nodes, roles=[role, seat], fresh_s=None, deadline=deadline)
+    return sorted(node for node in nodes if not _has_only_ties(reports.get(node, NodeReport())))
+
+
+def _has_only_ties(report: NodeReport) -> bool:
+    return {work.origin for work in report.work} == {Origin.TIE}
