@@ -26,7 +26,7 @@ from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.run.slots.cron import slot_at
 from polity_cli.system import processes, systemd
 from polity_cli.system.clock import utc
-from polity_cli.units.install import tie_of_role
+from polity_cli.units.tie import tie_of_role
 from polity_cli.wire.report import Origin, WorkReport
 
 _EFFECTS = {

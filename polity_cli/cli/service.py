@@ -41,14 +41,14 @@ from polity_cli.run.job import Bounds, Job
 from polity_cli.system import files, systemd
 from polity_cli.system.clock import DAY_S
 from polity_cli.system.signals import StopSignal
-from polity_cli.units import inspection, install
+from polity_cli.units import admission, inspection, install, layout
 from polity_cli.units.addresses import Address
 from polity_cli.units.custody import Node
 from polity_cli.units.definition import Definition, Fence
 from polity_cli.units.group import Group
 from polity_cli.units.supervisor import Supervisor
 from polity_cli.units.term import SHORTEST_LEASE_S
-from polity_cli.units.tie import Tie, unit_named
+from polity_cli.units.tie import Tie, tie_of_role, ties_with, unit_named
 from polity_cli.units.waker import Waker
 from polity_cli.units.watchdog import Watchdog
 
@@ -76,7 +76,7 @@ def _with_job(function: Function) -> Function:
             given.pop("fence"),
             given.pop("stop_timeout"),
         )
-        _check(definition, lease, seats)
+        admission.check_line(definition, lease, seats)
         job = Job(role or "", (), Bounds.of_lease(lease), wait=True, takes_over=True, health=health)
         return function(job=job._replace(seats=seats, unit=definition.text), definition=definition, **given)
 
@@ -119,24 +119,6 @@ def _with_job(function: Function) -> Function:
         max_option,
         health_options("the members", "and give the role back"),
     )
-
-
-def _check(definition: Definition, lease_s: int, seats: int) -> None:
-    if not definition.text:
-        raise BadInput("no unit and no address was given", hint="name a unit, or give --ip")
-    if definition.units and lease_s < SHORTEST_LEASE_S:
-        raise BadInput(
-            f"a unit needs a --lease of at least {SHORTEST_LEASE_S} s", hint="give a longer --lease"
-        )
-    if definition.mounts and definition.fence is None:
-        raise BadInput(
-            f"{definition.mounts[0]} needs a --fence, because a node that is silent may still write to the "
-            "disk",
-            hint="with --fence watchdog such a node resets itself, and with --fence manual the role waits "
-            "for a person. --fence none is only for a file system that several nodes may mount",
-        )
-    if seats > 1 and (definition.addresses or (definition.mounts and definition.fence != Fence.NONE)):
-        raise BadInput("--max would put an address or a disk on several nodes", hint="leave out --max")
 
 
 @click.group(
@@ -217,13 +199,13 @@ def remove(unit: str, dry_run: bool, as_json: bool) -> int:
     If all other nodes answer that they do not have the service, its role is retired, as by `polity forget`.
     """
     with open_invocation("service remove", Options(as_json=as_json)) as invocation:
-        tie = next(iter(install.ties_with(unit, f"{unit}.service")), None) or install.tie_of_role(unit)
+        tie = next(iter(ties_with(unit, f"{unit}.service")), None) or tie_of_role(unit)
         names = [] if tie else [unit_named(unit)]
         inspection.check_systemd(as_root=not dry_run)
         if tie is None:
             (unit,) = inspection.find(names)  # it may be an alias
-            tie = next(iter(install.ties_with(unit)), Tie.of(unit))
-        definition, changes = tie.definition(), install.plan(tie, {})
+            tie = next(iter(ties_with(unit)), Tie.of(unit))
+        definition, changes = tie.definition(), layout.plan(tie, {})
         data = {**service_add.facts_of(definition), "files": changes.paths, "retired": False}
         if not changes.paths:
             return invocation.report(Answer({"outcome": "not_tied", **data}, f"{unit} has no role here"))
@@ -232,7 +214,8 @@ def remove(unit: str, dry_run: bool, as_json: bool) -> int:
                 service_add.preview(data, changes, [f"would leave {definition.text} stopped"])
             )
         options = options_in(tie.options())
-        install.remove(tie, changes)
+        with layout.changing():
+            install.remove(tie, layout.plan(tie, {}))
         text = f"{definition.text} is stopped, and has no role on this node any more."
         for unit, state in inspection.find(definition.units).items():
             if state["UnitFileState"] == "enabled":

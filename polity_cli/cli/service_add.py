@@ -14,17 +14,16 @@ from polity_cli.client.seats import check_seats
 from polity_cli.config.environment import variable
 from polity_cli.config.paths import expanded
 from polity_cli.consensus.shell import shell_word
-from polity_cli.consensus.work_locks import lock_of
-from polity_cli.errors import BadInput, Unfit
-from polity_cli.run.job import QUERY_TIMEOUT_S, Bounds, Job
+from polity_cli.errors import Unfit
+from polity_cli.run.job import Bounds, Job
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.systemd import State
-from polity_cli.units import inspection, install, neighbours
-from polity_cli.units.definition import Definition, Fence, fed_for_s, fenced_bounds, is_mount
+from polity_cli.system.unit_files import Changes
+from polity_cli.units import admission, inspection, install, layout, neighbours
+from polity_cli.units.definition import Definition, Fence, fed_for_s, fenced_bounds
 from polity_cli.units.members import UNCHECKED, Members, is_down
 from polity_cli.units.supervisor import BLOCKED, RUNS, STANDS_BY, UNFIT
-from polity_cli.units.tie import Tie
 from polity_cli.units.watchdog_owner import TIMEOUTS_S
 
 HEALTH = ("health_cmd", "health_interval", "health_timeout", "health_retries", "health_start_period")
@@ -40,17 +39,14 @@ def carry_out(invocation: Invocation, job: Job, definition: Definition, *, dry_r
     inspection.check_systemd(as_root=not dry_run)
     states = inspection.find(definition.units)
     definition = definition._replace(units=tuple(states))
-    inspection.check(definition, states, invocation.settings.state_dir)
-    tie, definition = _choose_tie(definition)
+    admission.check_node(definition, states, invocation.settings.state_dir)
+    tie, definition = admission.choose_tie(definition)
     role = check_unreserved(definition.role)
     check_seats(role, job.seats)
     options = _options(job, definition, invocation.options.location)
     command = [*own_program(), "service", "supervise", *options, "--", *definition.units]
-    traits = {unit: inspection.traits_of(state) for unit, state in states.items()}
-    wanted = tie.files(
-        definition, traits, command, kill_grace_s=job.bounds.kill_grace_s, folder=install.drop_in_folder()
-    )
-    changes, restarts = install.plan(tie, wanted), not install.keeps_running(tie, command)
+    wanted = layout.wanted_files(tie, command)
+    changes, restarts = layout.plan(tie, wanted), not install.keeps_running(tie, command)
     data = {**facts_of(definition), "role": role, "files": changes.paths}
     running = [unit for unit, state in states.items() if restarts and not is_down(state)]
     for state in states.values():
@@ -64,12 +60,16 @@ def carry_out(invocation: Invocation, job: Job, definition: Definition, *, dry_r
     if dry_run:
         then = [*(f"would stop {unit}" for unit in running), f"would enable and start {tie.supervisor}"]
         return preview(data, changes, then)
-    known = tie.definition().units if tie in Tie.all() else definition.units
-    lasting = [it for it in states if it not in known and (is_mount(it) or traits[it].is_oneshot)]
-    node = _check_cluster(invocation, definition, lasting)
+    session = invocation.connect()
+    node = session.node
+    timeout_s = invocation.options.timeout
+    for warning in admission.check_cluster(session, tie, definition, invocation.interruption, timeout_s):
+        terminal.say(f"warning: {warning}")
+    invocation.close()
     if running:
         terminal.say(f"stopping {', '.join(running)}, to start again where {role} is held")
-    install.add(tie, definition, changes, restarts=restarts)
+    with layout.changing():
+        install.add(tie, definition, changes, restarts=restarts)
     for path in changes.written:
         terminal.say(f"wrote {path}")
     outcome, text = _wait_for_outcome(invocation, Members(tie, definition), node)
@@ -80,40 +80,6 @@ def facts_of(definition: Definition) -> dict[str, Any]:
     """For JSON."""
     last = (definition.services or definition.mounts or [""])[-1]
     return {"unit": last, "members": [*definition.addresses, *definition.units]}
-
-
-def _choose_tie(definition: Definition) -> tuple[Tie, Definition]:
-    """A tie keeps its name when it gets further members. Its role depends on the line alone."""
-    known = install.ties_with(*definition.units, *definition.addresses)
-    tie = known[0] if known else Tie.named_after(definition)
-    is_default = not definition.role
-    definition = definition._replace(
-        role=definition.role or Tie.named_after(definition).stem.removesuffix(".mount")
-    )
-    namesake = tie if not known and tie in Tie.all() else None
-    of_role = install.tie_of_role(definition.role)
-    for other in filter(None, (*known[1:], namesake, None if of_role == tie else of_role)):
-        its = other.definition()
-        raise BadInput(
-            f"{its.text} has the role {its.role} already",
-            hint="name all units and addresses of a role in one `polity service add`. Each can have "
-            "only one role; `polity service remove` stops it here and frees it from its role",
-        )
-    before = tie.definition() if known else definition
-    if dropped := [unit for unit in before.units if unit not in definition.units]:
-        raise BadInput(
-            f"the role {before.role} guards {', '.join(dropped)}, which this line would let start on each "
-            "node",
-            hint="name each unit again. Or pause the role, and run `polity service remove` on all "
-            "nodes first",
-        )
-    if before.role != definition.role and (before.mounts or (is_default and not definition.is_plain)):
-        raise BadInput(
-            f"{before.text} has the role {before.role}, and under {definition.role} it could run on a second "
-            "node",
-            hint=f"give --role {shell_word(before.role)} on each node",
-        )
-    return tie, definition
 
 
 def stop_times(definition: Definition, bounds: Bounds, states: dict[str, State]) -> list[str]:
@@ -140,34 +106,6 @@ def stop_times(definition: Definition, bounds: Bounds, states: dict[str, State])
     return [f"with a quorum, a stop may take {calm}", f"without a quorum, a stop may take {hurried}"]
 
 
-def _check_cluster(invocation: Invocation, definition: Definition, lasting: list[str]) -> str:
-    """Return this node's name. Without a quorum the members would stop, and start nowhere.
-
-    `lasting` are new members of a tie, which nodes with the old line would leave behind.
-    """
-    session, role = invocation.connect(), definition.role
-    patience = Deadline(QUERY_TIMEOUT_S)  # a holder takes its lock just after its role
-    while True:
-        tenure = session.tenure_of(role, deadline=Deadline(invocation.options.timeout))
-        if lasting and not tenure.is_paused:
-            raise BadInput(
-                f"other nodes may still have {', '.join(lasting)}, so {role} must not run during this change",
-                hint=f"when {role} may stop, pause it with `polity pause`, repeat this "
-                "`polity service add` on each node, and then use `polity resume`",
-            )
-        is_elsewhere = tenure.is_leased and tenure.holder != session.node
-        if definition.is_plain or not is_elsewhere or session.tenure_of(lock_of(role)).holder:
-            break
-        if not patience.left_s() or invocation.interruption.wait(_LOOK_S):
-            raise Unfit(
-                f"{tenure.holder} runs {role} without checking its stops, by `polity run` or an earlier "
-                "version",
-                hint=f"upgrade polity on all nodes, and run this command on {tenure.holder} first",
-            )
-    invocation.close()
-    return session.node
-
-
 def own_program() -> list[str]:
     script = os.path.abspath(sys.argv[0])
     return [script] if os.path.basename(script) == "polity" else [sys.executable, "-P", "-m", "polity_cli"]
@@ -192,7 +130,7 @@ def _options(job: Job, definition: Definition, location: Location) -> list[str]:
     return [f"--{name.replace('_', '-')}={value}" for name, value in pairs if value is not None]
 
 
-def preview(data: dict[str, Any], changes: install.Changes, then: list[str]) -> Answer:
+def preview(data: dict[str, Any], changes: Changes, then: list[str]) -> Answer:
     lines = []
     for path, text in changes.written.items():
         lines += [f"would write {path}:", *(f"  {line}" for line in text.splitlines() if line)]

@@ -9,7 +9,7 @@ from polity_cli.jobs.definition import Definition
 from polity_cli.jobs.inventory import problems_of
 from polity_cli.jobs.unit_files import JobUnits, path_of
 from polity_cli.system import systemd
-from polity_cli.units.tie import read
+from polity_cli.system.unit_files import read
 
 
 def check_jobs() -> Iterator[Finding]:

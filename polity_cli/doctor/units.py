@@ -7,9 +7,10 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import systemd
+from polity_cli.system.unit_files import read
 from polity_cli.units import inspection, neighbours
 from polity_cli.units.supervisor import BLOCKED, UNFIT, WAS_STOPPED
-from polity_cli.units.tie import Tie, read
+from polity_cli.units.tie import Tie
 
 
 def check_units() -> Iterator[Finding]:

@@ -8,8 +8,7 @@ from contextlib import suppress
 from polity_cli.errors import Unfit
 from polity_cli.jobs.unit_files import JobUnits, path_of
 from polity_cli.system import systemd
-from polity_cli.units.install import Changes, apply
-from polity_cli.units.tie import DROP_IN, read
+from polity_cli.system.unit_files import DROP_IN, Changes, apply, read
 
 
 def check_root() -> None:

@@ -19,7 +19,7 @@ from polity_cli.jobs.definition import Definition
 from polity_cli.jobs.on_calendar import on_calendar
 from polity_cli.jobs.program import PATH
 from polity_cli.system import systemd
-from polity_cli.units.tie import command_line, read, words_of
+from polity_cli.system.unit_files import command_line, read, words_of
 
 OUTPUT_FOLDER = "/var/log/polity-jobs"
 _HEAD = "# Written by `polity job add`. `polity job remove` deletes it.\n"

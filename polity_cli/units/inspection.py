@@ -10,13 +10,14 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import systemd
 from polity_cli.system.systemd import State
+from polity_cli.system.unit_files import DROP_IN
 from polity_cli.units import cgroup
 from polity_cli.units.addresses import Address
 from polity_cli.units.containers import Container, uses_engine
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.members import has_lost_its_daemon, sockets_of
 from polity_cli.units.mounts import Mount, is_of_the_system
-from polity_cli.units.tie import DROP_IN, Tie, Traits, unit_named
+from polity_cli.units.tie import Tie, Traits, unit_named
 
 _PROPERTIES = (
     *("LoadState", "ActiveState", "UnitFileState", "Transient", "Type", "RemainAfterExit", "ExecStart"),

@@ -1,61 +1,26 @@
 """Writes and removes the files of a tie, in an order that is safe at every step."""
 
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import closing, suppress
 from functools import partial
-from glob import glob
-from typing import NamedTuple
 
 from polity_cli.errors import Unfit
-from polity_cli.system import files, systemd
+from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
+from polity_cli.system.unit_files import Changes, apply, command_line, read
 from polity_cli.units import watchdog
 from polity_cli.units.custody import BLOCKED_S
-from polity_cli.units.definition import Definition, Fence
+from polity_cli.units.definition import Definition
 from polity_cli.units.members import Members, is_down
 from polity_cli.units.removal import Removal
 from polity_cli.units.supervisor import BLOCKED
-from polity_cli.units.tie import LASTING_FOLDER, OWNER_FILE, Tie, command_line, drop_in_of, read
+from polity_cli.units.tie import OWNER_FILE, Tie, tie_of_role
 
 _PATIENCE_S = 90.0
 """How long a plain tie may take to stop when no lease limits that: systemd's own default."""
-
-
-class Changes(NamedTuple):
-    """The text of each file to write, by its path, and the files to delete."""
-
-    written: Mapping[str, str]
-    deleted: list[str]
-
-    @property
-    def paths(self) -> list[str]:
-        return [*self.written, *self.deleted]
-
-
-def drop_in_folder() -> str:
-    """Raises Unfit."""
-    is_writable = os.path.isdir("/usr/local") and not os.statvfs("/usr/local").f_flag & os.ST_RDONLY
-    return systemd.unit_folder(LASTING_FOLDER) if is_writable else systemd.FOLDER
-
-
-def plan(tie: Tie, wanted: Mapping[str, str]) -> Changes:
-    """What differs between this machine's files of the tie and the `wanted` ones."""
-    drop_ins = (path for folder in (systemd.FOLDER, LASTING_FOLDER) for path in glob(drop_in_of("*", folder)))
-    own = [*sorted(path for path in drop_ins if tie.condition in read(path)), tie.supervisor_file]
-    if all(other == tie or other.definition().fence != Fence.WATCHDOG for other in Tie.all()):
-        own.append(OWNER_FILE)
-    return Changes(
-        {path: text for path, text in wanted.items() if read(path) != text},
-        [path for path in own if os.path.exists(path) and path not in wanted],
-    )
-
-
-def tie_of_role(role: str) -> Tie | None:
-    """The tie that has this role on this machine."""
-    return next((tie for tie in Tie.all() if tie.definition().role == role), None)
 
 
 def blocked_tie(role: str) -> Tie | None:
@@ -63,16 +28,6 @@ def blocked_tie(role: str) -> Tie | None:
     tie = tie_of_role(role) if systemd.is_running() else None
     is_blocked = tie and systemd.show([tie.supervisor], ["StatusText"])[0]["StatusText"].startswith(BLOCKED)
     return tie if is_blocked else None
-
-
-def ties_with(*members: str) -> list[Tie]:
-    """The ties of this machine that have any of these units or addresses."""
-
-    def bare(names: Iterable[str]) -> set[str]:
-        return {name.partition("/")[0] for name in names}
-
-    known = {tie: tie.definition() for tie in Tie.all()}
-    return [tie for tie, it in known.items() if bare(members) & bare((*it.units, *it.addresses))]
 
 
 def keeps_running(tie: Tie, command: Sequence[str]) -> bool:
@@ -164,22 +119,3 @@ def _end(members: Members) -> str:
                 return removal.left
             if not patience.left_s():
                 removal.kill()
-
-
-def apply(changes: Changes) -> None:
-    umask = os.umask(0o022)  # every user may run `systemctl cat`
-    try:
-        for path, text in changes.written.items():
-            os.makedirs(os.path.dirname(path), exist_ok=True)
-            files.replace(path, os.fsencode(text), 0o644)
-        for path in changes.deleted:
-            os.unlink(path)
-            if (folder := os.path.dirname(path)).endswith(".d") and not os.listdir(folder):
-                os.rmdir(folder)
-    except OSError as error:
-        raise Unfit(
-            f"cannot change {error.filename or 'a file'}: {error.strerror}",
-            hint="correct that, and run this command again",
-        ) from None
-    finally:
-        os.umask(umask)

@@ -14,11 +14,11 @@ import re
 import shlex
 import sys
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.errors import BadInput
 from polity_cli.system.systemd import FOLDER
+from polity_cli.system.unit_files import DROP_IN, command_line, read, words_of
 from polity_cli.units import cgroup, watchdog, watchdog_owner
 from polity_cli.units.definition import Definition, Fence, is_mount
 
@@ -26,8 +26,6 @@ LASTING_FOLDER = "/usr/local/lib/systemd/system"
 """`systemctl revert` deletes drop-ins in /etc, but not here."""
 OWNER_FILE = f"{FOLDER}/{watchdog.UNIT}"
 _HEAD = "# Written by `polity service add`. `polity service remove` deletes it.\n"
-DROP_IN = "zz-polity.conf"
-"""systemd reads drop-ins in the order of their names, and the last one wins."""
 _SUPERVISOR = "polity-service@"
 _LONGEST_NAME = 255 - len(f"{_SUPERVISOR}.d")
 _OTHER_TYPES = ("socket", "target", "device", "automount", "swap", "timer", "path", "slice", "scope")
@@ -67,6 +65,42 @@ class Traits(NamedTuple):
     is_oneshot: bool = False
     gated: Sequence[str] = ()
     uses_docker: bool = False
+
+
+class Line(NamedTuple):
+    """A supervisor's command: PROGRAM service supervise OPTIONS -- UNITS. Each option is --NAME=VALUE."""
+
+    program: list[str]
+    options: list[str]
+    units: list[str]
+
+    @staticmethod
+    def of(command: Sequence[str]) -> "Line":
+        """Split a command. All parts are empty if it is not that of a supervisor."""
+        words = list(command)
+        if "supervise" not in words or "--" not in words:
+            return Line([], [], [])
+        verb = words.index("supervise")
+        dashes = words.index("--")
+        return Line(words[: verb - 1], words[verb + 1 : dashes], words[dashes + 1 :])
+
+    def values(self, name: str) -> list[str]:
+        prefix = f"--{name}="
+        return [option.removeprefix(prefix) for option in self.options if option.startswith(prefix)]
+
+    def value(self, name: str) -> str | None:
+        values = self.values(name)
+        return values[-1] if values else None
+
+    def definition(self, *, default_role: str) -> Definition:
+        stop_timeout = self.value("stop-timeout")
+        return Definition(
+            role=self.value("role") or default_role,
+            units=tuple(self.units),
+            addresses=tuple(self.values("ip")),
+            fence=self.value("fence"),
+            stop_timeout_s=float(stop_timeout) if stop_timeout else None,
+        )
 
 
 class Tie(NamedTuple):
@@ -136,26 +170,20 @@ class Tie(NamedTuple):
         """Says what the supervisor has last found on its node without the role."""
         return f"{self.runtime_folder}/stray"
 
-    def _arguments(self) -> tuple[list[str], list[str]]:
-        """The options and the units in the supervisor's command, which is the one record of a tie."""
-        words = words_of(read(self.supervisor_file).partition("\nExecStart=")[2].partition("\n")[0])
-        if "--" not in words:
-            return [], [self.unit]
-        return [it for it in words[: words.index("--")] if it.startswith("--")], words[
-            words.index("--") + 1 :
-        ]
+    def command(self) -> list[str]:
+        """Read the words of the supervisor's ExecStart=, the one record of a tie. Empty without the file."""
+        found = re.search(r"^ExecStart=(.*)", read(self.supervisor_file), re.MULTILINE)
+        return words_of(found[1]) if found else []
 
     def options(self) -> list[str]:
-        return self._arguments()[0]
+        return Line.of(self.command()).options
 
     def definition(self) -> Definition:
-        options, units = self._arguments()
-        pairs = [option.partition("=")[::2] for option in options]
-        given, addresses = dict(pairs), tuple(value for name, value in pairs if name == "--ip")
-        timeout_s = float(given["--stop-timeout"]) if "--stop-timeout" in given else None
-        return Definition(
-            given.get("--role", self.stem), tuple(units), addresses, given.get("--fence"), timeout_s
-        )
+        """Read what is tied. Without the supervisor's file, that is a guess from the tie's name."""
+        line = Line.of(self.command())
+        if not line.program:
+            return Definition(self.stem, (self.unit,))
+        return line.definition(default_role=self.stem)
 
     @property
     def condition(self) -> str:
@@ -210,6 +238,8 @@ class Tie(NamedTuple):
             more += f"Wants={watchdog.UNIT}\nAfter={watchdog.UNIT}\n"
         if uses_docker:  # only the engine can tell that a container is gone
             more += "Wants=docker.service\nAfter=docker.service\n"
+        # Bound services stop before the supervisor. Mounts, and the services below them, stop in its time.
+        stop_time = "TimeoutStopSec=infinity\n" if definition.mounts else ""
         return f"""[Unit]
 Description=polity: runs {self.stem} while this node holds its role
 # At a shutdown the services stop first, and then the role is given back while Serf still runs.
@@ -220,13 +250,14 @@ StartLimitIntervalSec=0
 [Service]
 Type=exec
 ExecStart={command_line(command)}
+ExecReload={command_line([*Line.of(command).program, "service", "reload", "--", self.supervisor])}
 # polity sets systemd's watchdog to the end of its lease. If polity hangs or dies, systemd ends the services.
 NotifyAccess=main
 WatchdogSignal=SIGKILL
 ExecStopPost=-{command_line(["/bin/sh", "-c", self._last_resort(definition, kill_grace_s)])}
 # A health check that cannot be killed must not delay that.
 KillMode=process
-RuntimeDirectory={self.runtime_folder.removeprefix("/run/")}
+{stop_time}RuntimeDirectory={self.runtime_folder.removeprefix("/run/")}
 SyslogIdentifier=polity
 Restart=always
 RestartSec=1
@@ -280,35 +311,16 @@ def drop_in_of(unit: str, folder: str) -> str:
     return f"{folder}/{unit}.d/{DROP_IN}"
 
 
-def read(path: str) -> str:
-    with suppress(OSError), open(path, "rb") as file:
-        return os.fsdecode(file.read())
-    return ""
+def tie_of_role(role: str) -> Tie | None:
+    """The tie that has this role on this machine."""
+    return next((tie for tie in Tie.all() if tie.definition().role == role), None)
 
 
-def command_line(words: Iterable[str]) -> str:
-    """Words for ExecStart=, in which systemd expands nothing. See systemd.service(5)."""
-    return " ".join(map(_quoted, words))
+def ties_with(*members: str) -> list[Tie]:
+    """The ties of this machine that have any of these units or addresses."""
 
+    def bare(names: Iterable[str]) -> set[str]:
+        return {name.partition("/")[0] for name in names}
 
-def words_of(line: str) -> list[str]:
-    """The reverse of `command_line`."""
-
-    def plain(found: re.Match[bytes]) -> bytes:
-        return bytes.fromhex(found[1].decode()) if found[1] else found[0][1:]
-
-    words = re.findall(rb'"((?:[^"\\]|\\.)*)"|(\S+)', os.fsencode(line))
-    return [
-        os.fsdecode(bare or re.sub(rb"\\x([0-9a-f]{2})|\\.|%%|\$\$", plain, quoted)) for quoted, bare in words
-    ]
-
-
-def _quoted(word: str) -> str:
-    if re.fullmatch(r"[\w/.=@:-]+", word, re.ASCII):
-        return word
-    special = {"%": "%%", "$": "$$", '"': '\\"', "\\": "\\\\"}
-    parts = (
-        special.get(char, char) if char.isprintable() else "".join(f"\\x{n:02x}" for n in os.fsencode(char))
-        for char in word
-    )
-    return f'"{"".join(parts)}"'
+    known = {tie: tie.definition() for tie in Tie.all()}
+    return [tie for tie, it in known.items() if bare(members) & bare((*it.units, *it.addresses))]

@@ -11,12 +11,12 @@ from polity_cli.consensus.tenure import check_role
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput
 from polity_cli.run.job import Bounds
+from polity_cli.system.unit_files import command_line, words_of
 from polity_cli.units.addresses import Address
 from polity_cli.units.containers import Container
 from polity_cli.units.definition import fed_for_s, fenced_bounds
 from polity_cli.units.mounts import is_of_the_system
 from polity_cli.units.stop_commands import debt_of
-from polity_cli.units.tie import command_line, words_of
 
 
 def command(line, ending="(null) ; status=0/0", ignores="no"):
