@@ -15,6 +15,7 @@
     ├── NotFit                     3  `only_if` of the role's table has failed on this node
     │   └── Drained                   the node is drained; this is a RoleTaken too
     ├── StillWorking               3  a drain or a pause is not complete
+    │   └── Pinned                    the service is pinned to its node
     ├── RoleUnfilled               4  decided: the role is vacant
     ├── NoQuorum                   5  too few voters answered, and nothing can take effect later
     ├── GuardBusy                  5  another command still runs under `polity guard`
@@ -60,6 +61,7 @@ __all__ = [
     "NotStarted",
     "OutcomeUnknown",
     "Paused",
+    "Pinned",
     "PolityError",
     "RoleLost",
     "RoleTaken",
