@@ -89,6 +89,19 @@ def closure(names: Iterable[str], relations: Collection[str], more: Collection[s
     return found
 
 
+def is_down(state: State) -> bool:
+    return state["ActiveState"] in ("inactive", "failed")
+
+
+def job_type(unit: str) -> str:
+    """Return what is queued for a unit, such as start or stop; "" if nothing is. Raises Unfit."""
+    for line in systemctl("list-jobs", "--no-legend", "--full").splitlines():
+        match line.split():
+            case [_, name, kind, _] if name == unit:
+                return kind
+    return ""
+
+
 def commands_in(value: str) -> list[Command]:
     return [
         Command(line, code == "exited" and (status == "0" or ignores_errors == "yes"))

@@ -4,11 +4,13 @@ import os
 import re
 import shlex
 from contextlib import suppress
+from enum import Enum, auto
 from typing import NamedTuple
 
 from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.system.systemd import State
+from polity_cli.units.states import is_up
 
 _NAME = r"(\w[\w.-]*)(?= |$)"
 _START = re.compile(
@@ -17,6 +19,8 @@ _START = re.compile(
 )
 _ENGINE = re.compile(r"\b(docker|podman)\b")
 _OTHER_ENGINE = re.compile(r"\b((DOCKER|CONTAINER)_(HOST|CONTEXT)|runuser|su|sudo|setpriv|ssh)\b")
+_DETACHES = re.compile(r" (-[it]*d[itP]*p?|--detach(=true)?)(?= )")
+_ATTACHES = re.compile(r" (-[ai]+|--attach|--interactive)\b")
 _REVIVING = "always|unless-stopped|on-failure"
 _DOWN = ("created", "configured", "initialized", "exited", "stopped", "dead")
 _ENDING = ("stopping", "removing")
@@ -54,6 +58,12 @@ class Container(NamedTuple):
             return ""
         return "" if status is None or status in _DOWN else f"the container {self.name} is {status}"
 
+    def pid(self) -> int:
+        """Return the container's first process, or 0 if the engine names none."""
+        with suppress(Unfit, ValueError):
+            return int(self._inspect("State.Pid") or 0)
+        return 0
+
     def _has_no_process(self) -> bool:
         pid = self._inspect("State.Pid")
         return pid is None or (pid.isdecimal() and not os.path.exists(f"/proc/{pid}"))
@@ -82,3 +92,62 @@ class Container(NamedTuple):
             if re.search("no such (container|object)", str(error), re.IGNORECASE):
                 return None
             raise Unfit(f"{self.engine} does not tell whether {self.name} runs") from error
+
+
+class Sighting(Enum):
+    NONE = auto()
+    """The unit has no container that could end without it."""
+    RUNS = auto()
+    ENDED = auto()
+    UNKNOWN = auto()
+
+
+class ContainerWatch:
+    """Watches containers that a unit has started and left, so that systemd does not see their end."""
+
+    def __init__(self) -> None:
+        self._processes: dict[Container, tuple[int, str]] = {}
+        """The id and the start time of each first process. While that lives, the engine is not asked."""
+
+    def sight(self, state: State) -> Sighting:
+        """Return what has become of the container of this unit."""
+        container = Container.of(state)
+        if container is None or not _has_left_its_container(state):
+            return Sighting.NONE
+        pid, started = self._processes.get(container, (0, ""))
+        if started and _start_time(pid) == started:
+            return Sighting.RUNS
+        try:
+            if not container.presence():
+                return Sighting.ENDED if _is_unchanged(state) else Sighting.UNKNOWN
+        except Unfit:
+            return Sighting.UNKNOWN
+        pid = container.pid()
+        self._processes[container] = (pid, _start_time(pid))
+        return Sighting.RUNS
+
+
+def _has_left_its_container(state: State) -> bool:
+    """Return whether an active unit's container should run on. One that it has waited for was a task."""
+    if not is_up(state) or state["SubState"] != "exited":
+        return False
+    for command in systemd.commands_in(state["ExecStart"]):
+        if found := _START.search(command.line):
+            words = command.line[found.start() :]
+            is_run = found[2] is not None
+            return bool(_DETACHES.search(words)) if is_run else not _ATTACHES.search(words)
+    return False
+
+
+def _is_unchanged(state: State) -> bool:
+    """Return whether nobody has stopped or restarted the unit while the engine was asked. Raises Unfit."""
+    (now,) = systemd.show([state["Id"]], ("ActiveState", "Job", "InvocationID"))
+    return is_up(now) and now["InvocationID"] == state["InvocationID"]
+
+
+def _start_time(pid: int) -> str:
+    """Return when a process has started, see proc(5); "" if it has ended."""
+    with suppress(OSError, IndexError), open(f"/proc/{pid}/stat", errors="replace") as file:
+        fields = file.read().rpartition(")")[2].split()
+        return "" if fields[0] == "Z" else fields[19]
+    return ""

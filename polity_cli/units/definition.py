@@ -23,6 +23,7 @@ class Definition(NamedTuple):
     addresses: tuple[str, ...] = ()
     fence: str | None = None
     stop_timeout_s: float | None = None
+    restarts: int | None = None
 
     @property
     def mounts(self) -> list[str]:

@@ -9,13 +9,15 @@ from contextlib import suppress
 from functools import partial
 
 from polity_cli.errors import Unfit
-from polity_cli.system import files, systemd
+from polity_cli.system import files, systemd, systemd_signals
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.definition import Definition
 from polity_cli.units.members import Members
-from polity_cli.units.monitor import Monitor
+from polity_cli.units.monitor import Callbacks, Monitor
+from polity_cli.units.observer import Observer
 from polity_cli.units.removal import Removal
+from polity_cli.units.restarts import Restarts
 from polity_cli.units.tie import Tie
 
 
@@ -25,28 +27,59 @@ class Group:
     def __init__(self, tie: Tie, definition: Definition) -> None:
         self._tie = tie
         self._members = Members(tie, definition)
-        self._over = Stop()
+        self._observer = Observer(self._members, systemd_signals.listener)
+        self._restarts = Restarts(f"{tie.runtime_folder}/restarts", definition.restarts or 0)
+        self._monitor: Monitor | None = None
+        self._is_pinned = False
+        self._pinning = threading.Lock()
+        """Or a new monitor could miss a pin. It is held only for assignments."""
         self._stopped: dict[str, systemd.State] = {}
         self._starting = threading.Lock()
         """A start must neither follow the last look of a stop, nor meet the probe of a device."""
 
-    def start(self, environment: Mapping[str, str], on_up: Callable[[bool], object]) -> Future[str]:
-        """Allow the units to start, and start them. The result is that of `Monitor.run`. Raises OSError."""
-        over = self._over = Stop()
-        self._members.reread_mounts()
-        self._members.list_for_last_resort()
-        for number in range(len(self._members.definition.units)):
-            with suppress(FileNotFoundError):
-                os.unlink(self._tie.turn(number))
-        files.replace(self._tie.permit, _environment_file(environment), 0o644)
-        monitor = Monitor(self._members, partial(self._start_unit, over), on_up)
-        return run_in_thread("polity units", partial(monitor.run, over))
+    @property
+    def restarts(self) -> int:
+        """How often members were started again in place, in the last ten minutes of this term."""
+        return self._restarts.total()
 
-    def _start_unit(self, over: Stop, unit: str) -> None:
-        with self._starting:
-            if not over.is_set():
-                files.replace(self._tie.turn(self._members.definition.units.index(unit)), b"", 0o644)
-                systemd.systemctl("start", "--no-block", "--", unit)
+    def start(
+        self,
+        environment: Mapping[str, str],
+        on_up: Callable[[bool], object],
+        on_restart: Callable[[str], object] = lambda _: None,
+    ) -> Future[str]:
+        """Allow the units to start, and start those that do not run yet. Raises OSError.
+
+        The result is that of `Monitor.run`, whose thread also makes the calls of `Callbacks`.
+        """
+        members = self._members
+        if not os.path.exists(self._tie.permit):  # otherwise this process has inherited a term
+            members.reread_mounts()
+            members.list_for_last_resort()
+            self._restarts.clear()
+            for unit in members.definition.units:
+                members.set_turn(unit, may_start=False)
+        files.replace(self._tie.permit, _environment_file(environment), 0o644)
+        callbacks = Callbacks(on_up, on_restart)
+        monitor = Monitor(members, self._observer, self._restarts, self._starting, callbacks)
+        with self._pinning:
+            self._monitor = monitor
+            monitor.leave_alone(self._is_pinned)
+        return run_in_thread("polity units", monitor.run)
+
+    def leave_alone(self, is_pinned: bool) -> None:
+        """Leave the units to a person, or take them back. Any thread may call this, also before `start`.
+
+        Under a pin nothing is judged or started. Afterwards, the units that are down start in their order.
+        """
+        with self._pinning:
+            self._is_pinned = is_pinned
+            if self._monitor is not None:
+                self._monitor.leave_alone(is_pinned)
+
+    def wait_for_change(self, stop: Stop) -> None:
+        """Sleep until `find_stray` may have a new answer, or until `stop` is set."""
+        self._observer.wait(stop)
 
     def keep_addresses(self, lifetime_s: float, *, may_add: bool) -> None:
         """Raises Unfit, OSError."""
@@ -65,9 +98,9 @@ class Group:
             with self._starting:
                 pass
 
-        if not self._over.is_set():
+        if self._monitor is not None and not self._monitor.over.is_set():
             self._stopped = self._members.states
-        self._over.set()
+            self._monitor.over.set()
         for path in (self._tie.permit, self._tie.unblock_file):
             with suppress(FileNotFoundError):
                 os.unlink(path)
@@ -78,14 +111,17 @@ class Group:
         with suppress(FileNotFoundError):
             os.unlink(self._tie.members_file)
         self._members.reset_failed()
+        self._observer.wake()  # the signals of the stop may still be on their way
 
     def find_stray(self, over: Stop) -> str:
         """What is here although nothing should be; "" if nothing is, or `over` is set."""
         members = self._members
         with self._starting, suppress(Unfit, OSError):
             if not over.is_set():
-                found = (members.presence(*it) for it in members.look().items())
-                return next(filter(None, found), "") or members.address_presence()
+                for name, state in self._observer.look().items():
+                    if found := members.presence(name, state):
+                        return found
+                return members.address_presence()
         return ""
 
     def note_stray(self, text: str) -> None:
@@ -95,7 +131,8 @@ class Group:
     def was_asked_to_start(self) -> bool:
         """Whether anything has tried to start a service since the monitor found one stopped."""
         with suppress(Unfit):
-            now, key = self._members.look(), "ConditionTimestampMonotonic"
+            now = self._observer.look()
+            key = "ConditionTimestampMonotonic"
             return any(
                 now[unit][key] != self._stopped[unit][key] for unit in self._members.definition.services
             )

@@ -4,6 +4,7 @@ Sockets and units with BindsTo= follow a named unit. Each call of `systemctl` ma
 so the thread that keeps the deadlines uses none of the methods that make such calls.
 """
 
+import os
 import signal
 import threading
 from collections.abc import Collection, Iterator
@@ -12,6 +13,7 @@ from contextlib import suppress
 from polity_cli.errors import Unfit
 from polity_cli.system import files, processes, systemd
 from polity_cli.system.systemd import State
+from polity_cli.system.systemd import is_down as is_down
 from polity_cli.units import cgroup, stop_commands
 from polity_cli.units.addresses import Address
 from polity_cli.units.containers import Container
@@ -24,7 +26,7 @@ UNCHECKED = "cannot check"
 _PROPERTIES = (
     *("ActiveState", "SubState", "Job", "MainPID", "ControlGroup", "NRestarts", "FragmentPath", "Where"),
     *("BoundBy", "TriggeredBy", "Wants", "ActiveEnterTimestampMonotonic", "ConditionTimestampMonotonic"),
-    *("ExecStartPre", "ExecStartPost", "ExecMainStartTimestampMonotonic"),
+    *("ExecStartPre", "ExecStartPost", "ExecMainStartTimestampMonotonic", "InvocationID", "ConditionResult"),
     *("ExecStart", "User", "Environment", *stop_commands.PROPERTIES),
 )
 
@@ -108,17 +110,30 @@ class Members:
     def processes_of(self, name: str) -> set[int]:
         return cgroup.processes_in([self._cgroups[name]] if name in self._cgroups else [])
 
-    def kill(self, names: Collection[str] = ()) -> bool:
-        """Kill the processes of services, but no stop command. Returns whether there were any.
+    def kill(self, names: Collection[str] = ()) -> set[str]:
+        """Kill the processes of services, but no stop command. Returns the services that had any.
 
         Without `names`, this spares the services that a mount may still need.
         """
         names = names or {*self.names, *self._cgroups} - set(self.definition.before_mounts)
-        killed = cgroup.kill(group for name, group in self._cgroups.items() if name in names)
-        # PAMName= moves a main process to the control group of a session.
-        mains = {int(state["MainPID"] or 0) for name, state in self.states.items() if name in names} - {0}
-        processes.signal_all(mains, signal.SIGKILL)
-        return bool(killed or mains)
+        killed = set()
+        for name in names:
+            if name in self._cgroups and cgroup.kill([self._cgroups[name]]):
+                killed.add(name)
+            # PAMName= moves a main process to the control group of a session.
+            if main_pid := int(self.states.get(name, {}).get("MainPID") or 0):
+                processes.signal_all([main_pid], signal.SIGKILL)
+                killed.add(name)
+        return killed
+
+    def set_turn(self, unit: str, *, may_start: bool) -> None:
+        """Create or remove the file that a named unit needs beside the permit. Raises OSError."""
+        path = self.tie.turn(self.definition.units.index(unit))
+        if not may_start:
+            with suppress(FileNotFoundError):
+                os.unlink(path)
+        elif not os.path.exists(path):
+            files.replace(path, b"", 0o644)
 
     def list_for_last_resort(self) -> None:
         """Tell the supervisor's ExecStopPost= which units to end. Raises OSError."""
@@ -143,10 +158,6 @@ class Members:
 
 def sockets_of(state: State) -> list[str]:
     return sorted(name for name in systemd.names_in(state["TriggeredBy"]) if name.endswith(".socket"))
-
-
-def is_down(state: State) -> bool:
-    return state["ActiveState"] in ("inactive", "failed")
 
 
 def has_lost_its_daemon(state: State) -> bool:

@@ -1,189 +1,322 @@
-"""Starts the units of a tie in their order, and watches them until one of them is down for good."""
+"""Starts the units of a tie in their order, and watches them until one of them is down for good.
 
-import os
-from collections.abc import Callable, Iterator
-from contextlib import suppress
-from select import POLLIN, poll
+The monitor makes a *pass* through the named units: it accepts each one that runs, starts each one that does
+not, and judges a unit from then on. A restart in place and the end of a pin each begin a new pass.
+"""
+
+import threading
+from collections.abc import Callable
 from time import monotonic
+from typing import NamedTuple
 
 from polity_cli.errors import Unfit
 from polity_cli.system import systemd
+from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.system.systemd import State
+from polity_cli.system.systemd import State, is_down
+from polity_cli.units.containers import Container, ContainerWatch, Sighting
 from polity_cli.units.definition import is_mount
-from polity_cli.units.members import Members, has_lost_its_daemon, is_down
+from polity_cli.units.judge import Ending, FollowerJudge, UnitJudge, Verdict, followers_of, has_dropped_out
+from polity_cli.units.members import Members, has_lost_its_daemon
+from polity_cli.units.observer import Observer
+from polity_cli.units.restarts import Restarts
+from polity_cli.units.states import (
+    awaits_restart,
+    failed_step,
+    is_dying,
+    is_running,
+    is_task,
+    is_up,
+    time_of,
+)
 
-_SHORTEST_LOOK_S, _LONGEST_LOOK_S = 0.02, 2.0
-"""Only D-Bus announces a unit's changes, and servers may lack it. Most starts and stops are over at once."""
-_MOST_RESTARTS = 2
-_STEADY_S = 60.0
-"""A follower that has run this long has left its loop of restarts, as a service has for `polity status`."""
+_REMAINS_S = 4.0
+"""The time that the other processes of a crashed service get to end, before a restart kills them."""
+
+
+class Callbacks(NamedTuple):
+    """`on_up` hears whether all members are up, at each change. `on_restart` hears of a crash."""
+
+    on_up: Callable[[bool], object]
+    on_restart: Callable[[str], object]
 
 
 class Monitor:
-    """`start` asks systemd to start a unit, and raises Unfit or OSError.
-
-    `on_up` hears when all units are active, and when one starts again. A crash is no start.
-    """
+    """Serves one term. It starts a unit only while it holds the lock `starting`, and `over` is not set."""
 
     def __init__(
-        self, members: Members, start: Callable[[str], None], on_up: Callable[[bool], object]
+        self,
+        members: Members,
+        observer: Observer,
+        restarts: Restarts,
+        starting: threading.Lock,
+        callbacks: Callbacks,
     ) -> None:
-        self._on_up = on_up
-        self._is_up = False
-        self._starts: list[str] = []
+        self.over = Stop()
         self._members = members
-        self._start = start
-        self._before: dict[str, State] = {}
-        """The named units that were asked to start, each with its state before that."""
-        self._well_s: dict[str, float] = {}
-        self._failed: set[str] = set()
-        self._restarts: dict[str, int] = {}
+        self._units = members.definition.units
+        self._observer = observer
+        self._restarts = restarts
+        self._starting = starting
+        self._callbacks = callbacks
+        self._containers = ContainerWatch()
+        self._is_pinned = False
+        self._was_pinned = False
+        """Whether there was a pin since this pass began."""
+        self._is_first_pass = True
+        self._judges: dict[str, UnitJudge] = {}
+        """For each unit that this pass has reached."""
+        self._follower_judge = FollowerJudge()
+        self._states: dict[str, State] = {}
+        self._looked_s = 0.0
+        self._sightings: dict[str, Sighting] = {}
+        self._listed: list[str] = []
+        self._is_up = False
+        self._start_times: list[float] = []
 
-    def run(self, stop: Stop) -> str:
-        """Return how a member has failed, or "" if a person has stopped a service. A restart is neither."""
-        members, listed = self._members, self._members.names
-        states, changed_s, ended = dict[str, State](), monotonic(), set[int]()
-        while not stop.is_set():
-            with suppress(Unfit, OSError):  # systemd refuses calls while it executes itself again
-                earlier, looked_s, states = states, monotonic(), members.look()
-                changed_s = changed_s if states == earlier else looked_s
-                self._note_starts([states[unit] for unit in self._before])
-                if (verdict := self._judge(states, looked_s)) is not None:
-                    return verdict
-                if failure := self._start_next(states):
-                    return failure
-                if members.names != listed:
-                    members.list_for_last_resort()
-                    listed = members.names
-            # systemd may miss the end of a process that is not its child.
-            mains = {int(states[unit]["MainPID"] or 0) for unit in self._before} - {0, *ended}
-            if new := _end_within(mains, pause_since(changed_s)):
-                changed_s, ended = monotonic(), ended | new
-        return ""
+    def leave_alone(self, is_pinned: bool) -> None:
+        """See `Group.leave_alone`."""
+        if is_pinned != self._is_pinned:
+            self._is_pinned = is_pinned
+            self._was_pinned = True
+            self._observer.wake()
 
-    def _note_starts(self, started: list[State]) -> None:
-        """A restart may be over between two looks, so this compares the times of the starts too."""
-        starts = [
-            it[f"{event}TimestampMonotonic"] for it in started for event in ("ActiveEnter", "ExecMainStart")
-        ]
-        if self._is_up:
-            is_up = starts == self._starts and not any(
-                it["SubState"].startswith("start") or _failed_step(it) for it in started
-            )
-        else:
-            is_up = len(started) == len(self._members.definition.units) and all(map(_is_up, started))
-        if is_up != self._is_up:
-            self._is_up, self._starts = is_up, starts
-            self._on_up(is_up)
-
-    def _start_next(self, states: dict[str, State]) -> str:
-        waiting = self._members.definition.units[len(self._before) :]
-        if waiting and all(_is_up(states[unit]) for unit in self._before):
+    def run(self) -> str:
+        """Return how a member has failed, or "" if a person has stopped a service."""
+        self._observer.wake()
+        while not self.over.is_set():
             try:
-                if is_mount(waiting[0]):
-                    self._members.mount(waiting[0])  # fstab may change before the stop
-                self._start(waiting[0])
-            except (Unfit, OSError) as error:
-                return f"{waiting[0]} cannot be started: {error}"
-            self._before[waiting[0]] = states[waiting[0]]
+                verdict = self._step()
+            except (Unfit, OSError) as error:  # systemd refuses calls while it executes itself again
+                logger.debug("cannot check the members: %s", error)
+                verdict = None
+            if verdict is not None and not self._is_left_alone():
+                logger.debug("%s counts as %s: %s", verdict.unit, verdict.ending.name, self._describe())
+                if not self._may_restart(verdict):
+                    return self._last_words(verdict)
+                self._restart(verdict)
+            self._observer.wait(self.over)
         return ""
 
-    def _judge(self, states: dict[str, State], looked_s: float) -> str | None:
-        verdicts = []
-        for unit, before in self._before.items():
-            state = states[unit]
-            is_dying = state["ActiveState"] == "deactivating" and not (state["Job"] or is_mount(unit))
-            # In auto-restart, a start that is queued would wait without end.
-            if is_dying or state["SubState"] == "auto-restart":
-                return _how_it_ended(unit, state)
-            if state["Job"]:
-                continue
-            if has_lost_its_daemon(state):
-                return f"{unit} has no process left"
-            if is_down(state):
-                verdicts.append(self._why_down(unit, state, before))
-            elif _is_up(state):
-                self._well_s[unit] = looked_s
-        if verdicts:
-            return next(filter(None, verdicts), "")
-        return next(self._failed_followers(states), None)
+    def _is_left_alone(self) -> bool:
+        return self._is_pinned or self._was_pinned or self.over.is_set()
 
-    def _why_down(self, unit: str, state: State, before: State) -> str:
-        if state["ActiveEnterTimestampMonotonic"] == before["ActiveEnterTimestampMonotonic"]:
-            return _how_it_ended(unit, state) if _failed_step(state) else f"{unit} did not start"
-        if is_mount(unit):
-            return f"{unit} was unmounted"
-        # If a person stops what the unit needs, systemd stops the unit first. After a crash the unit is
-        # second.
-        since_s = self._well_s.get(unit, _seconds(state, "ActiveEnter"))
-        needed = systemd.closure([unit], ("Requires", "BindsTo", "PartOf"), ["ActiveExitTimestampMonotonic"])
-        for name, other in needed.items():
-            if name != unit and since_s < _seconds(other, "ActiveExit") <= _seconds(state, "ActiveExit"):
-                return f"{name} has ended, and {unit} needs it"
+    def _step(self) -> Verdict | None:
+        if self._was_pinned and not self._is_pinned:
+            self._was_pinned = False
+            self._begin_pass()
+        self._look()
+        self._give_turns()
+        if self._is_left_alone():
+            self._report(self._are_all_up())
+            self._release_queued_starts()
+            return None
+        verdict = self._judge()
+        if verdict is None:
+            self._report(self._are_all_up() or self._is_verdict_near())
+            return self._go_on_with_pass()
+        # A failure while the members are not up counts as a failed start, which a crash is not.
+        if verdict.ending is Ending.FAILED and failed_step(self._states[verdict.unit]):
+            self._report(False)
+        return verdict
+
+    def _look(self) -> None:
+        now_s = monotonic()
+        states = self._observer.look()
+        if states is not self._states:
+            self._states = states
+            self._looked_s = now_s
+        if self._members.names != self._listed:
+            self._members.list_for_last_resort()
+            self._listed = self._members.names
+        for unit in self._members.definition.mounts:
+            if not is_down(states[unit]):
+                self._members.mount(unit)  # fstab may change before the stop
+        self._sightings = {name: self._containers.sight(state) for name, state in states.items()}
+
+    def _describe(self) -> str:
+        return ", ".join(f"{name} is {state['SubState']}" for name, state in self._states.items())
+
+    def _followers(self) -> dict[str, State]:
+        return {name: state for name, state in self._states.items() if name not in self._units}
+
+    def _lost_work(self, name: str) -> str:
+        """Return what has ended although systemd calls the unit active; "" if nothing has."""
+        if self._sightings[name] is Sighting.ENDED:
+            return f"the container of {name} has ended"
+        if name in self._units and has_lost_its_daemon(self._states[name]):
+            return f"{name} has no process left"
         return ""
 
-    def _failed_followers(self, states: dict[str, State]) -> Iterator[str]:
-        """These are the followers that start with a named unit. A job of a timer is none of them."""
-        up = (states[unit] for unit in self._before if _is_up(states[unit]))
-        wanted = states.keys() & {name for state in up for name in systemd.names_in(state["Wants"])}
-        # A look is not atomic, so a single one may take the beginning of a stop for a failure.
-        before = self._failed
-        self._failed = {
-            it for it in wanted if states[it]["ActiveState"] == "failed" and not states[it]["Job"]
-        }
-        for name in sorted(wanted):
-            state, restarts = states[name], int(states[name]["NRestarts"] or 0)
-            is_steady = _is_up(state) and monotonic() > _seconds(state, "ActiveEnter") + _STEADY_S
-            self._restarts[name] = (
-                restarts if is_steady else min(restarts, self._restarts.get(name, restarts))
-            )
-            if name in before & self._failed:
-                yield f"{name} has failed: {state['Result']}"
-            elif restarts > self._restarts[name] + _MOST_RESTARTS:
-                yield f"{name} restarts again and again"
+    # Whether the members are up
 
+    def _are_all_up(self) -> bool:
+        return all(map(self._is_up_with_followers, self._units))
 
-def pause_since(changed_s: float) -> float:
-    """Look often after a change, and ever less often without one."""
-    return min(max(_SHORTEST_LOOK_S, (monotonic() - changed_s) / 10), _LONGEST_LOOK_S)
+    def _is_up_with_followers(self, unit: str) -> bool:
+        state = self._states[unit]
+        if not is_running(state) or self._lost_work(unit):
+            return False
+        followers = followers_of(state, self._followers())
+        if any(has_dropped_out(self._states[name], state) for name in followers):
+            return False
+        return all(self._sightings[name] in (Sighting.NONE, Sighting.RUNS) for name in [unit, *followers])
 
+    def _is_verdict_near(self) -> bool:
+        """Return whether members that were up are going down, so that a verdict or a start follows."""
+        states = [self._states[unit] for unit in self._units]
+        if not self._is_up or any(state["ActiveState"] == "activating" for state in states):
+            return False
+        if self._follower_judge.suspects or any(map(is_dying, self._followers().values())):
+            return True
+        return any(state["Job"] for state in states)
 
-def _how_it_ended(unit: str, state: State) -> str:
-    if step := _failed_step(state):
-        return f"{unit} did not start: {step}"
-    has_status = state["ExecMainStatus"] != "0" or state["Result"] == "success"
-    return f"{unit} has ended: {state['Result']}" + f", status {state['ExecMainStatus']}" * has_status
+    def _report(self, are_up: bool) -> None:
+        """Tell `on_up` of a change. A restart may be over between two looks, so start times count too."""
+        events = ("ActiveEnter", "ExecMainStart")
+        start_times = [time_of(self._states[unit], event) for unit in self._units for event in events]
+        if self._is_up and start_times != self._start_times:
+            are_up = False
+            self._observer.wake()
+        self._start_times = start_times
+        if are_up != self._is_up and not self.over.is_set():
+            logger.debug("the members are %s: %s", "up" if are_up else "not up", self._describe())
+            self._is_up = are_up
+            self._callbacks.on_up(are_up)
 
+    # Verdicts
 
-def _failed_step(state: State) -> str:
-    """systemd's ExecMainStatus is about the main process alone, perhaps that of an earlier start."""
-    keys = ["ExecStartPre", *["ExecStart"] * (state["Type"] == "forking"), "ExecStartPost"]
-    failures = (f"{key}={it}" for key in keys if (it := systemd.failure_in(state[key])))
-    return next(failures, "") if state["Result"] != "success" else ""
+    def _judge(self) -> Verdict | None:
+        """Return the first failure, or else a person's stop, which a failure may only look like."""
+        stopped = None
+        for unit, judge in self._judges.items():
+            verdict = judge.judge(self._states[unit], self._lost_work(unit), self._looked_s)
+            if verdict is not None and verdict.ending is not Ending.STOPPED:
+                return verdict
+            stopped = stopped or verdict
+        return stopped or self._judge_followers()
 
+    def _judge_followers(self) -> Verdict | None:
+        leaders = [self._states[unit] for unit in self._judges]
+        verdict = self._follower_judge.judge(leaders, self._followers(), self._lost_work)
+        if self._follower_judge.suspects:
+            self._observer.wake()
+        return verdict
 
-def _is_up(state: State) -> bool:
-    return state["ActiveState"] == "active" and not state["Job"]
+    def _may_restart(self, verdict: Verdict) -> bool:
+        return verdict.ending is Ending.CRASHED and self._restarts.of(verdict.unit) < self._restarts.limit
 
+    def _last_words(self, verdict: Verdict) -> str:
+        count = self._restarts.of(verdict.unit)
+        if verdict.ending is not Ending.CRASHED or not count:
+            return verdict.why
+        return f"{verdict.why}, after {count} {'restart' if count == 1 else 'restarts'} in ten minutes"
 
-def _seconds(state: State, event: str) -> float:
-    return int(state[f"{event}TimestampMonotonic"] or 0) / 1e6
+    def _restart(self, verdict: Verdict) -> None:
+        self._restarts.add(verdict.unit)
+        logger.warning(
+            "%s. Starting it again on this node (restart %d of %d in ten minutes)",
+            verdict.why,
+            self._restarts.of(verdict.unit),
+            self._restarts.limit,
+        )
+        self._callbacks.on_restart(verdict.why)
+        self._report(False)
+        self._begin_pass()
 
+    # Starts
 
-def _end_within(pids: set[int], timeout_s: float) -> set[int]:
-    """Wait until any of these processes has ended, or else for the whole time. Returns those that have."""
-    ending, by_fd = poll(), {}
-    try:
-        for pid in pids:
-            try:
-                by_fd[fd := os.pidfd_open(pid)] = pid
-                ending.register(fd, POLLIN)
-            except ProcessLookupError:
-                return {pid}
-            except (OSError, AttributeError):  # some builds of Python, like conda's, lack it
+    def _begin_pass(self) -> None:
+        self._is_first_pass = False
+        self._judges = {}
+        self._follower_judge = FollowerJudge()
+        self._observer.wake()
+
+    def _go_on_with_pass(self) -> Verdict | None:
+        """Accept or start the next units, as far as those before them are up."""
+        for unit in self._units:
+            if unit not in self._judges:
+                try:
+                    self._reach(unit, self._states[unit])
+                except (Unfit, OSError) as error:
+                    return Verdict(Ending.FAILED, unit, f"{unit} cannot be started: {error}")
+            if not is_up(self._states[unit]) or self._lost_work(unit):
                 break
-        return {by_fd[fd] for fd, _ in ending.poll(1000 * timeout_s)}
-    finally:
-        for fd in by_fd:
-            os.close(fd)
+        return None
+
+    def _reach(self, unit: str, state: State) -> None:
+        """Accept or start a unit. One that is busy with a stop is left for a later look."""
+        has_crashed = awaits_restart(state) or is_dying(state) or bool(self._lost_work(unit))
+        if has_crashed and self._is_first_pass:  # while the supervisor replaced itself
+            self._judge_from_now(unit, before=None)
+        elif has_crashed:
+            if self._end_remains(unit, state):
+                self._start("restart", unit)
+                self._judge_from_now(unit, before=state)
+        elif is_up(state):
+            self._start_missing_followers(state)
+            self._judge_from_now(unit, before=None)
+        elif state["ActiveState"] == "activating":
+            self._judge_from_now(unit, before=state)
+        elif is_down(state):
+            if is_mount(unit):
+                self._members.mount(unit)  # fstab may change before the stop
+            self._start("start", unit)
+            self._judge_from_now(unit, before=state)
+
+    def _judge_from_now(self, unit: str, before: State | None) -> None:
+        self._judges[unit] = UnitJudge(unit, before)
+        self._observer.wake()
+
+    def _end_remains(self, unit: str, state: State) -> bool:
+        """End what a crashed service has left. Returns whether it can start again."""
+        if is_running(state):  # the restart runs its stop commands
+            return True
+        if is_dying(state) or self._members.processes_of(unit):
+            waited_s = monotonic() - time_of(state, "ActiveExit")
+            if waited_s > _REMAINS_S:
+                self._members.kill([unit])
+            # Like systemd's own restart, this does not wait for ever for a process that survives KILL.
+            return waited_s > 2 * _REMAINS_S and not is_dying(state)
+        container = Container.of(state)
+        if container is not None and container.presence():
+            container.end(kills=False)
+        return True
+
+    def _start_missing_followers(self, leader: State) -> None:
+        for name in followers_of(leader, self._followers()):
+            state = self._states[name]
+            if self._lost_work(name):
+                self._start("restart", name)
+            elif state["ActiveState"] == "failed" or not (is_running(state) or is_task(state)):
+                self._start("start", name)
+
+    def _start(self, verb: str, name: str) -> None:
+        with self._starting:
+            if self._is_left_alone():
+                return
+            logger.debug("asking systemd to %s %s: %s", verb, name, self._describe())
+            if name in self._units:
+                self._members.set_turn(name, may_start=True)
+            systemd.systemctl(verb, "--no-block", "--", name)
+
+    def _give_turns(self) -> None:
+        """Let a person restart what runs, and under a pin start anything. The rest waits for the pass."""
+        with self._starting:
+            if self.over.is_set():
+                return
+            for unit in self._units:
+                state = self._states[unit]
+                if self._is_pinned or not is_down(state):
+                    self._members.set_turn(unit, may_start=True)
+                elif unit not in self._judges and not state["Job"]:
+                    self._members.set_turn(unit, may_start=False)
+
+    def _release_queued_starts(self) -> None:
+        """Turn a person's start of a crashed service into a restart, or it would wait for RestartSec=."""
+        for unit in self._units:
+            state = self._states[unit]
+            if awaits_restart(state) and state["Job"] and systemd.job_type(unit) == "start":
+                with self._starting:
+                    if not self.over.is_set():
+                        systemd.systemctl("restart", "--no-block", "--job-mode=fail", "--", unit)

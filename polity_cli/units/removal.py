@@ -17,13 +17,14 @@ from polity_cli.system import processes, systemd
 from polity_cli.system.clock import backoff_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop, Wakeup
-from polity_cli.system.systemd import State
+from polity_cli.system.systemd import State, is_down
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units import stop_commands
 from polity_cli.units.containers import Container
 from polity_cli.units.definition import is_mount
-from polity_cli.units.members import UNCHECKED, Members, is_down
-from polity_cli.units.monitor import pause_since
+from polity_cli.units.members import UNCHECKED, Members
+from polity_cli.units.observer import pause_since
+from polity_cli.units.states import was_main_killed
 
 _FIRST_RETRY_S, _LONGEST_RETRY_S = 0.1, 5.0
 """Killed processes need a moment to let go of a mount. A blocked role goes on soon after a repair."""
@@ -56,6 +57,11 @@ class Removal:
         """By unit and action: the latest try, and the earliest time of the next try."""
         self._tries: Counter[tuple[str, str]] = Counter()
         self._termed_s: dict[str, float] = {}
+        self._killed: set[str] = set()
+        """The services that got KILL from polity."""
+        self._within_time: set[str] = set()
+        """The units that were seen before any time-out, so that a later one belongs to this stop."""
+        self._has_systemd_killed = False
         self._closed, self._wakeup = Stop(), Wakeup()
         self.gone = run_in_thread("polity stop", partial(self._run, wait_for_starts))
 
@@ -63,6 +69,11 @@ class Removal:
     def is_stuck(self) -> bool:
         """Whether all that was tried has failed, so that waiting does not help."""
         return not self._is_stopping and monotonic() > self._changed_s + _STUCK_S
+
+    @property
+    def has_killed(self) -> bool:
+        """Whether the work got KILL during this stop, from polity or after systemd's TimeoutStopSec=."""
+        return bool(self._killed) or self._has_systemd_killed
 
     def hurry(self) -> None:
         """Wait no longer for units that depend on a member, and stop all services at once."""
@@ -74,10 +85,10 @@ class Removal:
         """Kill the work and drop its addresses now. This needs no answer of systemd."""
         if not self._is_killed:
             self._is_hurried = self._is_killed = True
-            has_killed = self._members.kill()
+            self._killed.update(self._members.kill())
             self._members.remove_addresses()
             self._wakeup.wake()
-            if has_killed:
+            if self._killed:
                 logger.warning("%s did not stop in time, and was killed", self._members.definition.text)
 
     def forgive(self) -> None:
@@ -108,8 +119,9 @@ class Removal:
     def _sweep(self, states: dict[str, State]) -> str:
         """Take the next step for each member whose turn it is. Returns what is left."""
         members, left, has_mount = self._members, list[str](), False
+        self._note_timeouts(states)
         if self._is_killed:
-            members.kill()
+            self._killed.update(members.kill())
         for stage in reversed(members.stages):
             is_needed = bool(left) and stage[0] in members.definition.before_mounts
             if (
@@ -119,7 +131,7 @@ class Removal:
             ):
                 break
             if self._is_killed and stage[0] in members.definition.before_mounts:
-                members.kill(stage)
+                self._killed.update(members.kill(stage))
             found = [
                 why
                 for name in reversed(stage)
@@ -142,14 +154,28 @@ class Removal:
             if name in self._members.definition.mounts:
                 self._evict(name, state)
             elif container and (is_down(state) or self._is_killed):
+                if self._is_killed:
+                    self._killed.add(name)
                 self._try(name, f"engine {self._is_killed}", partial(container.end, kills=self._is_killed))
             if is_down(state) and not is_mount(name) and name not in self._termed_s:  # KillMode= spared them
                 self._termed_s[name] = monotonic()
                 processes.signal_all(self._members.processes_of(name), signal.SIGTERM)
             if is_down(state) and monotonic() > self._termed_s.get(name, monotonic()) + _LONGEST_RETRY_S:
-                processes.signal_all(self._members.processes_of(name), signal.SIGKILL)
+                self._kill_remains(name)
             return why
         return self._settle_debt(name, state) if name.endswith(".service") else ""
+
+    def _kill_remains(self, name: str) -> None:
+        if remains := self._members.processes_of(name):
+            self._killed.add(name)
+            processes.signal_all(remains, signal.SIGKILL)
+
+    def _note_timeouts(self, states: dict[str, State]) -> None:
+        for name, state in states.items():
+            if state["Result"] != "timeout":
+                self._within_time.add(name)
+            elif name in self._within_time and _was_killed_after_timeout(state):
+                self._has_systemd_killed = True
 
     def _ask_systemd(self, name: str) -> None:
         """This is repeated, because a start cancels a stop that still waits for other units."""
@@ -192,6 +218,16 @@ class Removal:
                 monotonic() + backoff_s(self._tries[key], _FIRST_RETRY_S, _LONGEST_RETRY_S),
             )
         return task
+
+
+def _was_killed_after_timeout(state: State) -> bool:
+    """Return whether a time-out has led to KILL. After that of a stop command, TERM may have sufficed."""
+    if not state["Id"].endswith(".service"):
+        return False
+    if was_main_killed(state) or state["SubState"].endswith("sigkill"):
+        return True
+    commands = systemd.commands_in(f"{state['ExecStop']} {state['ExecStopPost']}")
+    return is_down(state) and all(command.has_succeeded for command in commands)
 
 
 def _is_stopping(name: str, state: State) -> bool:

@@ -1,0 +1,48 @@
+"""Counts the restarts that `--restarts` allows. A file keeps them while the supervisor replaces itself."""
+
+import json
+from contextlib import suppress
+from typing import NamedTuple
+
+from polity_cli.system import files
+from polity_cli.system.clock import boottime_s
+
+_WINDOW_S = 600.0
+
+
+class _Restart(NamedTuple):
+    unit: str
+    at_s: float
+
+
+class Restarts:
+    """The restarts of the last ten minutes. Each member may have `limit` of them."""
+
+    def __init__(self, path: str, limit: int) -> None:
+        self.limit = limit
+        self._path = path
+        self._all: list[_Restart] = []
+        with suppress(OSError, ValueError, TypeError), open(path) as file:
+            self._all = [_Restart(unit, float(at_s)) for unit, at_s in json.load(file)]
+
+    def total(self) -> int:
+        return len(self._recent())
+
+    def of(self, unit: str) -> int:
+        return sum(restart.unit == unit for restart in self._recent())
+
+    def add(self, unit: str) -> None:
+        self._save([*self._recent(), _Restart(unit, boottime_s())])
+
+    def clear(self) -> None:
+        if self._all:
+            self._save([])
+
+    def _recent(self) -> list[_Restart]:
+        since_s = boottime_s() - _WINDOW_S
+        return [restart for restart in self._all if restart.at_s > since_s]
+
+    def _save(self, restarts: list[_Restart]) -> None:
+        self._all = restarts
+        with suppress(OSError):  # a full /run is no reason to move the work
+            files.replace(self._path, json.dumps(restarts).encode(), 0o644)
