@@ -49,6 +49,7 @@ from polity_cli.units.group import Group
 from polity_cli.units.supervisor import Supervisor
 from polity_cli.units.term import SHORTEST_LEASE_S
 from polity_cli.units.tie import Tie, tie_of_role, ties_with, unit_named
+from polity_cli.units.upkeep import Upkeep
 from polity_cli.units.waker import Waker
 from polity_cli.units.watchdog import Watchdog
 
@@ -290,6 +291,7 @@ def supervise(job: Job, definition: Definition, location: Location) -> int:
         raise BadInput("only systemd may start this command", hint="use `polity service add`")
     with closing(Client(location.settings())) as client:
         group, notify = Group(tie, definition), partial(systemd.notify, address)
-        node = Node(job, definition, client, group, Watchdog(tie.stem), Waker(), notify, StopSignal())
+        upkeep = Upkeep(tie, definition)
+        node = Node(job, definition, client, group, upkeep, Watchdog(tie.stem), Waker(), notify, StopSignal())
         Supervisor(node, location.settings).serve()
     return 0

@@ -83,7 +83,7 @@ class Board:
 
     def _remember(self, told: WorkReport) -> None:
         old, now = self._remembered.pop(told.role, WorkReport()), int(time())
-        new = told._replace(phase="", phase_s=0.0, why="", seat="", term=0)
+        new = told._replace(phase="", phase_s=0.0, why="", seat="", term=0, flaws=(), flaw_hints=())
         if told.kind == Kind.JOB:
             is_same = (old.line, old.zone) == (new.line, new.zone) and 0 < old.scheduled_at <= now
             new = new._replace(

@@ -18,6 +18,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.transport.direct import QUERY_AFTER_S, AgentLink
 from polity_cli.transport.questions import decode, question
 from polity_cli.wire.report import STEADY_S, TELL, Origin, Phase, WorkReport
+from polity_cli.wire.ties import Findings
 
 _RECONNECT_S, _WITHOUT_AGENT_S = 3.0, 60.0
 """A restarted agent should soon know its runs. But on a node with a hook, each look costs Serf a call."""
@@ -74,6 +75,12 @@ class Reporter:
                 self._was_steady &= phase != Phase.STARTING
                 self._since_s = monotonic()
             self._work = new
+            self._send()
+
+    def on_findings(self, findings: Findings) -> None:
+        """Say what the inspection of a tie has found."""
+        with self._lock:
+            self._work = findings.added_to(self._work)
             self._send()
 
     def on_end(self, failure: str, *, has_succeeded: bool = False) -> None:

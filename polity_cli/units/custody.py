@@ -24,6 +24,7 @@ from polity_cli.system.threads import complete, shared_future
 from polity_cli.units.definition import Definition, Fence, fed_for_s, fenced_bounds
 from polity_cli.units.group import Group
 from polity_cli.units.removal import Removal
+from polity_cli.units.upkeep import Upkeep
 from polity_cli.units.waker import Waker
 from polity_cli.units.watchdog import Watchdog
 from polity_cli.units.watchdog_owner import Claim
@@ -45,6 +46,7 @@ class Node(NamedTuple):
     definition: Definition
     client: Client
     group: Group
+    upkeep: Upkeep
     watchdog: Watchdog
     waker: Waker
     notify: Callable[[str], None]

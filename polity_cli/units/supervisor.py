@@ -60,6 +60,7 @@ class Supervisor(Frontend, Work):
         """Work until the node's `ending` is set. Raises PolityError, also if a member is still here then."""
         node = self._node
         with node.ending.waking(node.waker.wake), closing(self._reporter):
+            node.upkeep.begin(self._reporter.on_findings, node.ending)
             self._clear()
             with suppress(PolityError), node.client.session(node.ending, QUERY_TIMEOUT_S) as session:
                 self._unfit.withdraw_earlier(session, node.job.role)
@@ -110,6 +111,7 @@ class Supervisor(Frontend, Work):
 
     def _check_fit(self) -> int:
         """Return the time-out of the watchdog device, or 0 if the tie needs none. Raises Unfit."""
+        self._node.upkeep.check_fit()
         self._node.group.check_cards()
         return self._node.watchdog.timeout_s() if self._node.definition.fence == Fence.WATCHDOG else 0
 

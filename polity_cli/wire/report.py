@@ -62,6 +62,11 @@ class WorkReport(NamedTuple):
     seats: int = 1
     members: tuple[str, ...] = ()
     fence: str = ""
+    flaws: tuple[str, ...] = ()
+    flaw_hints: tuple[str, ...] = ()
+    disk_sources: tuple[str, ...] = ()
+    disk_uuids: tuple[str, ...] = ()
+    """`ties.py` writes and reads these four."""
     line: str = ""
     zone: str = ""
     scheduled_at: int = 0

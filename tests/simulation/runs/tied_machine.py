@@ -49,7 +49,15 @@ class Machine:
         with suppress(PolityError), Client(settings) as client:
             waker = Waker(self._environment.machines)
             node = Node(
-                self._job, self._definition, client, self, self.watchdog, waker, self._notify, self.ending
+                self._job,
+                self._definition,
+                client,
+                self,
+                self,
+                self.watchdog,
+                waker,
+                self._notify,
+                self.ending,
             )
             _Supervisor(node, lambda: settings).serve()
 
@@ -108,6 +116,7 @@ class Machine:
         pass
 
     keep_addresses = check_cards = tidy_up = note_stray = was_asked_to_start = _ignore
+    begin = check_fit = _ignore  # of `Upkeep`
 
 
 class _Supervisor(Supervisor):

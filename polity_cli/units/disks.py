@@ -1,0 +1,91 @@
+"""Finds out which disk a mount unit mounts, and which layers lie below its file system."""
+
+import os
+import re
+import shutil
+from collections.abc import Iterator
+from contextlib import suppress
+from enum import StrEnum
+from glob import glob
+from typing import NamedTuple
+
+from polity_cli.errors import Unfit
+from polity_cli.system import systemd
+from polity_cli.system.unit_files import read
+from polity_cli.wire.ties import Disk
+
+SYSTEM_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
+_BLOCK_DEVICES = "/sys/class/block"
+_BY_UUID = "/dev/disk/by-uuid/"
+_PROBE_S = 5.0
+
+
+class LayerKind(StrEnum):
+    LVM = "LVM"
+    LUKS = "LUKS"
+
+
+class Layer(NamedTuple):
+    """A volume group, or an encrypted volume."""
+
+    kind: LayerKind
+    name: str
+
+
+def source_of(unit: str) -> str:
+    """Read What= from a mount's files, with a path in place of LABEL= and the like. Raises Unfit."""
+    what = dict(systemd.settings(unit, "Mount")).get("What", "")
+    if tag := re.fullmatch(r'((?:PART)?(?:UUID|LABEL))="?(.*?)"?', what):
+        return f"/dev/disk/by-{tag[1].lower()}/{tag[2]}"
+    return what
+
+
+def disk_of(unit: str) -> Disk:
+    """Describe a mount's disk for other nodes, as far as this node knows it."""
+    try:
+        source = source_of(unit)
+    except Unfit:
+        return Disk(unit)
+    return Disk(unit, common_name(source), _uuid_of(source))
+
+
+def common_name(source: str) -> str:
+    """Return one spelling for the usual names of a source, without a password."""
+    if volume := re.fullmatch(r"/dev/mapper/((?:[^-]|--)+)-((?:[^-]|--)+)", source):
+        return f"/dev/{volume[1]}/{volume[2]}".replace("--", "-")
+    without_login = re.sub(r"[^/]*:[^/]*@", "", source)
+    return re.sub(r"(?<=\w)/+$", "", without_login)
+
+
+def _uuid_of(source: str) -> str:
+    """Read the disk itself, because udev does not notice that another node has formatted it."""
+    if source.startswith(_BY_UUID):
+        return source.removeprefix(_BY_UUID).lower()
+    blkid = shutil.which("blkid", path=SYSTEM_PATH)
+    if blkid and source.startswith("/"):
+        with suppress(Unfit):
+            found = systemd.run(blkid, "-p", "-s", "UUID", "-o", "value", source, timeout_s=_PROBE_S)
+            return found.strip().lower()
+    return ""
+
+
+def layers_below(source: str) -> list[Layer]:
+    """Return the layers of a device that are active on this node, from the top down."""
+    if not source.startswith("/dev/"):
+        return []
+    device = os.path.basename(os.path.realpath(source))
+    return list(dict.fromkeys(_layers(device)))
+
+
+def _layers(device: str) -> Iterator[Layer]:
+    if device.startswith("drbd"):  # below it, each node has a disk of its own
+        return
+    folder = f"{_BLOCK_DEVICES}/{device}"
+    name = read(f"{folder}/dm/name").strip()
+    subsystem = read(f"{folder}/dm/uuid").partition("-")[0]
+    if subsystem == "LVM" and (group := re.match(r"(?:[^-]|--)+", name)):
+        yield Layer(LayerKind.LVM, group[0].replace("--", "-"))
+    elif subsystem == "CRYPT":
+        yield Layer(LayerKind.LUKS, name)
+    for lower in sorted(glob("*", root_dir=f"{folder}/slaves")):
+        yield from _layers(lower)

@@ -1,0 +1,129 @@
+"""What a supervisor's inspection adds to the report, and when two roles have the same disk or address."""
+
+from collections.abc import Iterable, Iterator
+from enum import Enum, StrEnum, auto
+from typing import NamedTuple
+
+from polity_cli.wire.report import WorkReport
+
+
+class Effect(StrEnum):
+    """What a flaw means for its node."""
+
+    UNGUARDED = "unguarded"
+    """A member can start there without the role."""
+    UNFIT = "unfit"
+    """The node cannot start the members, and so does not stand by."""
+    DOUBTFUL = "doubtful"
+    """One of those may be so, now or after a boot."""
+
+
+class Flaw(NamedTuple):
+    """Something that is wrong with a tie on one node. A later version may send another `effect`."""
+
+    effect: str
+    text: str
+    hint: str
+
+
+class Disk(NamedTuple):
+    """What a mount unit mounts. `source` is its What=. `uuid` is empty if the node cannot read one."""
+
+    unit: str
+    source: str = ""
+    uuid: str = ""
+
+
+class Findings(NamedTuple):
+    flaws: tuple[Flaw, ...] = ()
+    disks: tuple[Disk, ...] = ()
+
+    def added_to(self, work: WorkReport) -> WorkReport:
+        return work._replace(
+            flaws=tuple(f"{flaw.effect} {flaw.text}" for flaw in self.flaws),
+            flaw_hints=tuple(flaw.hint for flaw in self.flaws),
+            disk_sources=tuple(disk.source for disk in self.disks),
+            disk_uuids=tuple(disk.uuid for disk in self.disks),
+        )
+
+
+def flaws_in(work: WorkReport) -> Iterator[Flaw]:
+    for flaw, hint in zip(work.flaws, work.flaw_hints, strict=False):
+        effect, _, text = flaw.partition(" ")
+        yield Flaw(effect, text, hint)
+
+
+def disks_in(work: WorkReport) -> list[Disk]:
+    """Return a disk for each mount. A node of an earlier version reports only the units."""
+    units = [member for member in work.members if member.endswith(".mount")]
+    if len(units) == len(work.disk_sources) == len(work.disk_uuids):
+        return list(map(Disk, units, work.disk_sources, work.disk_uuids))
+    return [Disk(unit) for unit in units]
+
+
+class Match(Enum):
+    """Whether two members are one thing."""
+
+    SAME = auto()
+    LIKELY = auto()
+    """Their names agree, and nothing tells them apart."""
+    UNLIKELY = auto()
+    """Only the mount points agree, but one disk may have two names."""
+    SEPARATE = auto()
+
+
+def compare(one: Disk, other: Disk) -> Match:
+    """Judge by the best evidence that both disks have: UUID, source, or mount point."""
+    has_same_point = one.unit == other.unit
+    if one.uuid and other.uuid:
+        return Match.SAME if one.uuid == other.uuid else Match.SEPARATE
+    if not (one.source and other.source):
+        return Match.LIKELY if has_same_point else Match.SEPARATE
+    if one.source != other.source:
+        return Match.UNLIKELY if has_same_point else Match.SEPARATE
+    if ":/" in one.source or one.source.startswith("//"):  # a server's share
+        return Match.SAME
+    # A bare word, such as tmpfs or overlay, names no particular disk.
+    return Match.LIKELY if has_same_point or "/" in one.source else Match.SEPARATE
+
+
+class Overlap(NamedTuple):
+    """A mount or an address of one role that another role has, or may have."""
+
+    member: str
+    match: Match
+    is_allowed: bool = False
+
+
+class Holdings(NamedTuple):
+    """The disks and addresses of one role, on all its nodes."""
+
+    disks: list[Disk]
+    ips: set[str]
+    is_fenced: bool
+
+    @staticmethod
+    def of(reports: Iterable[WorkReport]) -> "Holdings":
+        works = list(reports)
+        disks = {disk for work in works for disk in disks_in(work)}
+        return Holdings(
+            disks=sorted(disk for disk in disks if not any(_tells_more(other, disk) for other in disks)),
+            ips={member.partition("/")[0] for work in works for member in work.members if "/" in member},
+            is_fenced=any(work.fence != "none" for work in works),
+        )
+
+    def overlaps(self, other: "Holdings") -> Iterator[Overlap]:
+        for ip in sorted(self.ips & other.ips):
+            yield Overlap(ip, Match.SAME)
+        # `--fence none` declares a file system that several nodes may mount.
+        is_allowed = not (self.is_fenced or other.is_fenced)
+        for disk in self.disks:
+            for theirs in other.disks:
+                match = compare(disk, theirs)
+                if match is not Match.SEPARATE:
+                    yield Overlap(disk.unit, match, is_allowed)
+
+
+def _tells_more(one: Disk, other: Disk) -> bool:
+    """Return whether `one` is `other` with further facts. Of a disk on LVM, only a holder reads the UUID."""
+    return one != other and other in (Disk(one.unit), Disk(one.unit, one.source))
