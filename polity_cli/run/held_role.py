@@ -15,7 +15,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import BadConfiguration, NoQuorum, OutcomeUnknown
 from polity_cli.run.holder import Holder
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.stop import Stop
 from polity_cli.voter.run_locks import RunLock
 from polity_cli.wire.report import Phase
@@ -78,6 +78,10 @@ class HeldRole(NamedTuple):
             f"nothing was started for {self.job.role}: {why}",
             hint=f"the slot {self.job.slot} may count as used now; the same command starts if it does not",
         )
+
+    def due_now(self) -> "HeldRole":
+        """Return a copy whose confirmer asks at once. No `Holder` may take its deadline from that copy."""
+        return self._replace(confirmed_s=boottime_s() - self.job.bounds.check_s)
 
     def new_holder(self, stop_s: float | None = None) -> Holder:
         return Holder(self.job, self.node, self.tenure.term, self.confirmed_s, stop_s)

@@ -10,6 +10,7 @@ drivers are `runner.py` for a command, `units/term.py` for a unit, and `library/
   (`handover.py`).
 - The lease is renewed only before the deadline. A driver that is stuck extends no deadline, so its lease
   ends.
+- While the work is *pinned*, no other node can start it (`pins.py`), so the deadline does not apply.
 """
 
 from enum import Enum
@@ -19,7 +20,7 @@ from typing import NamedTuple
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
-from polity_cli.run.job import Job
+from polity_cli.run.job import CLOCKS_DIFFER, Job
 
 TOO_OLD = "its last confirmation is too old"
 """The reason of a loss before the work has started."""
@@ -55,6 +56,7 @@ class Holder:
         """Why the role was lost."""
         self.unhealthy = ""
         """The failure for which the work must stop."""
+        self.is_pinned = False
         self._job = job
         self._node = node
         self._term = term
@@ -78,7 +80,22 @@ class Holder:
 
     def renews(self, now_s: float) -> bool:
         """Whether to renew the lease. This changes nothing, so any thread may ask."""
-        return not self.lost and now_s < self.deadline_s
+        return not self.lost and now_s < self.expires_s
+
+    def is_fresh(self, now_s: float) -> bool:
+        """Whether the deadline leaves ample time for the next confirmation."""
+        return self.deadline_s - now_s >= self._job.bounds.grace_s / 2
+
+    @property
+    def expires_s(self) -> float:
+        """The deadline, as far as it applies."""
+        return inf if self.is_pinned else self.deadline_s
+
+    @property
+    def lease_ends_s(self) -> float:
+        """When the confirmed lease ends on the fastest clock of a voter."""
+        bounds = self._job.bounds
+        return self.deadline_s - bounds.grace_s + bounds.lease_s / CLOCKS_DIFFER
 
     @property
     def is_stopping(self) -> bool:
@@ -92,7 +109,7 @@ class Holder:
     @property
     def covered_until_s(self) -> float:
         """Until this time the next holder certainly waits."""
-        return self.deadline_s + self._job.bounds.kill_grace_s
+        return self.expires_s + self._job.bounds.kill_grace_s
 
     @property
     def kill_at_s(self) -> float:
@@ -104,7 +121,7 @@ class Holder:
         """When the order changes without any event."""
         if self.is_stopping:
             return self.kill_at_s
-        return min(self.deadline_s, self._started_s + self._job.max_runtime_s)
+        return min(self.expires_s, self._started_s + self._job.max_runtime_s)
 
     def take_notices(self) -> list[Notice]:
         notices, self._notices = self._notices, []
@@ -113,6 +130,17 @@ class Holder:
     def on_start(self, now_s: float) -> None:
         """The time limit and the start period of the health checks count from here."""
         self._started_s = now_s
+
+    def restart_checks(self, now_s: float, *, is_up: bool) -> None:
+        """Forget the failed health checks. Unless the work `is_up`, it gets its start period again."""
+        self._started_s = now_s
+        self._failed_checks = 0
+        self._has_passed_check = is_up
+
+    def on_new_term(self, term: int, now_s: float) -> None:
+        """Continue in a later tenure of this node. Its first lease ends any longer lease of the old term."""
+        self._term = term
+        self.deadline_s = min(self.deadline_s, now_s + self._job.bounds.grace_s)
 
     def on_answer(self, asked_s: float, answer: Tenure | PolityError, now_s: float) -> None:
         """Take the result of a confirmation that began at `asked_s`. Answers may overtake each other."""
@@ -151,6 +179,7 @@ class Holder:
 
     def lose(self, why: str, now_s: float) -> None:
         self.lost = self.lost or why
+        self.is_pinned = False
         self.stop(now_s)
 
     def on_deadline(self, now_s: float) -> None:
@@ -159,17 +188,18 @@ class Holder:
         self.lose(silence if self._started_s < inf else TOO_OLD, now_s)
 
     def _expire(self, now_s: float) -> None:
-        if now_s >= self.deadline_s:
+        if now_s >= self.expires_s:
             self.on_deadline(now_s)
 
     def _doubt(self, error: PolityError, left_s: float) -> None:
         if not self._is_doubtful:
             self._doubts += 1
             work = self._job.unit or "the work"
-            text = (
-                f"no quorum confirms that {self._node} still holds {self._job.role}: {error}. Without a "
-                f"confirmation {work} will be stopped in {round(left_s, 1 if left_s < 2 else 0):g} s"
-            )
+            shown_s = round(left_s, 1 if left_s < 2 else 0)
+            fate = f"Without a confirmation {work} will be stopped in {shown_s:g} s"
+            if self.is_pinned:
+                fate = f"It is pinned, so {work} keeps running"
+            text = f"no quorum confirms that {self._node} still holds {self._job.role}: {error}. {fate}"
             self._notices.append(Notice(WARNING, text, self._doubts))
         self._is_doubtful = True
 

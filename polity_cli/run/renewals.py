@@ -13,12 +13,24 @@ from polity_cli.system.log import logger, occurrence
 
 
 class Renewals:
-    """The confirmer's threads call `wake` after each answer. The driver then calls `step`."""
+    """The confirmer's threads call `wake` after each answer. The driver then calls `step`.
 
-    def __init__(self, held: HeldRole, holder: Holder, wake: Callable[[], object]) -> None:
+    Another tenure that the driver `tolerates` is no loss, and confirms nothing. The newest is `other_tenure`.
+    """
+
+    def __init__(
+        self,
+        held: HeldRole,
+        holder: Holder,
+        wake: Callable[[], object],
+        tolerates: Callable[[Tenure], bool] = lambda tenure: False,
+    ) -> None:
         self.confirmer = Confirmer(held, self.put, holder.renews)
+        self.held = held
         self.holder = holder
+        self.other_tenure: Tenure | None = None
         self._wake = wake
+        self._tolerates = tolerates
         self._answers: deque[tuple[float, Tenure | PolityError]] = deque()
 
     def put(self, asked_s: float, answer: Tenure | PolityError) -> None:
@@ -27,8 +39,26 @@ class Renewals:
 
     def step(self) -> Order:
         while self._answers:
-            self.holder.on_answer(*self._answers.popleft(), boottime_s())
+            asked_s, answer = self._answers.popleft()
+            if isinstance(answer, PolityError) or not self._sets_aside(answer):
+                self.holder.on_answer(asked_s, answer, boottime_s())
         return self.holder.step(boottime_s())
+
+    def continued_in(self, tenure: Tenure) -> "Renewals":
+        """Stop, and return the running renewals of a later tenure of this node, for the same holder."""
+        self.confirmer.stop()
+        self.holder.on_new_term(tenure.term, boottime_s())
+        held = self.held._replace(tenure=tenure).due_now()
+        renewals = Renewals(held, self.holder, self._wake, self._tolerates)
+        renewals.confirmer.start()
+        return renewals
+
+    def _sets_aside(self, tenure: Tenure) -> bool:
+        if not self._tolerates(tenure) or self.held.is_held_in(tenure):
+            return False
+        if self.other_tenure is None or tenure.term > self.other_tenure.term:
+            self.other_tenure = tenure
+        return True
 
 
 def log_notices(holder: Holder) -> None:

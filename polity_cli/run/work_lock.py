@@ -70,13 +70,12 @@ class WorkLock:
     def resume(self, stop: Stop) -> HeldRole | None:
         """Renew the lock under which this node has worked, if it still has that lock. Raises PolityError.
 
-        A tenure without a lease stays without: its first lease would say that all earlier work is gone.
+        A first lease would say that all earlier work is gone, so this node must have had the latest lease.
         """
         with self._session(stop) as session:
             for name in self._names:
                 tenure = session.tenure_of(name, deadline=_soon())
-                leases = session.leases(name, deadline=_soon()) if tenure.holder == session.node else []
-                if any(lease.term == tenure.term for lease in leases):
+                if tenure.holder == session.node and is_in_use(session, name, tenure, _soon()):
                     return self._confirm(session, name, tenure)
         return None
 
@@ -89,28 +88,39 @@ class WorkLock:
         )
         return is_recalled or (now.term > held.tenure.term and not held.tenure.is_leased)
 
-    def give_back(self, held: HeldRole) -> None:
+    def give_back(self, held: HeldRole, reason: str = _GONE) -> None:
         """Free a lock whose work was seen to be gone. Raises PolityError."""
-        name, term = held.job.role, held.tenure.term
+        name = held.job.role
+        term = held.tenure.term
         with held.session(QUERY_TIMEOUT_S, Stop()) as session, session.changing_work_locks():
-            outcome = session.recall(name, term=term, released=True, reason=_GONE, deadline=_soon())
+            outcome = session.recall(name, term=term, released=True, reason=reason, deadline=_soon())
             if outcome.verdict is not Verdict.RECALLED:
                 session.note_end(name, term, held.electorate.polity)
             check_given_back(session, name, outcome)
+            if outcome.tenure is not None and outcome.tenure.holder == held.node:
+                self._free(session, name, reason)  # a pin has come too late
 
-    def clear(self) -> None:
+    def clear(self, reason: str = _GONE) -> str | None:
         """Free each lock that this node has, or may still win. No work may be here. Raises PolityError.
 
-        The locks are not released, because this node may have been waiting for the work of another node.
+        A pinned lock stays, and its name is returned.
         """
+        pinned = None
         with self._session(Stop()) as session:
             for name in self._names:
-                outcome = session.recall(
-                    name, holder=session.node, final=True, reason=_GONE, deadline=_soon()
-                )
-                check_given_back(session, name, outcome)
-                if outcome.tenure is not None and outcome.verdict is Verdict.RECALLED:
-                    session.note_end(name, outcome.tenure.term - 1, session.electorate().polity)
+                tenure = session.tenure_of(name, deadline=_soon())
+                if tenure.is_pinned and tenure.holder == session.node:
+                    pinned = name
+                else:
+                    self._free(session, name, reason)
+        return pinned
+
+    def _free(self, session: Session, name: str, reason: str) -> None:
+        """Recall a lock without a release: this node may have been waiting for the work of another node."""
+        outcome = session.recall(name, holder=session.node, final=True, reason=reason, deadline=_soon())
+        check_given_back(session, name, outcome)
+        if outcome.tenure is not None and outcome.verdict is Verdict.RECALLED:
+            session.note_end(name, outcome.tenure.term - 1, session.electorate().polity)
 
     @contextmanager
     def _session(self, stop: Stop) -> Iterator[Session]:
@@ -120,6 +130,8 @@ class WorkLock:
     def _win(self, session: Session, name: str) -> tuple[Tenure | None, str | None]:
         """Return a new tenure of this node, or else the node that has the lock."""
         tenure = session.tenure_of(name, deadline=_soon())
+        if tenure.is_pinned and tenure.holder == session.node:
+            return tenure, None
         if tenure.is_vacant:
             outcome = session.elect(name, leased=self._lapses, deadline=_soon())
         elif tenure.holder == session.node or self._has_lapsed(session, name, tenure):
@@ -139,6 +151,18 @@ class WorkLock:
         job, no_file = self._job._replace(role=name), cast(RunLock, None)
         held = HeldRole(job, self._client, session.node, tenure, session.electorate(), no_file, boottime_s())
         return held if held.is_held_in(held.confirm(session, _soon())) else None
+
+
+def is_in_use(session: Session, name: str, lock: Tenure, deadline: Deadline) -> bool:
+    """Whether the holder of this tenure has outwaited the work of all other nodes. Raises NoQuorum.
+
+    A pin and its end begin new terms under the running work, so the lease may be of an earlier term.
+    """
+    leases = session.leases(name, deadline=deadline)
+    latest = max(leases, key=lambda lease: lease.term)
+    if latest.term == lock.term:
+        return True
+    return latest.node == lock.holder and not any(lease.older_s for lease in leases)
 
 
 def node_with_work(session: Session, name: str, lock: Tenure, deadline: Deadline) -> str | None:
