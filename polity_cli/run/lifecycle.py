@@ -141,9 +141,15 @@ class Run:
         except BaseException:
             self._give_back_unused()
             raise
+        return self.work_under(held)
+
+    def work_under(self, held: HeldRole) -> Ended:
+        """Take steps 5 and 6. An earlier program of this process may have taken the others."""
+        self.held = held
+        self.lock = held.lock
         self.has_started = True
         ended = self._work.run(held)
-        self.release(held, ended)
+        self.release(self.held, ended)  # pinned work may have continued in a later tenure
         self._work.close()
         self._stop_reporting()
         return ended
@@ -236,6 +242,7 @@ class Run:
         with self._frontend.session(self._client, self.job.timeout_s) as session:
             self.node, self.uses_hooks = session.node, not session.has_agent
             if self.held is None and self._choose_seat(session, settings):
+                self._work.check_may_stand(session, self.job)
                 lock = self._lock(session, settings)
                 with self._waiter.admitted(session, Caller.CANDIDATE):
                     won = self._win(session, lock)

@@ -6,6 +6,7 @@ The run works without an agent, and its work never waits for this connection.
 import threading
 from contextlib import suppress
 from time import monotonic, time
+from typing import Any
 
 from polity_cli.client.client import Client
 from polity_cli.client.session import Session
@@ -76,6 +77,20 @@ class Reporter:
                 self._since_s = monotonic()
             self._work = new
             self._send()
+
+    def describe(self, **fields: Any) -> None:
+        """Set these fields of the report. Only a change is sent."""
+        if self._work._replace(**fields) == self._work:
+            return
+        with self._lock:
+            self._work = self._work._replace(**fields)
+            self._send()
+
+    @property
+    def descriptor(self) -> int | None:
+        """The connection to the agent. The report lists this run for as long as any process has that."""
+        link = self._link
+        return link.fileno() if link is not None and link.is_open else None
 
     def on_findings(self, findings: Findings) -> None:
         """Say what the inspection of a tie has found."""

@@ -2,6 +2,7 @@
 
 from typing import NamedTuple
 
+from polity_cli.client.session import Session
 from polity_cli.run import reasons
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
@@ -71,6 +72,9 @@ class Ended(NamedTuple):
 
 class Work:
     """What a run does while it holds the role. A block of Python needs nothing: its program runs it."""
+
+    def check_may_stand(self, session: Session, job: Job) -> None:
+        """Raise Busy if the run should leave the job's seat alone for now. Raises PolityError."""
 
     def prepare(self, job: Job, node: str, lock: RunLock) -> None:
         """Get ready during the election, so that the work can start right after it."""
