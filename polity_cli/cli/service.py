@@ -55,6 +55,8 @@ from polity_cli.units.watchdog import Watchdog
 
 _LEASE_S = 10
 """The shortest lease that hooks can renew. It leaves a unit over 4 s to stop."""
+_MOST_RESTARTS = 100
+"""Restarts have no pause between them, so a broken service must soon move."""
 
 _dry_run_option = click.option("--dry-run", is_flag=True, help="Show the changes, and make none.")
 
@@ -76,6 +78,7 @@ def _with_job(function: Function) -> Function:
             addresses,
             given.pop("fence"),
             given.pop("stop_timeout"),
+            given.pop("restarts") or None,
         )
         admission.check_line(definition, lease, seats)
         job = Job(role or "", (), Bounds.of_lease(lease), wait=True, takes_over=True, health=health)
@@ -106,6 +109,13 @@ def _with_job(function: Function) -> Function:
             callback=above_zero,
             help="How long a stop may take before KILL, while a quorum answers [each unit's TimeoutStopSec=; "
             "about half of --lease for one service without --ip or --fence].",
+        ),
+        click.option(
+            "--restarts",
+            type=click.IntRange(0, _MOST_RESTARTS),
+            metavar="N",
+            help="Start a service that has crashed again on its node, up to N times in ten minutes, before "
+            "the role moves. Mounts and addresses stay meanwhile [0].",
         ),
         click.option(
             "--lease",
@@ -174,7 +184,8 @@ def add(
     options, and stops the members only if the options differ.
 
     A failure shows in `polity log`, not in `systemctl --failed`. Only --health-cmd notices a start that
-    hangs, or the end of what a Type=oneshot unit has started. Never use `systemctl freeze` on
+    hangs, or the end of what a Type=oneshot unit has started, except a container.
+    Never use `systemctl freeze` on
     polity-service@NAME: that also freezes the command that kills the services.
     """
     with open_invocation("service add", Options(timeout, as_json=as_json, location=location)) as invocation:

@@ -126,6 +126,7 @@ def _options(job: Job, definition: Definition, location: Location) -> list[str]:
         values |= dict(zip(HEALTH, job.health, strict=True))
     values |= lasting_location(location)
     values |= {"fence": definition.fence, "stop_timeout": definition.stop_timeout_s}
+    values["restarts"] = definition.restarts
     pairs = [*values.items(), *(("ip", address) for address in definition.addresses)]
     return [f"--{name.replace('_', '-')}={value}" for name, value in pairs if value is not None]
 

@@ -94,12 +94,14 @@ class Line(NamedTuple):
 
     def definition(self, *, default_role: str) -> Definition:
         stop_timeout = self.value("stop-timeout")
+        restarts = self.value("restarts")
         return Definition(
             role=self.value("role") or default_role,
             units=tuple(self.units),
             addresses=tuple(self.values("ip")),
             fence=self.value("fence"),
             stop_timeout_s=float(stop_timeout) if stop_timeout else None,
+            restarts=int(restarts) if restarts else None,
         )
 
 

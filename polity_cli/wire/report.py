@@ -85,6 +85,8 @@ class WorkReport(NamedTuple):
     term: int = 0
     failure: str = ""
     """Why the last start on this node has failed."""
+    restarts: int = 0
+    """How often the holder has started a crashed member again, in the last ten minutes."""
     is_pinned: bool = False
     """Whether the work stays here without a quorum. The node then has no deadline, and is not reset."""
     pin_reason: str = ""
