@@ -119,7 +119,7 @@ class Group:
         with self._starting, suppress(Unfit, OSError):
             if not over.is_set():
                 for name, state in self._observer.look().items():
-                    if found := members.presence(name, state):
+                    if found := members.presence(name, state, is_thorough=False):
                         return found
                 return members.address_presence()
         return ""

@@ -85,10 +85,10 @@ class Members:
         """Call this only while nothing is mounted: a stop must check the device that was mounted."""
         self._mounts = {}
 
-    def presence(self, name: str, state: State) -> str:
-        """What shows that a unit is still here; "" if nothing does. No answer means that it is here."""
+    def presence(self, name: str, state: State, *, is_thorough: bool = True) -> str:
+        """Return what shows that a unit is still here; "" if nothing does. Silence counts as here."""
         try:
-            if is_mount(name) and (found := self.mount(name).presence()):
+            if is_mount(name) and (found := self.mount(name).presence(is_thorough=is_thorough)):
                 return found
             if not is_down(state):
                 return f"{name} is {state['ActiveState']}"

@@ -124,14 +124,14 @@ class Monitor:
         now_s = monotonic()
         states = self._observer.look()
         if states is not self._states:
+            for name in filter(is_mount, states):
+                if not is_down(states[name]):
+                    self._members.mount(name).remember()  # fstab may change before the stop
             self._states = states
             self._looked_s = now_s
         if self._members.names != self._listed:
             self._members.list_for_last_resort()
             self._listed = self._members.names
-        for unit in self._members.definition.mounts:
-            if not is_down(states[unit]):
-                self._members.mount(unit)  # fstab may change before the stop
         self._sightings = {name: self._containers.sight(state) for name, state in states.items()}
 
     def _describe(self) -> str:

@@ -1,127 +1,167 @@
-"""Checks that a file system is unmounted, and unmounts it: in every namespace, and never lazily.
-
-This reads only /proc, because a look into the file system itself would hang with its disk.
-"""
+"""Checks that a file system is unmounted, and unmounts it: in every namespace, and never lazily."""
 
 import errno
 import os
 import re
 import stat
-from collections.abc import Iterator
 from contextlib import suppress
-from typing import NamedTuple
+from dataclasses import dataclass
 
 from polity_cli.errors import Unfit
 from polity_cli.system import processes, systemd
-from polity_cli.units import cgroup
+from polity_cli.system.log import logger
+from polity_cli.units import cgroup, mount_table
+from polity_cli.units.mount_table import Entry, Namespace, is_within
 
 _SYSTEM = re.compile(r"/(usr(/local)?|etc|run|tmp|var(/lib|/log|/tmp)?|(boot|efi|proc|sys|dev)(/.*)?)?")
-_NO_DISK = (errno.ENOENT, errno.ENXIO, errno.ENODEV, errno.ENOMEDIUM, errno.EMEDIUMTYPE, errno.EROFS)
-"""A standby may lack the device, or may not open it, as with DRBD."""
+_NO_DEVICE = (errno.ENOENT, errno.ENXIO, errno.ENODEV, errno.ENOMEDIUM)
+_REFUSED_BY_DRBD = (errno.EMEDIUMTYPE, errno.EROFS, errno.ENODATA, errno.EAGAIN)
+"""See `drbd_open`. Linux answers EBUSY for a mounted device before it asks the driver."""
 
 
-class Entry(NamedTuple):
-    """A line of mountinfo, see proc(5)."""
+@dataclass
+class Mount:
+    """`device` is empty unless the mount has a block device to itself.
 
-    number: str
-    root: str
-    point: str
-    source: str
-
-
-class Mount(NamedTuple):
-    """`device` is empty unless the mount has a block device to itself."""
+    `source` is any other origin, such as an image, an export of NFS or a dataset of ZFS.
+    """
 
     point: str
     device: str = ""
+    source: str = ""
+    _seen: frozenset[Entry] = frozenset()
+    """What was mounted at `point`, and may have copies left."""
 
     @staticmethod
     def of(unit: str) -> "Mount":
         """Read the unit's files: for an active bind mount, systemd shows the disk below it. Raises Unfit."""
         settings = dict(systemd.settings(unit, "Mount"))
+        point = systemd.show([unit], ["Where"])[0]["Where"]
         what = settings.get("What", "")
         if tag := re.fullmatch(r'((?:PART)?(?:UUID|LABEL))="?(.*?)"?', what):
             what = f"/dev/disk/by-{tag[1].lower()}/{tag[2]}"
-        mount = Mount(systemd.show([unit], ["Where"])[0]["Where"], what if what.startswith("/dev/") else "")
-        # A subvolume of the system's own disk.
-        is_shared = any(map(is_of_the_system, mount.points_of_device()))
-        return Mount(mount.point) if is_shared else mount
+        if not what.startswith("/dev/"):
+            is_bind = not {"bind", "rbind"}.isdisjoint(settings.get("Options", "").split(","))
+            return Mount(point) if is_bind else Mount(point, source=what)
+        mount = Mount(point, device=what)
+        is_on_system_disk = any(map(is_of_the_system, mount.points_of_device()))  # as a subvolume may be
+        return Mount(point) if is_on_system_disk else mount
 
     def points_of_device(self) -> list[str]:
-        return [entry.point for entry in _entries("self") if self._is_on_device(entry)]
+        numbers = _numbers_of([self.device])
+        return [entry.point for entry in mount_table.own_entries() if _is_on(entry, numbers)]
 
     def shares_device_with(self, other: "Mount") -> bool:
+        if self.source.startswith("/"):
+            return self.source == other.source
         return bool(self.device) and os.path.realpath(self.device) == os.path.realpath(other.device)
 
-    def presence(self) -> str:
-        """What shows that the file system is still in use here; "" if nothing does. Raises OSError."""
-        if any(entry.point == self.point for entry in _entries("self")):
+    def remember(self) -> bool:
+        """Note what is mounted now, to know its copies later. Returns whether anything is. Raises OSError."""
+        entries = [entry for entry in mount_table.own_entries() if entry.point == self.point]
+        if not entries:
+            return False
+        self._seen = frozenset(entries)
+        if self.source.startswith("/"):  # the kernel has resolved the links in the path of an image
+            self.source = mount_table.images().get(entries[-1].source, self.source)
+        return True
+
+    def presence(self, *, is_thorough: bool = True) -> str:
+        """Return what shows that the file system is in use here; "" if nothing does. Raises OSError.
+
+        Only a thorough check reads the mount tables of all processes.
+        """
+        if self.remember():
             return f"{self.point} is still mounted"
-        try:
-            if self.device:
-                os.close(os.open(self.device, os.O_RDONLY | os.O_EXCL | os.O_NONBLOCK))
-        except OSError as error:
-            if error.errno == errno.EBUSY:
-                return f"{os.path.realpath(self.device)} of {self.point} is still in use"
-            if error.errno not in _NO_DISK:
-                raise
+        for device in self._devices():
+            if _is_busy(device):
+                return f"{os.path.realpath(device)} of {self.point} is still in use"
+        if not self.device and (is_thorough or self._seen):
+            for namespace in mount_table.namespaces():
+                if self._copies_in(namespace):
+                    return f"{self.point} is still mounted in the namespace of process {namespace.pids[0]}"
+        self._seen = frozenset()  # the kernel gives these numbers to other file systems now
         return ""
 
-    def evict(self, number: int) -> None:
-        """Send this signal to the processes that use the file system, and try to unmount all its copies."""
-        own = {entry[:3] for entry in _entries("self") if entry.point == self.point}
-        for pids in _by_namespace():
-            with suppress(OSError):  # the namespace has just ended
-                copies = [it.point for it in _entries(pids[0]) if it[:3] in own or self._is_on_device(it)]
-                users = {int(pid) for pid in pids if copies and _uses(pid, copies)} - {1, os.getpid()}
-                processes.signal_all((pid for pid in users if not cgroup.is_stop_command(pid)), number)
-                for point in reversed(copies):
-                    with suppress(Unfit):
-                        systemd.run(
-                            "umount", "--no-canonicalize", "--recursive", "--namespace", pids[0], point
-                        )
+    def evict(self, number: int | None) -> None:
+        """Send this signal, if any, to the users of the file system, and try to unmount all its copies."""
+        for namespace in mount_table.namespaces():
+            points = self._copies_in(namespace)
+            if points and number is not None:
+                users = [pid for pid in namespace.pids if _may_evict(pid, points)]
+                logger.debug("sending signal %d to the users of %s: %s", number, self.point, users)
+                processes.signal_all(users, number)
+            for point in reversed(points):
+                _try_to_unmount(point, namespace)
 
-    def _is_on_device(self, entry: Entry) -> bool:
-        """btrfs shows a number of its own, so the source counts too."""
-        if not (number := _number_of(self.device)):
+    def _devices(self) -> list[str]:
+        if self.source.startswith("/"):
+            return [device for device, image in mount_table.images().items() if image == self.source]
+        return [self.device] if self.device else []
+
+    def _copies_in(self, namespace: Namespace) -> list[str]:
+        """Return the points at which a namespace has this file system."""
+        numbers = _numbers_of(self._devices())
+        return [
+            entry.point
+            for entry in namespace.entries
+            if entry in self._seen or _is_on(entry, numbers) or self._has_same_source(entry)
+        ]
+
+    def _has_same_source(self, entry: Entry) -> bool:
+        if not entry.comes_from(self.source):
             return False
-        return number in (entry.number, _number_of(entry.source))
+        return entry.point == self.point or not self._is_source_shared()
+
+    def _is_source_shared(self) -> bool:
+        """Return whether the machine also mounts the source for other work, which must be left alone."""
+        elsewhere = [entry for entry in mount_table.own_entries() if not is_within(entry.point, self.point)]
+        return any(entry.comes_from(self.source) for entry in elsewhere)
 
 
 def is_of_the_system(point: str) -> bool:
     return bool(_SYSTEM.fullmatch(point))
 
 
-def _number_of(path: str) -> str:
-    with suppress(OSError):
-        if path.startswith("/dev/") and stat.S_ISBLK((found := os.stat(path)).st_mode):
-            return f"{os.major(found.st_rdev)}:{os.minor(found.st_rdev)}"
-    return ""
+def _is_busy(device: str) -> bool:
+    """Return whether a block device is mounted in any namespace, also after a lazy unmount."""
+    try:
+        os.close(os.open(device, os.O_RDONLY | os.O_EXCL | os.O_NONBLOCK))
+    except OSError as error:
+        if error.errno == errno.EBUSY:
+            return True
+        if error.errno not in (*_NO_DEVICE, *_REFUSED_BY_DRBD):
+            raise
+    return False
 
 
-def _entries(pid: str) -> Iterator[Entry]:
-    with open(f"/proc/{pid}/mountinfo", errors="surrogateescape") as file:
-        for line in file:
-            words = [re.sub(r"\\([0-7]{3})", lambda it: chr(int(it[1], 8)), word) for word in line.split(" ")]
-            yield Entry(words[2], words[3], words[4], words[words.index("-") + 2])
+def _is_on(entry: Entry, numbers: set[str]) -> bool:
+    """Return whether a mount is on one of these devices. btrfs has its own numbers, so sources count too."""
+    return entry.number in numbers or not numbers.isdisjoint(_numbers_of([entry.source]))
 
 
-def _by_namespace() -> list[list[str]]:
-    """The oldest process comes first, which is the least likely to have changed its root."""
-    found: dict[str, list[str]] = {}
-    for pid in sorted(filter(str.isdecimal, os.listdir("/proc")), key=int):
+def _numbers_of(paths: list[str]) -> set[str]:
+    """Return major:minor for those of the paths that are block devices."""
+    numbers = set()
+    for path in paths:
+        if not path.startswith("/dev/"):
+            continue
         with suppress(OSError):
-            found.setdefault(os.readlink(f"/proc/{pid}/ns/mnt"), []).append(pid)
-    return list(found.values())
+            found = os.stat(path)
+            if stat.S_ISBLK(found.st_mode):
+                numbers.add(f"{os.major(found.st_rdev)}:{os.minor(found.st_rdev)}")
+    return numbers
 
 
-def _uses(pid: str, points: list[str]) -> bool:
-    paths, links = [], ["cwd", "root", "exe"]
-    with suppress(OSError), open(f"/proc/{pid}/maps", errors="surrogateescape") as maps:
-        links += [f"fd/{fd}" for fd in os.listdir(f"/proc/{pid}/fd")]
-        paths += [line.rstrip("\n").split(maxsplit=5)[-1] for line in maps]
-    for link in links:
-        with suppress(OSError):
-            paths.append(os.readlink(f"/proc/{pid}/{link}"))
-    folders = tuple(f"{point.rstrip('/')}/" for point in points)
-    return any(f"{path}/".startswith(folders) for path in paths)
+def _may_evict(pid: int, points: list[str]) -> bool:
+    if pid in (1, os.getpid()):
+        return False
+    is_user = any(is_within(path, point) for path in mount_table.paths_in_use(pid) for point in points)
+    return is_user and not cgroup.is_stop_command(pid)
+
+
+def _try_to_unmount(point: str, namespace: Namespace) -> None:
+    try:
+        systemd.run("umount", "--no-canonicalize", "--recursive", f"--namespace={namespace.pids[0]}", point)
+    except Unfit as error:
+        logger.debug("%s", error)

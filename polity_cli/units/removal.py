@@ -146,27 +146,44 @@ class Removal:
         return members.address_presence()
 
     def _remove(self, name: str, state: State) -> str:
-        # A second stop would cancel a restart, whose caller then fails. Without a permit that starts nothing.
-        if not is_down(state) and state["ActiveState"] != "deactivating":
-            self._ask_systemd(name)
-        container = Container.of(state)
-        if why := self._members.presence(name, state):
-            if name in self._members.definition.mounts:
-                self._evict(name, state)
-            elif container and (is_down(state) or self._is_killed):
-                if self._is_killed:
-                    self._killed.add(name)
-                self._try(name, f"engine {self._is_killed}", partial(container.end, kills=self._is_killed))
-            if is_down(state) and not is_mount(name) and name not in self._termed_s:  # KillMode= spared them
-                self._termed_s[name] = monotonic()
-                processes.signal_all(self._members.processes_of(name), signal.SIGTERM)
-            if is_down(state) and monotonic() > self._termed_s.get(name, monotonic()) + _LONGEST_RETRY_S:
-                self._kill_remains(name)
-            return why
-        return self._settle_debt(name, state) if name.endswith(".service") else ""
+        """Take the next step towards the end of a unit. Returns what is left of it."""
+        return self._remove_mount(name, state) if is_mount(name) else self._remove_service(name, state)
 
-    def _kill_remains(self, name: str) -> None:
-        if remains := self._members.processes_of(name):
+    def _remove_mount(self, name: str, state: State) -> str:
+        left = self._members.presence(name, state)  # first, because it notes what is mounted
+        self._ask_systemd(name, state)
+        if left and name in self._members.definition.mounts:
+            self._evict(name, state)
+        elif left and is_down(state):  # only a named mount may cost other processes their lives
+            self._try(name, "unmount", partial(self._members.mount(name).evict, None))
+        return left
+
+    def _remove_service(self, name: str, state: State) -> str:
+        """Also serves for sockets, and followers of other types."""
+        self._ask_systemd(name, state)
+        left = self._members.presence(name, state)
+        if not left:
+            return self._settle_debt(name, state) if name.endswith(".service") else ""
+        if container := Container.of(state):
+            self._end_container(name, state, container)
+        if is_down(state):
+            self._end_remains(name)
+        return left
+
+    def _end_container(self, name: str, state: State, container: Container) -> None:
+        if self._is_killed:
+            self._killed.add(name)
+            self._try(name, "engine kill", partial(container.end, kills=True))
+        elif is_down(state):
+            self._try(name, "engine stop", partial(container.end, kills=False))
+
+    def _end_remains(self, name: str) -> None:
+        """Send TERM, and later KILL, to the processes that KillMode= has spared."""
+        remains = self._members.processes_of(name)
+        if name not in self._termed_s:
+            self._termed_s[name] = monotonic()
+            processes.signal_all(remains, signal.SIGTERM)
+        elif remains and monotonic() > self._termed_s[name] + _LONGEST_RETRY_S:
             self._killed.add(name)
             processes.signal_all(remains, signal.SIGKILL)
 
@@ -177,8 +194,11 @@ class Removal:
             elif name in self._within_time and _was_killed_after_timeout(state):
                 self._has_systemd_killed = True
 
-    def _ask_systemd(self, name: str) -> None:
-        """This is repeated, because a start cancels a stop that still waits for other units."""
+    def _ask_systemd(self, name: str, state: State) -> None:
+        """Queue a stop. This is repeated, because a start cancels a stop that still waits for other units."""
+        # A second stop would cancel a restart, whose caller then fails. Without a permit that starts nothing.
+        if is_down(state) or state["ActiveState"] == "deactivating":
+            return
         stop = partial(systemd.systemctl, "stop", "--no-block")
         task = self._try(name, "stop", partial(stop, "--", name))
         if task.done() and (self._is_hurried or name in self._members.definition.before_mounts):
