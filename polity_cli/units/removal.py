@@ -5,12 +5,12 @@ One thread looks and decides. Each command that may take long has a thread of it
 
 import os
 import signal
-from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from time import monotonic
+from typing import NamedTuple
 
 from polity_cli.errors import Unfit
 from polity_cli.system import processes, systemd
@@ -36,6 +36,12 @@ _TERM_S = 0.5
 """From TERM to KILL, for processes that keep a mount busy. A shell ignores TERM, and a move waits for it."""
 
 
+class _Attempt(NamedTuple):
+    task: Future[object]
+    number: int
+    retry_at_s: float
+
+
 class Removal:
     """`left` says what is still here. The permit must be gone, or a member could start again.
 
@@ -48,21 +54,23 @@ class Removal:
         self._is_sick = is_sick
         self.left = f"{UNCHECKED} anything yet"
         self._members = members
-        self._is_hurried = self._is_killed = self._is_forgiven = False
+        self._is_hurried = False
+        self._is_killed = False
+        self._is_forgiven = False
         self._is_stopping = True
         self._changed_s = monotonic()
-        self._debts: dict[str, stop_commands.Debt | None] = {}
+        self._debts: dict[str, stop_commands.Debt] = {}
         """These stay if somebody runs `systemctl reset-failed`."""
-        self._tasks: dict[tuple[str, str], tuple[Future[object], float]] = {}
-        """By unit and action: the latest try, and the earliest time of the next try."""
-        self._tries: Counter[tuple[str, str]] = Counter()
+        self._attempts: dict[tuple[str, str], _Attempt] = {}
+        """The latest, by unit and action."""
         self._termed_s: dict[str, float] = {}
         self._killed: set[str] = set()
         """The services that got KILL from polity."""
         self._within_time: set[str] = set()
         """The units that were seen before any time-out, so that a later one belongs to this stop."""
         self._has_systemd_killed = False
-        self._closed, self._wakeup = Stop(), Wakeup()
+        self._closed = Stop()
+        self._wakeup = Wakeup()
         self.gone = run_in_thread("polity stop", partial(self._run, wait_for_starts))
 
     @property
@@ -84,7 +92,8 @@ class Removal:
     def kill(self) -> None:
         """Kill the work and drop its addresses now. This needs no answer of systemd."""
         if not self._is_killed:
-            self._is_hurried = self._is_killed = True
+            self._is_hurried = True
+            self._is_killed = True
             self._killed.update(self._members.kill())
             self._members.remove_addresses()
             self._wakeup.wake()
@@ -108,42 +117,57 @@ class Removal:
             try:
                 left = self._sweep(self._members.look())
             except (Unfit, OSError) as error:
-                left, self._is_stopping = f"{UNCHECKED} the units: {error}", False
+                left = f"{UNCHECKED} the units: {error}"
+                self._is_stopping = False
             if not left:
                 return True
-            self._changed_s, self.left = self._changed_s if left == self.left else monotonic(), left
+            if left != self.left:
+                logger.debug("the stop goes on: %s", left)
+                self._changed_s = monotonic()
+                self.left = left
             pause_s = pause_since(self._changed_s)
             self._wakeup.sleep(pause_s if self.is_stuck else min(pause_s, _BUSY_LOOK_S))
         return False
 
     def _sweep(self, states: dict[str, State]) -> str:
         """Take the next step for each member whose turn it is. Returns what is left."""
-        members, left, has_mount = self._members, list[str](), False
+        members = self._members
         self._note_timeouts(states)
         if self._is_killed:
             self._killed.update(members.kill())
-        for stage in reversed(members.stages):
-            is_needed = bool(left) and stage[0] in members.definition.before_mounts
-            if (
-                has_mount
-                or is_needed
-                or (left and not (self._is_killed if is_mount(stage[0]) else self._is_hurried))
-            ):
-                break
-            if self._is_killed and stage[0] in members.definition.before_mounts:
-                self._killed.update(members.kill(stage))
-            found = [
-                why
-                for name in reversed(stage)
-                if name in states and (why := self._remove(name, states[name]))
-            ]
-            left, has_mount = left + found, bool(found) and is_mount(stage[0])
-        is_trying = any(self._tries[key] == 1 and not task.done() for key, (task, _) in self._tasks.items())
-        self._is_stopping = is_trying or any(_is_stopping(*it) for it in states.items())
+        left = self._remove_units(states)
+        self._is_stopping = self._is_under_way(states)
         if left:
             return left[0]
         members.remove_addresses()
         return members.address_presence()
+
+    def _remove_units(self, states: dict[str, State]) -> list[str]:
+        """Go through the stages from the last, as far as their order allows. Returns what is left."""
+        left: list[str] = []
+        for stage in reversed(self._members.stages):
+            unit = stage[0]
+            if left and not self._may_stop_early(unit):
+                break
+            if self._is_killed and unit in self._members.definition.before_mounts:
+                self._killed.update(self._members.kill(stage))
+            answers = [self._remove(name, states[name]) for name in reversed(stage) if name in states]
+            left += [answer for answer in answers if answer]
+            if is_mount(unit) and any(answers):
+                break
+        return left
+
+    def _may_stop_early(self, unit: str) -> bool:
+        """Return whether a named unit may stop although something of a later one is left."""
+        if unit in self._members.definition.before_mounts:
+            return False
+        return self._is_killed if is_mount(unit) else self._is_hurried
+
+    def _is_under_way(self, states: dict[str, State]) -> bool:
+        """Return whether systemd, or the first attempt of a step, is still at work."""
+        if any(attempt.number == 1 and not attempt.task.done() for attempt in self._attempts.values()):
+            return True
+        return any(_is_stopping(name, state) for name, state in states.items())
 
     def _remove(self, name: str, state: State) -> str:
         """Take the next step towards the end of a unit. Returns what is left of it."""
@@ -205,38 +229,45 @@ class Removal:
             self._try(name, "stop now", partial(stop, "--job-mode=ignore-dependencies", "--", name))
 
     def _evict(self, name: str, state: State) -> None:
-        """systemd tries first, because it stops the units that use the mount in their own way."""
-        has_failed = is_down(state) or (state["Result"] != "success" and self._tries[name, "stop"] > 1)
+        """Free a mount by force. systemd tries first, because it stops the users in their own way."""
+        stop = self._attempts.get((name, "stop"))
+        was_repeated = stop is not None and stop.number > 1
+        has_failed = is_down(state) or (was_repeated and state["Result"] != "success")
         if has_failed or self._is_hurried:
             is_late = self._is_killed or monotonic() > self._termed_s.setdefault(name, monotonic()) + _TERM_S
             number = signal.SIGKILL if is_late else signal.SIGTERM
             self._try(name, f"evict {number}", partial(self._members.mount(name).evict, number))
 
     def _settle_debt(self, name: str, state: State) -> str:
-        if (debt := self._debts.get(name) or stop_commands.debt_of(state, is_sick=self._is_sick)) is None:
+        """Repeat the stop commands that have not succeeded. Returns what is still owed."""
+        debt = stop_commands.debt_of(state, is_sick=self._is_sick, was_killed=name in self._killed)
+        debt = debt or self._debts.get(name)
+        if debt is None:
             return ""
         self._debts[name] = debt
-        task, _ = self._tasks.get((name, "undo"), (None, 0.0))
-        has_ended = task is not None and task.done()
-        if self._is_forgiven or (task and has_ended and not (task.exception() and debt.must_succeed)):
-            if state["Result"] != "success":  # or the next supervisor would find the same debt
-                systemd.systemctl("reset-failed", "--", name)
-            return ""
-        if task is None or has_ended:
-            self._try(name, "undo", partial(stop_commands.run, state, debt))
-        return f"{debt.keys[0]}= of {name} has not succeeded"
+        attempt = self._attempts.get((name, "undo"))
+        if not self._is_forgiven:
+            owed = f"{debt.keys[0]}= of {name} has not succeeded"
+            if attempt is not None and not attempt.task.done():
+                return owed
+            if attempt is None or (debt.must_succeed and attempt.task.exception()):
+                self._try(name, "undo", partial(stop_commands.run, state, debt))
+                return owed
+        if state["Result"] != "success":  # or the next supervisor would find the same debt
+            systemd.systemctl("reset-failed", "--", name)
+        return ""
 
     def _try(self, name: str, action: str, work: Callable[[], object]) -> Future[object]:
-        """Start `work`, unless its last try still runs or was too recent. Returns the latest try."""
-        task, due_s = self._tasks.get(key := (name, action), (None, 0.0))
-        if task is None or (task.done() and monotonic() >= due_s):
-            self._tries[key] += 1
-            task = run_in_thread(f"polity {action}", work)
-            task.add_done_callback(self._wakeup.wake)
-            self._tasks[key] = (
-                task,
-                monotonic() + backoff_s(self._tries[key], _FIRST_RETRY_S, _LONGEST_RETRY_S),
-            )
+        """Start `work`, unless its last attempt still runs or was too recent. Returns the latest attempt."""
+        last = self._attempts.get((name, action))
+        if last is not None and not (last.task.done() and monotonic() >= last.retry_at_s):
+            return last.task
+        number = 1 if last is None else last.number + 1
+        logger.debug("%s: attempt %d of the step %r", name, number, action)
+        task = run_in_thread(f"polity {action}", work)
+        task.add_done_callback(self._wakeup.wake)
+        retry_at_s = monotonic() + backoff_s(number, _FIRST_RETRY_S, _LONGEST_RETRY_S)
+        self._attempts[name, action] = _Attempt(task, number, retry_at_s)
         return task
 
 
@@ -251,6 +282,6 @@ def _was_killed_after_timeout(state: State) -> bool:
 
 
 def _is_stopping(name: str, state: State) -> bool:
-    """At a shutdown, the job of a mount waits for the supervisor."""
+    """Return whether systemd works on a stop. At a shutdown, a mount's job only waits for the supervisor."""
     is_queued = bool(state["Job"]) and not (is_down(state) or is_mount(name))
     return is_queued or state["ActiveState"] == "deactivating"

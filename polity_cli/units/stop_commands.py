@@ -11,10 +11,11 @@ from typing import NamedTuple
 from polity_cli.system import files, systemd
 from polity_cli.system.systemd import State
 from polity_cli.units.containers import Container, uses_engine
+from polity_cli.units.states import has_main_ended_first, is_task, time_of, was_main_killed
 
 PROPERTIES = (
     *("Type", "RemainAfterExit", "Result", "ExecStop", "ExecStopPost", "TimeoutStopUSec", "ExecMainCode"),
-    *("ExecMainStatus", *(f"{it}ExitTimestampMonotonic" for it in ("ExecMain", "Active", "Inactive"))),
+    *("ExecMainStatus", *(f"{event}ExitTimestampMonotonic" for event in ("ExecMain", "Active", "Inactive"))),
 )
 _DAEMONS = ("forking", "notify", "notify-reload", "dbus")
 """With these types, the main process is the work itself."""
@@ -31,33 +32,39 @@ class Debt(NamedTuple):
     must_succeed: bool
 
 
-def debt_of(state: State, *, is_sick: bool = False) -> Debt | None:
-    """For a service that is down. A stop command may rightly fail if it finds its daemon dead or sick."""
-    is_oneshot = state["Type"] == "oneshot"
-    if state["Result"] == "success" or (is_oneshot and state["RemainAfterExit"] != "yes"):
+def debt_of(state: State, *, is_sick: bool = False, was_killed: bool = False) -> Debt | None:
+    """Return the stop commands that a service which is down still owes.
+
+    A stop command may rightly fail if it finds its daemon dead or sick. `was_killed` is the caller's own
+    knowledge: systemd notes a kill only for a main process.
+    """
+    if state["Result"] == "success" or is_task(state):
         return None
     container = Container.of(state)
-
-    def is_settled(command: systemd.Command) -> bool:
-        """The caller has the engine's word, and `docker stop` fails if the container is gone."""
-        return command.has_succeeded or (container is not None and container.is_all_that_ends(command.line))
-
-    keys = tuple(
-        key
-        for key in ("ExecStop", "ExecStopPost")
-        if not all(map(is_settled, systemd.commands_in(state[key])))
-    )
+    keys = tuple(key for key in ("ExecStop", "ExecStopPost") if not _are_settled(state[key], container))
     if not keys:
         return None
-    left_us = int(state["ActiveExitTimestampMonotonic"] or 0)
-    has_started = left_us >= int(state["InactiveExitTimestampMonotonic"] or 0)
-    has_crashed = not has_started or 0 < int(state["ExecMainExitTimestampMonotonic"] or 0) <= left_us
-    was_killed = (state["ExecMainCode"], state["ExecMainStatus"]) == (str(os.CLD_KILLED), "9")
-    if is_oneshot or (uses_engine(state) and container is None):
+    is_work_out_of_sight = state["Type"] == "oneshot" or (uses_engine(state) and container is None)
+    if is_work_out_of_sight:
         return Debt(keys, must_succeed=True)
-    if state["Type"] in _DAEMONS and (has_crashed or was_killed):
+    is_dead = _has_crashed(state) or was_main_killed(state)
+    if is_dead and state["Type"] in _DAEMONS:
         return None
-    return Debt(keys, must_succeed=not (has_crashed or is_sick))
+    return Debt(keys, must_succeed=not (is_dead or was_killed or is_sick))
+
+
+def _are_settled(commands: str, container: Container | None) -> bool:
+    """Return whether none of these commands needs another try."""
+    failed = [command for command in systemd.commands_in(commands) if not command.has_succeeded]
+    if container is None:
+        return not failed
+    # The engine has said that the container is gone, and then `docker stop` fails.
+    return all(container.is_all_that_ends(command.line) for command in failed)
+
+
+def _has_crashed(state: State) -> bool:
+    has_started = time_of(state, "ActiveExit") >= time_of(state, "InactiveExit")
+    return not has_started or has_main_ended_first(state)
 
 
 def helper_of(unit: str) -> str:
@@ -66,18 +73,29 @@ def helper_of(unit: str) -> str:
 
 def run(state: State, debt: Debt) -> None:
     """Run the commands as a copy of the unit, which has its user and environment. Raises Unfit, OSError."""
+    helper = helper_of(state["Id"])
+    path = f"{systemd.unit_folder('/run/systemd/system')}/{helper}"
+    files.replace(path, os.fsencode(_helper_text(state, debt)), 0o644)
+    try:
+        systemd.run("systemctl", "start", "--", helper, timeout_s=None)
+    finally:
+        os.unlink(path)
+
+
+def _helper_text(state: State, debt: Debt) -> str:
+    """Return a oneshot unit with the service's settings, which starts what the service's stop would."""
     unit = state["Id"]
     settings = systemd.settings(unit, "Service")
     lines = [f"{key}={value}" for key, value in settings if not _NOT_COPIED.fullmatch(key)]
     for wanted in debt.keys:
         commands: list[str] = []
         for value in (value for key, value in settings if key == wanted):
-            commands = [*commands, f"ExecStart={value}"] if value else []
+            commands = [*commands, f"ExecStart={value}"] if value else []  # an empty value clears the list
         lines += commands
     stem = unit.removesuffix(".service")
     names = {"%n": unit, "%N": stem, "%p": stem.partition("@")[0]}
     body = re.sub("%.", lambda found: names.get(found[0], found[0]), "\n".join(lines))
-    text = f"""[Unit]
+    return f"""[Unit]
 Description=polity: repeats the stop of {unit}
 DefaultDependencies=no
 CollectMode=inactive-or-failed
@@ -89,9 +107,3 @@ Type=oneshot
 TimeoutStartSec={state["TimeoutStopUSec"]}
 Environment=SERVICE_RESULT={state["Result"]}
 """
-    path = f"{systemd.unit_folder('/run/systemd/system')}/{helper_of(unit)}"
-    files.replace(path, os.fsencode(text), 0o644)
-    try:
-        systemd.run("systemctl", "start", "--", helper_of(unit), timeout_s=None)
-    finally:
-        os.unlink(path)
