@@ -2,7 +2,7 @@
 
 A server may lack a D-Bus daemon, so this uses the socket that `systemctl` uses for root. There systemd sends
 each signal of org.freedesktop.systemd1(5) to each peer, unasked. Most are long and about other units, so this
-reads only their headers, where a library would decode them whole.
+picks out a few bytes, where a library would decode them whole.
 """
 
 import os
@@ -25,20 +25,25 @@ _FIXED_HEADER = struct.Struct("=4xI4xI")
 _BODY_ALIGNMENT = 8
 _FALSE = bytes(4)
 _UNIT_PATH = re.compile(rb"/org/freedesktop/systemd1/unit/(\w+)\0")
+_UNIT_INTERFACE = b"org.freedesktop.systemd1.Unit\0"
+_MAIN_PID = re.compile(rb"MainPID\0\x01u\0\0(.{4})", re.DOTALL)
+"""The name, the type, one byte of padding, and the value."""
 
 
 class Kind(Enum):
-    UNIT_CHANGED = auto()
+    UNIT_STATE = auto()
+    MAIN_PID = auto()
     JOB_QUEUED = auto()
     RELOADED = auto()
     """Also follows each new connection, because signals may have been missed."""
 
 
 class Signal(NamedTuple):
-    """Only UNIT_CHANGED names a `unit`."""
+    """A signal about a `unit` has a `value`, which is the same as before if nothing of its kind is new."""
 
     kind: Kind
     unit: str = ""
+    value: bytes = b""
 
 
 class Listener:
@@ -106,7 +111,11 @@ def _signals_in(stream: BinaryIO) -> Iterator[Signal]:
         fields = _read(stream, fields_size + padding)
         body = _read(stream, body_size)
         if path := _UNIT_PATH.search(fields):
-            yield Signal(Kind.UNIT_CHANGED, _unescape(path[1].decode()))
+            unit = _unescape(path[1].decode())
+            if _UNIT_INTERFACE in body:
+                yield Signal(Kind.UNIT_STATE, unit, body)
+            elif pid := _MAIN_PID.search(body):
+                yield Signal(Kind.MAIN_PID, unit, pid[1])
         elif b"JobNew\0" in fields:
             yield Signal(Kind.JOB_QUEUED)
         elif b"Reloading\0" in fields and body == _FALSE:

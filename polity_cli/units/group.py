@@ -132,6 +132,7 @@ class Group:
         """Whether anything has tried to start a service since the monitor found one stopped."""
         with suppress(Unfit):
             now = self._observer.look()
+            self._stopped = self._stopped or now  # the supervisor has replaced itself since the stop
             key = "ConditionTimestampMonotonic"
             return any(
                 now[unit][key] != self._stopped[unit][key] for unit in self._members.definition.services

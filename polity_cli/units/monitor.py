@@ -6,6 +6,7 @@ not, and judges a unit from then on. A restart in place and the end of a pin eac
 
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from time import monotonic
 from typing import NamedTuple
 
@@ -71,7 +72,7 @@ class Monitor:
         self._looked_s = 0.0
         self._sightings: dict[str, Sighting] = {}
         self._listed: list[str] = []
-        self._is_up = False
+        self._is_up: bool | None = None
         self._start_times: list[float] = []
 
     def leave_alone(self, is_pinned: bool) -> None:
@@ -93,7 +94,7 @@ class Monitor:
             if verdict is not None and not self._is_left_alone():
                 logger.debug("%s counts as %s: %s", verdict.unit, verdict.ending.name, self._describe())
                 if not self._may_restart(verdict):
-                    return self._last_words(verdict)
+                    return self._explain(verdict)
                 self._restart(verdict)
             self._observer.wait(self.over)
         return ""
@@ -108,31 +109,37 @@ class Monitor:
         self._look()
         self._give_turns()
         if self._is_left_alone():
-            self._report(self._are_all_up())
+            self._report(self._why_not_up())
             self._release_queued_starts()
             return None
         verdict = self._judge()
         if verdict is None:
-            self._report(self._are_all_up() or self._is_verdict_near())
+            self._report("" if self._is_verdict_near() else self._why_not_up())
             return self._go_on_with_pass()
         # A failure while the members are not up counts as a failed start, which a crash is not.
         if verdict.ending is Ending.FAILED and failed_step(self._states[verdict.unit]):
-            self._report(False)
+            self._report(verdict.why)
         return verdict
 
     def _look(self) -> None:
         now_s = monotonic()
         states = self._observer.look()
         if states is not self._states:
-            for name in filter(is_mount, states):
-                if not is_down(states[name]):
-                    self._members.mount(name).remember()  # fstab may change before the stop
             self._states = states
             self._looked_s = now_s
+            self._remember_mounts()
         if self._members.names != self._listed:
-            self._members.list_for_last_resort()
-            self._listed = self._members.names
+            with suppress(OSError):  # the next look tries again
+                self._members.list_for_last_resort()
+                self._listed = self._members.names
         self._sightings = {name: self._containers.sight(state) for name, state in states.items()}
+
+    def _remember_mounts(self) -> None:
+        """Note what the stop must check, because fstab may change before it."""
+        for name, state in self._states.items():
+            if is_mount(name) and not is_down(state):
+                with suppress(Unfit, OSError):
+                    self._members.mount(name).remember()
 
     def _describe(self) -> str:
         return ", ".join(f"{name} is {state['SubState']}" for name, state in self._states.items())
@@ -150,17 +157,20 @@ class Monitor:
 
     # Whether the members are up
 
-    def _are_all_up(self) -> bool:
-        return all(map(self._is_up_with_followers, self._units))
-
-    def _is_up_with_followers(self, unit: str) -> bool:
-        state = self._states[unit]
-        if not is_running(state) or self._lost_work(unit):
-            return False
-        followers = followers_of(state, self._followers())
-        if any(has_dropped_out(self._states[name], state) for name in followers):
-            return False
-        return all(self._sightings[name] in (Sighting.NONE, Sighting.RUNS) for name in [unit, *followers])
+    def _why_not_up(self) -> str:
+        """Return the first member that is not seen to be up, with the evidence; "" if all are."""
+        for unit in self._units:
+            state = self._states[unit]
+            if not is_running(state):
+                return f"{unit} is {state['ActiveState']}"
+            for name in [unit, *followers_of(state, self._followers())]:
+                if has_dropped_out(self._states[name], state):
+                    return f"{name} is {self._states[name]['ActiveState']}"
+                if lost_work := self._lost_work(name):
+                    return lost_work
+                if self._sightings[name] is Sighting.UNKNOWN:
+                    return f"the engine does not tell whether the container of {name} runs"
+        return ""
 
     def _is_verdict_near(self) -> bool:
         """Return whether members that were up are going down, so that a verdict or a start follows."""
@@ -171,18 +181,21 @@ class Monitor:
             return True
         return any(state["Job"] for state in states)
 
-    def _report(self, are_up: bool) -> None:
+    def _report(self, why_not_up: str) -> None:
         """Tell `on_up` of a change. A restart may be over between two looks, so start times count too."""
         events = ("ActiveEnter", "ExecMainStart")
         start_times = [time_of(self._states[unit], event) for unit in self._units for event in events]
         if self._is_up and start_times != self._start_times:
-            are_up = False
+            why_not_up = why_not_up or "a member was restarted"
             self._observer.wake()
         self._start_times = start_times
-        if are_up != self._is_up and not self.over.is_set():
-            logger.debug("the members are %s: %s", "up" if are_up else "not up", self._describe())
-            self._is_up = are_up
-            self._callbacks.on_up(are_up)
+        is_up_now = not why_not_up
+        if is_up_now == self._is_up or self.over.is_set():
+            return
+        if self._is_up:
+            logger.info("%s does not count as up: %s", self._members.definition.role, why_not_up)
+        self._is_up = is_up_now
+        self._callbacks.on_up(is_up_now)
 
     # Verdicts
 
@@ -206,7 +219,7 @@ class Monitor:
     def _may_restart(self, verdict: Verdict) -> bool:
         return verdict.ending is Ending.CRASHED and self._restarts.of(verdict.unit) < self._restarts.limit
 
-    def _last_words(self, verdict: Verdict) -> str:
+    def _explain(self, verdict: Verdict) -> str:
         count = self._restarts.of(verdict.unit)
         if verdict.ending is not Ending.CRASHED or not count:
             return verdict.why
@@ -221,7 +234,7 @@ class Monitor:
             self._restarts.limit,
         )
         self._callbacks.on_restart(verdict.why)
-        self._report(False)
+        self._report(verdict.why)
         self._begin_pass()
 
     # Starts
@@ -286,10 +299,13 @@ class Monitor:
     def _start_missing_followers(self, leader: State) -> None:
         for name in followers_of(leader, self._followers()):
             state = self._states[name]
-            if self._lost_work(name):
-                self._start("restart", name)
-            elif state["ActiveState"] == "failed" or not (is_running(state) or is_task(state)):
-                self._start("start", name)
+            try:
+                if self._lost_work(name):
+                    self._start("restart", name)
+                elif state["ActiveState"] == "failed" or not (is_running(state) or is_task(state)):
+                    self._start("start", name)
+            except Unfit as error:  # RefuseManualStart= alone is no reason to stop the leader
+                logger.warning("%s cannot be started: %s", name, error)
 
     def _start(self, verb: str, name: str) -> None:
         with self._starting:
@@ -302,7 +318,7 @@ class Monitor:
 
     def _give_turns(self) -> None:
         """Let a person restart what runs, and under a pin start anything. The rest waits for the pass."""
-        with self._starting:
+        with self._starting, suppress(OSError):
             if self.over.is_set():
                 return
             for unit in self._units:

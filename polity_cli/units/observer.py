@@ -27,6 +27,7 @@ class Observer:
         self._valid_until_s = -inf
         self._changed_s = monotonic()
         self._woken = Stop()
+        self._heard: dict[tuple[str, Kind], bytes] = {}
         listener.subscribe(self._on_signal)
 
     def look(self) -> dict[str, State]:
@@ -60,12 +61,17 @@ class Observer:
         self._states = states
 
     def _on_signal(self, signal: Signal) -> None:
-        if signal.kind is Kind.UNIT_CHANGED:
-            if signal.unit in self._members.names:
-                self.wake()
-        else:
+        if not signal.unit:
             # Any job or reload may have bound a new follower to a member. That can wait for the next look.
             self._valid_until_s = -inf
+            return
+        if signal.unit not in self._members.names:
+            return
+        # A daemon that updates its status line causes signals without any news.
+        subject = (signal.unit, signal.kind)
+        if self._heard.get(subject) != signal.value:
+            self._heard[subject] = signal.value
+            self.wake()
 
 
 def pause_since(changed_s: float) -> float:

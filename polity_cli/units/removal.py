@@ -57,7 +57,8 @@ class Removal:
         self._is_hurried = False
         self._is_killed = False
         self._is_forgiven = False
-        self._is_stopping = True
+        self.is_stopping = True
+        """Whether a stop is under way, so that waiting may help."""
         self._changed_s = monotonic()
         self._debts: dict[str, stop_commands.Debt] = {}
         """These stay if somebody runs `systemctl reset-failed`."""
@@ -76,7 +77,7 @@ class Removal:
     @property
     def is_stuck(self) -> bool:
         """Whether all that was tried has failed, so that waiting does not help."""
-        return not self._is_stopping and monotonic() > self._changed_s + _STUCK_S
+        return not self.is_stopping and monotonic() > self._changed_s + _STUCK_S
 
     @property
     def has_killed(self) -> bool:
@@ -118,7 +119,7 @@ class Removal:
                 left = self._sweep(self._members.look())
             except (Unfit, OSError) as error:
                 left = f"{UNCHECKED} the units: {error}"
-                self._is_stopping = False
+                self.is_stopping = False
             if not left:
                 return True
             if left != self.left:
@@ -136,7 +137,7 @@ class Removal:
         if self._is_killed:
             self._killed.update(members.kill())
         left = self._remove_units(states)
-        self._is_stopping = self._is_under_way(states)
+        self.is_stopping = self._is_under_way(states)
         if left:
             return left[0]
         members.remove_addresses()
