@@ -19,7 +19,9 @@ _START = re.compile(
 )
 _ENGINE = re.compile(r"\b(docker|podman)\b")
 _OTHER_ENGINE = re.compile(r"\b((DOCKER|CONTAINER)_(HOST|CONTEXT)|runuser|su|sudo|setpriv|ssh)\b")
-_DETACHES = re.compile(r" (-[it]*d[itP]*p?|--detach(=true)?)(?= )")
+_OPTION = r"( -\S+| (?!--rm |--init |-[it]+ )-[^=\s]+ [^-\s]\S*)"
+_DETACHES = re.compile(rf" run{_OPTION}* (-[it]*d[itP]*p?|--detach(=true)?) ")
+"""Options with at most one value each, and then -d. A later -d belongs to the container's command."""
 _ATTACHES = re.compile(r" (-[ai]+|--attach|--interactive)\b")
 _REVIVING = "always|unless-stopped|on-failure"
 _DOWN = ("created", "configured", "initialized", "exited", "stopped", "dead")
@@ -37,8 +39,9 @@ class Container(NamedTuple):
 
     @staticmethod
     def of(state: State) -> "Container | None":
-        """None unless the unit starts just one container, by a plain name, and with the engine of root."""
-        lines = [it.line for it in systemd.commands_in(state["ExecStart"]) if _ENGINE.search(it.line)]
+        """Return the unit's container, if it starts just one, by a plain name, and with root's engine."""
+        commands = systemd.commands_in(state["ExecStart"])
+        lines = [command.line for command in commands if _ENGINE.search(command.line)]
         found = _START.search(lines[0]) if len(lines) == 1 else None
         if found is None or _START.search(lines[0], found.end()):
             return None
@@ -47,7 +50,7 @@ class Container(NamedTuple):
         return None if is_rootless or is_elsewhere else Container(found[1], found[2] or found[3])
 
     def is_all_that_ends(self, line: str) -> bool:
-        """Whether a command does nothing but end this container."""
+        """Return whether a command does nothing but end this container."""
         ends = rf"\S*(docker|podman) (container )?(stop|kill|rm)( -\S+| \d+| /\S+| {re.escape(self.name)})+"
         return bool(re.fullmatch(ends, line))
 
@@ -69,11 +72,11 @@ class Container(NamedTuple):
         return pid is None or (pid.isdecimal() and not os.path.exists(f"/proc/{pid}"))
 
     def end(self, *, kills: bool) -> None:
-        """Raises Unfit."""
+        """Ask the engine to stop or to kill the container. Raises Unfit."""
         systemd.run(self.engine, "kill" if kills else "stop", self.name)
 
     def revival(self, state: State) -> tuple[str, str] | None:
-        """The problem and a hint, if the engine would start the container by itself."""
+        """Return the problem and a hint, if the engine would start the container by itself."""
         problem = f"the container {self.name} has a restart policy, so its engine may start it on a standby"
         if re.search(f"--restart[= ]({_REVIVING})", state["ExecStart"]):
             return problem, f"remove --restart from {state['Id']}"
@@ -108,29 +111,39 @@ class ContainerWatch:
     def __init__(self) -> None:
         self._processes: dict[Container, tuple[int, str]] = {}
         """The id and the start time of each first process. While that lives, the engine is not asked."""
+        self._tasks: set[Container] = set()
+        """Those that their unit has run to their end."""
 
     def sight(self, state: State) -> Sighting:
         """Return what has become of the container of this unit."""
         container = Container.of(state)
-        if container is None or not _has_left_its_container(state):
+        has_left_it = is_up(state) and state["SubState"] == "exited"
+        if container is None or container in self._tasks or not has_left_it:
             return Sighting.NONE
         pid, started = self._processes.get(container, (0, ""))
         if started and _start_time(pid) == started:
             return Sighting.RUNS
         try:
             if not container.presence():
-                return Sighting.ENDED if _is_unchanged(state) else Sighting.UNKNOWN
+                return self._judge_absence(container, state)
         except Unfit:
             return Sighting.UNKNOWN
         pid = container.pid()
         self._processes[container] = (pid, _start_time(pid))
         return Sighting.RUNS
 
+    def _judge_absence(self, container: Container, state: State) -> Sighting:
+        if not _is_unchanged(state):
+            return Sighting.UNKNOWN
+        was_seen_running = container in self._processes
+        if was_seen_running or _detaches(state):
+            return Sighting.ENDED
+        self._tasks.add(container)
+        return Sighting.NONE
 
-def _has_left_its_container(state: State) -> bool:
-    """Return whether an active unit's container should run on. One that it has waited for was a task."""
-    if not is_up(state) or state["SubState"] != "exited":
-        return False
+
+def _detaches(state: State) -> bool:
+    """Return whether the unit's command plainly leaves its container running."""
     for command in systemd.commands_in(state["ExecStart"]):
         if found := _START.search(command.line):
             words = command.line[found.start() :]

@@ -13,9 +13,10 @@ from polity_cli.errors import BadInput
 from polity_cli.run.job import Bounds
 from polity_cli.system.unit_files import command_line, words_of
 from polity_cli.units.addresses import Address
-from polity_cli.units.containers import Container
+from polity_cli.units.containers import Container, ContainerWatch, Sighting
 from polity_cli.units.definition import fed_for_s, fenced_bounds
 from polity_cli.units.mounts import is_of_the_system
+from polity_cli.units.restarts import Restarts
 from polity_cli.units.stop_commands import debt_of
 
 
@@ -117,3 +118,37 @@ def test_a_stop_command_may_fail_only_after_a_crash(kind, stop, has_crashed, mus
 def test_a_container_that_is_stuck_in_its_end_counts_by_its_process(monkeypatch, status, pid, is_here):
     monkeypatch.setattr("polity_cli.system.systemd.run", lambda *words: pid if "Pid" in words[3] else status)
     assert bool(Container("podman", "web").presence()) == is_here
+
+
+@pytest.mark.parametrize(("kind", "must_succeed"), [("simple", False), ("oneshot", True)])
+def test_a_kill_excuses_only_the_stop_command_of_a_daemon(kind, must_succeed):
+    state = defaultdict(str, Type=kind, RemainAfterExit="yes", ExecStop=command("ask", "exited ; status=7"))
+    assert debt_of(state, was_killed=True).must_succeed is must_succeed
+    assert debt_of(state | {"ExecMainCode": "2", "ExecMainStatus": "9"}).must_succeed is must_succeed
+
+
+@pytest.mark.parametrize(
+    ("line", "is_watched"),
+    [
+        ("podman start web", True),
+        ("docker run -itd --name web nginx", True),
+        ("docker run --name web --rm -p 80:80 --detach nginx", True),
+        ("docker run --name migrate --rm image -d shop", False),
+        ("podman start -a migrate", False),
+        ("docker run --rm --name migrate image", False),
+        ("docker run --rm --name migrate postgres psql -d shop", False),
+    ],
+)
+def test_a_container_that_the_unit_has_waited_for_may_end(monkeypatch, line, is_watched):
+    monkeypatch.setattr("polity_cli.system.systemd.run", lambda *_: "exited")
+    monkeypatch.setattr("polity_cli.system.systemd.show", lambda *_: [state])
+    state = defaultdict(str, ActiveState="active", SubState="exited", ExecStart=command(line))
+    assert ContainerWatch().sight(state) is (Sighting.ENDED if is_watched else Sighting.NONE)
+
+
+def test_a_restart_counts_for_ten_minutes_and_for_its_own_member(monkeypatch, tmp_path):
+    restarts = Restarts(str(tmp_path / "restarts"), 3)
+    for unit, now_s in (("db", 0), ("db", 2), ("web", 601)):
+        monkeypatch.setattr("polity_cli.units.restarts.boottime_s", lambda now_s=now_s: now_s)
+        restarts.add(unit)
+    assert (restarts.of("db"), restarts.total()) == (1, 2)

@@ -1,0 +1,269 @@
+"""Trials of `Group` under a real systemd, without a cluster. test_members.py runs each inside a host."""
+
+import os
+import subprocess
+import sys
+from contextlib import closing
+from pathlib import Path
+
+from polity_cli.devcluster import wait_for
+from polity_cli.system import systemd, systemd_signals
+from polity_cli.system.stop import Stop
+from polity_cli.units import observer
+from polity_cli.units.definition import Definition, is_mount
+from polity_cli.units.group import Group
+from polity_cli.units.members import Members
+from polity_cli.units.tie import Tie
+
+SLEEPS = "[Service]\nExecStart=sleep infinity\n"
+ONESHOT = "[Service]\nType=oneshot\nRemainAfterExit=yes\n"
+ENGINE = """#!/bin/sh
+test ! -e /run/engine-is-down || exit 1
+case "$*" in
+start* | stop*) systemctl $1 inner ;;
+*Pid*) systemctl show --value -p MainPID inner ;;
+*) systemctl -q is-active inner && echo running || echo exited ;;
+esac
+"""
+TRIALS = {}
+
+
+def trial(function):
+    TRIALS[function.__name__] = function
+    return function
+
+
+def sh(script):
+    return subprocess.check_output(["sh", "-ec", script], text=True, timeout=60).strip()
+
+
+def show(unit, key="InvocationID"):
+    return systemd.show([unit], [key])[0][key]
+
+
+def until(condition, what):
+    wait_for(condition, 30, what)
+
+
+def install(name, text):
+    Path(systemd.FOLDER, name).write_text(text)
+
+
+def tmpfs(point):
+    return f"[Mount]\nWhat=tmpfs\nType=tmpfs\nWhere={point}\n"
+
+
+def crash(unit):
+    sh(f"systemctl kill --kill-who=main --signal=KILL {unit}")
+
+
+class Tied:
+    """Units with the guards of a tie, for which this process stands in as the supervisor."""
+
+    def __init__(self, units, restarts=None):
+        self.definition = Definition("role", tuple(units), restarts=restarts)
+        self.tie = Tie.named_after(self.definition)
+        os.makedirs(self.tie.runtime_folder)
+        for number, (name, text) in enumerate(units.items()):
+            guards = f"[Unit]\nStartLimitIntervalSec=0\nConditionPathExists={self.tie.permit}\n"
+            guards += f"ConditionPathExists={self.tie.turn(number)}\n"
+            if not is_mount(name):
+                restart = "on-failure" if ONESHOT in text else "always"
+                guards += f"[Service]\nRestart={restart}\nRestartSec=infinity\n"
+            install(name, text + guards)
+        sh("systemctl daemon-reload")
+        self.start()
+        self.wait_until(is_up=True)
+
+    def start(self):
+        self.ups = []
+        self.causes = []
+        self.group = Group(self.tie, self.definition)
+        self.verdict = self.group.start({}, self.ups.append, self.causes.append)
+
+    def abandon(self):
+        """End the monitor and nothing else, as an exec does."""
+        self.group._monitor.over.set()
+        self.verdict.result(30)
+
+    def wait_until(self, *, is_up):
+        until(lambda: self.verdict.done() or self.ups[-1:] == [is_up], f"on_up({is_up})")
+        assert not self.verdict.done(), self.verdict.result()
+
+    def survives(self, fault):
+        count = self.ups.count(True)
+        fault()
+        until(lambda: self.verdict.done() or self.ups.count(True) > count, "the members to be up again")
+        assert not self.verdict.done(), self.verdict.result()
+
+    def stop(self):
+        with closing(self.group.stop()) as removal:
+            assert removal.gone.result(30)
+        return removal
+
+
+@trial
+def crashes_are_restarted_in_place_up_to_the_limit_also_across_an_exec():
+    front = f"[Unit]\nBindsTo=db.service\nAfter=db.service\n{SLEEPS}ExecStop=sleep 0.2\n"
+    tied = Tied({"var-db.mount": tmpfs("/var/db"), "db.service": SLEEPS, "front.service": front}, restarts=2)
+    sh("touch /var/db/kept")
+    tied.survives(lambda: crash("db"))
+    assert tied.causes == ["db.service has ended: signal, status 9"]
+
+    before = [show("db"), show("front")]
+    tied.abandon()
+    tied.start()
+    tied.wait_until(is_up=True)
+    assert ([show("db"), show("front")], tied.ups, tied.group.restarts) == (before, [True], 1)
+
+    tied.abandon()
+    crash("db")
+    until(lambda: show("db", "SubState") == "auto-restart", "the crash")
+    tied.start()
+    tied.wait_until(is_up=True)
+    sh("test -e /var/db/kept; systemctl is-active front")
+    crash("db")
+    assert tied.verdict.result(30).endswith("status 9, after 2 restarts in ten minutes")
+    assert not tied.stop().has_killed
+    tied.start()
+    assert tied.group.restarts == 0
+
+
+@trial
+def a_restart_ends_the_remains_first_and_is_not_repeated_if_it_fails():
+    start = "ExecStartPre=mkdir /run/once\nExecStart=sh -c 'sleep 1234 & wait'"
+    tied = Tied({"once.service": f"[Service]\n{start}\nKillMode=process\n"}, restarts=5)
+    until(lambda: sh("pgrep -xf 'sleep 1234' || :"), "the child")
+    crash("once")
+    assert tied.verdict.result(30) == "once.service did not start: ExecStartPre=mkdir ended with 1"
+    assert (tied.group.restarts, sh("pgrep -xf 'sleep 1234' || :")) == (1, "")
+
+
+@trial
+def a_pin_leaves_the_members_to_a_person():
+    needs_disk = f"{SLEEPS}ExecStartPre=mountpoint /var/pin\n"
+    tied = Tied({"var-pin.mount": tmpfs("/var/pin"), "one.service": needs_disk, "two.service": SLEEPS})
+    tied.group.leave_alone(True)
+    sh("systemctl stop two one var-pin.mount")
+    tied.wait_until(is_up=False)
+    sh("systemctl start two; systemctl start var-pin.mount; systemctl start one")
+    tied.wait_until(is_up=True)
+    crash("two")
+    tied.wait_until(is_up=False)
+    sh("systemctl start two")
+    tied.wait_until(is_up=True)
+
+    untouched = show("two")
+    crash("one")
+    sh("systemctl stop var-pin.mount")
+    tied.wait_until(is_up=False)
+    tied.group.leave_alone(False)
+    tied.wait_until(is_up=True)
+    assert (show("two"), tied.causes) == (untouched, [])
+    crash("one")
+    assert "one.service has ended" in tied.verdict.result(30)
+
+
+@trial
+def a_follower_that_ends_cleanly_has_crashed_unless_it_is_a_task():
+    bound = "[Unit]\nBindsTo=lead.service\nAfter=lead.service\n"
+    install("aide.service", bound + SLEEPS)
+    install("task.service", f"{bound}[Service]\nType=oneshot\nExecStart=true\n")
+    tied = Tied({"lead.service": f"[Unit]\nWants=aide.service task.service\n{SLEEPS}"}, restarts=1)
+    tied.survives(lambda: sh("systemctl restart lead"))
+    untouched = show("lead")
+    sh("systemctl start aide; systemctl stop aide")
+    tied.wait_until(is_up=False)
+    tied.survives(lambda: sh("systemctl start aide"))
+    assert tied.causes == []
+    tied.survives(lambda: sh("systemctl kill aide"))
+    assert show("lead") == untouched
+    sh("systemctl kill aide")
+    assert tied.verdict.result(30).startswith("aide.service has ended: success")
+
+
+@trial
+def a_container_under_a_oneshot_unit_is_up_only_while_it_is_seen():
+    observer._LONGEST_PAUSE_S = 0.1
+    Path("/usr/local/bin/podman").write_text(ENGINE)
+    sh("chmod +x /usr/local/bin/podman")
+    install("inner.service", SLEEPS)
+    commands = "ExecStart=podman start box\nExecStop=podman stop box\n"
+    tied = Tied({"box.service": ONESHOT + commands}, restarts=1)
+    tied.survives(lambda: crash("inner"))
+    sh("touch /run/engine-is-down")
+    crash("inner")
+    tied.wait_until(is_up=False)
+    sh("rm /run/engine-is-down")
+    assert tied.verdict.result(30).startswith("the container of box.service has ended")
+
+
+@trial
+def mounts_without_a_device_are_ended_in_every_namespace():
+    sh("mkfs.ext4 -q /run/image 8M; ln -s image /run/link; mkdir /var/in")
+    image = "[Mount]\nWhat=/run/link\nType=ext4\nOptions=loop\nWhere=/var/image\n"
+    tied = Tied({"var-image.mount": image, "var-memory.mount": tmpfs("/var/memory")})
+
+    def user(script):
+        words = ["unshare", "--mount", "sh", "-ec", f"{script}; echo; exec sleep 60 2>&-"]
+        process = subprocess.Popen(words, stdout=subprocess.PIPE)
+        assert process.stdout.readline()
+        return process
+
+    users = [user("mount --move /var/image /var/in; cd /var/in"), user("cd /var/memory")]
+    bystander = user("umount /var/memory; mount -t tmpfs tmpfs /var/memory; cd /var/memory")
+    tied.stop()
+    assert [process.wait(10) < 0 for process in users] == [True, True]
+    assert bystander.poll() is None
+    bystander.kill()
+
+
+@trial
+def a_kill_is_noted_and_excuses_a_stop_command_that_needs_the_daemon():
+    asks = "ExecStop=sh -c 'touch /run/asked; while pgrep -xf sleep.4321; do sleep 0.1; done; exit 1'\n"
+    forks = "[Service]\nType=forking\nGuessMainPID=no\nExecStart=sh -c 'sleep 4321 &'\n"
+    tied = Tied({"asked.service": forks + asks})
+    removal = tied.group.stop()
+    until(Path("/run/asked").exists, "the stop command")
+    removal.kill()
+    assert removal.gone.result(30)
+    assert removal.has_killed
+
+    deaf = "[Service]\nType=forking\nExecStart=sh -c 'trap \"\" TERM; sleep 600 &'\nTimeoutStopSec=0.2\n"
+    assert Tied({"deaf.service": deaf}).stop().has_killed
+
+
+@trial
+def systemd_is_asked_only_after_a_change_also_when_it_has_executed_itself_again():
+    chatter = "while sleep 0.05; do systemd-notify --status=$(date +%%N); done"
+    install("chatty-1.service", f"[Service]\nNotifyAccess=all\nExecStart=sh -c '{chatter}'\n")
+    heard = []
+    reloads = []
+    systemd_signals.on_reload(lambda: reloads.append(True))
+    systemd_signals.listener.subscribe(heard.append)
+    until(lambda: reloads, "the connection")
+    for verb in ("daemon-reload", "daemon-reexec"):
+        reloads.clear()
+        sh(f"systemctl {verb}")
+        until(lambda: reloads, verb)
+    members = Members(Tie.of("chatty-1"), Definition("role", ("chatty-1.service",)))
+    watching = observer.Observer(members, systemd_signals.listener)
+
+    def is_calm():
+        states = watching.look()
+        Stop().wait(0.5)
+        return watching.look() is states
+
+    until(is_calm, "a unit that systemd keeps unloading to cause no look")
+    sh("systemctl start chatty-1")
+    until(is_calm, "status lines to cause no look")
+    pid = int(show("chatty-1", "MainPID")).to_bytes(4, sys.byteorder)
+    assert (systemd_signals.Kind.MAIN_PID, "chatty-1.service", pid) in heard
+    observer._LONGEST_PAUSE_S = 3600
+    crash("chatty-1")
+    watching.wait(Stop())
+    assert watching.look()["chatty-1.service"]["ActiveState"] != "active"
+
+
+if __name__ == "__main__":
+    TRIALS[sys.argv[1]]()
