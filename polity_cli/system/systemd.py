@@ -70,22 +70,26 @@ def show(names: Sequence[str], properties: Collection[str]) -> list[State]:
         return []
     output = systemctl("show", f"--property=Id,{','.join(properties)}", "--", *names)
     output = _COMMAND.sub(lambda found: found[0].replace("\n", " "), output)
-    states = []
-    for block in output.split("\n\n"):
-        states.append(state := dict.fromkeys(properties, ""))
-        for key, _, value in (line.partition("=") for line in block.split("\n") if line):
-            state[key] = f"{state[key]} {value}" if state.get(key) else value  # each command has a line
-    return states
+    return [_parse_state(block, properties) for block in output.split("\n\n")]
+
+
+def _parse_state(block: str, properties: Collection[str]) -> State:
+    state = dict.fromkeys(properties, "")
+    for line in filter(None, block.split("\n")):
+        key, _, value = line.partition("=")
+        state[key] = f"{state[key]} {value}" if state.get(key) else value  # each command has a line
+    return state
 
 
 def closure(names: Iterable[str], relations: Collection[str], more: Collection[str] = ()) -> dict[str, State]:
-    """These units, and all that chains of these relations lead to, with `more` properties. Raises Unfit."""
-    found, new = dict[str, State](), sorted(names)
+    """Return these units and all that these relations lead to, with `more` properties. Raises Unfit."""
+    found: dict[str, State] = {}
+    new = sorted(names)
     while new:
-        found |= zip(new, states := show(new, [*relations, *more]), strict=True)
-        new = sorted(
-            {it for state in states for key in relations for it in names_in(state[key])} - found.keys()
-        )
+        states = show(new, [*relations, *more])
+        found.update(zip(new, states, strict=True))
+        related = {name for state in states for key in relations for name in names_in(state[key])}
+        new = sorted(related - found.keys())
     return found
 
 
@@ -110,7 +114,7 @@ def commands_in(value: str) -> list[Command]:
 
 
 def failure_in(value: str) -> str:
-    """How a command of ExecStartPre= or the like has failed, or "". Its arguments may be secret."""
+    """Return how a command of ExecStartPre= or the like has failed, or "". Its arguments may be secret."""
     for line, ignores_errors, code, status in _COMMAND.findall(value):
         if code in ("exited", "killed", "dumped") and status != "0" and ignores_errors != "yes":
             how = "ended with" if code == "exited" else "got the signal"
@@ -119,9 +123,10 @@ def failure_in(value: str) -> str:
 
 
 def settings(unit: str, section: str) -> list[tuple[str, str]]:
-    """The keys and values of a section, as a unit's files have them (systemd.syntax(7)). Raises Unfit."""
+    """Return the keys and values of a section of a unit's files (systemd.syntax(7)). Raises Unfit."""
     text = re.sub(r"(?m)^[ \t]*[#;].*\n", "", systemctl("cat", "--", unit))
-    found, current = [], ""
+    found = []
+    current = ""
     for line in map(str.strip, text.replace("\\\n", " ").split("\n")):
         if line.startswith("["):
             current = line

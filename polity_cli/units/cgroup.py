@@ -13,13 +13,14 @@ _MOUNTS = ("/sys/fs/cgroup", "/sys/fs/cgroup/systemd")
 
 
 def mount() -> str | None:
-    """The folder of the root group, or None if this process cannot see it."""
+    """Return the folder of the root group, or None if this process cannot see it."""
     return next((path for path in _MOUNTS if os.path.exists(f"{path}/cgroup.procs")), None)
 
 
 def processes_in(groups: Iterable[str]) -> set[int]:
-    """The processes of these groups, named as by systemd's ControlGroup, and of the groups below them."""
-    root, found = mount(), set[int]()
+    """Return the processes in and below these groups, which are named as by systemd's ControlGroup."""
+    root = mount()
+    found: set[int] = set()
     for group in groups:
         for folder, _, _ in os.walk(f"{root}{group}"):
             # systemd removes a group when it is empty. A threaded group lists its processes in its parent.
@@ -30,7 +31,8 @@ def processes_in(groups: Iterable[str]) -> set[int]:
 
 def kill(groups: Iterable[str]) -> set[int]:
     """Kill the processes, also those that are forked meanwhile, but no stop command. Returns the killed."""
-    groups, killed = list(groups), set[int]()
+    groups = list(groups)
+    killed: set[int] = set()
     # 0 stands for a process that this PID namespace cannot see.
     while new := {pid for pid in processes_in(groups) - killed - {0} if not is_stop_command(pid)}:
         processes.signal_all(new, signal.SIGKILL)
@@ -39,7 +41,8 @@ def kill(groups: Iterable[str]) -> set[int]:
 
 
 def is_stop_command(pid: int) -> bool:
-    """Only ExecStop= and ExecStopPost= get this variable (systemd.exec(5)). Each leads its own session."""
+    """Return whether a process belongs to ExecStop= or ExecStopPost=."""
+    # Only those commands get the variable (systemd.exec(5)), and each leads its own session.
     for member in (pid, processes.session_of(pid)):
         with suppress(OSError), open(f"/proc/{member}/environ", "rb") as file:
             if f"\0{STOP_VARIABLE}=".encode() in b"\0" + file.read():

@@ -94,6 +94,8 @@ class Group:
             address.card()
 
     def stop(self, *, is_sick: bool = False) -> Removal:
+        """Take the permit away, and begin to remove the members."""
+
         def wait_for_starts() -> None:
             with self._starting:
                 pass
@@ -107,14 +109,14 @@ class Group:
         return Removal(self._members, wait_for_starts, is_sick=is_sick)
 
     def tidy_up(self) -> None:
-        """After a checked stop, when no successor waits any more."""
+        """Clear the traces of a checked stop. This may be slow, so call it when no successor waits."""
         with suppress(FileNotFoundError):
             os.unlink(self._tie.members_file)
         self._members.reset_failed()
         self._observer.wake()  # the signals of the stop may still be on their way
 
     def find_stray(self, over: Stop) -> str:
-        """What is here although nothing should be; "" if nothing is, or `over` is set."""
+        """Return what is here although nothing should be; "" if nothing is, or `over` is set."""
         members = self._members
         with self._starting, suppress(Unfit, OSError):
             if not over.is_set():
@@ -129,7 +131,7 @@ class Group:
             files.replace(self._tie.stray_file, text.encode(errors="replace"), 0o644)
 
     def was_asked_to_start(self) -> bool:
-        """Whether anything has tried to start a service since the monitor found one stopped."""
+        """Return whether anything has tried to start a service since the monitor found one stopped."""
         with suppress(Unfit):
             now = self._observer.look()
             self._stopped = self._stopped or now  # the supervisor has replaced itself since the stop
@@ -141,6 +143,6 @@ class Group:
 
 
 def _environment_file(variables: Mapping[str, str]) -> bytes:
-    """The content for EnvironmentFile=, see systemd.exec(5)."""
+    """Return the content for EnvironmentFile=, see systemd.exec(5)."""
     escaped = partial(re.sub, r'["\\`$]', r"\\\g<0>")
     return "".join(f'{name}="{escaped(value)}"\n' for name, value in variables.items()).encode()

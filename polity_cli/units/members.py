@@ -7,7 +7,7 @@ so the thread that keeps the deadlines uses none of the methods that make such c
 import os
 import signal
 import threading
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from contextlib import suppress
 
 from polity_cli.errors import Unfit
@@ -50,29 +50,32 @@ class Members:
         return [name for stage in self.stages for name in stage]
 
     def look(self) -> dict[str, State]:
-        """The state of each unit. Raises Unfit."""
+        """Return the state of each unit, also of followers that were unknown so far. Raises Unfit."""
         while names := self.names:
-            states = self.states = dict(zip(names, systemd.show(names, _PROPERTIES), strict=True))
-            groups = {name: it["ControlGroup"] for name, it in states.items() if not is_mount(name)}
-            self._cgroups = self._cgroups | {name: it for name, it in groups.items() if it not in ("", "/")}
-            self.stages = list(self._stages(states))[::-1]
+            states = dict(zip(names, systemd.show(names, _PROPERTIES), strict=True))
+            self.states = states
+            self._cgroups = self._cgroups | _control_groups(states)  # another thread may read the old one
+            self.stages = self._find_stages(states)
             if self.names == names:
                 return states
         return {}
 
-    def _stages(self, states: dict[str, State]) -> Iterator[list[str]]:
-        """The last stage first, because a unit that follows two named units must stop before both."""
+    def _find_stages(self, states: dict[str, State]) -> list[list[str]]:
+        """Return the stages. A follower of two named units joins the later one, to stop before both."""
+        stages: list[list[str]] = []
         seen = set(self.definition.units)
         for unit in reversed(self.definition.units):
             stage = [unit]
-            for state in (states[name] for name in stage if name in states):
-                new = sorted({*sockets_of(state), *systemd.names_in(state["BoundBy"])} - seen)
-                seen.update(new)
-                stage += new
-            yield stage
+            for name in stage:  # the list grows, because a follower may have followers
+                if name in states:
+                    followers = {*sockets_of(states[name]), *systemd.names_in(states[name]["BoundBy"])}
+                    stage += sorted(followers - seen)
+                    seen |= followers
+            stages.insert(0, stage)
+        return stages
 
     def mount(self, name: str) -> Mount:
-        """Of several mounts of one device, the first answers for the device. Raises Unfit, OSError."""
+        """Return a unit's mount. Only the first mount of a device answers for it. Raises Unfit, OSError."""
         if name not in self._mounts:
             state = self.states[name]
             mount = Mount.of(name) if state["FragmentPath"] else Mount(state["Where"])
@@ -82,7 +85,7 @@ class Members:
         return self._mounts[name]
 
     def reread_mounts(self) -> None:
-        """Call this only while nothing is mounted: a stop must check the device that was mounted."""
+        """Forget the mounts. Call this only before a term: a stop must check what was mounted."""
         self._mounts = {}
 
     def presence(self, name: str, state: State, *, is_thorough: bool = True) -> str:
@@ -142,18 +145,23 @@ class Members:
         files.replace(self.tie.members_file, "\n".join(names).encode(), 0o644)
 
     def reset_failed(self) -> None:
-        """After a stop: the role's log has these failures, and a standby that shows them would seem sick.
+        """Clear the failures that the role's log has, because a standby that shows them would seem sick.
 
         A bound job, as of a timer, keeps its failure, which that log lacks.
         """
         states = self.states
-        own = {
-            *self.definition.units,
-            *(it for state in states.values() for it in systemd.names_in(state["Wants"])),
-        }
+        own = set(self.definition.units)
+        for state in states.values():
+            own.update(systemd.names_in(state["Wants"]))
         if failed := [name for name in own & states.keys() if states[name]["ActiveState"] == "failed"]:
             with suppress(Unfit):
                 systemd.systemctl("reset-failed", "--", *failed)
+
+
+def _control_groups(states: dict[str, State]) -> dict[str, str]:
+    """Return the control group of each unit that has one of its own, except for mounts."""
+    groups = {name: state["ControlGroup"] for name, state in states.items() if not is_mount(name)}
+    return {name: group for name, group in groups.items() if group not in ("", "/")}
 
 
 def sockets_of(state: State) -> list[str]:
@@ -161,6 +169,6 @@ def sockets_of(state: State) -> list[str]:
 
 
 def has_lost_its_daemon(state: State) -> bool:
-    """With RemainAfterExit=, which most SysV scripts get, systemd keeps such a unit active."""
+    """Return whether only RemainAfterExit=, which most SysV scripts get, keeps a daemon's unit active."""
     has_exited = state["Type"] != "oneshot" and state["SubState"] == "exited"
     return has_exited and not cgroup.processes_in({state["ControlGroup"]} - {""})
