@@ -14,6 +14,7 @@ from polity_cli.status.evidence import with_reports
 from polity_cli.status.judge_jobs import judge_job
 from polity_cli.status.judge_nodes import Voters, is_time_known, judge_nodes, judge_voters
 from polity_cli.status.judge_services import age_s, judge_service, reason_of, row_of, stuck_holders
+from polity_cli.status.judge_ties import judge_ties
 from polity_cli.status.work import (
     Level,
     Maintenance,
@@ -65,6 +66,7 @@ def judge(
             vacant.append(facts.role)
         problems += found
     problems += [*judge_nodes(reports or {}, now_s), *(judge_voters(voters) if voters else ())]
+    problems += judge_ties(reports or {})
     names = {seat.name for seat in pauses}
     paused = {it.name: it for it in pauses if split_seat(it.name)[0] not in names - {it.name}}
     problems += _forgotten(marks or {}, paused, now_s)

@@ -38,21 +38,6 @@ def judge_nodes(reports: Mapping[str, NodeReport], now_s: float) -> Iterator[Pro
         for kind, text, hint in _warnings(node, report):
             yield Problem(Level.WARNING, kind, None, text, hint, node)
     yield from _wrong_clocks(reports, now_s)
-    roles_of: dict[str, dict[str, str]] = defaultdict(dict)
-    for node, report in reports.items():
-        for work in report.work:
-            for member in work.members if work.is_running else ():
-                roles_of[member][node] = work.role
-    for member, roles in sorted(roles_of.items()):
-        if len(set(roles.values())) > 1:
-            text = (
-                f"{member} is tied to several roles, so it can be on several nodes: {grouped(roles.items())}"
-            )
-            hint = (
-                "`polity service list` shows the role on each node. If this is one service, give "
-                "all nodes the same --role"
-            )
-            yield Problem(Level.WARNING, "two_roles", min(roles.values()), text, hint)
 
 
 def _warnings(node: str, report: NodeReport) -> Iterator[tuple[str, str, str]]:

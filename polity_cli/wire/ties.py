@@ -1,10 +1,10 @@
 """What a supervisor's inspection adds to the report, and when two roles have the same disk or address."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from enum import Enum, StrEnum, auto
 from typing import NamedTuple
 
-from polity_cli.wire.report import WorkReport
+from polity_cli.wire.report import NodeReport, Origin, WorkReport
 
 
 class Effect(StrEnum):
@@ -45,6 +45,16 @@ class Findings(NamedTuple):
             disk_sources=tuple(disk.source for disk in self.disks),
             disk_uuids=tuple(disk.uuid for disk in self.disks),
         )
+
+
+def ties_by_role(reports: Mapping[str, NodeReport]) -> dict[str, dict[str, WorkReport]]:
+    """Return the ties by role and node. One whose supervisor is stopped returns with the next boot."""
+    ties: dict[str, dict[str, WorkReport]] = {}
+    for node, report in reports.items():
+        for work in report.work:
+            if work.origin == Origin.TIE:
+                ties.setdefault(work.role, {})[node] = work
+    return dict(sorted(ties.items()))
 
 
 def flaws_in(work: WorkReport) -> Iterator[Flaw]:
@@ -93,6 +103,16 @@ class Overlap(NamedTuple):
     member: str
     match: Match
     is_allowed: bool = False
+
+    @property
+    def is_conflict(self) -> bool:
+        return self.match in (Match.SAME, Match.LIKELY) and not self.is_allowed
+
+    @property
+    def text(self) -> str:
+        return (
+            f"the disk of {self.member}" if self.member.endswith(".mount") else f"the address {self.member}"
+        )
 
 
 class Holdings(NamedTuple):

@@ -1,0 +1,73 @@
+"""The part of `judge.py` for what the inspections of ties have found, and for roles that collide."""
+
+from collections.abc import Iterator, Mapping
+from itertools import combinations
+
+from polity_cli.consensus.shell import shell_word
+from polity_cli.status.judge_nodes import grouped
+from polity_cli.status.work import Level, Problem
+from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
+from polity_cli.wire.ties import Effect, Holdings, Match, flaws_in, ties_by_role
+
+
+def judge_ties(reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
+    ties = ties_by_role(reports)
+    for works in ties.values():
+        for node, work in works.items():
+            yield from _flaws(node, work)
+    yield from _shared_members(ties)
+    yield from _hidden_jobs(ties, reports)
+
+
+def _flaws(node: str, work: WorkReport) -> Iterator[Problem]:
+    """Yield at most one problem of each kind, because kind, role and node identify a problem."""
+    flaws = list(flaws_in(work))
+    if work.phase == Phase.UNFIT:  # the problem `unfit` names that flaw
+        flaws = [flaw for flaw in flaws if not work.why.startswith(flaw.text)]
+    errors = [flaw for flaw in flaws if flaw.effect == Effect.UNGUARDED]
+    warnings = [flaw for flaw in flaws if flaw.effect != Effect.UNGUARDED]
+    if errors:
+        text = f"{work.role} is not guarded on {node}: {'; '.join(flaw.text for flaw in errors)}"
+        yield Problem(Level.ERROR, "unguarded", work.role, text, f"on {node}: {errors[0].hint}", node)
+    if warnings:
+        text = f"the set-up of {work.role} on {node} has a flaw: {'; '.join(flaw.text for flaw in warnings)}"
+        yield Problem(Level.WARNING, "flawed_tie", work.role, text, f"on {node}: {warnings[0].hint}", node)
+
+
+def _shared_members(ties: Mapping[str, Mapping[str, WorkReport]]) -> Iterator[Problem]:
+    """Yield the gravest thing that each pair of roles has in common."""
+    holdings = {role: Holdings.of(works.values()) for role, works in ties.items()}
+    services = {role: _services(works) for role, works in ties.items()}
+    for role, other in combinations(ties, 2):
+        overlaps = list(holdings[role].overlaps(holdings[other]))
+        names = sorted(services[role] & services[other]) + [overlap.member for overlap in overlaps]
+        if not names:
+            continue
+        places = grouped(sorted((node, name) for name in (role, other) for node in ties[name]))
+        proven = [overlap.text for overlap in overlaps if overlap.is_conflict and overlap.match is Match.SAME]
+        if proven:
+            text = f"two roles have {' and '.join(proven)}, which two nodes can thus use at once: {places}"
+            hint = "run `polity service remove` on each node with the wrong role, and add it with --role"
+            yield Problem(Level.ERROR, "two_roles", role, text, hint)
+        else:
+            text = f"{names[0]} is tied to several roles, so it can be on several nodes: {places}"
+            hint = (
+                "`polity service list` shows the role on each node. If this is one service, give "
+                "all nodes the same --role"
+            )
+            yield Problem(Level.WARNING, "two_roles", role, text, hint)
+
+
+def _services(works: Mapping[str, WorkReport]) -> set[str]:
+    members = {member for work in works.values() if work.is_running for member in work.members}
+    return {member for member in members if member.endswith(".service")}
+
+
+def _hidden_jobs(
+    ties: Mapping[str, Mapping[str, WorkReport]], reports: Mapping[str, NodeReport]
+) -> Iterator[Problem]:
+    jobs = {work.role for report in reports.values() for work in report.work if work.origin == Origin.TIMER}
+    for role in sorted(jobs & ties.keys()):
+        text = f"the job {role} cannot run, because a service on {', '.join(ties[role])} has its role"
+        hint = f"on each node, add the job under another name, and `polity job remove {shell_word(role)}`"
+        yield Problem(Level.ERROR, "hidden_job", role, text, hint)
