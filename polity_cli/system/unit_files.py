@@ -11,6 +11,8 @@ from polity_cli.system import files
 
 DROP_IN = "zz-polity.conf"
 """systemd reads drop-ins in the order of their names, and the last one wins."""
+_SPECIAL = {"%": "%%", "$": "$$", '"': '\\"', "\\": "\\\\"}
+_ESCAPE = re.compile(rb"\\x(?P<hex>[0-9a-f]{2})|\\.|%%|\$\$")
 
 
 class Changes(NamedTuple):
@@ -25,10 +27,13 @@ class Changes(NamedTuple):
 
 
 def apply(changes: Changes) -> None:
+    """Write the files, and then delete the others. Raises Unfit."""
     umask = os.umask(0o022)  # every user may run `systemctl cat`
     try:
         for path, text in changes.written.items():
             os.makedirs(os.path.dirname(path), exist_ok=True)
+            if os.path.realpath(path) == os.devnull:  # the file would get its mode, writable for all
+                os.unlink(path)
             files.replace(path, os.fsencode(text), 0o644)
         for path in changes.deleted:
             os.unlink(path)
@@ -44,6 +49,7 @@ def apply(changes: Changes) -> None:
 
 
 def read(path: str) -> str:
+    """Return the text of a file, or "" if it cannot be read."""
     with suppress(OSError), open(path, "rb") as file:
         return os.fsdecode(file.read())
     return ""
@@ -54,24 +60,36 @@ def command_line(words: Iterable[str]) -> str:
     return " ".join(map(_quoted, words))
 
 
+def script_line(script: str, name: str, arguments: Iterable[str]) -> str:
+    """Return a value for ExecStart= that contains a shell script line by line, without its comments."""
+    lines = [line for line in script.splitlines() if line and not line.lstrip().startswith("#")]
+    body = "".join(f"    {_escaped(line)} \\n\\\n" for line in lines)
+    return f'/bin/sh -c "\\\n{body}    " {command_line([name, *arguments])}'
+
+
 def words_of(line: str) -> list[str]:
-    """The reverse of `command_line`."""
-
-    def plain(found: re.Match[bytes]) -> bytes:
-        return bytes.fromhex(found[1].decode()) if found[1] else found[0][1:]
-
+    """Undo `command_line`."""
     words = re.findall(rb'"((?:[^"\\]|\\.)*)"|(\S+)', os.fsencode(line))
-    return [
-        os.fsdecode(bare or re.sub(rb"\\x([0-9a-f]{2})|\\.|%%|\$\$", plain, quoted)) for quoted, bare in words
-    ]
+    return [os.fsdecode(bare or _ESCAPE.sub(_unescaped, quoted)) for quoted, bare in words]
+
+
+def _unescaped(escape: re.Match[bytes]) -> bytes:
+    if digits := escape["hex"]:
+        return bytes.fromhex(digits.decode())
+    return escape[0][1:]
 
 
 def _quoted(word: str) -> str:
     if re.fullmatch(r"[\w/.=@:-]+", word, re.ASCII):
         return word
-    special = {"%": "%%", "$": "$$", '"': '\\"', "\\": "\\\\"}
-    parts = (
-        special.get(char, char) if char.isprintable() else "".join(f"\\x{n:02x}" for n in os.fsencode(char))
-        for char in word
-    )
-    return f'"{"".join(parts)}"'
+    return f'"{_escaped(word)}"'
+
+
+def _escaped(text: str) -> str:
+    parts = []
+    for char in text:
+        if char.isprintable():
+            parts.append(_SPECIAL.get(char, char))
+        else:
+            parts += [f"\\x{byte:02x}" for byte in os.fsencode(char)]
+    return "".join(parts)

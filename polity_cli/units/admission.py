@@ -1,20 +1,29 @@
 """Decides whether `polity service add` may tie these members: by the line, this node, and the cluster."""
 
-from collections.abc import Mapping
+import os
+import shutil
+import sys
+from collections.abc import Collection, Mapping, Sequence
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.system.systemd import State
-from polity_cli.units import inspection
+from polity_cli.system.unit_files import DROP_IN, read
+from polity_cli.units import disks, inspection, rivals
+from polity_cli.units.addresses import Address
 from polity_cli.units.definition import Definition, Fence, is_mount
+from polity_cli.units.members import has_lost_its_daemon
+from polity_cli.units.mounts import is_of_the_system
 from polity_cli.units.term import SHORTEST_LEASE_S
 from polity_cli.units.tie import Tie, tie_of_role, ties_with
 
+_BEFORE_POLITY = ("serf.service", "polity.service", "basic.target")
 _LOOK_S = 0.1
 
 
@@ -39,14 +48,102 @@ def check_line(definition: Definition, lease_s: int, seats: int) -> None:
 
 def check_node(definition: Definition, states: Mapping[str, State], state_dir: str) -> None:
     """Raise BadInput or Unfit unless a tie would keep these members off this node while it stands by."""
-    inspection.check(definition, states, state_dir)
+    for unit in definition.mounts:
+        _check_shareable(states[unit]["Where"], state_dir)
+    for unit in definition.services:
+        _check_service(unit, states[unit])
+    for flaw in inspection.flaws_of_members(definition, states):
+        raise BadInput(flaw.text, hint=flaw.hint)
+    _check_order(definition.units)
+    for address in definition.addresses:
+        _check_address(Address(address))
 
 
-def choose_tie(definition: Definition) -> tuple[Tie, Definition]:
+def _check_shareable(point: str, state_dir: str) -> None:
+    if not point:  # the unit is missing, which the inspection says
+        return
+    needed = map(os.path.realpath, (state_dir, "/var/lib/serf", sys.executable, __file__))
+    if is_of_the_system(point) or any(f"{path}/".startswith(f"{point}/") for path in needed):
+        raise BadInput(f"each node needs its own {point}", hint="name only a mount that the nodes share")
+
+
+def _check_service(unit: str, state: State) -> None:
+    if unit in systemd.closure(_BEFORE_POLITY, ["After"]):
+        raise BadInput(
+            f"polity itself starts only after {unit}", hint="name a unit that polity does not need"
+        )
+    if has_lost_its_daemon(state):
+        raise BadInput(
+            f"{unit} is active without a process, which polity would take for a failure",
+            hint="restart it if its daemon has died, or give it Type=oneshot if it has none",
+        )
+
+
+def _check_order(units: Sequence[str]) -> None:
+    for position, unit in enumerate(units[:-1]):
+        started_before = _started_before(unit, units)
+        for later in units[position + 1 :]:
+            if later in started_before:
+                raise BadInput(
+                    f"systemd starts {unit} after {later}",
+                    hint=f"name {later} first. To change the order of a mount that already has a role, run "
+                    "`polity service remove` first",
+                )
+
+
+def _started_before(unit: str, members: Collection[str]) -> set[str]:
+    """Return all units that systemd starts before this one, apart from the order that a new line replaces."""
+    states = systemd.closure([unit], ["After"])
+    found = set()
+    pending = [unit]
+    while pending:
+        later = pending.pop()
+        for earlier in systemd.names_in(states[later]["After"]):
+            is_replaced = later in members and earlier in members and _is_order_of_tie(earlier, later)
+            if earlier not in found and not is_replaced:
+                found.add(earlier)
+                pending.append(earlier)
+    return found
+
+
+def _is_order_of_tie(earlier: str, later: str) -> bool:
+    """Return whether only polity's drop-in orders two services. Mounts have implicit orders too."""
+    if is_mount(earlier) or is_mount(later):
+        return False
+    if f"\nAfter={earlier}\n" not in read(f"{systemd.FOLDER}/{later}.d/{DROP_IN}"):
+        return False
+    after = _declared(later, "After")
+    before = _declared(earlier, "Before")
+    if any("%" in name for name in (*after, *before)):  # a specifier may stand for the other unit
+        return False
+    return after.count(earlier) == 1 and later not in before
+
+
+def _declared(unit: str, relation: str) -> list[str]:
+    values = [value for key, value in systemd.settings(unit, "Unit") if key == relation]
+    return " ".join(values).split()
+
+
+def _check_address(address: Address) -> None:
+    if any(found.is_permanent for found in address.present()):
+        raise BadInput(
+            f"{address.ip} is a fixed address of this machine",
+            hint="choose a free address. If another program sets this address, stop that program first",
+        )
+    if shutil.which("ip", path=disks.SYSTEM_PATH) is None:
+        raise Unfit("--ip needs the program `ip`", hint="install the package iproute2")
+    address.card()
+
+
+def choose_tie(definition: Definition, dropped: Collection[str] = ()) -> tuple[Tie, Definition]:
     """Return the tie that a line makes or changes, and the definition with its role. Raises BadInput.
 
-    A tie keeps its name when it gets further members. Its role depends on the line alone.
+    A tie keeps its name when it gets further members. Its role depends on the line alone. The line may
+    leave out only those of its units that are `dropped`.
     """
+    for unit in dropped:
+        if unit in definition.units:
+            raise BadInput(f"{unit} is both named and dropped", hint="give it only once")
     has_default_role = not definition.role
     if has_default_role:
         definition = definition._replace(role=Tie.named_after(definition).stem.removesuffix(".mount"))
@@ -60,7 +157,7 @@ def choose_tie(definition: Definition) -> tuple[Tie, Definition]:
     if of_role is not None and of_role != tie:
         raise _taken(of_role)
     if known:
-        _check_no_unit_dropped(tie.definition(), definition)
+        _check_no_unit_forgotten(tie.definition(), definition, dropped)
         _check_role_kept(tie.definition(), definition, has_default_role=has_default_role)
     return tie, definition
 
@@ -74,14 +171,18 @@ def _taken(other: Tie) -> BadInput:
     )
 
 
-def _check_no_unit_dropped(before: Definition, after: Definition) -> None:
-    dropped = ", ".join(unit for unit in before.units if unit not in after.units)
-    if dropped:
-        raise BadInput(
-            f"the role {before.role} guards {dropped}, which this line would let start on each node",
-            hint="name each unit again. Or pause the role, and run `polity service remove` on all "
-            "nodes first",
-        )
+def _check_no_unit_forgotten(before: Definition, after: Definition, dropped: Collection[str]) -> None:
+    forgotten = [unit for unit in before.units if unit not in after.units and unit not in dropped]
+    if not forgotten:
+        return
+    if any(map(is_mount, forgotten)):
+        way_out = "Or pause the role, and run `polity service remove` on all nodes first"
+    else:
+        way_out = "To take a service out of the group, name it with --drop"
+    raise BadInput(
+        f"the role {before.role} guards {', '.join(forgotten)}, which this line would let start on each node",
+        hint=f"name each unit again. {way_out}",
+    )
 
 
 def _check_role_kept(before: Definition, after: Definition, *, has_default_role: bool) -> None:
@@ -103,7 +204,8 @@ def check_cluster(
     """
     role = definition.role
     tenure = session.tenure_of(role, deadline=Deadline(timeout_s))
-    lasting = _new_lasting_members(tie, definition)
+    warnings = rivals.check(session, tie, definition, Deadline(timeout_s))
+    lasting = _changed_lasting_members(tie, definition)
     if lasting and not tenure.is_paused:
         raise BadInput(
             f"other nodes may still have {', '.join(lasting)}, so {role} must not run during this change",
@@ -112,15 +214,15 @@ def check_cluster(
         )
     if not definition.is_plain:
         _check_holder_has_lock(session, role, interruption, timeout_s)
-    return []
+    return warnings
 
 
-def _new_lasting_members(tie: Tie, definition: Definition) -> list[str]:
-    """Return the new members of an existing tie that nodes with the old line would leave behind."""
+def _changed_lasting_members(tie: Tie, definition: Definition) -> list[str]:
+    """Return the new and the dropped members that a node whose line lacks them would leave behind."""
     if tie not in Tie.all():
         return []
-    known = tie.definition().units
-    states = inspection.find([unit for unit in definition.units if unit not in known])
+    changed = set(tie.definition().units) ^ set(definition.units)
+    states = inspection.look(sorted(changed))
     return [unit for unit, state in states.items() if is_mount(unit) or state["Type"] == "oneshot"]
 
 

@@ -5,7 +5,6 @@ import re
 import shutil
 from collections.abc import Iterator
 from contextlib import suppress
-from enum import StrEnum
 from glob import glob
 from typing import NamedTuple
 
@@ -20,9 +19,16 @@ _BY_UUID = "/dev/disk/by-uuid/"
 _PROBE_S = 5.0
 
 
-class LayerKind(StrEnum):
-    LVM = "LVM"
-    LUKS = "LUKS"
+class LayerKind(NamedTuple):
+    """`programs` is a pattern for the commands that close such a layer, as the unit `sample` does."""
+
+    title: str
+    programs: str
+    sample: str
+
+
+LVM = LayerKind("LVM volume group", "vgchange|lvchange", "volume-group")
+LUKS = LayerKind("LUKS volume", "cryptsetup|cryptdisks_stop", "luks-volume")
 
 
 class Layer(NamedTuple):
@@ -84,8 +90,8 @@ def _layers(device: str) -> Iterator[Layer]:
     name = read(f"{folder}/dm/name").strip()
     subsystem = read(f"{folder}/dm/uuid").partition("-")[0]
     if subsystem == "LVM" and (group := re.match(r"(?:[^-]|--)+", name)):
-        yield Layer(LayerKind.LVM, group[0].replace("--", "-"))
+        yield Layer(LVM, group[0].replace("--", "-"))
     elif subsystem == "CRYPT":
-        yield Layer(LayerKind.LUKS, name)
+        yield Layer(LUKS, name)
     for lower in sorted(glob("*", root_dir=f"{folder}/slaves")):
         yield from _layers(lower)

@@ -1,80 +1,137 @@
 """Reads systemd's graph in both directions, and names the units that do not move with a tie."""
 
+import re
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 from polity_cli.system import systemd
 from polity_cli.system.systemd import State
+from polity_cli.units import disks
 from polity_cli.units.containers import Container
 from polity_cli.units.definition import Definition, Fence, is_mount
-from polity_cli.units.mounts import is_of_the_system
+from polity_cli.units.mounts import Mount, is_of_the_system
 
 _NEEDS = ("Requires", "BindsTo", "Requisite", "Wants")
 _NEEDED_BY = ("RequiredBy", "RequisiteOf", "BoundBy")
 _PROPERTIES = ("Type", "RemainAfterExit", "Where", "LoadState", *_NEEDS, *_NEEDED_BY)
 
 
+class Advice(NamedTuple):
+    problem: str
+    hint: str
+
+
+class _Neighbour(NamedTuple):
+    """A unit that is related to `member`, directly or through other units."""
+
+    name: str
+    state: State
+    member: str
+
+
 def left_behind(
     definition: Definition, states: Mapping[str, State], options: Sequence[str]
-) -> Iterator[tuple[str, str]]:
-    """Yield each problem with a hint. `options` are those of the supervisor. Raises Unfit."""
+) -> Iterator[Advice]:
+    """Yield what does not move with the role. `options` are those of the supervisor. Raises Unfit."""
     moving = systemd.closure(definition.units, ["BoundBy"], _PROPERTIES)
+    yield from _needed_units(definition, moving, options)
+    yield from _dependent_units(definition, moving, options)
+    yield from _layers(definition, states)
+    for state in states.values():
+        container = Container.of(state)
+        if container and (revival := container.revival(state)):
+            yield Advice(*revival)
 
-    def line(units: Sequence[str], *more: str) -> str:
-        own = (it for it in options if it != "--max=1" and not (more and it.startswith("--fence=")))
-        return f"`{shlex.join(['polity', 'service', 'add', *units, *own, *more])}`"
 
+def _needed_units(
+    definition: Definition, moving: Mapping[str, State], options: Sequence[str]
+) -> Iterator[Advice]:
     for name, state, member in _reached(moving, _NEEDS):
+        units = [name, *definition.units]
         if is_mount(name):
-            fence = [] if definition.fence == Fence.WATCHDOG else ["--fence=manual"]
-            yield (
+            yield Advice(
                 f"{member} needs {name}, which stays mounted when the role moves. If the nodes share that "
                 "disk, this can destroy it",
-                f"for a shared disk, run {line([name, *definition.units], *fence)}",
+                f"for a shared disk, run {_add_line(units, _with_fence(definition, options))}",
             )
-        elif (
-            state["Type"] == "oneshot"
-            and state["RemainAfterExit"] == "yes"
-            and not name.startswith("systemd-")
-        ):
-            yield (
+        elif state["Type"] == "oneshot" and not _is_job(state) and not name.startswith("systemd-"):
+            yield Advice(
                 f"{member} needs {name}, whose work stays when the role moves",
-                f"if that work belongs on one node, run {line([name, *definition.units])}",
+                f"if that work belongs on one node, run {_add_line(units, options)}",
             )
-    wanted = {*definition.units, *(it for state in moving.values() for it in _related(state, _NEEDS))}
-    idle = [(name, state, definition.text) for name, state in moving.items() if name not in wanted]
-    for name, state, member in (*_reached(moving, _NEEDED_BY), *idle):
-        is_job = state["Type"] == "oneshot" and state["RemainAfterExit"] != "yes"
-        if is_job and name not in moving:
-            yield (
+
+
+def _dependent_units(
+    definition: Definition, moving: Mapping[str, State], options: Sequence[str]
+) -> Iterator[Advice]:
+    started = set(definition.units)
+    for state in moving.values():
+        started.update(_related(state, _NEEDS))
+    only_bound = [_Neighbour(name, moving[name], definition.text) for name in moving if name not in started]
+    for name, state, member in (*_reached(moving, _NEEDED_BY), *only_bound):
+        if _is_job(state) and name not in moving:
+            yield Advice(
                 f"{name} needs {member}, but also runs on a standby",
                 f"give it BindsTo= and After= on {member}",
             )
-        elif not is_job and name.endswith((".service", ".mount")):
-            yield (
+        elif not _is_job(state) and name.endswith((".service", ".mount")):
+            yield Advice(
                 f"{name} needs {member} and stops with it, but does not start on the next holder",
-                f"to move it too, run {line([*definition.units, name])}",
+                f"to move it too, run {_add_line([*definition.units, name], options)}",
             )
-    for state in states.values():
-        if (container := Container.of(state)) and (revival := container.revival(state)):
-            yield revival
+
+
+def _layers(definition: Definition, states: Mapping[str, State]) -> Iterator[Advice]:
+    """Yield the layers below the mounts that no member's stop command seems to close."""
+    stop_commands = " ".join(
+        states[unit][key] for unit in definition.before_mounts for key in ("ExecStop", "ExecStopPost")
+    )
+    for unit in definition.mounts:
+        for layer in disks.layers_below(Mount.of(unit).device):
+            if not re.search(layer.kind.programs, stop_commands):
+                yield Advice(
+                    f"{unit} lies on the {layer.kind.title} {layer.name}, which stays active when the "
+                    "role moves",
+                    f"if the nodes share it, name {layer.kind.sample}@{layer.name} before the mount. See "
+                    '"LVM and LUKS" in docs/services.md',
+                )
+
+
+def _is_job(state: State) -> bool:
+    return state["Type"] == "oneshot" and state["RemainAfterExit"] != "yes"
+
+
+def _with_fence(definition: Definition, options: Sequence[str]) -> Sequence[str]:
+    if definition.fence == Fence.WATCHDOG:
+        return options
+    others = [option for option in options if not option.startswith("--fence=")]
+    return [*others, "--fence=manual"]
+
+
+def _add_line(units: Sequence[str], options: Sequence[str]) -> str:
+    shown = [option for option in options if option != "--max=1"]
+    return f"`{shlex.join(['polity', 'service', 'add', *units, *shown])}`"
 
 
 def _related(state: State, relations: Sequence[str]) -> list[str]:
     return [name for relation in relations for name in systemd.names_in(state[relation])]
 
 
-def _reached(members: Mapping[str, State], relations: Sequence[str]) -> Iterator[tuple[str, State, str]]:
-    """Each service and mount that these relations lead to, with its state and the member at the other end.
-
-    Behind a target or a supervisor lies the whole system, so the search ends there.
-    """
-    seen, pending = set(members), list(members.items())
-    for member, state in pending:
-        related = (it for it in _related(state, relations) if it.endswith((".service", ".mount")))
-        new = sorted({it for it in related if not it.startswith("polity-service@")} - seen)
+def _reached(members: Mapping[str, State], relations: Sequence[str]) -> Iterator[_Neighbour]:
+    """Yield each service and mount that chains of these relations lead to."""
+    seen = set(members)
+    pending = list(members.items())
+    while pending:
+        member, state = pending.pop(0)
+        new = sorted({name for name in _related(state, relations) if _is_searched(name)} - seen)
         seen.update(new)
         for name, found in zip(new, systemd.show(new, _PROPERTIES), strict=True):
             if found["LoadState"] == "loaded" and not is_of_the_system(found["Where"]):
                 pending.append((member, found))
-                yield name, found, member
+                yield _Neighbour(name, found, member)
+
+
+def _is_searched(unit: str) -> bool:
+    """Return False for targets and supervisors, behind which lies the whole system."""
+    return unit.endswith((".service", ".mount")) and not unit.startswith("polity-service@")

@@ -1,4 +1,4 @@
-"""The files that tie units to a role, and the part of the safety that they leave to systemd.
+"""The names and the record of a tie, and the part of the safety that a tie leaves to systemd.
 
 - The *supervisor* is a unit of polity's own, which stands by for the role on each node (`supervisor.py`).
 - The *permit* is a file that exists only while the node may run the members. A drop-in makes it a condition
@@ -12,20 +12,16 @@
 import os
 import re
 import shlex
-import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from polity_cli.errors import BadInput
 from polity_cli.system.systemd import FOLDER
-from polity_cli.system.unit_files import DROP_IN, command_line, read, words_of
-from polity_cli.units import cgroup, watchdog, watchdog_owner
-from polity_cli.units.definition import Definition, Fence, is_mount
+from polity_cli.system.unit_files import read, words_of
+from polity_cli.units import watchdog
+from polity_cli.units.definition import Definition
 
-LASTING_FOLDER = "/usr/local/lib/systemd/system"
-"""`systemctl revert` deletes drop-ins in /etc, but not here."""
 OWNER_FILE = f"{FOLDER}/{watchdog.UNIT}"
-_HEAD = "# Written by `polity service add`. `polity service remove` deletes it.\n"
 _SUPERVISOR = "polity-service@"
 _LONGEST_NAME = 255 - len(f"{_SUPERVISOR}.d")
 _OTHER_TYPES = ("socket", "target", "device", "automount", "swap", "timer", "path", "slice", "scope")
@@ -36,7 +32,7 @@ def _mount_hint(path: str) -> str:
     if not path.startswith("/"):
         path = "/srv/data"
     inner = os.fsencode(os.path.normpath(path).strip("/"))
-    escaped = re.sub(rb"^\.|[^\w:./]", lambda it: b"\\x%02x" % ord(it[0]), inner).decode()
+    escaped = re.sub(rb"^\.|[^\w:./]", lambda odd: b"\\x%02x" % ord(odd[0]), inner).decode()
     unit = f"{escaped.replace('/', '-') or '-'}.mount"
     return f"give the name of the mount's unit: for {path!r} that is {shlex.quote(unit)}"
 
@@ -57,14 +53,6 @@ def unit_named(name: str) -> str:
     if unit.partition("@")[2] == ".service":
         raise BadInput(f"{unit} is a template", hint="name one of its instances, after the @")
     return unit
-
-
-class Traits(NamedTuple):
-    """What the files of a tie depend on, for one named unit. `gated` are units that need the permit too."""
-
-    is_oneshot: bool = False
-    gated: Sequence[str] = ()
-    uses_docker: bool = False
 
 
 class Line(NamedTuple):
@@ -153,10 +141,6 @@ class Tie(NamedTuple):
         """Exists once the earlier units are up. Otherwise apt could start a service on an empty folder."""
         return f"{self.runtime_folder}/turn-{number}"
 
-    def _conditions(self, definition: Definition, unit: str) -> str:
-        number = definition.units.index(unit)
-        return self.condition + (f"ConditionPathExists={self.turn(number)}\n" if number else "")
-
     @property
     def members_file(self) -> str:
         """Names the units that must end if the supervisor dies."""
@@ -191,138 +175,20 @@ class Tie(NamedTuple):
     def condition(self) -> str:
         return f"ConditionPathExists={self.permit}\n"
 
-    def files(
-        self,
-        definition: Definition,
-        traits: Mapping[str, Traits],
-        command: Sequence[str],
-        *,
-        kill_grace_s: float,
-        folder: str,
-    ) -> dict[str, str]:
-        """The text of each file by its path. `command` starts the supervisor. Drop-ins go into `folder`."""
-        uses_docker = any(it.uses_docker for it in traits.values())
-        found = {self.supervisor_file: self._supervisor_text(definition, command, kill_grace_s, uses_docker)}
-        for unit, its in traits.items():
-            found[drop_in_of(unit, folder)] = self._drop_in_text(definition, unit, its)
-            found |= {
-                drop_in_of(other, folder): f"[Unit]\n{self._conditions(definition, unit)}"
-                for other in its.gated
-            }
-        if definition.fence == Fence.WATCHDOG:
-            found[OWNER_FILE] = _owner_text()
-        return {path: _HEAD + text for path, text in found.items()}
-
-    def _last_resort(self, definition: Definition, kill_grace_s: float) -> str:
-        """Python would start too slowly. Like `cgroup.kill`, this spares stop commands."""
-        flushes = "".join(f"ip address flush to {it.partition('/')[0]}; " for it in definition.addresses)
-        # Without a permit the supervisor had begun the stop, so the time for it may be over.
-        return (
-            f"{flushes}cd {self.runtime_folder}; test -s units || exit 0; units=$(cat units); "
-            f"test -e permit && rm permit && timeout {kill_grace_s:g} systemctl stop -- $units; "
-            "systemctl kill --kill-who=main --signal=KILL -- $units 2>/dev/null & "
-            f"groups=$(systemctl show --value -p ControlGroup -- $units | "
-            f"sed -n 's,^/.,{cgroup.mount()}&,p'); "
-            "for _ in ${groups:+1 2 3}; do find $groups -name cgroup.procs -exec cat {} + | "
-            f"sed 's,.*,/proc/&/environ,' | xargs -r grep -Lz ^{cgroup.STOP_VARIABLE}= | cut -d/ -f3 | "
-            "while read -r pid; do kill -9 $pid; done; done 2>/dev/null; wait; "
-            "systemctl stop --no-block --job-mode=ignore-dependencies -- $units"
-        )
-
-    def _supervisor_text(
-        self, definition: Definition, command: Sequence[str], kill_grace_s: float, uses_docker: bool
-    ) -> str:
-        more = "".join(
-            f"{'After' if unit in definition.before_mounts else 'Before'}={unit}\n"
-            for unit in definition.services
-        )
-        if definition.fence == Fence.WATCHDOG:
-            more += f"Wants={watchdog.UNIT}\nAfter={watchdog.UNIT}\n"
-        if uses_docker:  # only the engine can tell that a container is gone
-            more += "Wants=docker.service\nAfter=docker.service\n"
-        # Bound services stop before the supervisor. Mounts, and the services below them, stop in its time.
-        stop_time = "TimeoutStopSec=infinity\n" if definition.mounts else ""
-        return f"""[Unit]
-Description=polity: runs {self.stem} while this node holds its role
-# At a shutdown the services stop first, and then the role is given back while Serf still runs.
-After=serf.service polity.service
-{more}ConditionFileIsExecutable={command[0].replace("%", "%%")}
-StartLimitIntervalSec=0
-
-[Service]
-Type=exec
-ExecStart={command_line(command)}
-ExecReload={command_line([*Line.of(command).program, "service", "reload", "--", self.supervisor])}
-# polity sets systemd's watchdog to the end of its lease. If polity hangs or dies, systemd ends the services.
-NotifyAccess=main
-WatchdogSignal=SIGKILL
-ExecStopPost=-{command_line(["/bin/sh", "-c", self._last_resort(definition, kill_grace_s)])}
-# A health check that cannot be killed must not delay that.
-KillMode=process
-{stop_time}RuntimeDirectory={self.runtime_folder.removeprefix("/run/")}
-SyslogIdentifier=polity
-Restart=always
-RestartSec=1
-
-[Install]
-WantedBy=multi-user.target
-"""
-
-    def _drop_in_text(self, definition: Definition, unit: str, traits: Traits) -> str:
-        conditions = self._conditions(definition, unit)
-        if is_mount(unit):
-            return f"[Unit]\n{conditions}StartLimitIntervalSec=0\n\n[Mount]\nLazyUnmount=no\n"
-        more = "".join(f"After={earlier}\n" for earlier in definition.units[: definition.units.index(unit)])
-        more += "".join(f"Wants={socket}\n" for socket in traits.gated)
-        if unit not in definition.before_mounts:  # systemd would stop those before the supervisor unmounts
-            more += f"BindsTo={self.supervisor}\nAfter={self.supervisor}\n"
-        return f"""[Unit]
-{conditions}{more}StartLimitIntervalSec=0
-
-[Service]
-EnvironmentFile=-{self.permit}
-# A unit that ends by itself waits for a restart that never comes. So polity can tell that from a stop.
-Restart={"on-failure" if traits.is_oneshot else "always"}
-RestartSec=infinity
-RestartPreventExitStatus=
-"""
-
-
-def _owner_text() -> str:
-    return f"""[Unit]
-Description=polity: owns the watchdog device for --fence watchdog
-# While this node works under that fence, a stop of this unit resets the machine.
-RefuseManualStop=yes
-DefaultDependencies=no
-IgnoreOnIsolate=yes
-After=sysinit.target
-StartLimitIntervalSec=0
-
-[Service]
-Type=notify
-ExecStart={command_line([sys.executable, "-P", "-m", watchdog_owner.__name__])}
-RuntimeDirectory={watchdog_owner.FOLDER.removeprefix("/run/")}
-RuntimeDirectoryPreserve=yes
-OOMScoreAdjust=-1000
-Nice=-20
-Restart=always
-"""
-
-
-def drop_in_of(unit: str, folder: str) -> str:
-    return f"{folder}/{unit}.d/{DROP_IN}"
-
 
 def tie_of_role(role: str) -> Tie | None:
-    """The tie that has this role on this machine."""
-    return next((tie for tie in Tie.all() if tie.definition().role == role), None)
+    """Find the tie that has this role on this machine."""
+    for tie in Tie.all():
+        if tie.definition().role == role:
+            return tie
+    return None
 
 
 def ties_with(*members: str) -> list[Tie]:
-    """The ties of this machine that have any of these units or addresses."""
+    """Find the ties of this machine that have any of these units or addresses."""
+    wanted = _without_prefixes(members)
+    return [tie for tie in Tie.all() if wanted & _without_prefixes(tie.definition().members)]
 
-    def bare(names: Iterable[str]) -> set[str]:
-        return {name.partition("/")[0] for name in names}
 
-    known = {tie: tie.definition() for tie in Tie.all()}
-    return [tie for tie, it in known.items() if bare(members) & bare((*it.units, *it.addresses))]
+def _without_prefixes(members: Iterable[str]) -> set[str]:
+    return {member.partition("/")[0] for member in members}

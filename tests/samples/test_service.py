@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.units.tie import LASTING_FOLDER
+from polity_cli.units.layout import LASTING_FOLDER
 from tests.samples import floating
 from tests.samples.conftest import Sites
 from tests.samples.floating import Witness, steady_holder
@@ -266,7 +266,8 @@ def test_seats_and_a_unit_without_processes(site: Site) -> None:
 
     assert "already" in str(answer(third, "service add cron --role mark")["error"])
     assert "mark.service may run only" in third.run("polity doctor").stdout
-    third.do(f"rm {LASTING_FOLDER}/mark.service.d/*; systemctl daemon-reload")
+    third.do("systemctl stop polity-service@mark")  # it would repair the files
+    third.do(f"rm {LASTING_FOLDER}/mark.service.d/*; systemctl revert mark")
     assert "can run without its role" in third.run("polity doctor").stdout
     on_all(site, "polity service remove mark")
 

@@ -1,0 +1,48 @@
+#!/bin/sh
+# Ends a tie's services and addresses when its supervisor has died. Python would start too slowly.
+# unit_texts.py copies this script into ExecStopPost=, so it works while polity's files are being replaced.
+#
+# Usage: last_resort.sh RUNTIME_FOLDER KILL_GRACE_SECONDS CGROUP_ROOT [ADDRESS...]
+#
+# Names of units and of their groups have no blanks, and are split into words on purpose.
+# shellcheck disable=SC2086
+set -f
+folder=$1
+kill_grace=$2
+cgroup_root=$3
+shift 3
+
+# Like cgroup.kill, this spares stop commands, which alone have the variable SERVICE_RESULT.
+kill_processes_in() {
+    find "$@" -name cgroup.procs -exec cat {} + |
+        sed 's,.*,/proc/&/environ,' |
+        xargs -r grep -Lz ^SERVICE_RESULT= |
+        cut -d/ -f3 |
+        while read -r pid; do kill -9 $pid; done
+}
+
+for address in "$@"; do
+    ip address flush to $address
+done
+
+# After a checked stop, the supervisor has removed its list of units.
+test -s $folder/units || exit 0
+units=$(cat $folder/units)
+
+# Without a permit the supervisor had begun the stop, so the time for it may be over.
+if test -e $folder/permit; then
+    rm $folder/permit
+    timeout $kill_grace systemctl stop -- $units
+fi
+
+# A main process may have left its group, as with PAMName=.
+systemctl kill --kill-who=main --signal=KILL -- $units 2>/dev/null &
+groups=$(systemctl show --value -p ControlGroup -- $units | sed -n "s,^/.,$cgroup_root&,p")
+if test -n "$groups"; then
+    # A process may fork while its group is read.
+    for _ in 1 2 3; do
+        kill_processes_in $groups 2>/dev/null
+    done
+fi
+wait
+systemctl stop --no-block --job-mode=ignore-dependencies -- $units

@@ -1,0 +1,86 @@
+"""The rules of inspection and repair that need no systemd. tests/samples/test_upkeep.py has the rest."""
+
+from collections import defaultdict
+
+import pytest
+
+from polity_cli.system.unit_files import Changes
+from polity_cli.units import disks, inspection, layout, repair, unit_texts
+from polity_cli.units.definition import Definition
+from polity_cli.units.tie import Tie
+
+TIE = Tie.of("web")
+
+
+@pytest.mark.parametrize(("shown", "is_lifted"), [("", False), ("30s", True), ("infinity", True)])
+def test_the_longest_delay_of_a_restart_is_lifted_where_systemd_has_one(shown, is_lifted):
+    state = defaultdict(str, RestartMaxDelayUSec=shown)
+    text = unit_texts.member(TIE, Definition("web", ("web.service",)), "web.service", state)
+    assert ("RestartMaxDelaySec=infinity\nRestartSteps=0\n" in text) == is_lifted
+
+
+@pytest.mark.parametrize(
+    ("fstab", "expected"),
+    [
+        ("/dev/sdb /srv/a\\040b/ ext4 defaults 0 2", True),
+        ("\n/dev/sdb /srv/a\\040b ext4", True),
+        ("/dev/sdb /srv/a\\040b ext4 rw,noauto", False),
+        ("#/dev/sdb /srv/a\\040b ext4 defaults", False),
+        ("/dev/sdb /srv/a ext4 defaults", False),
+    ],
+)
+def test_what_mount_all_would_mount(fstab, expected):
+    assert inspection.is_mounted_with_all("/srv/a b", fstab) == expected
+
+
+@pytest.mark.parametrize(
+    ("source", "name"),
+    [
+        ("/dev/mapper/my--group-data", "/dev/my-group/data"),
+        ("/dev/mapper/vault", "/dev/mapper/vault"),
+        ("filer:/data/", "filer:/data"),
+        ("filer:/", "filer:/"),
+        ("ftp://anna:secret@filer/data", "ftp://filer/data"),
+    ],
+)
+def test_a_source_has_one_spelling_and_no_password(source, name):
+    assert disks.common_name(source) == name
+
+
+def test_layers_are_found_down_to_a_replicated_device(tmp_path, monkeypatch):
+    monkeypatch.setattr(disks, "_BLOCK_DEVICES", str(tmp_path))
+    for device, name, uuid, lower in [
+        ("dm-2", "vault", "CRYPT-LUKS2-1", "dm-1"),
+        ("dm-1", "my--group-data", "LVM-2", "drbd0"),
+        ("drbd0", "", "", "dm-0"),
+        ("dm-0", "local-replica", "LVM-3", "sda"),
+    ]:
+        (tmp_path / device / "slaves" / lower).mkdir(parents=True)
+        (tmp_path / device / "dm").mkdir()
+        (tmp_path / device / "dm/name").write_text(f"{name}\n")
+        (tmp_path / device / "dm/uuid").write_text(f"{uuid}\n")
+    assert disks.layers_below("/dev/dm-2") == [(disks.LUKS, "vault"), (disks.LVM, "my-group")]
+
+
+def test_a_supervisor_overwrites_only_what_it_knows_better(tmp_path, monkeypatch):
+    other = Tie.of("other")
+    command = ["polity", "service", "supervise", "--lease=10", "--", "web.service"]
+    (tmp_path / "edited").write_text("[Unit]")
+    (tmp_path / "foreign").write_text(other.condition)
+    planned = Changes({"missing": "new", "edited": "new", "foreign": "new"}, ["surplus"])
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(Tie, "all", lambda: [TIE, other])
+    monkeypatch.setattr(Tie, "command", lambda _: list(command))
+    monkeypatch.setattr(layout, "wanted_files", lambda *_: planned.written)
+    monkeypatch.setattr(layout, "plan", lambda *_: planned)
+    own = repair.Repair(TIE)
+
+    def changed(load_state="loaded"):
+        return own.changes({"web.service": {"LoadState": load_state, "FragmentPath": "/web.service"}}).paths
+
+    assert changed() == ["missing", "edited", "surplus"]
+    assert changed("masked") == ["missing"]
+    monkeypatch.setattr(unit_texts, "__file__", "edited")
+    assert changed() == ["missing"], "polity was upgraded"
+    command.clear()
+    assert changed() == [], "the tie was removed"

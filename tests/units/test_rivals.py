@@ -1,0 +1,92 @@
+"""When two roles have one disk or address: what `add` refuses, and what the status shows."""
+
+import pytest
+
+from polity_cli.errors import BadInput
+from polity_cli.status.judge_ties import judge_ties
+from polity_cli.units import rivals
+from polity_cli.wire.report import NodeReport, WorkReport
+from polity_cli.wire.ties import Disk, Effect, Findings, Flaw, ties_by_role
+
+
+def tie(role, *members, fence="manual"):
+    names = tuple(member.unit if isinstance(member, Disk) else member for member in members)
+    work = WorkReport(role, "service", "tie", members=names, fence=fence, phase="standby")
+    disks = tuple(member for member in members if isinstance(member, Disk))
+    return Findings(disks=disks).added_to(work)
+
+
+def reports(*works):
+    sent = [NodeReport(work=(work,)).data() for work in works]
+    return {f"db{number}": NodeReport.of(data) for number, data in enumerate(sent, 1)}
+
+
+def added(own, *others, known=()):
+    try:
+        warnings = list(rivals.check_members(own, ties_by_role(reports(*others)), known))
+    except BadInput:
+        return "refused"
+    return "warned" if warnings else "accepted"
+
+
+def shown(*works):
+    return " ".join(f"{problem.level}:{problem.kind}" for problem in judge_ties(reports(*works)))
+
+
+SDB = Disk("srv.mount", "/dev/sdb", "aa")
+NFS = Disk("srv.mount", "filer:/data")
+
+
+@pytest.mark.parametrize(
+    ("own", "other", "outcome", "status"),
+    [
+        (Disk("data.mount", "/dev/vdc", "aa"), SDB, "refused", "error:two_roles"),
+        (SDB._replace(uuid="bb"), SDB, "accepted", ""),
+        (SDB._replace(uuid=""), SDB, "refused", "warning:two_roles"),
+        (Disk("srv.mount", "/dev/shared/data"), SDB, "warned", "warning:two_roles"),
+        (SDB, "srv.mount", "refused", "warning:two_roles"),  # an earlier version reports only the name
+        (SDB, "data.mount", "accepted", ""),
+        (NFS._replace(unit="data.mount"), NFS, "refused", "error:two_roles"),
+        (Disk("a.mount", "tmpfs"), Disk("b.mount", "tmpfs"), "accepted", ""),
+        ("10.0.0.9/24", "10.0.0.9/32", "refused", "error:two_roles"),
+        ("10.0.0.9/24", "10.0.0.90/24", "accepted", ""),
+    ],
+)
+def test_a_member_of_two_roles(own, other, outcome, status):
+    assert added(tie("pg", own), tie("db", other)) == outcome
+    assert shown(tie("pg", own), tie("db", other)) == status
+    assert added(tie("db", own), tie("db", other)) == "accepted"
+
+
+def test_the_holder_knows_the_uuid_for_its_standbys():
+    unread = SDB._replace(uuid="")
+    others = tie("db", SDB), tie("db", unread), tie("pg", SDB._replace(uuid="bb"))
+    assert added(tie("pg", unread), *others) == "accepted"
+    assert shown(tie("pg", unread), *others) == ""
+
+
+def test_only_two_roles_without_a_fence_may_share_a_file_system():
+    own = tie("pg", NFS, fence="none")
+    assert added(own, tie("db", NFS, fence="none")) == "warned"
+    assert added(own, tie("db", NFS)) == "refused"
+
+
+def test_an_old_conflict_does_not_forbid_a_change_of_options():
+    assert added(tie("pg", SDB), tie("db", SDB), known={"srv.mount"}) == "warned"
+
+
+def test_a_job_and_a_service_with_one_role():
+    job = WorkReport("shop", "job", "timer")
+    assert shown(job, tie("shop", "shop.service")) == "error:hidden_job"
+    assert shown(job, tie("web", "shop.service")) == ""
+    with pytest.raises(BadInput, match="role of a job"):
+        rivals.check_no_job("shop", {}, is_recorded_as_job=True)
+
+
+def test_each_flaw_shows_once_even_with_an_unknown_effect():
+    def flawed(effect):
+        return Findings((Flaw(effect, "a is masked", "unmask it"),)).added_to(tie("db"))
+
+    assert shown(flawed(Effect.UNGUARDED)) == "error:unguarded"
+    assert shown(flawed(Effect.UNFIT)) == shown(flawed("new")) == "warning:flawed_tie"
+    assert shown(flawed(Effect.UNFIT)._replace(phase="unfit", why="a is masked; unmask it")) == ""
