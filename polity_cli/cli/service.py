@@ -1,13 +1,12 @@
 """`polity service add`, `remove` and `unblock`, and the command of the unit that `add` writes."""
 
-import os
-from contextlib import closing, suppress
+from contextlib import suppress
 from functools import partial, wraps
 from typing import Any
 
 import click
 
-from polity_cli.cli import service_add, terminal
+from polity_cli.cli import service_add, service_remove, terminal
 from polity_cli.cli.answer import Answer
 from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import (
@@ -25,36 +24,26 @@ from polity_cli.cli.options import (
     with_location,
     with_options,
 )
-from polity_cli.cli.retirement import retire
 from polity_cli.cli.run_options import health_of, health_options, whole_seconds
 from polity_cli.cli.service_list import list_services
-from polity_cli.client.client import Client
+from polity_cli.cli.service_reload import reload_services
 from polity_cli.client.seats import check_seats, split_seat
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
-from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.tenure import check_role
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput
-from polity_cli.jobs.definition import options_in
 from polity_cli.run import work_lock
 from polity_cli.run.job import Bounds, Job
-from polity_cli.system import files, systemd
+from polity_cli.system import files
 from polity_cli.system.clock import DAY_S
-from polity_cli.system.signals import StopSignal
-from polity_cli.units import admission, inspection, install, layout
+from polity_cli.units import admission, inspection, install, program
 from polity_cli.units.addresses import Address
-from polity_cli.units.custody import Node
 from polity_cli.units.definition import Definition, Fence
-from polity_cli.units.group import Group
-from polity_cli.units.supervisor import Supervisor
 from polity_cli.units.term import SHORTEST_LEASE_S
-from polity_cli.units.tie import Tie, tie_of_role, ties_with, unit_named
-from polity_cli.units.upkeep import Upkeep
-from polity_cli.units.waker import Waker
-from polity_cli.units.watchdog import Watchdog
+from polity_cli.units.tie import unit_named
 
 _LEASE_S = 10
-"""The shortest lease that hooks can renew. It leaves a unit over 4 s to stop."""
+"""The shortest lease that hooks can renew."""
 _MOST_RESTARTS = 100
 """Restarts have no pause between them, so a broken service must soon move."""
 
@@ -107,8 +96,7 @@ def _with_job(function: Function) -> Function:
             type=Seconds(),
             metavar="SECONDS",
             callback=above_zero,
-            help="How long a stop may take before KILL, while a quorum answers [each unit's TimeoutStopSec=; "
-            "about half of --lease for one service without --ip or --fence].",
+            help="How long a stop may take before KILL, with a quorum [each unit's TimeoutStopSec=].",
         ),
         click.option(
             "--restarts",
@@ -144,16 +132,26 @@ def service() -> None:
 
 
 service.add_command(list_services)
+service.add_command(reload_services)
 
 
 @service.command(
     cls=Command,
     short_help="Run units and addresses only while this node holds their role.",
-    exits=(2, 5, 7, 8, 130),
-    meanings={8: "no systemd, not root, no watchdog device, or a member does not start"},
+    exits=(2, 3, 5, 7, 8, 130),
+    meanings={
+        3: "no: the line needs a restart, and the service is pinned",
+        8: "no systemd, not root, no watchdog device, or a member does not start",
+    },
     example="polity service add nginx --lease 3 --health-cmd 'curl -fsS localhost'",
 )
 @_with_job
+@click.option(
+    "--drop",
+    metavar="UNIT",
+    multiple=True,
+    help="A member that this line leaves out on purpose. It is stopped and untied. May be repeated.",
+)
 @click.option(
     "--timeout",
     type=Seconds(),
@@ -167,7 +165,13 @@ service.add_command(list_services)
 @json_option
 @with_location
 def add(
-    job: Job, definition: Definition, timeout: float, dry_run: bool, as_json: bool, location: Location
+    job: Job,
+    definition: Definition,
+    drop: tuple[str, ...],
+    timeout: float,
+    dry_run: bool,
+    as_json: bool,
+    location: Location,
 ) -> int:
     """Run services and mounts only while this node holds their role. Give the same line on each node.
 
@@ -179,9 +183,12 @@ def add(
       polity service add srv-data.mount postgresql@15-main --fence watchdog
 
     This writes a drop-in for each UNIT, and the unit polity-service@NAME, which stands by from now on and
-    after each boot. Units that run are stopped first. On a node without the role, starting a UNIT does
-    nothing. Its sockets, and units with BindsTo= and After= on it, move with it. A second `add` replaces all
-    options, and stops the members only if the options differ.
+    after each boot. On a node without the role, starting a UNIT does nothing. Its sockets, and units with
+    BindsTo= and After= on it, move with it.
+
+    Units that run already keep running, unless another node has the role: so begin on the node where they
+    run. A second `add` replaces all options. Checks, times, the lease and addresses change without a stop. If
+    a change needs a restart, the command says so, also with --dry-run.
 
     A failure shows in `polity log`, not in `systemctl --failed`. Only --health-cmd notices a start that
     hangs, or the end of what a Type=oneshot unit has started, except a container.
@@ -189,20 +196,26 @@ def add(
     polity-service@NAME: that also freezes the command that kills the services.
     """
     with open_invocation("service add", Options(timeout, as_json=as_json, location=location)) as invocation:
-        return invocation.report(service_add.carry_out(invocation, job, definition, dry_run=dry_run))
+        dropped = [unit_named(name) for name in drop]
+        return invocation.report(service_add.carry_out(invocation, job, definition, dropped, dry_run=dry_run))
 
 
 @service.command(
     cls=Command,
     short_help="Stop the members of a role on this node, and untie them.",
-    exits=(2, 8, 130),
-    meanings={8: "no systemd, not root, or a member cannot be stopped"},
+    exits=(2, 3, 5, 7, 8, 130),
+    meanings={3: "no: the service is pinned", 8: "no systemd, not root, or a member cannot be stopped"},
     example="polity service remove nginx",
 )
 @click.argument("unit")
+@click.option(
+    "--keep-running",
+    is_flag=True,
+    help="Leave the members running, as ordinary units. Only on the last node that has the service.",
+)
 @_dry_run_option
 @json_option
-def remove(unit: str, dry_run: bool, as_json: bool) -> int:
+def remove(unit: str, keep_running: bool, dry_run: bool, as_json: bool) -> int:
     """Undo `polity service add` on this node: stop the members, give the role back, delete polity's files.
 
     UNIT is any member, or the role. The units stay stopped. If one is enabled, the next boot starts it with
@@ -211,42 +224,8 @@ def remove(unit: str, dry_run: bool, as_json: bool) -> int:
     If all other nodes answer that they do not have the service, its role is retired, as by `polity forget`.
     """
     with open_invocation("service remove", Options(as_json=as_json)) as invocation:
-        tie = next(iter(ties_with(unit, f"{unit}.service")), None) or tie_of_role(unit)
-        names = [] if tie else [unit_named(unit)]
-        inspection.check_systemd(as_root=not dry_run)
-        if tie is None:
-            (unit,) = inspection.find(names)  # it may be an alias
-            tie = next(iter(ties_with(unit)), Tie.of(unit))
-        definition, changes = tie.definition(), layout.plan(tie, {})
-        data = {**service_add.facts_of(definition), "files": changes.paths, "retired": False}
-        if not changes.paths:
-            return invocation.report(Answer({"outcome": "not_tied", **data}, f"{unit} has no role here"))
-        if dry_run:
-            return invocation.report(
-                service_add.preview(data, changes, [f"would leave {definition.text} stopped"])
-            )
-        options = options_in(tie.options())
-        with layout.changing():
-            install.remove(tie, layout.plan(tie, {}))
-        text = f"{definition.text} is stopped, and has no role on this node any more."
-        for unit, state in inspection.find(definition.units).items():
-            if state["UnitFileState"] == "enabled":
-                text += (
-                    f" {unit} is enabled, so the next boot starts it, even if another node runs it. To "
-                    f"prevent that: `systemctl disable {shell_word(unit)}`."
-                )
-        if definition.fence == Fence.MANUAL:
-            unblock = f"polity service unblock {shell_word(definition.role)}"
-            text += f" If this node had no quorum just now, the role may wait for it: see `{unblock}`."
-        for unit in definition.mounts:
-            text += (
-                f" Any unit that needs {unit} now mounts it, even if another node has the disk. To prevent "
-                "that, remove the mount from /etc/fstab, or delete its unit."
-            )
-        if options:  # otherwise only drop-ins were left, and the role is a guess
-            data["retired"], sentence = retire(invocation, definition.role, options)
-            text += f" {sentence}"
-        return invocation.report(Answer({"outcome": "removed", **data}, text))
+        answer = service_remove.carry_out(invocation, unit, keeps_running=keep_running, dry_run=dry_run)
+        return invocation.report(answer)
 
 
 @service.command(
@@ -265,7 +244,7 @@ def unblock(role: str, yes: bool, options: Options) -> int:
     err, two nodes do the work, which destroys a shared disk. Without --yes this only names the node.
 
     A node that is up then forgets its failed stop commands. If it still sees a member, it keeps stopping that
-    member, and with --fence watchdog it is reset.
+    member, and with --fence watchdog it is reset. But a pinned node that is only cut off keeps working.
     """
     with open_invocation("service unblock", options) as invocation:
         session, name, deadline = invocation.connect(), lock_of(check_role(role)), invocation.deadline
@@ -296,13 +275,5 @@ def supervise(job: Job, definition: Definition, location: Location) -> int:
     """The command of the unit that `polity service add` writes. Those units outlive upgrades."""
     terminal.log_to_terminal(prefix="")
     terminal.never_wait_for_stderr()
-    address = os.environ.pop("NOTIFY_SOCKET", "")  # it is not for the checks, nor for `systemctl`
-    tie = next((it for it in Tie.all() if it.runtime_folder == os.environ.get("RUNTIME_DIRECTORY")), None)
-    if not address or tie is None:
-        raise BadInput("only systemd may start this command", hint="use `polity service add`")
-    with closing(Client(location.settings())) as client:
-        group, notify = Group(tie, definition), partial(systemd.notify, address)
-        upkeep = Upkeep(tie, definition)
-        node = Node(job, definition, client, group, upkeep, Watchdog(tie.stem), Waker(), notify, StopSignal())
-        Supervisor(node, location.settings).serve()
+    program.supervise(job, definition, location.settings)
     return 0

@@ -2,6 +2,8 @@
 
 import os
 import sys
+from collections.abc import Sequence
+from contextlib import nullcontext
 from math import inf
 from typing import Any
 
@@ -11,19 +13,24 @@ from polity_cli.cli.invocation import Invocation
 from polity_cli.cli.options import Location
 from polity_cli.client.drains import check_unreserved
 from polity_cli.client.seats import check_seats
+from polity_cli.client.session import Session
 from polity_cli.config.environment import variable
 from polity_cli.config.paths import expanded
 from polity_cli.consensus.shell import shell_word
-from polity_cli.errors import Unfit
+from polity_cli.errors import NoQuorum, NotFounded, SerfError, Unfit
 from polity_cli.run.job import Bounds, Job
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import Changes
 from polity_cli.units import admission, inspection, install, layout, neighbours
+from polity_cli.units.addresses import Address
+from polity_cli.units.adoption import Adoption
+from polity_cli.units.bulletin import BLOCKED, RUNS, STANDS_BY, UNFIT
 from polity_cli.units.definition import Definition, Fence, fed_for_s, fenced_bounds
-from polity_cli.units.members import UNCHECKED, Members, is_down
-from polity_cli.units.supervisor import BLOCKED, RUNS, STANDS_BY, UNFIT
+from polity_cli.units.install import Plan, Way
+from polity_cli.units.members import UNCHECKED
+from polity_cli.units.tie import Tie
 from polity_cli.units.watchdog_owner import TIMEOUTS_S
 
 HEALTH = ("health_cmd", "health_interval", "health_timeout", "health_retries", "health_start_period")
@@ -35,45 +42,92 @@ _VARIABLES = Location(
 _PATHS = ("rpc_auth_file", "state_dir", "config")
 
 
-def carry_out(invocation: Invocation, job: Job, definition: Definition, *, dry_run: bool) -> Answer:
+def carry_out(
+    invocation: Invocation, job: Job, definition: Definition, dropped: Sequence[str], *, dry_run: bool
+) -> Answer:
     inspection.check_systemd(as_root=not dry_run)
     states = inspection.find(definition.units)
     definition = definition._replace(units=tuple(states))
     admission.check_node(definition, states, invocation.settings.state_dir)
-    tie, definition = admission.choose_tie(definition)
-    role = check_unreserved(definition.role)
-    check_seats(role, job.seats)
+    tie, definition = admission.choose_tie(definition, dropped)
+    job = job._replace(role=check_unreserved(definition.role))
+    check_seats(job.role, job.seats)
     options = _options(job, definition, invocation.options.location)
     command = [*own_program(), "service", "supervise", *options, "--", *definition.units]
-    wanted = layout.wanted_files(tie, command)
-    changes, restarts = layout.plan(tie, wanted), not install.keeps_running(tie, command)
-    data = {**facts_of(definition), "role": role, "files": changes.paths}
-    running = [unit for unit, state in states.items() if restarts and not is_down(state)]
+    _warn(definition, states, options)
+    session = _checked_session(invocation, tie, definition, is_optional=dry_run)
+    with nullcontext() if dry_run else layout.changing():
+        plan = install.plan(tie, command, states, lambda: Adoption(job).obstacle(session) if session else "")
+        invocation.close()
+        changes = layout.plan(tie, layout.wanted_files(tie, command))
+        data = {
+            **facts_of(definition),
+            "role": job.role,
+            "files": changes.paths,
+            "interrupts": plan.interrupts,
+        }
+        note = "\n".join(stop_times(definition, job.bounds, states))
+        if dry_run or session is None:
+            return preview(data, changes, _effects(plan, tie, definition, "would"))._replace(note=note)
+        for line in _effects(plan, tie, definition, "polity will") if plan.running or plan.cause else ():
+            terminal.say(line)
+        install.add(tie, definition, changes, plan.way)
+    for path in changes.written:
+        terminal.say(f"wrote {path}")
+    outcome, text = _wait_for_outcome(invocation, tie, definition, session.node)
+    if note and invocation.options.as_json:
+        terminal.say(note)
+    return Answer({"outcome": outcome, **data}, text, note=note)
+
+
+def _warn(definition: Definition, states: dict[str, State], options: list[str]) -> None:
     for state in states.values():
         for caveat in inspection.caveats(definition, state):
             terminal.say(f"warning: {caveat}")
     for problem, hint in neighbours.left_behind(definition, states, options):
         terminal.say(f"warning: {problem}")
         terminal.say(f"  {hint}")
-    for line in stop_times(definition, job.bounds, states):
-        terminal.say(line)
-    if dry_run:
-        then = [*(f"would stop {unit}" for unit in running), f"would enable and start {tie.supervisor}"]
-        return preview(data, changes, then)
-    session = invocation.connect()
-    node = session.node
-    timeout_s = invocation.options.timeout
-    for warning in admission.check_cluster(session, tie, definition, invocation.interruption, timeout_s):
+
+
+def _checked_session(
+    invocation: Invocation, tie: Tie, definition: Definition, *, is_optional: bool
+) -> Session | None:
+    """Ask the other nodes about this line. A dry run also works without them, and then gets None."""
+    try:
+        session = invocation.connect()
+        timeout_s = invocation.options.timeout
+        warnings = admission.check_cluster(session, tie, definition, invocation.interruption, timeout_s)
+    except (SerfError, NoQuorum, NotFounded) as error:
+        if not is_optional:
+            raise
+        terminal.say(f"warning: the other nodes were not asked: {error}")
+        return None
+    for warning in warnings:
         terminal.say(f"warning: {warning}")
-    invocation.close()
+    return session
+
+
+def _effects(plan: Plan, tie: Tie, definition: Definition, will: str) -> list[str]:
+    """Say what the plan does to running work."""
+    running = ", ".join(plan.running)
+    if plan.way is Way.KEEP:
+        return []
+    if plan.way is Way.ADOPT:
+        return [f"{will} adopt {running} without a restart"]
+    if plan.way is Way.RELOAD and plan.holds:
+        if plan.cause:
+            return [f"{will} restart {definition.text}, because {plan.cause}"]
+        return [f"{will} change the line without a restart"]
+    lines = []
     if running:
-        terminal.say(f"stopping {', '.join(running)}, to start again where {role} is held")
-    with layout.changing():
-        install.add(tie, definition, changes, restarts=restarts)
-    for path in changes.written:
-        terminal.say(f"wrote {path}")
-    outcome, text = _wait_for_outcome(invocation, Members(tie, definition), node)
-    return Answer({"outcome": outcome, **data}, text)
+        lines.append(f"{will} stop {running} on this node, because {plan.cause or 'it only stands by'}")
+    if plan.way is Way.START:
+        lines.append(f"{will} enable and start {tie.supervisor}")
+    elif plan.cause and not plan.holds:
+        lines.append(
+            f"on the holder of {definition.role}, this line needs a restart if {plan.cause} there too"
+        )
+    return lines
 
 
 def facts_of(definition: Definition) -> dict[str, Any]:
@@ -83,27 +137,32 @@ def facts_of(definition: Definition) -> dict[str, Any]:
 
 
 def stop_times(definition: Definition, bounds: Bounds, states: dict[str, State]) -> list[str]:
+    """Say how long a stop may take, with a quorum and without."""
     if not states:
         return []
-    if definition.is_plain:
-        calm = f"{bounds.longest_s - bounds.beat_s:g} s before KILL; --stop-timeout gives more"
-    else:
-        calm = ", ".join(
-            f"{it['TimeoutStopUSec'] or it['TimeoutUSec']} for {unit}" for unit, it in states.items()
-        )
-        calm += f", and {definition.patience_s:g} s in all" if definition.patience_s < inf else ""
+    times = ", and ".join(_own_time(unit, state) for unit, state in states.items())
+    planned = f"in a planned stop, polity waits {times}"
+    if definition.patience_s < inf:
+        planned += f", but {definition.patience_s:g} s in all"
+    return [planned, f"without a quorum, {_time_without_quorum(definition, bounds)}"]
+
+
+def _own_time(unit: str, state: State) -> str:
+    limit = state["TimeoutStopUSec"] or state["TimeoutUSec"]
+    return f"as long as {unit} needs to stop" if limit == "infinity" else f"up to {limit} for {unit}"
+
+
+def _time_without_quorum(definition: Definition, bounds: Bounds) -> str:
     if definition.fence == Fence.MANUAL:
-        hurried = f"{calm}. No other node takes over until this node is back, or a person unblocks the role"
-    elif definition.fence == Fence.WATCHDOG:
-        lock = fenced_bounds(bounds, timeout_s := TIMEOUTS_S[0])
-        reset_s = fed_for_s(lock, timeout_s) + timeout_s - lock.grace_s
-        hurried = (
-            f"{lock.kill_grace_s:.3g} s before KILL, and about {int(reset_s)} s before this machine is reset"
-        )
-    else:
-        rest_s = bounds.lease_s - bounds.grace_s
-        hurried = f"{bounds.kill_grace_s:g} s before KILL, and about {rest_s:g} s before another node starts"
-    return [f"with a quorum, a stop may take {calm}", f"without a quorum, a stop may take {hurried}"]
+        return "it waits as long. No other node takes over until this one is back, or you unblock the role"
+    if definition.fence == Fence.WATCHDOG:
+        timeout_s = TIMEOUTS_S[0]
+        lock = fenced_bounds(bounds, timeout_s)
+        reset_s = int(fed_for_s(lock, timeout_s) + timeout_s - lock.grace_s)
+        kill = f"a stop may take {lock.kill_grace_s:.3g} s before KILL"
+        return f"{kill}, and about {reset_s} s before this machine is reset"
+    kill = f"a stop may take {bounds.kill_grace_s:g} s before KILL"
+    return f"{kill}, and about {bounds.lease_s - bounds.grace_s:g} s before another node starts"
 
 
 def own_program() -> list[str]:
@@ -139,18 +198,19 @@ def preview(data: dict[str, Any], changes: Changes, then: list[str]) -> Answer:
     return Answer({"outcome": "dry_run", **data}, "\n".join([*lines, *then]))
 
 
-def _wait_for_outcome(invocation: Invocation, members: Members, node: str) -> tuple[str, str]:
+def _wait_for_outcome(invocation: Invocation, tie: Tie, definition: Definition, node: str) -> tuple[str, str]:
     """Wait until the members run or the node stands by. Returns the outcome and its text. Raises Unfit."""
-    definition, names = members.definition, [members.tie.supervisor, *members.definition.units]
+    names = [tie.supervisor, *definition.units]
     tied = f"{definition.text} is tied to {definition.role}"
     journal = f"`journalctl {' '.join(f'-u {shell_word(name)}' for name in names)}`"
-    deadline, has_held = Deadline(invocation.options.timeout), False
+    deadline = Deadline(invocation.options.timeout)
+    has_held = False
     while True:
         own, *units = systemd.show(names, ["StatusText", "ActiveState", "SubState"])
         status = own["StatusText"]
         holds = status.startswith(RUNS)
         is_up = all(unit["ActiveState"] == "active" for unit in units)
-        if holds and is_up and all(address.present() for address in members.addresses):
+        if holds and is_up and all(Address(text).present() for text in definition.addresses):
             return "running", f"{node} holds {definition.role}, and runs {definition.text}"
         if (has_held and not holds) or own["SubState"] in ("auto-restart", "failed", "dead"):
             raise Unfit(f"{tied}, but does not start", hint=f"{journal} says why")

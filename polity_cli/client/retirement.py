@@ -31,15 +31,9 @@ def retire_if_last(session: Session, role: str, seats: int, deadline: Deadline) 
     Each node clears its own report before it reads the others. So of several removals at once, one sees none.
     """
     clear_role(session, role, [session.node])
-    reports = read_reports(session, roles=[role])
-    if nodes := tuple(node for node, report in reports.items() if any(map(_is_set_up, report.work))):
-        return Retirement(nodes)
-    # A node that has left may only be rebooting. A node whose disk hangs cannot list its jobs.
-    known = {it.name for it in session.members()}
-    known |= {it.node for it in session.electorate(deadline=deadline).voters}
-    heard = {session.node, *(node for node, report in reports.items() if report.pending_s < HUNG_S)}
-    if silent := sorted(known - heard):
-        return Retirement(obstacle=f"{', '.join(silent)} did not answer, and may still have it")
+    users = other_users(session, role, deadline)
+    if not users.is_retired:
+        return users
     names = [seat_name(role, seat) for seat in range(seats, 0, -1)]
     for name in (*names, *map(lock_of, names)):
         if not (tenure := session.tenure_of(name, deadline=deadline)).is_vacant:
@@ -49,6 +43,21 @@ def retire_if_last(session: Session, role: str, seats: int, deadline: Deadline) 
         if outcome.verdict not in (Verdict.FORGOTTEN, Verdict.VACANT):
             return Retirement(obstacle="the voters have not confirmed that it is vacant")
     clear_role(session, role)
+    return Retirement()
+
+
+def other_users(session: Session, role: str, deadline: Deadline, *, but: str = "") -> Retirement:
+    """Return which nodes have the role's work, or may have it, except for `but`. Raises PolityError."""
+    reports = read_reports(session, roles=[role])
+    users = (node for node, report in reports.items() if any(map(_is_set_up, report.work)))
+    if nodes := tuple(node for node in users if node != but):
+        return Retirement(nodes)
+    # A node that has left may only be rebooting. A node whose disk hangs cannot list its jobs.
+    known = {member.name for member in session.members()}
+    known |= {voter.node for voter in session.electorate(deadline=deadline).voters}
+    heard = {session.node, *(node for node, report in reports.items() if report.pending_s < HUNG_S)}
+    if silent := sorted(known - heard):
+        return Retirement(obstacle=f"{', '.join(silent)} did not answer, and may still have it")
     return Retirement()
 
 

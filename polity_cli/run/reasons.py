@@ -27,6 +27,16 @@ CLOSED = "its program has stopped it"
 DETACHED = "the command ended with 0, but left processes behind, which polity has stopped"
 """Only for a service, whose server has put itself into the background."""
 
+# Why a supervisor has stopped healthy members.
+SHUTDOWN = "stopped for a shutdown or reboot"
+BY_PERSON = "stopped by `systemctl stop`"
+CHANGED = "stopped for a changed line of `polity service add`"
+REMOVED = "ended by `polity service remove`"
+
+# Why a work lock was given back. The role may have moved on before the stop, so only this log can tell.
+WORK_GONE = "the work is gone"
+WORK_KILLED = "the work did not stop in time, and was killed"
+
 
 def ended_with(code: int) -> str:
     return f"the command ended with {code}"
@@ -101,6 +111,8 @@ _PATTERNS = {
 
 def ending_of(reason: str) -> Ending:
     """Recognise a reason of the log."""
+    if reason in (SHUTDOWN, BY_PERSON, CHANGED, REMOVED):
+        return Ending(Cause.STOPPED, 0)
     for cause, pattern in _PATTERNS.items():
         if found := re.fullmatch(pattern, reason):
             return Ending(cause, int(found[1]) if found.groups() else None)

@@ -32,6 +32,8 @@ class Ended(NamedTuple):
     timed_out_s: float = 0.0
     is_endless: bool = False
     """A block that is a service never finishes: its program only stops it."""
+    stop_cause: str = ""
+    """A supervisor's reason, which says more than `stopped_by`."""
 
     @property
     def reason(self) -> str:
@@ -43,7 +45,7 @@ class Ended(NamedTuple):
         if self.timed_out_s:
             return reasons.timed_out(self.timed_out_s)
         if self.stopped_by and (self.code or not self.lost):  # after a loss, 0 proves no success
-            return reasons.stopped(self.stopped_by, self.code)
+            return self.stop_cause or reasons.stopped(self.stopped_by, self.code)
         if self.has_detached and not (self.code or self.lost):
             return reasons.DETACHED
         if self.is_endless and not (self.code or self.lost):

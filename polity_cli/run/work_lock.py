@@ -20,7 +20,7 @@ from polity_cli.errors import PolityError
 from polity_cli.run.handover import wait_for_runs
 from polity_cli.run.held_role import HeldRole, check_given_back
 from polity_cli.run.job import QUERY_TIMEOUT_S, Bounds, Job
-from polity_cli.run.reasons import STILL_HERE
+from polity_cli.run.reasons import STILL_HERE, WORK_GONE
 from polity_cli.run.takeover import HolderState, HolderWatch
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.stop import Stop
@@ -28,7 +28,6 @@ from polity_cli.voter.run_locks import RunLock
 
 _AGENTS_POLL_S, _SLOW_POLL_S = 0.05, 1.0
 """The service is down meanwhile. But hooks bear one query a second, and a blocked role may wait for hours."""
-_GONE = "the work is gone"
 
 
 class WorkLock:
@@ -88,7 +87,7 @@ class WorkLock:
         )
         return is_recalled or (now.term > held.tenure.term and not held.tenure.is_leased)
 
-    def give_back(self, held: HeldRole, reason: str = _GONE) -> None:
+    def give_back(self, held: HeldRole, reason: str = WORK_GONE) -> None:
         """Free a lock whose work was seen to be gone. Raises PolityError."""
         name = held.job.role
         term = held.tenure.term
@@ -100,7 +99,7 @@ class WorkLock:
             if outcome.tenure is not None and outcome.tenure.holder == held.node:
                 self._free(session, name, reason)  # a pin has come too late
 
-    def clear(self, reason: str = _GONE) -> str | None:
+    def clear(self, reason: str = WORK_GONE) -> str | None:
         """Free each lock that this node has, or may still win. No work may be here. Raises PolityError.
 
         A pinned lock stays, and its name is returned.

@@ -20,6 +20,9 @@ from polity_cli.units.removal import Removal
 from polity_cli.units.restarts import Restarts
 from polity_cli.units.tie import Tie
 
+_FOR_EVER_S = 0xFFFFFFFF
+"""The kernel's INFINITY_LIFE_TIME."""
+
 
 class Group:
     """`start`, `keep_addresses` and `stop` never wait for systemd."""
@@ -87,6 +90,15 @@ class Group:
             for address in self._members.addresses:
                 if may_add or address.present():
                     address.keep(lifetime_s)
+
+    @property
+    def are_addresses_kept(self) -> bool:
+        """Whether the kernel has the lifetime of the latest `keep_addresses`, which waits for that."""
+        return True
+
+    def leave_addresses(self) -> None:
+        """Make the addresses last until the next boot. Raises Unfit, OSError."""
+        self.keep_addresses(_FOR_EVER_S, may_add=False)
 
     def check_cards(self) -> None:
         """Raises Unfit, OSError."""

@@ -1,68 +1,222 @@
 """Writes and removes the files of a tie, in an order that is safe at every step."""
 
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
+from enum import Enum
 from functools import partial
+from typing import NamedTuple
 
-from polity_cli.errors import Unfit
+from polity_cli.client.retirement import other_users
+from polity_cli.client.session import Session
+from polity_cli.consensus.shell import shell_word
+from polity_cli.errors import BadInput, Unfit
+from polity_cli.run import pins, reasons
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
+from polity_cli.system.systemd import State, is_down
 from polity_cli.system.threads import run_in_thread
-from polity_cli.system.unit_files import Changes, apply, command_line, read
-from polity_cli.units import watchdog
+from polity_cli.system.unit_files import Changes, apply
+from polity_cli.units import adoption, control, line_change, reloading, watchdog
+from polity_cli.units.addresses import Address
+from polity_cli.units.control import Verb
 from polity_cli.units.custody import BLOCKED_S
-from polity_cli.units.definition import Definition
-from polity_cli.units.members import Members, is_down
+from polity_cli.units.definition import Definition, Fence
+from polity_cli.units.members import Members
 from polity_cli.units.removal import Removal
-from polity_cli.units.supervisor import BLOCKED
-from polity_cli.units.tie import OWNER_FILE, Tie, tie_of_role
+from polity_cli.units.supervisor_state import SupervisorState, blocked_error, state_of
+from polity_cli.units.tie import OWNER_FILE, Line, Tie, tie_of_role
 
-_PATIENCE_S = 90.0
-"""How long a plain tie may take to stop when no lease limits that: systemd's own default."""
+
+class Way(Enum):
+    """How a line comes into force on this node."""
+
+    START = "stop what runs, and start a supervisor"
+    ADOPT = "start a supervisor under the running members"
+    KEEP = "the supervisor has this line already"
+    RELOAD = "the supervisor replaces itself"
+    RENEW = "stop the supervisor with its members, and start another"
+
+
+class Plan(NamedTuple):
+    """`running` are the members on this node. `cause` says why they, or those of the holder, must stop."""
+
+    way: Way
+    running: Sequence[str]
+    cause: str = ""
+    holds: bool = False
+
+    @property
+    def interrupts(self) -> bool:
+        """Whether members that run on this node are stopped."""
+        if self.way is Way.RELOAD and self.holds:
+            return bool(self.cause)
+        return bool(self.running) and self.way not in (Way.KEEP, Way.ADOPT)
+
+
+def plan(
+    tie: Tie, command: Sequence[str], states: Mapping[str, State], obstacle_to_adoption: Callable[[], str]
+) -> Plan:
+    """Choose the way that stops the least. Raises PolityError."""
+    line = Line.of(command)
+    addresses = map(Address, line.values("ip"))
+    running = [str(address) for address in addresses if address.present()]
+    running += [unit for unit, state in states.items() if not is_down(state)]
+    supervisor = state_of(tie)
+    if supervisor.is_active:
+        return _plan_change(tie, supervisor, line, running)
+    if not running:
+        return Plan(Way.START, running)
+    is_whole = not any(map(is_down, states.values()))
+    if os.path.exists(tie.supervisor_file) and not is_whole:
+        return Plan(Way.START, running, "an earlier supervisor has left it behind")
+    cause = adoption.gap_in(states) or obstacle_to_adoption()
+    return Plan(Way.START if cause else Way.ADOPT, running, cause)
+
+
+def _plan_change(tie: Tie, supervisor: SupervisorState, line: Line, running: Sequence[str]) -> Plan:
+    old = supervisor.line
+    if old == line == Line.of(tie.command()):
+        return Plan(Way.KEEP, running)
+    supervisor.check_unblocked()
+    cause = line_change.new_identity(old, line)
+    if not control.takes_orders(tie):
+        cause = cause or "its supervisor is of an earlier version"
+    way = Way.RENEW if cause else Way.RELOAD
+    cause = cause or line_change.restart_cause(old, line) or line_change.lost_seat(supervisor.seat, line)
+    if cause:
+        supervisor.check_unpinned()
+    return Plan(way, running, cause, supervisor.holds)
 
 
 def blocked_tie(role: str) -> Tie | None:
-    """The tie of this role, if its supervisor on this machine cannot end the work. Raises Unfit."""
+    """Return the tie of this role, if its supervisor on this machine cannot end the work. Raises Unfit."""
     tie = tie_of_role(role) if systemd.is_running() else None
-    is_blocked = tie and systemd.show([tie.supervisor], ["StatusText"])[0]["StatusText"].startswith(BLOCKED)
-    return tie if is_blocked else None
+    return tie if tie and state_of(tie).left else None
 
 
-def keeps_running(tie: Tie, command: Sequence[str]) -> bool:
-    """Whether the tie has these options already, so that new files need no stop."""
-    return f"\nExecStart={command_line(command)}\n" in read(tie.supervisor_file)
-
-
-def add(tie: Tie, definition: Definition, changes: Changes, *, restarts: bool) -> None:
+def add(tie: Tie, definition: Definition, changes: Changes, way: Way) -> None:
     """Tie the members, and stand by. Raises Unfit."""
-    if restarts:
-        _stop_supervisor(tie)
-    known = tie.definition().units if os.path.exists(tie.supervisor_file) else ()
+    is_new = not os.path.exists(tie.supervisor_file)
+    if way is Way.ADOPT:
+        _start_adopter(tie, definition, changes)
+    elif way in (Way.RENEW, Way.START) and not is_new:
+        _stop_supervisor(tie, reasons.CHANGED)
     apply(changes)
     systemd.systemctl("enable", "--", tie.supervisor)  # also reloads the units
+    if way is Way.RELOAD:
+        _reload(tie, definition)
     _stop_owner(changes)
     if not _is_active(tie.supervisor):
-        members = Members(tie, definition)
-        # A failure from before the tie is no failed stop under a role.
-        for name, state in members.look().items():
-            if not known and state["ActiveState"] == "failed":
-                systemd.systemctl("reset-failed", "--", name)
-        _end(members)  # the supervisor reports what is left
+        if is_new:
+            _forget_failures(tie, definition)
+        _end(Members(tie, definition))  # the supervisor reports what is left
     systemd.systemctl("start", "--", tie.supervisor)
 
 
-def remove(tie: Tie, changes: Changes) -> None:
-    """Stop the members, give their role back, and untie them. Raises Unfit."""
+def _start_adopter(tie: Tie, definition: Definition, changes: Changes) -> None:
+    """Start the supervisor before any drop-in: systemd stops a service that is bound to an inactive unit."""
+    own = {path: text for path, text in changes.written.items() if not path.endswith(".conf")}
+    undo = Changes({}, [path for path in own if not os.path.exists(path)])
+    apply(Changes(own, []))
+    systemd.systemctl("daemon-reload")
+    try:
+        _check_fence(tie, definition)
+        _forget_failures(tie, definition)
+        with adoption.asking(tie):
+            systemd.systemctl("start", "--", tie.supervisor)
+            if not state_of(tie).is_active:  # this waits until it has read the request
+                journal = f"`journalctl -u {shell_word(tie.supervisor)}`"
+                raise Unfit(f"{tie.supervisor} does not start", hint=f"{journal} says why")
+    except Unfit as error:
+        _untie(tie, undo)
+        raise Unfit(f"{definition.text} keeps running without a role: {error}", hint=error.hint) from None
+
+
+def _check_fence(tie: Tie, definition: Definition) -> None:
+    if definition.fence == Fence.WATCHDOG:
+        systemd.systemctl("start", "--", watchdog.UNIT)
+        watchdog.Watchdog(tie.stem).timeout_s()
+
+
+def _forget_failures(tie: Tie, definition: Definition) -> None:
+    """Reset failed units, because a failure from before the tie is no failed stop under a role."""
+    for name, state in Members(tie, definition).look().items():
+        if state["ActiveState"] == "failed":
+            systemd.systemctl("reset-failed", "--", name)
+
+
+def _reload(tie: Tie, definition: Definition) -> None:
+    if definition.fence == Fence.WATCHDOG:
+        systemd.systemctl("start", "--", watchdog.UNIT)
+    if error := reloading.replace(tie):
+        raise Unfit(
+            f"the new line is written, but not in force: {error}",
+            hint="correct that and run this command again, or give the old line",
+        )
+
+
+def remove(tie: Tie, changes: Changes, *, keeps_running: bool = False) -> None:
+    """Stop the members or leave them running, give their role back, and untie them. Raises PolityError."""
     if os.path.exists(tie.supervisor_file):
-        _stop_supervisor(tie)
+        state_of(tie).check_unpinned()
+        if keeps_running:
+            _let_go(tie)
+        else:
+            _stop_supervisor(tie, reasons.REMOVED)
         systemd.systemctl("disable", "--no-reload", "--", tie.supervisor)
+    _untie(tie, changes)
+
+
+def _untie(tie: Tie, changes: Changes) -> None:
+    """Delete the files before the supervisor's end, which then takes no member along."""
     apply(changes)
     systemd.systemctl("daemon-reload")
-    if _is_active(tie.supervisor):  # until the reload, a start of the unit starts it too
+    if _is_active(tie.supervisor):  # it has let go, or a start of a member has started it too
         systemd.systemctl("stop", "--", tie.supervisor)
     _stop_owner(changes)
+
+
+def check_can_let_go(tie: Tie) -> None:
+    """Raise PolityError unless the supervisor can leave its members running."""
+    supervisor = state_of(tie)
+    supervisor.check_unpinned()
+    if not (supervisor.holds or supervisor.has_let_go):
+        raise Unfit(
+            f"{tie.definition().text} does not run on this node",
+            hint="leave out --keep-running here, and give it last, on the node that runs the service",
+        )
+    if not control.takes_orders(tie):
+        raise Unfit(
+            f"{tie.supervisor} is of an earlier version, and cannot end without its members",
+            hint="when the service may stop, leave out --keep-running",
+        )
+
+
+def check_last_node(session: Session, role: str, deadline: Deadline) -> None:
+    """Raise PolityError if another node might start the service once this node gives the role back."""
+    users = other_users(session, role, deadline, but=session.node)
+    others = {*users.nodes, *pins.contenders(session, role, deadline)} - {session.node}
+    if others:
+        raise BadInput(
+            f"{role} would run twice, because {', '.join(sorted(others))} would take it over",
+            hint="remove the service there first, without --keep-running",
+        )
+    if users.obstacle:
+        raise Unfit(f"{role} might run twice: {users.obstacle}", hint="try again when all nodes answer")
+
+
+def _let_go(tie: Tie) -> None:
+    try:
+        error = control.order(tie, Verb.LET_GO, Deadline(reloading.LIMIT_S))
+    except TimeoutError:
+        error = "it does not answer"
+    if error or not state_of(tie).has_let_go:
+        raise Unfit(
+            f"{tie.supervisor} has not let go of its members: {error or 'they have just stopped'}",
+            hint="see `polity status`, and run this command again",
+        )
 
 
 def _stop_owner(changes: Changes) -> None:
@@ -70,37 +224,22 @@ def _stop_owner(changes: Changes) -> None:
         systemd.systemctl("stop", "--", watchdog.UNIT)
 
 
-def _stop_supervisor(tie: Tie) -> None:
-    """Raises Unfit if a member stays. The supervisor then runs again, because it must renew the work lock."""
-    if not os.path.exists(tie.supervisor_file):
-        return
+def _stop_supervisor(tie: Tie, cause: str) -> None:
+    """Stop it with its members. If one stays, start it again to renew the work lock, and raise Unfit."""
     members = Members(tie, tie.definition())
-    (own,) = systemd.show([tie.supervisor], ["ActiveState", "StatusText"])
-    if own["StatusText"].startswith(BLOCKED) and not is_down(own):
-        raise _blocked(own["StatusText"].partition(": ")[2])
+    state_of(tie).check_unblocked()
+    control.note_stop_cause(tie, cause)
     stop = partial(systemd.run, "systemctl", "stop", "--", tie.supervisor, timeout_s=None)
-    Stop().wait(_patience_s(members.definition), until=(stopping := run_in_thread("polity stop", stop)))
-    if not stopping.done():  # systemd stops the services first, and might wait for ever
+    stopping = run_in_thread("polity stop", stop)
+    Stop().wait(members.definition.patience_s, until=stopping)
+    if not stopping.done():  # systemd stops the services first, and knows no --stop-timeout
         members.look()
         members.kill()
     stopping.result()
-    (own,) = systemd.show([tie.supervisor], ["ExecMainStatus", "StatusText"])
-    is_blocked = own["ExecMainStatus"] != "0" and own["StatusText"].startswith(BLOCKED)
-    if left := own["StatusText"].partition(": ")[2] if is_blocked else _end(members):
+    if left := state_of(tie).left or _end(members):
         systemd.systemctl("start", "--", tie.supervisor)
-        raise _blocked(left)
+        raise blocked_error(left)
     watchdog.Watchdog(tie.stem).disarm()  # a supervisor that was killed has left its claim
-
-
-def _blocked(left: str) -> Unfit:
-    return Unfit(
-        f"the service's set-up was not changed, because its work may still be on this node: {left}",
-        hint="end that work, and run this command again. See also `polity service unblock --help`",
-    )
-
-
-def _patience_s(definition: Definition) -> float:
-    return _PATIENCE_S if definition.is_plain else definition.patience_s
 
 
 def _is_active(unit: str) -> bool:
@@ -109,7 +248,7 @@ def _is_active(unit: str) -> bool:
 
 def _end(members: Members) -> str:
     """Stop the members while no supervisor runs. Returns what is left."""
-    patience = Deadline(_patience_s(members.definition))
+    patience = Deadline(members.definition.patience_s)
     with closing(Removal(members)) as removal:
         while True:
             with suppress(TimeoutError):

@@ -1,219 +1,379 @@
 """The process of a tie's own unit: it stands by, runs the members for a term, and stands by again at once.
 
-It stands by only while no member is on its node, and the node is fit to run them.
+It stands by only while no member is on its node, and the node is fit to run them. So it first ends what it
+finds there, unless it adopts the members (`adoption.py`) or inherits them (`inheritance.py`).
 """
 
 from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
-from logging import DEBUG, ERROR, INFO, WARNING
+from logging import INFO, WARNING
 
+from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
-from polity_cli.errors import NotFounded, PolityError, Unfit
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.errors import Busy, NotFounded, PolityError, Unfit
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.lifecycle import Run
-from polity_cli.run.reasons import STILL_HERE
-from polity_cli.run.reporter import Reporter
-from polity_cli.run.unfit import UnfitStandby
+from polity_cli.run.runner import UNHEALTHY
 from polity_cli.run.work import Ended, Work
-from polity_cli.run.work_lock import WorkLock
-from polity_cli.system.clock import boottime_s
+from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.units.custody import RETRY_S, Custody, Node
+from polity_cli.units import adoption
+from polity_cli.units.adoption import Adoption
+from polity_cli.units.bulletin import HAS_LET_GO, UNFIT, WAS_STOPPED, Bulletin
+from polity_cli.units.custody import Custody
 from polity_cli.units.definition import Fence
-from polity_cli.units.members import UNCHECKED
-from polity_cli.units.term import Term
+from polity_cli.units.inheritance import Holding, Inheritance
+from polity_cli.units.node import RETRY_S, Node
+from polity_cli.units.orders import LetGo, Replace
+from polity_cli.units.stop_limit import StopLimit
+from polity_cli.units.term import STOPPED, Term
 from polity_cli.voter.run_locks import showing_command
 from polity_cli.wire.report import Phase
 
-# `add` and `doctor` read these words in the supervisor's status, also across versions. They must not change.
-RUNS = "runs"
-"""The first word while its node holds the role and the lock."""
-STANDS_BY = "standing by"
-"""The first words once a quorum has named another holder, or a reason to wait."""
-UNFIT = "does not stand by"
-BLOCKED = "blocked"
-WAS_STOPPED = "was stopped, so this node does not stand by until `systemctl start` or a boot"
-"""The last words after a person has stopped a member, or a unit that a member requires."""
-_PATROL_S = 2.0
-"""How soon a standby finds a member that somebody has started. Each look costs a process."""
-
 
 class Supervisor(Frontend, Work):
+    """It drives one `Run` after the other, and is the frontend and the work of each."""
+
     def __init__(self, node: Node, load_settings: Callable[[], Settings]) -> None:
         super().__init__(node.ending)
         self._node = node
         self._load_settings = load_settings
-        self._unfit = UnfitStandby(self)
-        self._reporter = Reporter(
-            node.client, node.job, node.definition.members, node.definition.fence or Fence.NONE
-        )
-        self._status = self._noted = ""
+        self._bulletin = Bulletin(node, self)
         self._timeout_s = 0
+        """Of the watchdog device, as of the latest check."""
+        self._run: Run | None = None
         self._term: Term | None = None
+        self._custody: Custody | None = None
+        """Of the latest stop, until the work lock's log has been told how that went."""
+        self._adoption: Adoption | None = None
+        self._holding: Holding | None = None
+        self._kept_pin: str | None = None
+        """The name of a work lock that is still pinned to this node, although its work is gone."""
         self._patrolled = Stop()
+        """Ends the threads that watch over a node without a term."""
 
-    def serve(self) -> None:
+    def serve(self, inherited: Inheritance | None = None, *, adopts: bool = False) -> None:
         """Work until the node's `ending` is set. Raises PolityError, also if a member is still here then."""
         node = self._node
-        with node.ending.waking(node.waker.wake), closing(self._reporter):
-            node.upkeep.begin(self._reporter.on_findings, node.ending)
-            self._clear()
-            with suppress(PolityError), node.client.session(node.ending, QUERY_TIMEOUT_S) as session:
-                self._unfit.withdraw_earlier(session, node.job.role)
+        node.control.orders.wake = self._on_order
+        node.control.start(self._bulletin.on_reload_error)
+        with node.ending.waking(node.waker.wake), closing(self._bulletin.reporter):
+            node.upkeep.begin(self._bulletin.reporter.on_findings, node.ending)
+            if inherited is not None:
+                self._carry_on(inherited)
+            elif adopts:
+                self._adopt()
+            else:
+                self._clear()
+            self._bulletin.withdraw_earlier_note()
             while self._wait_until_fit():
-                term = self._stand_by()
-                if term is None or not term.is_clear:
-                    self._clear()
-                node.group.tidy_up()
-                if term is not None and term.was_stopped:
-                    self._wait_for_start()
+                self._stand_by(self._patrol)
+                self._finish_term()
+
+    # The three ways to begin
 
     def _clear(self) -> None:
         """End what is here without a term, and then free any lock that this node has."""
         node = self._node
-        lock = self._end_members()
+        self._end_members()
         while True:
             try:
                 with suppress(NotFounded):
-                    lock.clear()
+                    self._free_locks()
                 return
             except PolityError as error:
-                self._show(f"waits for the voters: {error}", level=INFO)
+                self._bulletin.show(f"waits for the voters: {error}", level=INFO)
             self._rest()
             if node.ending.is_set():
                 return
 
-    def _end_members(self) -> WorkLock:
-        node, claim = self._node, self._node.watchdog.claim
-        custody = Custody(node, claim.timeout_s if claim else 0)
-        # With a claim, the earlier supervisor has died at work, and the reset is near.
-        if not custody.end(boottime_s() + (0 if claim else node.job.bounds.longest_s), self._on_blocked):
-            raise self._still_here()
-        node.group.tidy_up()
-        return custody.lock
+    def _adopt(self) -> None:
+        """Win role and lock under the running members, or else stop them."""
+        attempt = self._adoption = Adoption(self._node.job)
+        patience = Deadline(adoption.LIMIT_S)
+        self._bulletin.show(f"adopts {self._node.definition.text}")
+        if self._may_adopt(attempt, patience):
+            self._stand_by(partial(self._watch_adoption, attempt, patience))
+        self._adoption = None
+        self._finish_term()
+
+    def _may_adopt(self, attempt: Adoption, patience: Deadline) -> bool:
+        node = self._node
+        obstacle = "that has taken too long"
+        while patience.left_s() and not node.ending.is_set():
+            try:
+                self._timeout_s = self._device_timeout_s()
+                with node.client.session(node.ending, QUERY_TIMEOUT_S) as session:
+                    obstacle = attempt.obstacle(session)
+                break
+            except PolityError as error:
+                obstacle = str(error)
+                node.ending.wait(RETRY_S)
+        if obstacle and not self._patrolled.is_set():
+            logger.warning("cannot adopt %s: %s", node.definition.text, obstacle)
+        return not obstacle
+
+    def _watch_adoption(self, attempt: Adoption, patience: Deadline, over: Stop) -> None:
+        while not over.wait(RETRY_S):
+            if not self._may_adopt(attempt, patience):
+                return
+
+    def _carry_on(self, inherited: Inheritance) -> None:
+        """Continue where the program before this one has left off."""
+        node = self._node
+        reporter = self._bulletin.reporter
+        holding = self._holding = inherited.holding
+        role = node.job.role
+        if holding is not None:
+            phase = Phase.UP if holding.is_up else Phase.STARTING
+            reporter.tell(phase, seat=holding.role.name, term=holding.role.tenure.term)
+            reporter.describe(is_pinned=holding.is_pinned)
+            role = holding.role.name if holding.seat == 1 else role  # as the voters spell it
+        elif inherited.was_stopped:
+            reporter.tell(Phase.STOPPED)
+        node.in_background("announce", partial(self._bulletin.announce_replacement, role))
+        if holding is not None:
+            held = holding.held(holding.role, node.job, node.client)
+            with closing(self._new_run()) as run:
+                run.held = held
+                self._check_gone(run.work_under(held))
+            self._holding = None
+        self._finish_term()
+        if inherited.was_stopped:
+            self._wait_for_start()
+
+    # Standing by
 
     def _wait_until_fit(self) -> bool:
         """Returns False if the supervisor must end."""
         while not self._node.ending.is_set():
+            self._obey(Inheritance())
             try:
                 self._timeout_s = self._check_fit()
                 break
             except Unfit as error:
-                self._show(f"{UNFIT}: {error}; {error.hint}", level=WARNING)
-                self._note(str(error))
+                self._bulletin.show(f"{UNFIT}: {error}; {error.hint}", level=WARNING)
+                self._bulletin.note_unfit(str(error))
                 self._rest()
-        self._note("")
+        self._bulletin.note_fit()
         return not self._node.ending.is_set()
 
     def _check_fit(self) -> int:
         """Return the time-out of the watchdog device, or 0 if the tie needs none. Raises Unfit."""
         self._node.upkeep.check_fit()
         self._node.group.check_cards()
+        return self._device_timeout_s()
+
+    def _device_timeout_s(self) -> int:
         return self._node.watchdog.timeout_s() if self._node.definition.fence == Fence.WATCHDOG else 0
 
-    def _stand_by(self) -> Term | None:
-        """Returns when a term is over, or with None when this node must stand by no longer."""
+    def _new_run(self) -> Run:
         node = self._node
-        self.stop, self._patrolled, self._term = Stop(node.ending), Stop(node.ending), None
-        node.in_background("patrol", partial(self._patrol, self.stop, self._patrolled))
-        try:
-            with closing(Run(node.job, self, node.client, self, self._load_settings, self._reporter)) as run:
+        self.stop = Stop(node.ending)
+        self._patrolled = Stop(node.ending)
+        self._run = Run(node.job, self, node.client, self, self._load_settings, self._bulletin.reporter)
+        return self._run
+
+    def _stand_by(self, watch: Callable[[Stop], None]) -> None:
+        """Return when a term is over, or when `watch` returns before a term has begun."""
+        with closing(self._new_run()) as run:
+            self._node.in_background("patrol", partial(_stop_after, watch, self.stop, self._patrolled))
+            try:
                 ended = run.execute()
-        except PolityError:
-            if not self.stop.is_set():
-                raise
-            return None
-        finally:
-            self._patrolled.set()
-        if ended.may_run_on:
-            raise self._still_here()
-        return self._term
+            except PolityError:
+                if not self.stop.is_set():
+                    raise
+                return
+            finally:
+                self._patrolled.set()
+        self._check_gone(ended)
 
-    def _patrol(self, standing_by: Stop, over: Stop) -> None:
+    def _patrol(self, over: Stop) -> None:
+        """Return when this node must stand by no longer."""
+        group = self._node.group
         with suppress(Unfit):
-            while not over.wait(_PATROL_S) and self._check_fit() == self._timeout_s:
-                if (stray := self._node.group.find_stray(over)) and not over.is_set():
+            while not over.is_set():
+                group.wait_for_change(over)
+                if over.is_set() or self._check_fit() != self._timeout_s or self._has_kept_pin_ended():
+                    return
+                stray = group.find_stray(over)
+                if stray and not over.is_set():
                     self._report_stray(stray)
-                    break
-        if not over.is_set():
-            standing_by.set()
+                    return
 
-    def run(self, held: HeldRole) -> Ended:
-        node, tenure = self._node, f"{held.job.role} (term {held.tenure.term})"
-        # Members may outlive this process, so the next run here must not take them for ended.
-        held.note_survivors()
-        term = self._term = Term(held, node, Custody(node, self._timeout_s))
-        lock = term.take_lock(self.stop, lambda why: self._show(f"holds {tenure}, but {why}", level=INFO))
-        if isinstance(lock, Ended):
-            return lock
-        self._reporter.tell(Phase.STARTING, term=held.tenure.term)  # the wait was no part of the start
-        self._patrolled.set()
-        self._show(f"{RUNS} {node.definition.text} for {tenure}")
-        with showing_command(held.lock.name, held.tenure.term):
-            ended = term.run(lock, self._on_blocked)
-        if not ended.may_run_on:
-            self._show(f"has stopped {node.definition.text}")
-        return ended
+    def check_may_stand(self, session: Session, job: Job) -> None:
+        name = lock_of(job.role)
+        if self._kept_pin not in (None, name):
+            raise Busy(f"another seat is pinned to {session.node}")
+        with suppress(NotFounded):
+            lock = session.tenure_of(name, deadline=Deadline(QUERY_TIMEOUT_S))
+            if lock.is_pinned and lock.holder != session.node:
+                raise Busy(f"{job.role} is pinned to {lock.holder}")
 
     def report(self, text: str, *, hint: str = "", is_urgent: bool = False) -> None:
-        (logger.warning if is_urgent else logger.info)("%s%s", text, hint and f"; {hint}")
-        self._show(text)
+        logger.log(WARNING if is_urgent else INFO, "%s%s", text, hint and f"; {hint}")
+        self._bulletin.show(text)
+
+    # A term
+
+    def run(self, held: HeldRole) -> Ended:
+        node = self._node
+        holding = self._holding
+        try:
+            custody = self._custody = Custody(node, self._timeout_of_term_s())
+        except Unfit as error:
+            return Ended(UNHEALTHY, unhealthy=str(error))
+        term = self._term = Term(held, node, custody, self._bulletin, is_inherited=holding is not None)
+        if holding is not None and holding.lock is not None:
+            term.inherit(holding, holding.lock)
+        elif ended := self._take_lock(term, custody):
+            return ended
+        self._patrolled.set()
+        self._kept_pin = None
+        self._bulletin.show_work(held, is_pinned=custody.holder.is_pinned)
+        with showing_command(held.lock.name, term.work_term):
+            ended = term.run()
+        assert self._run is not None
+        self._run.held = term.role.held
+        if not ended.may_run_on:
+            self._bulletin.show(f"has stopped {node.definition.text}")
+        return ended
+
+    def _timeout_of_term_s(self) -> int:
+        """Return the time-out of the watchdog device, without a question if work is here. Raises Unfit."""
+        if self._holding is None:
+            return self._timeout_s
+        return self._holding.timeout_s if self._holding.lock else self._device_timeout_s()
+
+    def _take_lock(self, term: Term, custody: Custody) -> Ended | None:
+        """Give the custody its lock. Returns how the term has ended if that fails."""
+        held = term.role.held
+        tenure = f"{held.job.role} (term {held.tenure.term})"
+        # Members may outlive this process, so the next run here must not take them for ended.
+        held.note_survivors()
+        lock = term.take_lock(self.stop, lambda why: self._bulletin.show(f"holds {tenure}, but {why}", INFO))
+        if isinstance(lock, Ended):
+            return lock
+        if self._adoption is not None and not self._adoption.has_run_alone(lock):
+            term.role.close()
+            return STOPPED
+        custody.hold(lock)
+        self._bulletin.reporter.tell(Phase.STARTING, term=held.tenure.term)  # the wait was no part of it
+        verb = "starts" if self._adoption is None else "adopts"
+        logger.info("%s holds %s, and %s %s", held.node, tenure, verb, self._node.definition.text)
+        return None
+
+    def _check_gone(self, ended: Ended) -> None:
+        if ended.may_run_on:
+            raise self._still_here()
+
+    def _finish_term(self) -> None:
+        """Leave the node clear after a run, with or without a term."""
+        term = self._term
+        self._term = None
+        if term is not None and isinstance(term.stopped_for, LetGo):
+            self._await_removal()
+            return
+        if term is None or not term.is_clear:
+            self._clear()
+        self._custody = None
+        self._node.group.tidy_up()
+        if term is not None and term.was_stopped:
+            self._wait_for_start()
+
+    # Without a term
+
+    def _end_members(self) -> None:
+        node = self._node
+        claim = node.watchdog.claim
+        custody = Custody(node, claim.timeout_s if claim else 0)
+        # With a claim, the earlier supervisor has died at work, and the reset is near.
+        limit = StopLimit(boottime_s() + (0 if claim else node.job.bounds.longest_s))
+        if not custody.end(limit, self._bulletin.on_blocked):
+            raise self._still_here()
+        self._custody = self._custody or custody
+        node.group.tidy_up()
+
+    def _free_locks(self) -> None:
+        """Free this node's locks, except a pinned one. No member may be here. Raises PolityError."""
+        custody = self._custody or Custody(self._node, 0)
+        self._kept_pin = custody.lock.clear(custody.last_words)
+        self._custody = None
+
+    def _has_kept_pin_ended(self) -> bool:
+        """Whether this node must free a lock now, which no other node could take over."""
+        if (name := self._kept_pin) is None:
+            return False
+        with suppress(PolityError), self._node.client.session(limit_s=QUERY_TIMEOUT_S) as session:
+            return not session.tenure_of(name, deadline=Deadline(QUERY_TIMEOUT_S)).is_pinned
+        return False
 
     def _wait_for_start(self) -> None:
         """After `systemctl stop`, the members stay stopped on this node until one is asked to start."""
-        self._show(text := f"{self._node.definition.text} {WAS_STOPPED}")
-        self._reporter.tell(Phase.STOPPED)
-        while not (self._node.ending.is_set() or self._node.group.was_asked_to_start()):
-            self._rest()
-            if text and not self._node.ending.is_set():  # a shutdown needs no such message
+        node = self._node
+        text = f"{node.definition.text} {WAS_STOPPED}"
+        self._bulletin.show(text)
+        self._bulletin.reporter.tell(Phase.STOPPED)
+        while not (node.ending.is_set() or node.group.was_asked_to_start()):
+            self._rest(was_stopped=True)
+            if text and not node.ending.is_set():  # a shutdown needs no such message
                 logger.warning("%s", text)
                 text = ""
 
-    def _rest(self) -> None:
-        """A node that does not stand by must not run a member either."""
+    def _await_removal(self) -> None:
+        """Leave the members alone until `polity service remove` has untied them, and ends this process."""
         node = self._node
-        if not node.ending.wait(RETRY_S) and (stray := node.group.find_stray(node.ending)):
+        self._bulletin.show(f"{HAS_LET_GO} {node.definition.text}, which keeps running", level=INFO)
+        self._bulletin.reporter.tell(Phase.UNFIT, "`polity service remove --keep-running` has not finished")
+        while not node.ending.is_set():
+            self._obey(Inheritance())
+            node.waker.sleep_until(boottime_s() + RETRY_S)
+
+    def _rest(self, *, was_stopped: bool = False) -> None:
+        """Wait a moment. A node that does not stand by must not run a member either."""
+        node = self._node
+        if node.ending.wait(RETRY_S):
+            return
+        if stray := node.group.find_stray(node.ending):
             self._report_stray(stray)
             self._end_members()
+        if self._has_kept_pin_ended():
+            with suppress(PolityError):
+                self._free_locks()
+        self._obey(Inheritance(was_stopped=was_stopped))
 
     def _report_stray(self, found: str) -> None:
         text = f"{found}, although this node does not hold {self._node.job.role}"
         logger.error("%s. Stopping it", text)
         self._node.group.note_stray(text)
 
-    def _on_blocked(self, left: str) -> None:
-        if not left:
-            self._note("")
-            return
-        self._show(f"{BLOCKED}: {left}", level=ERROR)
-        self._note(left, is_here=not left.startswith(UNCHECKED))
-
     def _still_here(self) -> Unfit:
         return Unfit(f"{self._node.definition.text} may still be on this node")
 
-    def _note(self, why: str, *, is_here: bool = False) -> None:
-        """Tell `polity status` why this node does not stand by; "" if it does.
+    # Orders
 
-        The voters get a short note too, because a node with a hook has no report.
-        """
-        self._reporter.tell(Phase.BLOCKED if is_here else Phase.UNFIT if why else Phase.STANDBY, why)
-        why = STILL_HERE * is_here + why
-        earlier, self._noted = self._noted, why
-        if why or self._unfit.is_noted:
-            with suppress(PolityError), self._node.client.session(limit_s=QUERY_TIMEOUT_S) as session:
-                self._reporter.connect(session, self._node.job.role)
-                if why != earlier or not why:
-                    self._unfit.withdraw(session)
-                if why:
-                    self._unfit.on_unfit(session, self._node.job, why)
+    def _on_order(self) -> None:
+        """Interrupt a run that only stands by. Another thread calls this until the order is carried out."""
+        self._node.waker.wake()
+        run = self._run
+        if run is not None and run.held is None and self._adoption is None:
+            self.stop.set()
 
-    def _show(self, status: str, level: int = DEBUG) -> None:
-        """Also logs a status that is new."""
-        if status != self._status:
-            self._status = status
-            logger.log(level, "%s", status)
-        self._node.show(status)
+    def _obey(self, inheritance: Inheritance) -> None:
+        """Carry out a pending order on a node without a term."""
+        orders = self._node.control.orders
+        if isinstance(orders.pending, Replace):
+            self._bulletin.replace_program(orders.pending, inheritance)
+        elif orders.pending is not None:
+            orders.finish()
+
+
+def _stop_after(watch: Callable[[Stop], None], standing_by: Stop, over: Stop) -> None:
+    watch(over)
+    if not over.is_set():
+        standing_by.set()

@@ -93,6 +93,9 @@ class WorkReport(NamedTuple):
     pinned_at: int = 0
     lock_term: int = 0
     """The latest term of the work lock whose pin, or lack of a pin, is in force on the node."""
+    killed_term: int = 0
+    """The latest term of the role whose work this supervisor had to kill."""
+    killed_at: int = 0
     can_reload: bool = False
     """Whether the supervisor can replace itself under its work. Only such a supervisor knows pins."""
     reload_error: str = ""

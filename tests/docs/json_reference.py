@@ -185,6 +185,12 @@ PARTS: dict[str, tuple[Key, ...]] = {
         _more("is_up", "yes/no?", "whether a holder has seen it up; null if the holder reports nothing"),
         _more("members", "[text]", "the addresses and units of `polity service add`"),
     ),
+    "pinned seat": (Key("role", "text"), Key("node", "text")),
+    "supervisor": (
+        Key("role", "text"),
+        Key("result", "replaced|not_running|too_old|failed"),
+        Key("why", "text", "why it was not replaced"),
+    ),
     "node's service": (
         _ROLE_NAME,
         Key("node", "text"),
@@ -346,6 +352,12 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         _SECONDS,
     ),
     "pause": (Key("outcome", "paused"), _ROLE_NAME, _SECONDS),
+    "pin": (Key("outcome", "pinned"), Key("pins", "[pinned seat]"), _SECONDS),
+    "unpin": (
+        Key("outcome", "unpinned|not_pinned"),
+        Key("pins", "[pinned seat]", "those that ended"),
+        _SECONDS,
+    ),
     "resume": (Key("outcome", "resumed"), _ROLE_NAME, Key("was_paused", "yes/no"), _SECONDS),
     "elect": (
         _ROLE_NAME,
@@ -474,7 +486,9 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("outcome", "running|standing_by|waiting|dry_run", ""),
         Key("role", "text", ""),
         *_UNIT,
+        Key("interrupts", "yes/no", "whether the line stops members that run on this node"),
     ),
+    "service reload": (Key("outcome", "reloaded|incomplete"), Key("supervisors", "[supervisor]")),
     "service remove": (Key("outcome", "removed|not_tied|dry_run", ""), *_UNIT, _RETIRED),
     "service list": (Key("services", "[node's service]"), Key("silent", "[text]", "nodes without a report")),
     "clear": (

@@ -31,7 +31,7 @@ def _before(patch, owner, name, first):
 
 @bug(_finds("G1", Incident(6.0, "n0", Kind.KILL_RUNNER), **MANUAL))
 def a_new_supervisor_assumes_that_nothing_is_here(patch):
-    patch.setattr(Supervisor, "_end_members", lambda self: Custody(self._node, 0).lock)
+    patch.setattr(Supervisor, "_end_members", lambda self: None)
 
 
 @bug(_finds("G1", RECALL))
@@ -43,9 +43,9 @@ def each_node_has_a_work_lock_of_its_own(patch):
 @bug(_finds("G3", RECALL, Incident(19.0, "n1", Act.PAUSE), Incident(30.0, "n1", Kind.PAUSE, ("12",))))
 def the_role_is_not_checked_after_the_lock(patch):
     def take_lock(self, stop, on_wait):
-        lock = self._custody.lock.take(self._held.job.role, stop, on_wait)
+        lock = self._custody.lock.take(self.role.held.job.role, stop, on_wait)
         self._holder.deadline_s = lock.new_holder().deadline_s
-        self._renewals.confirmer.start()
+        self.role.start()
         return lock
 
     patch.setattr(Term, "take_lock", take_lock)
@@ -75,8 +75,10 @@ def a_new_owner_opens_the_device_at_once(patch):
 
 @bug(_finds("G4", RECALL, stops_s=(0.1,), fences=("manual",)))
 def a_lost_role_stops_nothing(patch):
-    def may_go_on(self, lock):
-        self._custody.step(is_working=True)
+    def may_go_on(self):
+        self._custody.hear()
+        self._custody.extend(is_working=True)
+        lock = self._custody.holder
         self._holder.deadline_s = lock.deadline_s
         return not lock.lost
 
@@ -85,7 +87,7 @@ def a_lost_role_stops_nothing(patch):
 
 @bug(_finds("G1", RECALL, **MANUAL))
 def the_lock_is_given_back_before_the_check(patch):
-    _before(patch, Custody, "end", lambda it, *_: it.held and it.lock.give_back(it.held))
+    _before(patch, Custody, "end", lambda it, *_: it._renewals and it.lock.give_back(it.held))
 
 
 @bug(_finds("G1", CUT))
@@ -109,7 +111,7 @@ def a_manual_lock_lapses(patch):
 
 @bug(_finds("G4", Incident(6.0, "n0", Kind.CRASH, ("15",)), **MANUAL))
 def a_manual_lock_stays_after_a_boot(patch):
-    patch.setattr(WorkLock, "clear", lambda _: None)
+    patch.setattr(WorkLock, "clear", lambda *_: None)
 
 
 @bug(_finds("G1", RECALL, Incident(18.0, "n0", Act.UNBLOCK)))

@@ -101,7 +101,7 @@ def stubborn(site: Site) -> Iterator[None]:
     install(site, "stubborn.service", f"{STUBBORN}[Install]\nWantedBy=multi-user.target\n")
     install(site, "bound.service", STUBBORN + BOUND)
     install(site, "away.service", AWAY + BOUND)
-    on_all(site, "systemctl enable stubborn bound away; polity service add stubborn --lease 3")
+    on_all(site, "systemctl enable stubborn bound away; polity service add stubborn --lease 3 --stop-timeout 2")
     yield
     on_all(site, "systemctl disable stubborn polity-service@stubborn")
     on_all(
@@ -177,7 +177,7 @@ def test_debians_redis_through_an_upgrade_a_stop_a_crash_and_a_shutdown(site: Si
 
     assert running(site, unit) is third
     third.do("systemctl start shutdown.target")
-    assert "stopped by SIGTERM" in running(site, unit, not_on=third).do(f"polity log {unit} -n 2")
+    assert "stopped for a shutdown" in running(site, unit, not_on=third).do(f"polity log {unit} -n 2")
     site.pull_plug(third)
     site.plug_in(third)
     assert running(site, unit) is steady_holder(site, unit) is not third
@@ -337,7 +337,7 @@ def test_a_refusal_and_a_dry_run_change_nothing(site: Site) -> None:
         ("late", 2, "could override"),
         ("umbrella", 2, "part.service belongs to umbrella.service"),
         ("plain --rpc-addr 127.0.0.1:1", 7, "127.0.0.1:1"),
-        ("plain --dry-run", 0, "would stop plain.service"),
+        ("plain --dry-run", 0, "would adopt plain.service"),
     ]:
         done = host.run(f"polity service add {words}")
         assert (done.returncode, complaint in done.stdout + done.stderr) == (code, True), done

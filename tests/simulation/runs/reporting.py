@@ -107,6 +107,9 @@ class _RunLink:
 
     kill = hang_up = close
 
+    def fileno(self):
+        return -1
+
     def wait(self, timeout_s):
         pass
 

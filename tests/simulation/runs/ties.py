@@ -1,9 +1,13 @@
-"""Simulates ties with work that outlives its process: `python -m tests.simulation.runs.ties SEED`.
+"""Simulates ties with work that outlives its process: `python -m tests.simulation.runs.ties SEED [care]`.
 
 G1  with the fence watchdog or manual, the work is never on two nodes
 G2  a node is reset only with the fence watchdog, and while its work is there or its supervisor has failed
 G3  after a drain has succeeded the work is not on that node, and during a pause on none
 G4  once all faults are over, the work runs, on the holder of the role
+G5  in a schedule without a fault, no work stops that nobody has asked to stop
+G6  from the success of a pin until somebody ends it, no other node starts, nothing is reset, and the work
+    stops only with its supervisor
+G7  work that ran without a role is adopted only if no other node has worked beside it
 """
 
 import sys
@@ -12,13 +16,21 @@ from itertools import cycle
 from random import Random
 from typing import NamedTuple
 
+import pytest
+
 from polity_cli.consensus.work_locks import lock_of
+from polity_cli.errors import PolityError
+from polity_cli.maintenance.patience import Patience
+from polity_cli.maintenance.pin import Pinning, Unpinning
 from polity_cli.run import work_lock
 from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
 from tests.judges.operation import Violation
 from tests.simulation.runs.maintenance_plan import Order, Verb
 from tests.simulation.runs.operators import Operator
 from tests.simulation.runs.plan import Incident, Kind, Schedule
+from tests.simulation.runs.process import Process
+from tests.simulation.runs.reporting import Reporting
 from tests.simulation.runs.schedule import Simulation, simulate
 from tests.simulation.runs.tied_machine import Machine
 from tests.simulator.electorates import ROLE
@@ -38,6 +50,15 @@ class Act(Enum):
     MEDDLE = "a user tries to recall the work lock"
 
 
+class Care(Enum):
+    """Ordinary work of an operator, which is no fault."""
+
+    PIN = "a user pins the role"
+    UNPIN = "a user unpins the role"
+    RELOAD = "its supervisor gets a line with this lease"
+    REFENCE = "its supervisor gets a line with this fence"
+
+
 class Script(NamedTuple):
     """`fences` are those of the first nodes. The stops take `stops_s` in turn."""
 
@@ -50,6 +71,8 @@ class Script(NamedTuple):
     shape: str = "3"
     has_direct_way: bool = True
     seed: int = 0
+    adopter: str = ""
+    """The work runs on this node before `add`. Later nodes are added once it has a role, or is gone."""
 
 
 class Ties(Simulation):
@@ -62,12 +85,61 @@ class Ties(Simulation):
         self._machines = {
             f"n{i}": Machine(self, f"n{i}", fence, script.lease_s) for i, fence in enumerate(script.fences)
         }
+        self.stops, self.pins, self.replacements = [], 0, 0
+        self._pinned_to, self._unpins, self._unpinning, self._allowed_stops = None, 0, 0, 0
+        self._untied = script.adopter
+        self._added = set()
+        self._has_pins = any(incident.kind is Care.PIN for incident in script.incidents)
+        self._reporting = Reporting(self.environment)
+        if script.adopter:
+            self._machines[script.adopter].has_work = True
         for turn, machine in enumerate(self._machines.values()):
-            self.environment.net.call_at(0.5 + turn, machine.start_supervisor)
+            self.environment.net.call_at(0.5 + turn, self._add_tie, machine)
+
+    def run(self):
+        with pytest.MonkeyPatch.context() as patch:
+            shipped = self.environment.set_up
+            if self._has_pins:
+                patch.setattr(
+                    self.environment, "set_up", lambda own: (shipped(own), self._reporting.set_up(own))
+                )
+            super().run()
+
+    def _start_agent(self, node):
+        if self._has_pins:
+            self._helpers.append(self._reporting.start(node))
+
+    def _add_tie(self, machine):
+        if self._untied and not self._machines[self._untied].has_work:
+            self._untied = ""
+        if self._untied and machine.node > self._untied:
+            self._later(0.1, self._add_tie, machine)
+            return
+        self._added.add(machine.node)
+        machine.start_supervisor(adopts=machine.node == self._untied)
+
+    def on_carry_on(self, machine):
+        if machine.node == self._untied and (self.starts or machine.was_restarted):
+            raise Violation(f"G7: {machine.node} adopts work that may not have run alone")
+        if machine.node == self._untied:
+            self._untied = ""
+
+    def on_stop(self, machine):
+        self.stops.append(machine.node)
+        has_fault = not all(isinstance(incident.kind, Care) for incident in self.script.incidents)
+        is_second_copy = machine.node == self._untied and bool(self.starts)
+        if not (has_fault or is_second_copy) and len(self.stops) > self._allowed_stops:
+            raise Violation(f"G5: the work stops on {machine.node}, although nobody has asked for that")
+        if self._pinned_to == machine.node and not (machine.ending.is_set() or machine.was_restarted):
+            raise Violation(f"G6: the pinned work stops on {machine.node}")
 
     def on_start(self, machine):
         self.starts.append((machine.node, self.environment.net.now_s))
-        if self._holders() != [machine.node]:
+        if machine.node == self._untied:
+            self._untied = ""
+        if self._pinned_to not in (None, machine.node):
+            raise Violation(f"G6: the work starts on {machine.node}, but is pinned to {self._pinned_to}")
+        if [node for node in self._holders() if node != self._untied] != [machine.node]:
             raise Violation(f"G1: the work is on {' and '.join(self._holders())}")
         is_overruled = any(
             it.kind in _ENDS_PAUSES and it.at_s > self._paused_s - 5 for it in self.script.incidents
@@ -76,9 +148,9 @@ class Ties(Simulation):
             raise Violation(f"G3: the work starts on {machine.node} during a pause")
 
     def on_reset(self, machine):
-        if self.script.fences[int(machine.node[1:])] != "watchdog" or not (
-            machine.has_work or machine.has_failed
-        ):
+        if self._pinned_to == machine.node:
+            raise Violation(f"G6: {machine.node} is reset during a pin")
+        if machine.fence != "watchdog" or not (machine.has_work or machine.has_failed):
             raise Violation(f"G2: {machine.node} is reset without need")
         self.resets.append(machine.node)
         self.environment.tell(machine.node, "its watchdog resets it")
@@ -101,7 +173,7 @@ class Ties(Simulation):
         match kind:
             case Kind.CRASH if machine:
                 machine.lose_power()
-            case Kind.RESTART if machine:
+            case Kind.RESTART if node in self._added:
                 machine.start_supervisor()
             case Kind.PAUSE if machine:
                 machine.has_failed = True
@@ -120,6 +192,47 @@ class Ties(Simulation):
                 self._ask(other, self._unblock)
             case Act.MEDDLE:
                 self._ask(other, lambda session: session.recall(lock_of(ROLE)))
+            case Care.PIN:
+                self._as_user(other, self._pin)
+            case Care.UNPIN:
+                self._as_user(other, self._unpin)
+            case Care.RELOAD if machine:
+                machine.reload(int(incident.to[0]))
+            case Care.REFENCE if machine:
+                self._allowed_stops += machine.is_at_work and machine.fence != incident.to[0]
+                machine.reload(self.script.lease_s, incident.to[0])
+
+    def _as_user(self, node, command):
+        def run():
+            say = self.environment.say
+            try:
+                command(Patience(lambda: self.environment.session(node), Deadline(10), Stop(), say))
+            except PolityError as error:
+                say(str(error))
+
+        self._helpers.append(Process(self.environment.net, f"user {len(self._helpers)} on {node}", node, run))
+
+    def _pin(self, patience):
+        unpins = None if self._unpinning else self._unpins
+        pinning = Pinning([ROLE], "")
+        pinning.run(patience)
+        self.environment.say("the pin has succeeded")
+        self.pins += 1
+        if unpins == self._unpins:
+            self._pinned_to = pinning.nodes[ROLE]
+
+    def _unpin(self, patience):
+        self._end_pin()
+        self._unpinning += 1
+        try:
+            Unpinning([]).run(patience)
+            self.environment.say("the unpin has succeeded")
+        finally:
+            self._unpinning -= 1
+
+    def _end_pin(self):
+        self._pinned_to = None
+        self._unpins += 1
 
     def _order(self, verb, by, target):
         if verb is Verb.RESUME:
@@ -144,12 +257,17 @@ class Ties(Simulation):
     def _unblock(self, session):
         lock = work_lock.blocking(session, ROLE, Deadline(5))
         if lock and (lock.is_leased or not self.environment.net.is_up(lock.holder)):
+            self._end_pin()
             work_lock.unblock(session, lock_of(ROLE), lock, Deadline(5))
 
     def _finish(self):
         net = self.environment.net
         self._calm.set()
         self._apply_incident(Incident(0.0, "all", Kind.CLEAR))
+        if self._has_pins:
+            net.run(net.now_s + 5)
+            self._as_user("n2", self._unpin)
+            net.run(net.now_s + 12)
 
         def is_at_work():
             return any(
@@ -211,7 +329,44 @@ def draw(seed):
     )
 
 
-def failure_of(seed):
+def draw_care(seed):
+    """An adoption, replacements and pins. Two seeds of three add a fault at or soon after many of them."""
+    rng = Random(seed)
+    has_faults = seed % 3 > 0
+    leases = ("2", "5", "10", "40") if not has_faults else ("3", "5", "10", "20")
+    incidents, at_s = [], 0.5
+    for _ in range(rng.randrange(3, 7)):
+        if has_faults and rng.random() < 0.6:
+            incidents += _fault(rng, at_s + rng.choice((0.03, 0.3, 5.0)) * rng.random())
+        at_s += rng.choice((0.05, 3.0, 6.0, 12.0))
+        node = rng.choice((HOLDER, HOLDER, "n0", "n1"))
+        kind = rng.choice(
+            (Care.PIN, Care.PIN, Care.UNPIN, Care.UNPIN, Care.RELOAD, Care.RELOAD, Care.REFENCE)
+        )
+        values = {Care.RELOAD: leases, Care.REFENCE: ("watchdog", "manual")}.get(kind, ("",))
+        incidents.append(Incident(at_s, node, kind, (rng.choice(values),)))
+    return Script(
+        tuple(incidents + (_fault(rng, at_s + 0.1 * rng.random()) if has_faults else [])),
+        fences=tuple(rng.choices(("watchdog", "watchdog", "manual"), k=2)),
+        stops_s=tuple(rng.choices((0.1, 2.0, 40.0) if has_faults else (0.1, 2.0), k=3)),
+        lease_s=int(rng.choice(leases)),
+        rates=tuple(rng.choice((0.9, 1.0, 1.1)) for _ in range(3)),
+        kills_owners=rng.random() < 0.5,
+        seed=seed,
+        adopter=rng.choice(("", "n0")),
+    )
+
+
+def _fault(rng, at_s):
+    lasts_s = rng.choice((1.0, 7.0, 22.0))
+    cut = rng.choice((Kind.ISOLATE_HOLDER, Kind.ISOLATE_HOLDER, Kind.SCATTER, Kind.LOSE))
+    other = rng.choice((Kind.KILL_RUNNER, Kind.KILL_RUNNER, Kind.STOP, Kind.RECALL, Act.FAIL, Act.UNBLOCK))
+    cuts = [Incident(at_s, "n2", cut), Incident(at_s + lasts_s, "all", Kind.CLEAR)]
+    outage = Incident(at_s, HOLDER, rng.choice((Kind.CRASH, Kind.PAUSE)), (str(lasts_s),))
+    return rng.choice((cuts, cuts, [outage], [Incident(at_s, HOLDER, other)]))
+
+
+def failure_of(seed, draw=draw):
     """The log of this seed's script if it breaks a promise, or else ""."""
     try:
         play(draw(seed))
@@ -221,4 +376,5 @@ def failure_of(seed):
 
 
 if __name__ == "__main__":
-    print(*play(draw(int(sys.argv[1]))).environment.lines, sep="\n")
+    chosen = draw_care if "care" in sys.argv else draw
+    print(*play(chosen(int(sys.argv[1]))).environment.lines, sep="\n")

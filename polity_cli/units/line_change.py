@@ -1,0 +1,31 @@
+"""Says what a changed line of `polity service add` costs on the node that holds the role."""
+
+from polity_cli.units.definition import Fence
+from polity_cli.units.tie import Line
+
+_IDENTITY = ("role", "namespace", "state-dir")
+"""These say which role a supervisor holds, and where its run file is."""
+
+
+def new_identity(old: Line, new: Line) -> str:
+    """Return why a supervisor cannot hand its role over to the new line, or ""."""
+    for name in _IDENTITY:
+        if old.value(name) != new.value(name):
+            return f"--{name} has changed"
+    return ""
+
+
+def restart_cause(old: Line, new: Line) -> str:
+    """Return why the members must stop and start again, or "". A further last service just starts."""
+    if (old.value("fence") or Fence.NONE) != (new.value("fence") or Fence.NONE):
+        return "--fence has changed"
+    before = old.definition(default_role="")
+    after = new.definition(default_role="")
+    if after.units[: len(before.units)] != before.units or after.mounts != before.mounts:
+        return "the units have changed"
+    return ""
+
+
+def lost_seat(seat: int, new: Line) -> str:
+    """Return why the holder of this seat must give it up, or ""."""
+    return f"--max leaves no seat {seat}" if seat > int(new.value("max") or 1) else ""

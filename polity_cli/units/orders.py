@@ -1,0 +1,51 @@
+"""What a command on the same node may ask of a supervisor. `control.py` carries these orders."""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from polity_cli.system.stop import Stop
+
+_REMIND_S = 1.0
+"""A supervisor that is just taking over or stopping its work leaves an order for later."""
+
+
+class Replace(NamedTuple):
+    """Execute `command` in place of the supervisor. A trial of that command has taken `start_s`.
+
+    `restart_cause` says why the members must restart, if they must. The other fields are of the new line.
+    """
+
+    command: tuple[str, ...]
+    start_s: float
+    lease_s: int
+    seats: int = 1
+    fence: str | None = None
+    restart_cause: str = ""
+
+
+class LetGo:
+    """Give up role and lock, and leave the members running. No other node may have the tie."""
+
+
+class Orders:
+    """Holds one order at a time. `wake` tells the supervisor of it, and must not block."""
+
+    def __init__(self) -> None:
+        self.pending: Replace | LetGo | None = None
+        self.wake: Callable[[], object] = lambda: None
+        self._finished = Stop()
+        self._error = ""
+
+    def submit(self, order: Replace | LetGo) -> str:
+        """Wait for the supervisor, and return why it has failed, or "". A replacement ends this thread."""
+        finished = self._finished = Stop()
+        self.pending = order
+        while not finished.is_set():
+            self.wake()
+            finished.wait(_REMIND_S)
+        return self._error
+
+    def finish(self, error: str = "") -> None:
+        self.pending = None
+        self._error = error
+        self._finished.set()
