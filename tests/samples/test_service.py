@@ -101,7 +101,9 @@ def stubborn(site: Site) -> Iterator[None]:
     install(site, "stubborn.service", f"{STUBBORN}[Install]\nWantedBy=multi-user.target\n")
     install(site, "bound.service", STUBBORN + BOUND)
     install(site, "away.service", AWAY + BOUND)
-    on_all(site, "systemctl enable stubborn bound away; polity service add stubborn --lease 3 --stop-timeout 2")
+    on_all(
+        site, "systemctl enable stubborn bound away; polity service add stubborn --lease 3 --stop-timeout 2"
+    )
     yield
     on_all(site, "systemctl disable stubborn polity-service@stubborn")
     on_all(
