@@ -139,7 +139,7 @@ class Monitor:
         for name, state in self._states.items():
             if is_mount(name) and not is_down(state):
                 with suppress(Unfit, OSError):
-                    self._members.mount(name).remember()
+                    self._members.mount(name).note_presence()
 
     def _describe(self) -> str:
         return ", ".join(f"{name} is {state['SubState']}" for name, state in self._states.items())

@@ -56,7 +56,7 @@ class Mount:
             return self.source == other.source
         return bool(self.device) and os.path.realpath(self.device) == os.path.realpath(other.device)
 
-    def remember(self) -> bool:
+    def note_presence(self) -> bool:
         """Note what is mounted now, to know its copies later. Returns whether anything is. Raises OSError."""
         entries = [entry for entry in mount_table.own_entries() if entry.point == self.point]
         if not entries:
@@ -71,7 +71,7 @@ class Mount:
 
         Only a thorough check reads the mount tables of all processes.
         """
-        if self.remember():
+        if self.note_presence():
             return f"{self.point} is still mounted"
         for device in self._devices():
             if _is_busy(device):
