@@ -108,6 +108,11 @@ class Reporter:
                 self._work = self._work._replace(succeeded_at=int(time()))
                 self._send()
 
+    def excuse_start(self) -> None:
+        """Do not count the coming end as a failed start. The run checks its cause before it stands by."""
+        with self._lock:
+            self._was_steady = True
+
     def on_failed_start(self, why: str) -> None:
         with self._lock:
             self._work, self._is_unfit = self._work._replace(failure=why), self._work.kind == Kind.SERVICE

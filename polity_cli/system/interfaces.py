@@ -12,17 +12,54 @@ from typing import NamedTuple
 _HEADER = struct.Struct("=IHHII")  # length, type, flags, sequence number, port
 _ADDRESS = struct.Struct("=BBBBI")  # family, prefix length, flags, scope, interface
 _ATTRIBUTE = struct.Struct("=HH")  # length, type
-_ERROR, _RTM_NEWADDR, _RTM_DELADDR, _RTM_GETADDR = 2, 20, 21, 22
-_ACKNOWLEDGED_REQUEST, _CREATE_OR_REPLACE = 0x5, 0x500
-_IFA_CACHEINFO, _IFA_FLAGS = 6, 8
-_NO_DAD, _PERMANENT, _NO_PREFIX_ROUTE = 0x02, 0x80, 0x200
+_LINK = struct.Struct("=BxHiII")  # family, type, index, flags, changed flags
+_ROUTE = struct.Struct("=BBxxBBBB4x")  # family, prefix length, table, protocol, scope, type
+
+_ERROR = 2
+_RTM_NEWLINK = 16
+_RTM_DELLINK = 17
+_RTM_NEWADDR = 20
+_RTM_DELADDR = 21
+_RTM_GETADDR = 22
+_RTM_NEWROUTE = 24
+
+_ACKNOWLEDGED_REQUEST = 0x5
+_CREATE_OR_REPLACE = 0x500
 _DUMP_REQUEST = 0x301
-_IFA_ADDRESS, _IFA_LOCAL, _IFA_LABEL = 1, 2, 3
-_SECONDARY, _DAD_FAILED, _DEPRECATED = 0x01, 0x08, 0x20
-"""In IPv6 the first flag means temporary."""
+_LINK_AND_ADDRESS_GROUPS = 0x111
+
+_IFA_ADDRESS = 1
+_IFA_LOCAL = 2
+_IFA_LABEL = 3
+_IFA_CACHEINFO = 6
+_IFA_FLAGS = 8
+_IFA_RT_PRIORITY = 9
+_IFLA_IFNAME = 3
+_RTA_DST = 1
+_RTA_OIF = 4
+_RTA_PRIORITY = 6
+_RTA_PREFSRC = 7
+
+_SECONDARY = 0x01
+"""In IPv6 this flag means temporary."""
+_NO_DAD = 0x02
+_DAD_FAILED = 0x08
+_DEPRECATED = 0x20
+_PERMANENT = 0x80
+_NO_PREFIX_ROUTE = 0x200
+
+_MAIN_TABLE = 254
+_BY_KERNEL = 2
+"""Network managers leave routes of this origin alone."""
+_UNICAST = 1
 _SCOPE_LINK = 253
 _SIOCGIFFLAGS = 0x8913
-_IFF_UP, _IFF_RUNNING = 0x1, 0x40
+_IFF_UP = 0x1
+_IFF_RUNNING = 0x40
+
+_FLOATING_METRIC = struct.pack("=I", 65000)
+"""Marks an address of `assign`, since Linux 4.18, and ranks its route behind those of the machine."""
+FOR_EVER = 0xFFFFFFFF
 _ANY_PORT = 9
 
 
@@ -48,18 +85,66 @@ class Assigned(NamedTuple):
     address: IPv4Interface | IPv6Interface
     card: int
     is_permanent: bool = False
+    is_floating: bool = False
+    """Whether `assign` has set it."""
+    is_global: bool = True
+    has_route: bool = True
+
+
+class Changes:
+    """Hears of changed links and addresses. Raises OSError."""
+
+    def __init__(self) -> None:
+        self._kernel = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
+        self._kernel.bind((0, _LINK_AND_ADDRESS_GROUPS))
+        self.switched_off: set[str] = set()
+        """The cards that a program has taken down. The reader may clear this."""
+
+    def fileno(self) -> int:
+        return self._kernel.fileno()
+
+    def read(self) -> bool:
+        """Return whether anything but `assign` has made a change since the last call. Never waits."""
+        has_changed = False
+        while True:
+            try:
+                data = self._kernel.recv(65536, socket.MSG_DONTWAIT)
+            except BlockingIOError:
+                return has_changed
+            except OSError:  # the kernel has dropped messages
+                return True
+            for kind, message in _records(data, _HEADER):
+                if kind in (_RTM_NEWLINK, _RTM_DELLINK):
+                    self._note_link(message)
+                has_changed |= kind != _RTM_NEWADDR or not _assigned_in(message).is_floating
+
+    def _note_link(self, message: bytes) -> None:
+        *_, flags, _ = _LINK.unpack_from(message)
+        if not flags & _IFF_UP:
+            attributes = dict(_records(message[_LINK.size :], _ATTRIBUTE))
+            self.switched_off.add(os.fsdecode(attributes.get(_IFLA_IFNAME, b"").rstrip(b"\0")))
+
+    def close(self) -> None:
+        self._kernel.close()
 
 
 def assigned() -> list[Assigned]:
-    """Return all addresses, also those of interfaces that are down. Raises OSError."""
-    found = []
-    for message in _dump():
-        family, prefix, flags, _, index = _ADDRESS.unpack_from(message)
-        if family in (socket.AF_INET, socket.AF_INET6):
-            attributes = dict(_records(message[_ADDRESS.size :], _ATTRIBUTE))
-            address = ip_interface((attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS], prefix))
-            found.append(Assigned(address, index, bool(flags & _PERMANENT)))
-    return found
+    """Return all addresses in the kernel's order, also those of interfaces that are down. Raises OSError."""
+    return [_assigned_in(message) for message in _dump() if message[0] in (socket.AF_INET, socket.AF_INET6)]
+
+
+def _assigned_in(message: bytes) -> Assigned:
+    _, prefix, flags, scope, index = _ADDRESS.unpack_from(message)
+    attributes = dict(_records(message[_ADDRESS.size :], _ATTRIBUTE))
+    (more_flags,) = struct.unpack("=I", attributes.get(_IFA_FLAGS, bytes(4)))
+    return Assigned(
+        ip_interface((attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS], prefix)),
+        index,
+        is_permanent=bool(flags & _PERMANENT),
+        is_floating=attributes.get(_IFA_RT_PRIORITY) == _FLOATING_METRIC,
+        is_global=scope == 0,
+        has_route=not more_flags & _NO_PREFIX_ROUTE,
+    )
 
 
 def assign(address: IPv4Interface | IPv6Interface, card: int, lifetime_s: int) -> None:
@@ -67,27 +152,78 @@ def assign(address: IPv4Interface | IPv6Interface, card: int, lifetime_s: int) -
 
     The machine's own connections must not come from it. So it gets no route, and in IPv6 it is deprecated.
     """
-    preferred_s, flags = (0, _NO_DAD) if address.version == 6 else (lifetime_s, 0)
+    _assign(address, card, lifetime_s, _NO_PREFIX_ROUTE)
+
+
+def assign_with_route(address: IPv4Interface | IPv6Interface, card: int, lifetime_s: int) -> None:
+    """Assign `as_floating(address)`, with a route to the subnet that ends with it. Raises OSError."""
+    if address.version == 6:
+        _assign(address, card, lifetime_s, 0)
+        return
+    assign(as_floating(address), card, lifetime_s)
+    subnet = address.network
+    head = _ROUTE.pack(socket.AF_INET, subnet.prefixlen, _MAIN_TABLE, _BY_KERNEL, _SCOPE_LINK, _UNICAST)
+    attributes = {
+        _RTA_DST: subnet.network_address.packed,
+        _RTA_OIF: struct.pack("=I", card),
+        _RTA_PRIORITY: _FLOATING_METRIC,
+        _RTA_PREFSRC: address.packed,
+    }
+    _request(_RTM_NEWROUTE, _CREATE_OR_REPLACE, head, attributes)
+
+
+def as_floating(address: IPv4Interface | IPv6Interface) -> IPv4Interface | IPv6Interface:
+    """Return the form in which an address leaves the machine's own addresses alone: in IPv4, as a /32.
+
+    With the subnet's prefix, it would become the subnet's primary address at a restart of the network. The
+    machine's own address would come back as a secondary one, without a route, and vanish with the primary.
+    """
+    return IPv4Interface(address.ip) if address.version == 4 else address
+
+
+def _assign(address: IPv4Interface | IPv6Interface, card: int, lifetime_s: int, flags: int) -> None:
+    preferred_s = lifetime_s
+    if address.version == 6:
+        preferred_s = 0
+        flags |= _NO_DAD
     attributes = {
         _IFA_CACHEINFO: struct.pack("=II8x", preferred_s, lifetime_s),
-        _IFA_FLAGS: struct.pack("=I", flags | _NO_PREFIX_ROUTE),
+        _IFA_FLAGS: struct.pack("=I", flags),
+        _IFA_RT_PRIORITY: _FLOATING_METRIC,
     }
     _change(_RTM_NEWADDR, _CREATE_OR_REPLACE, Assigned(address, card), attributes)
 
 
-def unassign(it: Assigned) -> None:
-    """Raises OSError."""
-    _change(_RTM_DELADDR, 0, it, {})
+def unassign(entry: Assigned) -> None:
+    """Remove an address. Of several with one IP address, this takes the given prefix. Raises OSError."""
+    try:
+        _change(_RTM_DELADDR, 0, entry, {_IFA_ADDRESS: entry.address.packed})
+    except OSError:  # on a point-to-point link, IFA_ADDRESS is the other end
+        _change(_RTM_DELADDR, 0, entry, {})
 
 
 def has_link(card: int) -> bool:
     return bool(_name_if_up(card, _IFF_RUNNING))
 
 
-def _change(kind: int, flags: int, it: Assigned, attributes: dict[int, bytes]) -> None:
-    family = socket.AF_INET6 if it.address.version == 6 else socket.AF_INET
-    body = _ADDRESS.pack(family, it.address.network.prefixlen, 0, 0, it.card)
-    for key, value in {_IFA_LOCAL: it.address.packed, **attributes}.items():
+def is_unplugged(name: str) -> bool:
+    """Whether a card of this name is switched on, but has no link."""
+    try:
+        card = socket.if_nametoindex(name)
+    except OSError:
+        return False
+    return bool(_name_if_up(card)) and not has_link(card)
+
+
+def _change(kind: int, flags: int, entry: Assigned, attributes: dict[int, bytes]) -> None:
+    family = socket.AF_INET6 if entry.address.version == 6 else socket.AF_INET
+    head = _ADDRESS.pack(family, entry.address.network.prefixlen, 0, 0, entry.card)
+    _request(kind, flags, head, {_IFA_LOCAL: entry.address.packed, **attributes})
+
+
+def _request(kind: int, flags: int, head: bytes, attributes: dict[int, bytes]) -> None:
+    body = head
+    for key, value in attributes.items():
         body += _ATTRIBUTE.pack(_ATTRIBUTE.size + len(value), key) + value
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
         kernel.send(_HEADER.pack(_HEADER.size + len(body), kind, flags | _ACKNOWLEDGED_REQUEST, 1, 0) + body)

@@ -1,81 +1,169 @@
-"""The floating addresses of a tie. They go through netlink, so no program's start delays their removal."""
+"""A floating address, and its card. It goes through netlink, so no program's start delays its removal."""
 
+import re
 import socket
-import struct
+from collections import defaultdict
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from ipaddress import ip_interface
-from math import ceil
 
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import interfaces
+from polity_cli.system.ethernet import IP
+from polity_cli.system.interfaces import Assigned
 
-_ARP, _IPV4, _ETHERNET = 0x806, 0x800, 1
-_NEIGHBOUR_ADVERTISEMENT, _OVERRIDE, _TARGET_HARDWARE = 136, 0x20000000, 2
+_EXAMPLE = "give a free address, such as 10.0.0.100 or fd00::100/64"
+_CARD_NAME = re.compile(r"[^\s/:]{1,15}")
+
+
+class NoCard(Unfit):
+    """No card can carry an address just now. That says nothing against the node once its network is back."""
 
 
 class Address:
-    """An address with its prefix, such as 10.0.0.100/24. Raises BadInput."""
+    """An address such as 10.0.0.100/24, and the name of its card if the user has given one.
 
-    def __init__(self, text: str) -> None:
-        hint = "give a free address of the nodes' subnet, such as 10.0.0.100/24 or fd00::100/64"
+    Without a prefix it is a /32 or /128. Raises BadInput.
+    """
+
+    def __init__(self, text: str, card_name: str = "") -> None:
         try:
-            self._own = own = ip_interface(text)
+            self.with_prefix = ip_interface(text)
         except ValueError:
-            raise BadInput(f"{text!r} is not an IP address with a prefix length", hint=hint) from None
-        self.ip, network = own.ip, own.network
-        if "/" not in text:
-            raise BadInput(f"{text} lacks the length of its prefix", hint=hint)
-        is_edge = network.num_addresses > 2 and self.ip in (network[0], network[-1])
+            raise BadInput(f"{text!r} is not an IP address", hint=_EXAMPLE) from None
+        self.ip: IP = self.with_prefix.ip
+        self.card_name = card_name
+        subnet = self.with_prefix.network
+        is_edge = subnet.num_addresses > 2 and self.ip in (subnet[0], subnet[-1])
         is_special = self.ip.is_loopback or self.ip.is_multicast or self.ip.is_link_local
         if is_edge or is_special or self.ip.is_unspecified or "%" in text:
-            raise BadInput(f"{text} cannot be the address of a service", hint=hint)
+            raise BadInput(f"{text} cannot be the address of a service", hint=_EXAMPLE)
 
     def __str__(self) -> str:
-        return str(self._own)
+        return str(self.with_prefix)
 
-    def present(self) -> list[interfaces.Assigned]:
-        """Raises OSError."""
-        return [it for it in interfaces.assigned() if it.address.ip == self.ip]
-
-    def card(self) -> int:
-        """The index of the card that has the subnet, and a link. Raises Unfit, OSError."""
-        near = [
-            it for it in interfaces.assigned() if self.ip in it.address.network and it.address.ip != self.ip
-        ]
-        if not near:
-            raise Unfit(f"no network card has the subnet of {self}", hint="`ip address` shows the subnets")
-        index = max(near, key=lambda it: (it.address.network.prefixlen, interfaces.has_link(it.card))).card
-        if not interfaces.has_link(index):
-            raise Unfit(f"{socket.if_indextoname(index)} has no link for {self}", hint="check its cable")
-        return index
-
-    def keep(self, lifetime_s: float) -> None:
-        """Add the address or renew its lifetime, and tell the neighbours. Raises Unfit, OSError."""
-        index = self.card()
-        interfaces.assign(self._own, index, max(1, ceil(lifetime_s)))
-        with suppress(OSError):  # the next renewal tries again, and neighbours also ask by themselves
-            self._announce(index)
+    def present(self) -> list[Assigned]:
+        """Return the kernel's entries of this address. Raises OSError."""
+        return Cards([self]).entries_of(self)
 
     def remove(self) -> None:
-        """Only `present` tells whether this has worked."""
-        with suppress(OSError):
-            for it in self.present():
-                interfaces.unassign(it)
+        """Remove this address from all cards. Only `present` tells whether that has worked."""
+        remove_all([self])
 
-    def _announce(self, index: int) -> None:
-        """An ARP announcement (RFC 5227, 2.3), or an unsolicited advertisement (RFC 4861, 7.2.6)."""
-        name, ip = socket.if_indextoname(index), self.ip.packed
-        with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM) as link:
-            link.bind((name, 0))
-            *_, kind, hardware = link.getsockname()
-            if kind != _ETHERNET:
-                return
-            if self.ip.version == 4:
-                request = struct.pack("!HHBBH", _ETHERNET, _IPV4, 6, 4, 1) + hardware + ip + bytes(6) + ip
-                link.sendto(request, socket.MSG_DONTWAIT, (name, _ARP, 0, 0, b"\xff" * 6))
-                return
-        head = struct.pack("!BxxxI16sBB", _NEIGHBOUR_ADVERTISEMENT, _OVERRIDE, ip, _TARGET_HARDWARE, 1)
-        with socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6) as icmp:
-            icmp.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, 255)
-            icmp.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_LOOP, 0)
-            icmp.sendto(head + hardware, socket.MSG_DONTWAIT, ("ff02::1", 0, 0, index))
+
+def addresses_of(texts: Sequence[str], card_names: Sequence[str]) -> list[Address]:
+    """Pair the values of --ip with those of --interface. Raises BadInput."""
+    for name in card_names:
+        if not (_CARD_NAME.fullmatch(name) and name.isprintable()):
+            raise BadInput(f"{name!r} cannot be the name of a network card", hint="`ip link` shows the names")
+    if not card_names:
+        return [Address(text) for text in texts]
+    if texts and len(card_names) == 1:
+        return [Address(text, card_names[0]) for text in texts]
+    if len(card_names) != len(texts):
+        raise BadInput(
+            f"{len(card_names)} --interface and {len(texts)} different --ip do not go together",
+            hint="give one --interface for all addresses, or one for each --ip, in the same order",
+        )
+    return [Address(text, name) for text, name in zip(texts, card_names, strict=True)]
+
+
+def remove_all(addresses: Collection[Address]) -> None:
+    """Remove these addresses from all cards. Only another look tells whether that has worked."""
+    with suppress(OSError):
+        cards = Cards(addresses)
+        for address in addresses:
+            for entry in cards.entries_of(address):
+                with suppress(OSError):  # it may just have expired
+                    interfaces.unassign(entry)
+
+
+class Cards:
+    """One look at the machine's addresses, which serves any number of `floating` ones. Raises OSError."""
+
+    def __init__(self, floating: Collection[Address]) -> None:
+        ips = {address.ip for address in floating}
+        entries = interfaces.assigned() if ips else []
+        self.own: list[Assigned] = []
+        """The addresses that stay with the machine."""
+        self._floating: defaultdict[IP, list[Assigned]] = defaultdict(list)
+        self._positions = {entry: number for number, entry in enumerate(entries)}
+        for entry in entries:
+            if entry.is_floating or entry.address.ip in ips:
+                self._floating[entry.address.ip].append(entry)
+            else:
+                self.own.append(entry)
+
+    def entries_of(self, address: Address) -> list[Assigned]:
+        return self._floating[address.ip]
+
+    def near(self, address: Address) -> list[Assigned]:
+        """Return the machine's own addresses whose subnet has this address."""
+        return [entry for entry in self.own if address.ip in entry.address.network]
+
+    def is_first_of_subnet(self, entry: Assigned) -> bool:
+        """Whether the machine would lose a subnet, or its card's only address, together with this entry."""
+        subnet = entry.address.network
+        beside = [own for own in self.own if own.card == entry.card and own.is_global]
+        if subnet.num_addresses == 1:
+            return not beside
+        for own in beside:
+            if own.address.network == subnet:
+                return subnet.version == 4 and self._positions[entry] < self._positions[own]
+        return True
+
+    def card_for(self, address: Address) -> int:
+        """Return the index of the address's card, which has a link. Raises NoCard, OSError."""
+        card = _named_card(address) if address.card_name else self._card_of_subnet(address)
+        if not interfaces.has_link(card):
+            raise NoCard(f"{socket.if_indextoname(card)} has no link for {address}", hint="check its cable")
+        return card
+
+    def _card_of_subnet(self, address: Address) -> int:
+        near = self.near(address)
+        if not near:
+            raise NoCard(
+                f"no network card has the subnet of {address}",
+                hint="`ip address` shows the subnets. For another subnet, name the card with --interface",
+            )
+        best = max(near, key=lambda entry: (entry.address.network.prefixlen, interfaces.has_link(entry.card)))
+        return best.card
+
+    def set(self, address: Address, card: int, lifetime_s: int) -> None:
+        """Put an address on this card alone, or renew it there. Raises OSError."""
+        wanted = interfaces.as_floating(address.with_prefix)
+        outdated = []
+        for entry in self.entries_of(address):
+            # In IPv6 a card has an address only once, whatever its prefix.
+            if entry.card != card or (wanted.version == 4 and entry.address != wanted):
+                outdated.append(entry)
+            elif self._is_ahead_of_own(entry):
+                interfaces.unassign(entry)  # connections outlast that moment
+        if self._needs_route(address, card):
+            interfaces.assign_with_route(address.with_prefix, card, lifetime_s)
+        else:
+            interfaces.assign(wanted, card, lifetime_s)
+        for entry in outdated:
+            interfaces.unassign(entry)
+
+    def _needs_route(self, address: Address, card: int) -> bool:
+        has_subnet = address.with_prefix.network.num_addresses > 1
+        return has_subnet and all(entry.card != card for entry in self.near(address))
+
+    def _is_ahead_of_own(self, entry: Assigned) -> bool:
+        """Whether the card's own IPv4 address was set later. Some routes send from a card's first address."""
+        if entry.address.version != 4 or not entry.is_floating:
+            return False
+        for own in self.own:
+            if own.card == entry.card and own.address.version == 4 and own.is_global:
+                return self._positions[entry] < self._positions[own]
+        return False
+
+
+def _named_card(address: Address) -> int:
+    try:
+        return socket.if_nametoindex(address.card_name)
+    except OSError:
+        raise NoCard(
+            f"there is no network card {address.card_name} for {address}", hint="`ip link` shows the cards"
+        ) from None

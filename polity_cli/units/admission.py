@@ -15,8 +15,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import DROP_IN, read
-from polity_cli.units import disks, inspection, rivals
-from polity_cli.units.addresses import Address
+from polity_cli.units import address_conflicts, disks, inspection, rivals
 from polity_cli.units.definition import Definition, Fence, is_mount
 from polity_cli.units.members import has_lost_its_daemon
 from polity_cli.units.mounts import is_of_the_system
@@ -55,8 +54,8 @@ def check_node(definition: Definition, states: Mapping[str, State], state_dir: s
     for flaw in inspection.flaws_of_members(definition, states):
         raise BadInput(flaw.text, hint=flaw.hint)
     _check_order(definition.units)
-    for address in definition.addresses:
-        _check_address(Address(address))
+    if definition.addresses:
+        _check_addresses(definition)
 
 
 def _check_shareable(point: str, state_dir: str) -> None:
@@ -124,15 +123,10 @@ def _declared(unit: str, relation: str) -> list[str]:
     return " ".join(values).split()
 
 
-def _check_address(address: Address) -> None:
-    if any(found.is_permanent for found in address.present()):
-        raise BadInput(
-            f"{address.ip} is a fixed address of this machine",
-            hint="choose a free address. If another program sets this address, stop that program first",
-        )
+def _check_addresses(definition: Definition) -> None:
     if shutil.which("ip", path=disks.SYSTEM_PATH) is None:
         raise Unfit("--ip needs the program `ip`", hint="install the package iproute2")
-    address.card()
+    address_conflicts.check_here(definition)
 
 
 def choose_tie(definition: Definition, dropped: Collection[str] = ()) -> tuple[Tie, Definition]:
@@ -205,6 +199,7 @@ def check_cluster(
     role = definition.role
     tenure = session.tenure_of(role, deadline=Deadline(timeout_s))
     warnings = rivals.check(session, tie, definition, Deadline(timeout_s))
+    warnings += address_conflicts.check_network(session, definition, timeout_s)
     lasting = _changed_lasting_members(tie, definition)
     if lasting and not tenure.is_paused:
         raise BadInput(

@@ -24,6 +24,8 @@ class Definition(NamedTuple):
     fence: str | None = None
     stop_timeout_s: float | None = None
     restarts: int | None = None
+    interfaces: tuple[str, ...] = ()
+    """One network card for all addresses, or one for each."""
 
     @property
     def mounts(self) -> list[str]:

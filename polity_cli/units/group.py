@@ -68,7 +68,12 @@ class Group:
         with self._pinning:
             self._monitor = monitor
             monitor.leave_alone(self._is_pinned)
-        return run_in_thread("polity units", monitor.run)
+        return run_in_thread("polity units", partial(self._run_after_addresses, monitor))
+
+    def _run_after_addresses(self, monitor: Monitor) -> str:
+        if not self._is_pinned:  # a pinned node may have no link, and starts nothing
+            self._members.address_keeper.wait_until_set(monitor.over)
+        return monitor.run()
 
     def leave_alone(self, is_pinned: bool) -> None:
         """Leave the units to a person, or take them back. Any thread may call this, also before `start`.
@@ -85,11 +90,17 @@ class Group:
         self._observer.wait(stop)
 
     def keep_addresses(self, lifetime_s: float, *, may_add: bool) -> None:
-        """Raises Unfit, OSError."""
-        with self._members.changing_addresses:
-            for address in self._members.addresses:
-                if may_add or address.present():
-                    address.keep(lifetime_s)
+        """Have another thread give the addresses this lifetime. Raises NoCard, OSError."""
+        self._members.address_keeper.keep(lifetime_s, may_add=may_add)
+
+    @property
+    def are_addresses_kept(self) -> bool:
+        """Whether the latest `keep_addresses` has reached the kernel."""
+        return self._members.address_keeper.is_kept
+
+    def leave_addresses(self) -> None:
+        """Make the addresses permanent, and stop renewing them. Raises OSError."""
+        self._members.address_keeper.leave()
 
     @property
     def are_addresses_kept(self) -> bool:
@@ -101,9 +112,8 @@ class Group:
         self.keep_addresses(_FOR_EVER_S, may_add=False)
 
     def check_cards(self) -> None:
-        """Raises Unfit, OSError."""
-        for address in self._members.addresses:
-            address.card()
+        """Raise NoCard unless each address has a card with a link. Raises OSError."""
+        self._members.address_keeper.check_cards()
 
     def stop(self, *, is_sick: bool = False) -> Removal:
         """Take the permit away, and begin to remove the members."""
@@ -135,7 +145,7 @@ class Group:
                 for name, state in self._observer.look().items():
                     if found := members.presence(name, state, is_thorough=False):
                         return found
-                return members.address_presence()
+                return members.address_keeper.presence()
         return ""
 
     def note_stray(self, text: str) -> None:

@@ -6,7 +6,6 @@ so the thread that keeps the deadlines uses none of the methods that make such c
 
 import os
 import signal
-import threading
 from collections.abc import Collection
 from contextlib import suppress
 
@@ -15,7 +14,8 @@ from polity_cli.system import files, processes, systemd
 from polity_cli.system.systemd import State
 from polity_cli.system.systemd import is_down as is_down
 from polity_cli.units import cgroup, stop_commands
-from polity_cli.units.addresses import Address
+from polity_cli.units.address_keeper import AddressKeeper
+from polity_cli.units.addresses import addresses_of
 from polity_cli.units.containers import Container
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.mounts import Mount
@@ -35,9 +35,8 @@ class Members:
     def __init__(self, tie: Tie, definition: Definition) -> None:
         self.tie = tie
         self.definition = definition
-        self.addresses = [Address(text) for text in definition.addresses]
-        self.changing_addresses = threading.Lock()
-        """Or the renewal of a lifetime could bring back an address that was just removed."""
+        self.addresses = addresses_of(definition.addresses, definition.interfaces)
+        self.address_keeper = AddressKeeper(self.addresses)
         self.states: dict[str, State] = {}
         """Of the latest look."""
         self.stages: list[list[str]] = [[unit] for unit in definition.units]
@@ -100,15 +99,6 @@ class Members:
             return container.presence() if (container := Container.of(state)) else ""
         except (Unfit, OSError) as error:
             return f"{UNCHECKED} {name}: {error}"
-
-    def address_presence(self) -> str:
-        """Raises OSError."""
-        return next((f"the address {it} is still set" for it in self.addresses if it.present()), "")
-
-    def remove_addresses(self) -> None:
-        with self.changing_addresses:
-            for address in self.addresses:
-                address.remove()
 
     def processes_of(self, name: str) -> set[int]:
         return cgroup.processes_in([self._cgroups[name]] if name in self._cgroups else [])

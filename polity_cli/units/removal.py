@@ -95,8 +95,8 @@ class Removal:
         if not self._is_killed:
             self._is_hurried = True
             self._is_killed = True
+            self._members.address_keeper.drop()
             self._killed.update(self._members.kill())
-            self._members.remove_addresses()
             self._wakeup.wake()
             if self._killed:
                 logger.warning("%s did not stop in time, and was killed", self._members.definition.text)
@@ -140,8 +140,8 @@ class Removal:
         self.is_stopping = self._is_under_way(states)
         if left:
             return left[0]
-        members.remove_addresses()
-        return members.address_presence()
+        members.address_keeper.remove()
+        return members.address_keeper.presence()
 
     def _remove_units(self, states: dict[str, State]) -> list[str]:
         """Go through the stages from the last, as far as their order allows. Returns what is left."""

@@ -90,6 +90,7 @@ class Line(NamedTuple):
             fence=self.value("fence"),
             stop_timeout_s=float(stop_timeout) if stop_timeout else None,
             restarts=int(restarts) if restarts else None,
+            interfaces=tuple(self.values("interface")),
         )
 
 

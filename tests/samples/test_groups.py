@@ -102,7 +102,7 @@ def wait_until_standing_by(host, role):
 def test_a_group_starts_in_order_and_a_busy_disk_is_freed_in_every_namespace(site, add, disks):
     db1, db2, _ = site.hosts
     too_early = "sh -c 'systemctl start var-data.mount; ! mountpoint -q /var/data'"
-    has_all = "sh -c 'mountpoint -q /var/data && ip address | grep -q 10.0.0.110/24'"
+    has_all = "sh -c 'mountpoint -q /var/data && ip address | grep -q 10.0.0.110/32'"
     install(
         site,
         "volume.service",

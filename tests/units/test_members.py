@@ -46,7 +46,7 @@ def test_each_role_has_one_lock_with_a_usable_name():
 
 @pytest.mark.parametrize(
     "text",
-    ["10.0.0.100", "web/24", "10.0.0.0/24", "10.0.0.255/24", "127.0.0.2/8", "fe80::1/64", "fd00::1%a;b/64"],
+    ["10.0.0.1/", "web/24", "10.0.0.0/24", "10.0.0.255/24", "127.0.0.2/8", "fe80::1/64", "fd00::1%a;b/64"],
 )
 def test_an_address_that_no_service_can_have_is_refused(text):
     with pytest.raises(BadInput):

@@ -1,0 +1,147 @@
+"""Floating addresses on a real kernel. Each trial runs in a network namespace of its own."""
+
+import socket
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from polity_cli.errors import BadInput
+from polity_cli.system import interfaces
+from polity_cli.units import address_conflicts, address_keeper
+from polity_cli.units.address_keeper import AddressKeeper, lifetime_within
+from polity_cli.units.addresses import Address, NoCard, addresses_of
+from polity_cli.units.definition import Definition
+from tests.samples.hosts import wait_for
+from tests.setup.test_own_address import obstacle
+from tests.support.needs import demand
+
+NETWORK = """
+mount -t tmpfs tmpfs /run
+ip netns add other
+ip link add a up type veth peer name b netns other
+ip -n other link set b up
+ip address add 10.0.0.1/24 dev a
+ip address add fd00::1/64 dev a nodad
+until ip link show a | grep -q 'state UP'; do sleep 0.05; done
+exec "$@"
+"""
+
+
+def ip(words):
+    return subprocess.check_output(["ip", *words.split()], text=True)
+
+
+def keep(keeper, lifetime_s=600, *, may_add=True):
+    with suppress(NoCard):
+        keeper.keep(lifetime_s, may_add=may_add)
+    wait_for(lambda: keeper.is_kept, 30, "the thread")
+
+
+def a_restart_of_the_network():
+    keeper = AddressKeeper([Address("10.0.0.100/24")])
+    keep(keeper)
+    for restart in (["address del 10.0.0.1/24 dev a"], ["link set a down", "address flush dev a"]):
+        for step in restart:
+            ip(step)
+        keep(keeper)
+        keeper.keep(600, may_add=True)  # the work goes on
+        ip("link set a up")
+        ip("address add 10.0.0.1/24 dev a")
+        ip("route replace default dev a")
+        wait_for(lambda: "10.0.0.100" in ip("-4 address").partition("10.0.0.1/24")[2], 30, "the address")
+        assert "10.0.0.0/24" in ip("route")
+        assert "src 10.0.0.1 " in ip("route get 192.0.2.1")
+    keeper.remove()
+    assert "10.0.0.1/24" in ip("address")
+
+
+def a_pulled_cable():
+    keeper = AddressKeeper([Address("10.0.0.100")])
+    keep(keeper)
+    ip("-n other link set b down")
+    wait_for(lambda: interfaces.is_unplugged("a"), 30, "the link to go")
+    ip("address del 10.0.0.100/32 dev a")
+    keep(keeper)
+    with pytest.raises(NoCard, match="has no link"):
+        keeper.keep(600, may_add=True)
+    ip("-n other link set b up")
+    wait_for(keeper.presence, 30, "the address to return")
+
+
+def a_late_thread():
+    keeper = AddressKeeper([Address(f"10.0.0.{number}/24") for number in range(100, 200)])
+    clock = address_keeper.boottime_s
+    with keeper._changing:  # holds the thread up, but not the caller
+        keeper.keep(600, may_add=True)
+        address_keeper.boottime_s = lambda: clock() + 500
+    wait_for(lambda: keeper.is_kept, 30, "the thread")
+    lifetimes = [
+        int(rest.partition("sec")[0]) for rest in ip("-4 address show dynamic").split("valid_lft")[1:]
+    ]
+    assert len(lifetimes) == 100
+    assert max(lifetimes) < 100
+    with keeper._changing:
+        keeper.keep(600, may_add=True)
+        keeper.drop()
+    keep(keeper, may_add=False)
+    assert not keeper.presence()
+
+
+def another_subnet():
+    keeper = AddressKeeper(addresses_of(["203.0.113.10/29", "2001:db8::5/64"], ["a"]))
+    keep(keeper)
+    assert "src 203.0.113.10" in ip("route get 203.0.113.9")
+    assert "2001:db8::/64" in ip("-6 route")
+    keeper.remove()
+    assert "203.0.113" not in ip("route") + ip("address")
+
+
+def an_adoption():
+    ip("address add 10.0.0.100/24 dev a")
+    address_conflicts.check_here(Definition("web", (), ("10.0.0.100/24",)))
+    for needed in ("10.0.0.1/24", "10.0.0.255/32", "fd00::1/64"):
+        with pytest.raises(BadInput):
+            address_conflicts.check_here(Definition("web", (), (needed,)))
+    keeper = AddressKeeper([address := Address("10.0.0.100/24")])
+    keep(keeper)
+    assert [entry.is_permanent for entry in address.present()] == [False]
+    keeper.leave()
+    assert [entry.is_permanent for entry in address.present()] == [True]
+
+
+def an_address_in_use():
+    ip("-n other address add 10.0.0.50/24 dev b")
+    ip("-n other address add fd00::50/64 dev b nodad")
+
+    def conflict(text, holder=None):
+        return address_conflicts._find_conflict(socket.if_nametoindex("a"), [Address(text)], holder)
+
+    assert "in use" in str(conflict("10.0.0.50", address_conflicts._Holder(None, ["10.0.0.5/24"])))
+    assert not conflict("10.0.0.50", address_conflicts._Holder(None, ["10.0.0.50/24"]))
+    assert not conflict("10.0.0.51")
+    assert "in use" in str(conflict("fd00::50"))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "trial",
+    [a_restart_of_the_network, a_pulled_cable, a_late_thread, another_subnet, an_adoption, an_address_in_use],
+)
+def test_on_a_real_kernel(trial):
+    demand(obstacle())
+    code = f"import {__name__} as trials; trials.{trial.__name__}()"
+    command = ["unshare", "--net", "--mount", "sh", "-ec", NETWORK, "-", sys.executable, "-c", code]
+    subprocess.run(command, check=True, timeout=120, cwd=Path(__file__).parents[2])
+
+
+def test_a_lifetime_is_rounded_down_but_for_its_last_second():
+    assert [lifetime_within(cover_s) for cover_s in (-1, 0.4, 0.6, 1.9, 7)] == [0, 0, 1, 1, 7]
+
+
+@pytest.mark.parametrize("cards", [["a", "b"], [""], ["eth0:1"], ["a b"]])
+def test_cards_that_do_not_fit_are_refused(cards):
+    with pytest.raises(BadInput):
+        addresses_of(["10.0.0.100"], cards)
