@@ -43,6 +43,7 @@ from polity_cli.library.hold import Hold, lose_all
 from polity_cli.library.standby import Held, Standby, close_all
 from polity_cli.maintenance.drain import undrain
 from polity_cli.maintenance.patience import TIMEOUT_S, Patience
+from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.membership.first_election import elect_or_found
 from polity_cli.run.job import Bounds, Job
 from polity_cli.serf.client import SerfClient
@@ -318,9 +319,13 @@ class Polity:
     ) -> Election:
         """Make `role` vacant. If `holder` or `term` is given, the current tenure must match.
 
-        Raises RoleUnfilled if the role is vacant already.
+        Raises RoleUnfilled if the role is vacant already, and Pinned if it is pinned.
         """
-        recall = partial(Session.recall, holder=holder, term=term, retry=wait, reason=reason)
+
+        def recall(session: Session, name: str, *, deadline: Deadline) -> Outcome:
+            operation = partial(session.recall, holder=holder, term=term, reason=reason)
+            return unless_pinned(session, operation)(name, deadline=deadline, retry=wait)
+
         return self._start(Purpose.RECALL, recall, role, timeout_s)
 
     def run_transfer(
@@ -337,7 +342,7 @@ class Polity:
         """Give `role` to the node `to` in one step. `holder` and `term` are guards, as in a recall.
 
         Succeeds too if `to` holds the role already. Raises RoleUnfilled if the role is vacant, Drained if
-        `to` is drained, and BadInput if Serf does not show `to` alive.
+        `to` is drained, Pinned if the role is pinned, and BadInput if Serf does not show `to` alive.
         """
 
         def transfer(session: Session, name: str, *, deadline: Deadline) -> Outcome:
@@ -345,9 +350,8 @@ class Polity:
             node = known_as(to, [it.name for it in session.members()])
             if session.status_of([node]):
                 check_undrained(session, name, node, deadline, retry=wait)
-            return session.transfer(
-                name, to, holder=holder, term=term, retry=wait, reason=reason, deadline=deadline
-            )
+            operation = partial(session.transfer, to=to, holder=holder, term=term, reason=reason)
+            return unless_pinned(session, operation, to=node)(name, deadline=deadline, retry=wait)
 
         return self._start(Purpose.TRANSFER, transfer, role, timeout_s)
 

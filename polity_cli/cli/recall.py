@@ -9,6 +9,7 @@ from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, holder_option, reason_option, term_option, with_options
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name, check_role
+from polity_cli.maintenance.pin_checks import unless_pinned
 
 
 @click.command(
@@ -25,7 +26,7 @@ def recall(role: str, holder: str | None, term: int | None, reason: str, options
     """Take ROLE from its holder and leave it vacant.
 
     Exits with 0 if ROLE was held until now, with 4 if it was already vacant, and with 3 if --holder or --term
-    does not match.
+    does not match or ROLE is pinned.
     """
     check_role(role)
     if holder is not None:
@@ -33,7 +34,7 @@ def recall(role: str, holder: str | None, term: int | None, reason: str, options
     with open_invocation("recall", options) as invocation:
         session = invocation.connect()
         operation = partial(session.recall, holder=holder, term=term, reason=reason)
-        decision = decide(invocation, Purpose.RECALL, role, operation)
+        decision = decide(invocation, Purpose.RECALL, role, unless_pinned(session, operation))
         tenure, previous = decision.outcome.tenure, decision.outcome.previous_holder
         if tenure is not None and decision.outcome.verdict is Verdict.GUARD:
             previous = tenure.holder

@@ -1,5 +1,6 @@
 """`polity resign ROLE`."""
 
+from collections.abc import Callable
 from functools import partial
 
 import click
@@ -12,9 +13,10 @@ from polity_cli.cli.results import holder_and_term
 from polity_cli.cli.seats import OnSeats, as_json
 from polity_cli.client.explain import shell_word
 from polity_cli.client.seats import Seat, check_seats
-from polity_cli.consensus.operation import Purpose, Verdict
+from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import BadInput, GuardFailed
+from polity_cli.maintenance.pin_checks import unless_pinned
 
 
 @click.command(
@@ -39,7 +41,7 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
 
     Exits with 0 if this node held ROLE until now, with 4 if it was already vacant, and with 3 if another node
     holds it or --term does not match. With --max, this node gives back all its seats, and exits with 3 if
-    only other nodes hold seats.
+    only other nodes hold seats. A pinned ROLE is refused with 3.
     """
     check_seats(role, seats)
     if seats > 1 and term is not None:
@@ -52,7 +54,11 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
         terminal.never_wait_for_stderr()
     with open_invocation("resign", options) as invocation:
         session = invocation.connect()
-        operation = partial(session.recall, holder=session.node, term=term, released=released, reason=reason)
+        operation: Callable[..., Outcome] = partial(
+            session.recall, holder=session.node, term=term, released=released, reason=reason
+        )
+        if not released:
+            operation = unless_pinned(session, operation)
         on_seats = OnSeats(invocation, role, seats, operation) if seats > 1 else None
         if on_seats is None:
             decision = decide(invocation, Purpose.RECALL, role, operation, is_exact_name=released)

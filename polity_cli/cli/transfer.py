@@ -23,6 +23,7 @@ from polity_cli.consensus.uses import Kind
 from polity_cli.errors import BadInput, NoQuorum, StillWorking
 from polity_cli.maintenance.arrival import Arrival, Return
 from polity_cli.maintenance.patience import TIMEOUT_S, Obstacle, soon
+from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.run.transfer_target import WaiterPresence, standby_on
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
@@ -61,7 +62,7 @@ def transfer(
 
     ROLE is never vacant in between, so no other node can win it. Exits with 0 if NODE holds ROLE now, with 4
     if ROLE was vacant, and with 3 if --holder or --term does not match or NODE is drained. If NODE already
-    held ROLE, --holder and --term are ignored.
+    held ROLE, --holder and --term are ignored. A pinned ROLE is refused with 3, also with --force.
 
     If the old holder is running a command under `polity run`, that command is stopped first. Only then does a
     waiting `polity run` on NODE start its command. If no run stands by on NODE, the transfer is refused with
@@ -81,7 +82,7 @@ def transfer(
                 deadline = Deadline(invocation.deadline.left_s() / 2)
                 warning = _check_target(session, role, to, holder, term, deadline)
         operation = partial(session.transfer, to=to, holder=holder, term=term, reason=reason)
-        decision = decide(invocation, Purpose.TRANSFER, role, operation)
+        decision = decide(invocation, Purpose.TRANSFER, role, unless_pinned(session, operation, to=to))
         tenure, previous = decision.outcome.tenure, decision.outcome.previous_holder
         text = ""
         if decision.error is None and tenure is not None:

@@ -30,6 +30,7 @@ from polity_cli.consensus.work_locks import is_lock, lock_of
 from polity_cli.errors import BadInput, NoQuorum, StillWorking
 from polity_cli.maintenance.arrival import REJOIN_S, Arrival, Return
 from polity_cli.maintenance.patience import Obstacle, Patience, blocked, decided, soon
+from polity_cli.maintenance.pin_checks import check_no_pin_on
 from polity_cli.maintenance.standbys import Standbys
 from polity_cli.membership.voters import VoterStatus, voter_list
 from polity_cli.run import reasons
@@ -220,6 +221,8 @@ class Drain:
         node, mark = self.node, mark_of(self.node)
         tenures = session.holders(deadline=soon())
         before = drained_in(tenures).get(node)
+        if before is None:
+            check_no_pin_on(session, node, tenures, "is not drained", soon())
         if before is not None and before.term == self._new_term:
             return self._step_back_if_needed(session, tenures)
         if not (self._force or before) and (obstacle := self._objection(session, tenures)):
@@ -370,6 +373,7 @@ class Drain:
         drained, uses = drained_in(tenures), uses_in(tenures)
         if node not in drained:
             raise StillWorking(f"{node} was undrained meanwhile", hint="`polity status` shows its work")
+        check_no_pin_on(session, node, tenures, "is drained, but must stay up", soon())
         held = {
             role: it
             for role, it in roles_in(tenures).items()

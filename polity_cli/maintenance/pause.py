@@ -17,7 +17,7 @@ from polity_cli.consensus.uses import Kind
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, StillWorking
 from polity_cli.maintenance.patience import Obstacle, Patience, blocked, decided, soon
-from polity_cli.run import reasons
+from polity_cli.run import pins, reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.takeover import Lapses
 from polity_cli.run.work_lock import node_with_work, strays
@@ -52,6 +52,8 @@ class Pause:
             error = never_held(self.role)
             error.hint += "; --force pauses a role before its first run"
             raise error
+        for seat in (self.role, *_further_seats(session, self.role, 1, soon())):
+            pins.check_unpinned(session, seat, soon())
 
     def _is_service(self, session: Session) -> bool:
         """Services of earlier versions have no record, so a role with waiters counts too, as in a drain."""
@@ -105,6 +107,8 @@ class Pause:
                     hint="wait longer with --timeout",
                 )
             lock = session.tenure_of(lock_of(seat), deadline=soon())
+            if pin := pins.pin_in(session, seat, lock, soon()):  # it came at the same moment
+                raise pins.refusal(seat, pin)
             if node := node_with_work(session, lock_of(seat), lock, soon()):
                 return blocked(seat, node)
             if stray := next(strays(session, [seat] if lock.term else [], soon()), None):
