@@ -21,11 +21,11 @@ from tests.support.needs import demand
 NETWORK = """
 mount -t tmpfs tmpfs /run
 ip netns add other
-ip link add a up type veth peer name b netns other
-ip -n other link set b up
-ip address add 10.0.0.1/24 dev a
-ip address add fd00::1/64 dev a nodad
-until ip link show a | grep -q 'state UP'; do sleep 0.05; done
+ip link add eth0 up type veth peer name eth1 netns other
+ip -n other link set eth1 up
+ip address add 10.0.0.1/24 dev eth0
+ip address add fd00::1/64 dev eth0 nodad
+until ip link show eth0 | grep -q 'state UP'; do sleep 0.05; done
 exec "$@"
 """
 
@@ -43,14 +43,14 @@ def keep(keeper, lifetime_s=600, *, may_add=True):
 def a_restart_of_the_network():
     keeper = AddressKeeper([Address("10.0.0.100/24")])
     keep(keeper)
-    for restart in (["address del 10.0.0.1/24 dev a"], ["link set a down", "address flush dev a"]):
+    for restart in (["address del 10.0.0.1/24 dev eth0"], ["link set eth0 down", "address flush dev eth0"]):
         for step in restart:
             ip(step)
         keep(keeper)
         keeper.keep(600, may_add=True)  # the work goes on
-        ip("link set a up")
-        ip("address add 10.0.0.1/24 dev a")
-        ip("route replace default dev a")
+        ip("link set eth0 up")
+        ip("address add 10.0.0.1/24 dev eth0")
+        ip("route replace default dev eth0")
         wait_for(lambda: "10.0.0.100" in ip("-4 address").partition("10.0.0.1/24")[2], 30, "the address")
         assert "10.0.0.0/24" in ip("route")
         assert "src 10.0.0.1 " in ip("route get 192.0.2.1")
@@ -61,13 +61,13 @@ def a_restart_of_the_network():
 def a_pulled_cable():
     keeper = AddressKeeper([Address("10.0.0.100")])
     keep(keeper)
-    ip("-n other link set b down")
-    wait_for(lambda: interfaces.is_unplugged("a"), 30, "the link to go")
-    ip("address del 10.0.0.100/32 dev a")
+    ip("-n other link set eth1 down")
+    wait_for(lambda: interfaces.is_unplugged("eth0"), 30, "the link to go")
+    ip("address del 10.0.0.100/32 dev eth0")
     keep(keeper)
     with pytest.raises(NoCard, match="has no link"):
         keeper.keep(600, may_add=True)
-    ip("-n other link set b up")
+    ip("-n other link set eth1 up")
     wait_for(keeper.presence, 30, "the address to return")
 
 
@@ -91,7 +91,7 @@ def a_late_thread():
 
 
 def another_subnet():
-    keeper = AddressKeeper(addresses_of(["203.0.113.10/29", "2001:db8::5/64"], ["a"]))
+    keeper = AddressKeeper(addresses_of(["203.0.113.10/29", "2001:db8::5/64"], ["eth0"]))
     keep(keeper)
     assert "src 203.0.113.10" in ip("route get 203.0.113.9")
     assert "2001:db8::/64" in ip("-6 route")
@@ -100,7 +100,7 @@ def another_subnet():
 
 
 def an_adoption():
-    ip("address add 10.0.0.100/24 dev a")
+    ip("address add 10.0.0.100/24 dev eth0")
     address_conflicts.check_here(Definition("web", (), ("10.0.0.100/24",)))
     for needed in ("10.0.0.1/24", "10.0.0.255/32", "fd00::1/64"):
         with pytest.raises(BadInput):
@@ -113,11 +113,11 @@ def an_adoption():
 
 
 def an_address_in_use():
-    ip("-n other address add 10.0.0.50/24 dev b")
-    ip("-n other address add fd00::50/64 dev b nodad")
+    ip("-n other address add 10.0.0.50/24 dev eth1")
+    ip("-n other address add fd00::50/64 dev eth1 nodad")
 
     def conflict(text, holder=None):
-        return address_conflicts._find_conflict(socket.if_nametoindex("a"), [Address(text)], holder)
+        return address_conflicts._find_conflict(socket.if_nametoindex("eth0"), [Address(text)], holder)
 
     assert "in use" in str(conflict("10.0.0.50", address_conflicts._Holder(None, ["10.0.0.5/24"])))
     assert not conflict("10.0.0.50", address_conflicts._Holder(None, ["10.0.0.50/24"]))
@@ -141,7 +141,7 @@ def test_a_lifetime_is_rounded_down_but_for_its_last_second():
     assert [lifetime_within(cover_s) for cover_s in (-1, 0.4, 0.6, 1.9, 7)] == [0, 0, 1, 1, 7]
 
 
-@pytest.mark.parametrize("cards", [["a", "b"], [""], ["eth0:1"], ["a b"]])
+@pytest.mark.parametrize("cards", [["eth0", "b"], [""], ["eth0:1"], ["a b"]])
 def test_cards_that_do_not_fit_are_refused(cards):
     with pytest.raises(BadInput):
         addresses_of(["10.0.0.100"], cards)
