@@ -68,6 +68,7 @@ def _with_job(function: Function) -> Function:
             given.pop("fence"),
             given.pop("stop_timeout"),
             given.pop("restarts") or None,
+            given.pop("interface"),
         )
         admission.check_line(definition, lease, seats)
         job = Job(role or "", (), Bounds.of_lease(lease), wait=True, takes_over=True, health=health)
@@ -81,9 +82,16 @@ def _with_job(function: Function) -> Function:
         ),
         click.option(
             "--ip",
-            metavar="ADDRESS/PREFIX",
+            metavar="ADDRESS[/PREFIX]",
             multiple=True,
             help="A floating IPv4 or IPv6 address, set before the units start. May be repeated.",
+        ),
+        click.option(
+            "--interface",
+            metavar="CARD",
+            multiple=True,
+            help="The network card of all addresses; or repeat it for each --ip, in the same order "
+            "[the card that has the address's subnet].",
         ),
         click.option(
             "--fence",

@@ -16,6 +16,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import DROP_IN, read
 from polity_cli.units import address_conflicts, disks, inspection, rivals
+from polity_cli.units.addresses import addresses_of
 from polity_cli.units.definition import Definition, Fence, is_mount
 from polity_cli.units.members import has_lost_its_daemon
 from polity_cli.units.mounts import is_of_the_system
@@ -30,6 +31,7 @@ def check_line(definition: Definition, lease_s: int, seats: int) -> None:
     """Raise BadInput if the members and options do not go together."""
     if not definition.text:
         raise BadInput("no unit and no address was given", hint="name a unit, or give --ip")
+    addresses_of(definition.addresses, definition.interfaces)
     if definition.units and lease_s < SHORTEST_LEASE_S:
         raise BadInput(
             f"a unit needs a --lease of at least {SHORTEST_LEASE_S} s", hint="give a longer --lease"

@@ -102,15 +102,6 @@ class Group:
         """Make the addresses permanent, and stop renewing them. Raises OSError."""
         self._members.address_keeper.leave()
 
-    @property
-    def are_addresses_kept(self) -> bool:
-        """Whether the kernel has the lifetime of the latest `keep_addresses`, which waits for that."""
-        return True
-
-    def leave_addresses(self) -> None:
-        """Make the addresses last until the next boot. Raises Unfit, OSError."""
-        self.keep_addresses(_FOR_EVER_S, may_add=False)
-
     def check_cards(self) -> None:
         """Raise NoCard unless each address has a card with a link. Raises OSError."""
         self._members.address_keeper.check_cards()

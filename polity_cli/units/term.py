@@ -32,6 +32,7 @@ from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.units import inheritance
+from polity_cli.units.addresses import NoCard
 from polity_cli.units.bulletin import Bulletin
 from polity_cli.units.custody import Custody
 from polity_cli.units.definition import Fence
@@ -111,6 +112,8 @@ class Term:
             self._work()
         except (Unfit, OSError) as error:
             self._holder.fail(str(error), boottime_s())
+            if isinstance(error, NoCard):
+                self._bulletin.reporter.excuse_start()
         self._bulletin.reporter.tell(Phase.STOPPING)
         ended = self._let_go() if isinstance(self.stopped_for, LetGo) else self._stop()
         self._bulletin.reporter.describe(is_pinned=False, pin_reason="", pinned_at=0, lock_term=0, restarts=0)
