@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -14,6 +15,7 @@ from polity_cli.devcluster import wait_for
 from polity_cli.run import runner as runner_module
 from polity_cli.run.job import Bounds, HealthCheck
 from polity_cli.run.work import Ended
+from polity_cli.system import processes
 from polity_cli.system.processes import children, is_running
 from tests.run.jobs import make_runner, run
 from tests.run.process.watchdogs import shell, written
@@ -166,3 +168,20 @@ def test_a_crash_long_after_a_reload_is_no_stop(tmp_path: Path, monkeypatch, soo
     signal.signal(signal.SIGHUP, signal.SIG_DFL)  # nohup(1) may have started the tests
     command = shell(f"trap 'exit 1' HUP; kill -HUP {os.getpid()}; while :; do sleep 0.02; done")
     assert run(make_runner(tmp_path, *command)) == Ended(1, stopped_by=stopped_by)
+
+
+def test_a_shell_that_was_left_behind_gets_its_signal_before_its_child_ends(tmp_path, monkeypatch) -> None:
+    """Otherwise its `wait` returns, and it exits without its trap."""
+    shipped = processes.signal_all
+
+    def youngest_first(pids, number):
+        for pid in sorted(pids, reverse=True):
+            shipped([pid], number)
+            time.sleep(0.1)
+
+    monkeypatch.setattr(processes, "signal_all", youngest_first)
+    child = f'sh -c "echo >{tmp_path}/up; exec sleep 60"'
+    left = f"trap 'echo >{tmp_path}/over; exit' TERM; {child} & wait; :"
+    command = shell(f"({left}) & until [ -e {tmp_path}/up ]; do sleep 0.01; done")
+    assert run(make_runner(tmp_path, *command)) == Ended(0)
+    assert (tmp_path / "over").exists()

@@ -75,9 +75,11 @@ class RunningCommand:
         """
         self.was_asked_to_end = True
         running = self.running()
-        is_recent = boottime_s() < self._stop_sent_s + grace_s
-        signalled = set(processes.members(self.pid)) if is_recent else set()
-        processes.signal_all(set(running) - signalled, self._stop_signal)
+        outside = set(running) - set(processes.members(self.pid))
+        if boottime_s() >= self._stop_sent_s + grace_s:
+            # In one call: a shell whose child ended first would exit without running its trap.
+            processes.signal_group(self.pid, self._stop_signal)
+        processes.signal_all(sorted(outside), self._stop_signal)  # parents mostly have the lower IDs
         processes.signal_all(running, signal.SIGCONT)
 
     def kill(self, running: Iterable[int]) -> None:
