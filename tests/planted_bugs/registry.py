@@ -54,6 +54,7 @@ def all_bugs() -> dict[str, Bug]:
         "ways",
         "beats",
         "holder",
+        "running_work",
         "ties",
     ):
         import_module(f"tests.planted_bugs.{module}")

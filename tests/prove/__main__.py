@@ -190,10 +190,12 @@ def beats(count: int, *, jobs: int) -> Iterator[Row]:
 def tied_work(count: int, *, jobs: int) -> Iterator[Row]:
     with multiprocessing.get_context("fork").Pool(jobs) as pool:
         failure = next(filter(None, pool.imap(ties.failure_of, range(count))), "")
+        with_care = partial(ties.failure_of, draw=ties.draw_care)
+        failure = failure or next(filter(None, pool.imap(with_care, range(count))), "")
     if failure:
         print(failure)
     result = "BROKEN" if failure else "kept"
-    yield Row("G1-G4: work that outlives its process", f"{count:,} schedules", result, not failure)
+    yield Row("G1-G7: work that outlives its process", f"{2 * count:,} schedules", result, not failure)
 
 
 def bugs(*, jobs: int, brief: bool) -> Iterator[Row]:

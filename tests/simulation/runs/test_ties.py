@@ -3,7 +3,7 @@
 import pytest
 
 from tests.simulation.runs.plan import Incident, Kind
-from tests.simulation.runs.ties import Act, Script, draw, play
+from tests.simulation.runs.ties import Act, Care, Script, draw, draw_care, play
 
 CUT, RECALL = Incident(6.0, "n0", Kind.PART, ("n0",)), Incident(6.0, "n2", Kind.RECALL)
 POWER_CUT = Incident(6.0, "n0", Kind.CRASH, ("60",))
@@ -35,3 +35,58 @@ def test_the_work_moves_in_time_and_without_a_needless_reset(fence, incidents, s
     done = play(Script(tuple(incidents), (fence, fence), (stop_s,)))
     assert done.resets == resets
     assert back_s[0] <= done.starts[1][1] - 6.0 <= back_s[1]
+
+
+@pytest.mark.slow
+def test_random_adoptions_replacements_and_pins_break_no_promise():
+    played = [play(draw_care(seed)) for seed in range(12)]
+    assert sum(done.pins for done in played) >= 5
+    assert sum(done.replacements for done in played) >= 5
+
+
+PIN = Incident(4.0, "n0", Care.PIN)
+STEPS = {
+    "adoption": (0.5, ()),
+    "replacement": (4.0, (Incident(4.0, "n0", Care.RELOAD, ("3",)),)),
+    "restart": (4.0, (Incident(4.0, "n0", Care.REFENCE, ("manual",)),)),
+    "pin": (4.0, (PIN,)),
+    "unpin": (7.0, (PIN, Incident(7.0, "n0", Care.UNPIN))),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("every", [17, pytest.param(1, marks=pytest.mark.release)])
+@pytest.mark.parametrize("fault", [Kind.PART, Kind.KILL_RUNNER])
+@pytest.mark.parametrize("name", STEPS)
+def test_a_cut_or_a_kill_at_each_step_never_puts_the_work_on_two_nodes(name, fault, every):
+    """The first moments are a message apart, and the last one comes after the new program's start."""
+    began_s, incidents = STEPS[name]
+    moments_s = [0.001 * number for number in range(1, 40)] + [0.04 * 1.5**number for number in range(13)]
+    for after_s in moments_s[every // 2 :: every]:
+        incident = Incident(began_s + after_s, "n0", fault, ("n0",))
+        done = play(Script((*incidents, incident), lease_s=5, stops_s=(15.0,), adopter="n0"))
+        assert done.stops or (fault is Kind.PART and name in ("adoption", "pin", "unpin")), (
+            "the fault has hit"
+        )
+
+
+def test_pinned_work_outlasts_a_lost_quorum_a_reload_and_a_moved_role_and_is_fenced_afterwards():
+    incidents = (
+        PIN,
+        Incident(7.0, "n0", Kind.SCATTER),
+        Incident(25.0, "n0", Care.RELOAD, ("5",)),
+        Incident(35.0, "all", Kind.CLEAR),
+        Incident(38.0, "n2", Kind.TRANSFER, ("n1",)),
+        Incident(38.1, "n0", Care.UNPIN),
+        CUT._replace(at_s=55.0),
+    )
+    done = play(Script(incidents, adopter="n0"))
+    assert (done.pins, done.replacements, done.resets) == (1, 1, ["n0"])
+    assert [(node, at_s > 55.0) for node, at_s in done.starts] == [("n1", True)]
+
+
+@pytest.mark.parametrize("nodes", [("n0", "n1"), ("n1", "n0")])
+def test_a_change_that_needs_a_restart_costs_one_in_any_order(nodes):
+    incidents = [Incident(4.0 + 8 * turn, node, Care.REFENCE, ("manual",)) for turn, node in enumerate(nodes)]
+    done = play(Script(tuple(incidents), stops_s=(2.0,)))
+    assert (done.replacements, [node for node, _ in done.starts]) == (2, ["n0", "n0"])

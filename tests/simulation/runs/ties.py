@@ -50,6 +50,10 @@ class Act(Enum):
     MEDDLE = "a user tries to recall the work lock"
 
 
+class Mistake(Enum):
+    UNBLOCK = "a user frees role and lock of a node that only hangs"
+
+
 class Care(Enum):
     """Ordinary work of an operator, which is no fault."""
 
@@ -192,6 +196,8 @@ class Ties(Simulation):
                 self._ask(other, self._unblock)
             case Act.MEDDLE:
                 self._ask(other, lambda session: session.recall(lock_of(ROLE)))
+            case Mistake.UNBLOCK:
+                self._ask(other, self._unblock_blindly)
             case Care.PIN:
                 self._as_user(other, self._pin)
             case Care.UNPIN:
@@ -259,6 +265,10 @@ class Ties(Simulation):
         if lock and (lock.is_leased or not self.environment.net.is_up(lock.holder)):
             self._end_pin()
             work_lock.unblock(session, lock_of(ROLE), lock, Deadline(5))
+
+    def _unblock_blindly(self, session):
+        work_lock.unblock(session, lock_of(ROLE), session.tenure_of(lock_of(ROLE)), Deadline(5))
+        session.recall(ROLE)
 
     def _finish(self):
         net = self.environment.net

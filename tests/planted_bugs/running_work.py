@@ -1,0 +1,149 @@
+"""A bug for each trap of adoptions, replacements and pins."""
+
+from math import inf
+
+from polity_cli.client.session import Session
+from polity_cli.maintenance import pin
+from polity_cli.run import pins
+from polity_cli.run.holder import Holder
+from polity_cli.run.work_lock import WorkLock
+from polity_cli.units import inheritance
+from polity_cli.units.adoption import Adoption
+from polity_cli.units.custody import Custody
+from polity_cli.units.inheritance import Holding
+from polity_cli.units.role_keeper import RoleKeeper
+from polity_cli.units.supervisor import Supervisor
+from tests.planted_bugs.checks import TiedRuns
+from tests.planted_bugs.registry import bug
+from tests.simulation.runs.plan import Incident, Kind
+from tests.simulation.runs.ties import Care, Mistake, Script
+
+PIN = Incident(5.0, "n0", Care.PIN)
+UNPIN = Incident(8.0, "n0", Care.UNPIN)
+
+
+def _finds(breaks, *incidents, **options):
+    return TiedRuns(Script(incidents, **options), breaks)
+
+
+def _cut(at_s):
+    return Incident(at_s, "n0", Kind.PART, ("n0",))
+
+
+def _reload(lease_s, at_s=4.0):
+    return Incident(at_s, "n0", Care.RELOAD, (str(lease_s),))
+
+
+@bug(_finds("G5", _reload(2), lease_s=2))
+def a_replacement_needs_no_longer_lease(patch):
+    patch.setattr(inheritance, "has_time_for", lambda *_: True)
+
+
+@bug(_finds("G5", _reload(60), lease_s=3))
+def the_longer_lease_ignores_the_new_line(patch):
+    shipped = inheritance._needed_s
+    patch.setattr(inheritance, "_needed_s", lambda order, bounds: shipped(order._replace(lease_s=0), bounds))
+
+
+@bug(_finds("G1", _reload(3), _cut(5.0), lease_s=3))
+def the_longer_lease_is_not_confirmed(patch):
+    def prolong(order, renewals):
+        renewals.put(inheritance.boottime_s() + 10, renewals.held.tenure)
+
+    patch.setattr(inheritance, "prolong", prolong)
+
+
+@bug(_finds("G1", _reload(120), _cut(5.0), _cut(80.0), lease_s=3, stops_s=(60.0,)))
+def the_new_program_takes_a_fresh_deadline(patch):
+    shipped = Holding.held
+    patch.setattr(
+        Holding, "held", lambda *given: shipped(*given)._replace(confirmed_s=inheritance.boottime_s())
+    )
+
+
+@bug(_finds("G5", _reload(10)))
+def the_new_program_starts_on_an_empty_node(patch):
+    patch.setattr(Supervisor, "_carry_on", lambda self, inherited: self._clear())
+
+
+@bug(_finds("G7", Incident(0.5001, "n0", Kind.KILL_RUNNER), adopter="n0", stops_s=(0.1,)))
+def a_supervisor_adopts_after_a_crash(patch):
+    shipped = Supervisor.serve
+    patch.setattr(Supervisor, "serve", lambda self, inherited, adopts: shipped(self, inherited, adopts=True))
+
+
+@bug(_finds("G7", Incident(5.0, "n0", Kind.STOP), adopter="n1", stops_s=(0.1,)))
+def an_adoption_waits_for_another_node(patch):
+    patch.setattr(Adoption, "obstacle", lambda *_: "")
+    patch.setattr(Adoption, "has_run_alone", lambda *_: True)
+
+
+@bug(_finds("G1", PIN, _cut(7.0)))
+def the_holder_disarms_before_the_pin_is_chosen(patch):
+    proposed = []
+    patch.setattr(pins, "pin", lambda session, name, *_: (proposed.append(name), session.query(name))[1])
+    patch.setattr(Custody, "follow_pin", lambda self, may_unpin: proposed and self._pin())
+    patch.setattr(Custody, "wake_s", inf)
+
+
+@bug(_finds("G6", PIN, _cut(8.0)))
+def a_pin_leaves_the_watchdog_armed(patch):
+    patch.setattr(Custody, "_pin", lambda self: setattr(self.holder, "is_pinned", True))
+
+
+@bug(_finds("G6", Incident(4.0, "n0", Kind.UNLINK, ("n1", "n2")), PIN))
+def a_pin_succeeds_before_the_holder_knows(patch):
+    patch.setattr(pin, "_is_in_force", lambda *_: True)
+
+
+@bug(_finds("G1", PIN, _cut(7.0), UNPIN))
+def the_lock_can_lapse_before_the_holder_has_a_deadline(patch):
+    patch.setattr(pins, "unpin", pins.lease_again)
+
+
+@bug(_finds("G1", PIN, UNPIN, _cut(12.0)))
+def an_unpin_without_an_answer_counts_as_not_done(patch):
+    def propose_lease(self, renewals):
+        renewals.confirmer.stop()  # the answers are lost
+        with renewals.held.session(5, self._node.ending) as session:
+            pins.lease_again(session, renewals.held.job.role, renewals.held.tenure, pin.soon())
+        self.follow_pin = lambda may_unpin: None
+        self._pin()
+
+    patch.setattr(Custody, "_propose_lease", propose_lease)
+
+
+@bug(
+    _finds(
+        "G1", Incident(4.0, "n0", Kind.PAUSE, ("30",)), PIN, Incident(6.0, "n0", Mistake.UNBLOCK), lease_s=20
+    )
+)
+def a_pin_releases_the_earlier_tenure(patch):
+    shipped = pins.pin
+
+    def releasing(session, name, lock, *more):
+        patch.setattr(Session, "ended", lambda *_, **__: lock.term)
+        return shipped(session, name, lock, *more)
+
+    patch.setattr(pins, "pin", releasing)
+
+
+@bug(
+    _finds("G1", _reload(60), _reload(3, 9.0), PIN._replace(at_s=14.0), UNPIN._replace(at_s=16.0), _cut(20.0))
+)
+def a_new_term_keeps_the_deadline_of_a_longer_lease(patch):
+    patch.setattr(Holder, "on_new_term", lambda self, term, now_s: setattr(self, "_term", term))
+
+
+@bug(_finds("G6", PIN, Incident(8.0, "n2", Kind.RECALL)))
+def pinned_work_follows_its_role(patch):
+    patch.setattr(RoleKeeper, "_tolerates", lambda *_: False)
+
+
+@bug(_finds("G6", PIN, Incident(8.0, "n0", Kind.CRASH, ("15",))))
+def a_boot_ends_the_pin(patch):
+    def clear(self, reason):
+        with self._client.session() as session, session.changing_work_locks():
+            self._free(session, self._names[0], reason)
+
+    patch.setattr(WorkLock, "clear", clear)
