@@ -27,6 +27,7 @@ from polity_cli.cli.options import (
 from polity_cli.cli.run_options import health_of, health_options, whole_seconds
 from polity_cli.cli.service_list import list_services
 from polity_cli.cli.service_reload import reload_services
+from polity_cli.cli.service_test_fence import try_fence
 from polity_cli.client.seats import check_seats, split_seat
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus.tenure import check_role
@@ -141,6 +142,7 @@ def service() -> None:
 
 service.add_command(list_services)
 service.add_command(reload_services)
+service.add_command(try_fence)
 
 
 @service.command(

@@ -31,7 +31,7 @@ from polity_cli.units.definition import Definition, Fence, fed_for_s, fenced_bou
 from polity_cli.units.install import Plan, Way
 from polity_cli.units.members import UNCHECKED
 from polity_cli.units.tie import Tie
-from polity_cli.units.watchdog_owner import TIMEOUTS_S
+from polity_cli.units.watchdog_devices import TIMEOUTS_S
 
 HEALTH = ("health_cmd", "health_interval", "health_timeout", "health_retries", "health_start_period")
 _LOOK_S = 0.1
@@ -50,6 +50,7 @@ def carry_out(
     definition = definition._replace(units=tuple(states))
     admission.check_node(definition, states, invocation.settings.state_dir)
     tie, definition = admission.choose_tie(definition, dropped)
+    admission.check_fence(tie, definition)
     job = job._replace(role=check_unreserved(definition.role))
     check_seats(job.role, job.seats)
     options = _options(job, definition, invocation.options.location)

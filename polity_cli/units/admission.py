@@ -15,7 +15,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import DROP_IN, read
-from polity_cli.units import address_conflicts, disks, inspection, rivals
+from polity_cli.units import address_conflicts, disks, inspection, rivals, watchdog
 from polity_cli.units.addresses import addresses_of
 from polity_cli.units.definition import Definition, Fence, is_mount
 from polity_cli.units.members import has_lost_its_daemon
@@ -123,6 +123,12 @@ def _is_order_of_tie(earlier: str, later: str) -> bool:
 def _declared(unit: str, relation: str) -> list[str]:
     values = [value for key, value in systemd.settings(unit, "Unit") if key == relation]
     return " ".join(values).split()
+
+
+def check_fence(tie: Tie, definition: Definition) -> None:
+    """Raise Unfit if the line would newly rely on a watchdog device that is known not to reset."""
+    if definition.fence == Fence.WATCHDOG and tie.definition().fence != Fence.WATCHDOG:
+        watchdog.check_trusted()
 
 
 def _check_addresses(definition: Definition) -> None:

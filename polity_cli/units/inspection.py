@@ -14,9 +14,9 @@ from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import systemd
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import DROP_IN, read
-from polity_cli.units import cgroup, disks
+from polity_cli.units import cgroup, disks, watchdog
 from polity_cli.units.containers import Container, uses_engine
-from polity_cli.units.definition import Definition, is_mount
+from polity_cli.units.definition import Definition, Fence, is_mount
 from polity_cli.units.members import sockets_of
 from polity_cli.units.mounts import Mount
 from polity_cli.units.tie import Tie, unit_named
@@ -88,6 +88,8 @@ def inspect(tie: Tie, definition: Definition, states: Mapping[str, State]) -> It
             yield from (flaw._replace(effect=Effect.DOUBTFUL) for flaw in _revivals(state))
     yield from _missing_files(definition, states)
     yield from _flaws_of_supervisor(tie, definition)
+    if definition.fence == Fence.WATCHDOG:
+        yield from watchdog.flaws()
 
 
 def unguarded(tie: Tie, states: Mapping[str, State]) -> list[str]:

@@ -8,7 +8,7 @@ from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.unit_files import apply
-from polity_cli.units import control, layout
+from polity_cli.units import control, layout, watchdog
 from polity_cli.units.control import Verb
 from polity_cli.units.supervisor_state import state_of
 from polity_cli.units.tie import Tie
@@ -33,6 +33,7 @@ class Reloaded(NamedTuple):
 def reload_all() -> Iterator[Reloaded]:
     """Rewrite the files, and replace the supervisors one at a time, so that each starts quickly."""
     with layout.changing():
+        watchdog.renew_owner()
         for tie in Tie.all():
             try:
                 _refresh_files(tie)

@@ -2,34 +2,35 @@
 
 Each tie that works under `--fence watchdog` has a *claim*: a file in /run that says until when the device may
 be fed. The device is armed while there is a claim, and fed while no claim is overdue. Claims outlive
-supervisors and this process, and nothing here touches a disk.
+supervisors and this process, and nothing here touches a disk while there is one.
 
 Opening the device feeds it. So a new owner opens it only if it may feed it, and restarts postpone no reset.
 """
 
 import ctypes
-import fcntl
 import json
 import os
 import select
 import socket
-import struct
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from glob import glob
 from typing import NamedTuple, NoReturn
 
-from polity_cli.system import systemd
+from polity_cli.config.environment import config_path
+from polity_cli.config.file import read_config
+from polity_cli.errors import BadConfiguration
+from polity_cli.system import files, systemd
 from polity_cli.system.clock import boottime_s
+from polity_cli.units import watchdog_devices
+from polity_cli.units.watchdog_devices import Candidate, Device, read
 
 FOLDER = "/run/polity-watchdog"
 SOCKET = f"{FOLDER}/socket"
-TIMEOUTS_S = range(2, 61)
-"""The shortest that the device accepts is used. With 1 s, a restart of this process could cause a reset."""
+_LAST_DEVICE = f"{FOLDER}/device"
 _FEED_S = 0.1
 """A reset may come this much earlier than the lease demands."""
-# From linux/watchdog.h and sys/mman.h.
-_GETSUPPORT, _SETTIMEOUT, _MAGICCLOSE = 0x80285700, 0xC0045706, 0x100
+# From sys/mman.h.
 _LOCK_ALL_PAGES = 3
 
 
@@ -40,48 +41,39 @@ class Claim(NamedTuple):
     timeout_s: int
 
 
-class Device:
-    """An armed watchdog device, such as watchdog0. Raises OSError, and is disarmed then."""
-
-    def __init__(self, name: str) -> None:
-        if _read(f"/sys/class/watchdog/{name}/nowayout") != "0":
-            raise OSError(0, "it may be impossible to disarm (nowayout)")
-        is_soft = _read(f"/sys/class/watchdog/{name}/identity") == "Software Watchdog"
-        if is_soft and _read("/sys/module/softdog/parameters/soft_noboot") not in ("", "0"):
-            raise OSError(0, "it resets nothing (soft_noboot)")
-        self._fd = os.open(f"/dev/{name}", os.O_WRONLY)
-        with ExitStack() as on_error:
-            on_error.callback(self.disarm)
-            if not struct.unpack_from("I", fcntl.ioctl(self._fd, _GETSUPPORT, bytes(40)))[0] & _MAGICCLOSE:
-                raise OSError(0, "it stops when its owner is killed")
-            self.timeout_s = self._set_timeout()
-            on_error.pop_all()
-
-    def _set_timeout(self) -> int:
-        for wanted_s in TIMEOUTS_S:
-            with suppress(OSError):
-                return int(
-                    struct.unpack("i", fcntl.ioctl(self._fd, _SETTIMEOUT, struct.pack("i", wanted_s)))[0]
-                )
-        raise OSError(0, f"it accepts no time-out of up to {TIMEOUTS_S[-1]} s")
-
-    def feed(self) -> None:
-        os.write(self._fd, b".")
-
-    def disarm(self) -> None:
-        os.write(self._fd, b"V")
-        os.close(self._fd)
+def configured_device() -> str:
+    """Read the setting `watchdog_device`. Raises BadConfiguration."""
+    return read_config(config_path(None, os.environ)).values.get("watchdog_device", "")
 
 
-def first_usable() -> Device:
-    """Raises OSError, which says what is wrong with each device."""
-    problems = []
-    for name in map(os.path.basename, sorted(glob("/sys/class/watchdog/*"))):
-        try:
-            return Device(name)
-        except OSError as error:
-            problems.append(f"/dev/{name}: {error.strerror}")
-    raise OSError(0, "; ".join(problems) or "the kernel lists no such device")
+class Chooser:
+    """Opens the device that the setting names, or else the best one. `opened` is the latest."""
+
+    def __init__(self) -> None:
+        self.opened: Candidate | None = None
+        self._choice = ""
+        self._candidates: list[Candidate] | None = None
+
+    def look(self) -> bool:
+        """Return whether the setting or the devices have changed. This reads the disk."""
+        with suppress(BadConfiguration):  # `polity status` reports that
+            self._choice = configured_device()
+        earlier = self._candidates
+        self._candidates = watchdog_devices.candidates(self._choice)
+        return self._candidates != earlier
+
+    def open(self) -> Device:
+        """Raises OSError."""
+        wanted = watchdog_devices.candidates(self._choice)
+        if self._candidates is None:  # an earlier owner may have left its device armed
+            last = read(_LAST_DEVICE)
+            left = [found for found in watchdog_devices.listed() if found.path == last]
+            wanted = left or sorted(wanted, key=lambda found: not found.is_active)
+        device = watchdog_devices.open_first(wanted, self._choice)
+        self.opened = device.candidate
+        with suppress(OSError):
+            files.replace(_LAST_DEVICE, device.candidate.path.encode(), 0o644)
+        return device
 
 
 class Owner:
@@ -118,37 +110,37 @@ class Owner:
 
 
 def read_claim(path: str) -> Claim | None:
-    return Claim(*json.loads(text)) if (text := _read(path)) else None
+    return Claim(*json.loads(text)) if (text := read(path)) else None
 
 
-def serve(open_device: Callable[[], Device] = first_usable) -> NoReturn:
-    """A supervisor connects after it has changed its claim, and gets the state after the next step."""
+def claims() -> list[Claim]:
+    return [claim for path in glob(f"{FOLDER}/*.claim") if (claim := read_claim(path))]
+
+
+def serve(open_device: Callable[[], Device] | None = None) -> NoReturn:
+    """Answer each supervisor that connects, after a step that has seen its claim."""
     with suppress(OSError):  # a busy machine must not be reset because this process waits for a processor
         os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
-    owner, caller = Owner(open_device), None
+    chooser = Chooser()
+    owner = Owner(open_device or chooser.open)
+    caller = None
     with suppress(FileNotFoundError):
         os.unlink(SOCKET)
     listener = socket.create_server(SOCKET, family=socket.AF_UNIX)
     systemd.notify(os.environ["NOTIFY_SOCKET"], "READY=1")
     ctypes.CDLL(None).mlockall(_LOCK_ALL_PAGES)
     while True:
-        claims = [claim for path in glob(f"{FOLDER}/*.claim") if (claim := read_claim(path))]
-        is_armed = owner.step(claims)
+        current = claims()
+        is_armed = owner.step(current)
+        if not current and chooser.look():
+            owner.timeout_s = 0  # so that the step tries the devices again
+            owner.step([])
         if caller is not None:
+            answer = [is_armed, owner.timeout_s, owner.error, chooser.opened.path if chooser.opened else ""]
             with caller, suppress(OSError):
-                caller.send(
-                    json.dumps([is_armed, owner.timeout_s, owner.error]).encode(), socket.MSG_DONTWAIT
-                )
-        has_caller = select.select([listener], [], [], _FEED_S if claims else None)[0]
+                caller.send(json.dumps(answer).encode(), socket.MSG_DONTWAIT)
+        has_caller = select.select([listener], [], [], _FEED_S if current else None)[0]
         caller = listener.accept()[0] if has_caller else None
-
-
-def _read(path: str) -> str:
-    try:
-        with open(path) as file:
-            return file.read().strip()
-    except FileNotFoundError:
-        return ""
 
 
 if __name__ == "__main__":

@@ -61,6 +61,8 @@ TABLES = {
             "and its commands. Elections take a second round trip for a user who cannot write the ledger.",
             "namespace": "Selects one of [several polities](operations.md#several-polities) in a Serf "
             "cluster. Up to 32 letters, digits and `-_.`, the same on every node.",
+            "watchdog_device": "The [device](services.md#the-watchdog-device) for `--fence watchdog`, by its "
+            "identity or its path. It counts only in `/etc/polity/polity.toml`, once the device is disarmed.",
         },
     ),
     "notify": (

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from tests.machines.trial import Docker, Podman, PostgreSQL, Trial
+from tests.machines.trial import LVM, Docker, Podman, PostgreSQL, Trial
+from tests.samples import recipe_pages
 
 
 def _pin_mount(trial: Trial) -> None:
@@ -82,7 +83,7 @@ def softdog(trial: Trial) -> None:
     trial.transfer()
     trial.wait(lambda: trial.has_work(trial.standby), "the move to softdog")
     trial.settle()
-    assert trial.holder.do("cat /sys/class/watchdog/*/identity") == "Software Watchdog\n"
+    assert trial.armed_devices(trial.holder) == ["Software Watchdog"]
     cut_busy_mount(trial)
 
 
@@ -128,11 +129,44 @@ def no_quorum(trial: Trial) -> None:
 
 
 def upgrade(trial: Trial) -> None:
-    identity = f"systemctl show --property=MainPID {trial.unit}"
-    before = trial.holder.do(identity)
+    before = trial.server()
     trial.site.on_both(lambda machine: machine.do("dpkg -i polity.deb; sync"))
     trial.watch(trial.lease_s)
-    assert trial.holder.do(identity) == before, "the upgrade has stopped the work"
+    assert trial.server() == before, "the upgrade has stopped the work"
+
+
+def replacement(trial: Trial) -> None:
+    before = trial.server()
+    trial.holder.do(f"systemctl reload polity-service@{trial.unit}")
+    trial.watch(trial.lease_s)
+    assert trial.server() == before, "the replacement has stopped the work"
+
+
+def pinned_cut(trial: Trial) -> None:
+    before = trial.server()
+    trial.site.polity(f"pin {trial.role}")
+    trial.holder.cut_cable()
+    trial.watch(1.5 * trial.lease_s)
+    trial.holder.mend_cable()
+    trial.site.polity(f"unpin {trial.role} --timeout 200")
+    assert trial.server() == before, "the pinned work has stopped"
+
+
+def fence_trial(trial: Trial) -> None:
+    """On the q35 machine. Its chipset's device is good enough only for a tie that exists, with a warning."""
+    db1 = trial.site.machines[0]
+    drain, test = recipe_pages.commands(trial.page, "Try the fence")
+    assert "is not drained" in db1.do(f"! {test} --yes")
+    db1.do(f"{drain}; modprobe --remove i6300esb")
+    assert "(iTCO_wdt) did not reset the machine" in db1.do(f"! {test} --yes")
+    assert "may be no fence" in db1.do("! polity service add --ip 10.0.0.101/24 --fence watchdog")
+    db1.do("systemctl daemon-reload")
+    trial.wait(lambda: "may be no fence" in trial.site.try_polity("status").stdout, "the warning")
+    trial.holder = db1
+    trial.start_clock()
+    db1.do(f"modprobe i6300esb; systemd-run {test} --yes")
+    trial.expect_reset()
+    trial.site.polity("undrain db1")
 
 
 def server_upgrade(trial: Trial) -> None:
@@ -177,9 +211,13 @@ EVENTS = {
         killed_watchdog_owner,
         no_quorum,
         upgrade,
+        replacement,
+        pinned_cut,
+        fence_trial,
         server_upgrade,
         shutdown,
     ),
+    LVM: (transfer, cut, pulled_plug),
     Podman: (transfer, killed_client, cut),
     Docker: (transfer, killed_client, cut, cut_frozen_daemon),
 }

@@ -17,7 +17,8 @@ WEB_PORT = 8080
 def look() -> dict[str, object]:
     sockets = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()]
     present = {
-        "disk": Path("/sys/fs/ext4/vdb").exists(),  # mounted in any namespace
+        "disk": any(Path(f"/sys/fs/ext4/{name}").exists() for name in ("vdb", "dm-0")),  # in any namespace
+        "volume": any(Path("/sys/block/vdb/holders").iterdir()),
         "address": FLOATING in Path("/proc/net/fib_trie").read_text().split(),
         "container": any(row[1] == f"00000000:{WEB_PORT:04X}" for row in sockets),
     }

@@ -9,7 +9,7 @@ from tests.machines import guest
 from tests.samples.package import run
 
 PACKAGES = (
-    "linux-image-amd64,systemd-sysv,udev,dbus,iproute2,procps,e2fsprogs,"
+    "linux-image-amd64,systemd-sysv,udev,dbus,iproute2,procps,e2fsprogs,lvm2,"
     "serf,openssl,python3-click,python3-h11,python3-msgpack,python3-prometheus-client,"
     "postgresql,podman,crun,docker.io,apparmor,busybox-static"
 )

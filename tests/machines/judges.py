@@ -66,7 +66,13 @@ class Client:
             "GRANT ALL ON orders TO shop",
         )
         insert = r"INSERT INTO orders DEFAULT VALUES RETURNING key \watch 0.25"
-        site.spawn("client", "bash", "-c", f"while sleep 1; do psql -XqAt '{_SERVER}' <<<'{insert}'; done")
+        (site.folder / "client").unlink(missing_ok=True)
+        self._process = site.spawn(
+            "client", "bash", "-c", f"while sleep 1; do psql -XqAt '{_SERVER}' <<<'{insert}'; done"
+        )
+
+    def close(self) -> None:
+        self._site.children.end(self._process)
 
     def confirmed(self) -> set[str]:
         return set(re.findall(r"^[0-9a-f-]{36}$", (self._site.folder / "client").read_text(), re.MULTILINE))

@@ -44,9 +44,13 @@ class Trial:
         lines = re.findall(rf"^\S*{machine.name}\S* # (.+)$", self.section(heading), re.MULTILINE)
         assert lines, f"{self.page} has no commands under {heading!r}"
         for line in lines:
+            line = self.adapted(line)
             is_add = line.startswith("polity service add")
             machine.do(f"{line} --lease {self.lease_s} --timeout 200" if is_add else line)
         machine.do("sync")
+
+    def adapted(self, line: str) -> str:
+        return line
 
     def judge(self, event: Callable[[Trial], None]) -> str:
         """Causes the event, repairs the machines, and returns what was seen."""
@@ -73,8 +77,9 @@ class Trial:
             return as_seen and self.has_work(self.holder)
 
         self.wait(is_settled, "a holder and a standby")
-        assert self.is_armed(self.holder), "the holder's watchdog is not armed"
-        assert not self.is_armed(self.standby), "the standby's watchdog is armed"
+        armed = self.armed_devices(self.holder)
+        assert armed in (["i6300ESB timer"], ["Software Watchdog"]), f"the holder has armed {armed}"
+        assert not self.armed_devices(self.standby), "the standby's watchdog is armed"
 
     def check(self) -> None:
         assert self.lookout.thread.is_alive(), "the lookout has failed"
@@ -86,8 +91,12 @@ class Trial:
     def has_work(self, machine: Machine) -> bool:
         return self.work in self.lookout.work[machine]
 
-    def is_armed(self, machine: Machine) -> bool:
-        return "active" in machine.do("cat /sys/class/watchdog/*/state").split()
+    def armed_devices(self, machine: Machine) -> list[str]:
+        script = "for at in /sys/class/watchdog/*; do grep -qx inactive $at/state || cat $at/identity; done"
+        return machine.do(script).splitlines()
+
+    def server(self) -> str:
+        return self.holder.do(f"systemctl show --property=MainPID {self.unit}")
 
     def start_clock(self) -> None:
         self._began = time.monotonic()
@@ -161,8 +170,38 @@ class PostgreSQL(Trial):
 
     def finish(self) -> str:
         verdict = super().finish()
-        check_file_system(self.site)
+        self.client.close()
+        self.check_disk()
         return f"{verdict}, none of {len(self.client.confirmed())} commits lost, e2fsck finds nothing"
+
+    def check_disk(self) -> None:
+        check_file_system(self.site)
+
+
+class LVM(PostgreSQL):
+    """The same recipe on a logical volume, with the manual's sample as its first member."""
+
+    def set_up(self) -> None:
+        for machine in self.site.machines:
+            machine.do(
+                """cd /var/lib; test ! -d postgresql-15.old || mv postgresql-15.old postgresql/15
+                install -m 644 /usr/share/polity/docs/samples/volume-group@.service /etc/systemd/system/
+                systemctl disable postgresql"""
+            )
+        self.site.machines[0].do(
+            """wipefs --all /dev/vdb; vgcreate shared /dev/vdb; vgchange --setautoactivation n shared
+            lvcreate --yes --extents 100%FREE --name data shared"""
+        )
+        super().set_up()
+
+    def adapted(self, line: str) -> str:
+        line = line.replace("/dev/disk/by-id/virtio-shared", "/dev/shared/data")
+        return line.replace("virtio-shared", "shared.data").replace(" add ", " add volume-group@shared ")
+
+    def check_disk(self) -> None:
+        self.holder.do(
+            "vgchange --activate y shared; e2fsck -fn /dev/shared/data; vgchange --activate n shared"
+        )
 
 
 class Container(Trial):

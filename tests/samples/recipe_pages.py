@@ -14,6 +14,6 @@ def text(page: str) -> str:
 def commands(page: str, heading: str) -> list[str]:
     """The commands for root under a heading, without their prompts and comments."""
     section = text(page).partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
-    found = re.findall(r"^(?:\w+ )?# (.+?)(?:  +# .*)?$", section, re.MULTILINE)
+    found = re.findall(r"^(?:[\w,]+ )?# (.+?)(?:  +# .*)?$", section, re.MULTILINE)
     assert found, f"{page} has no commands under {heading!r}"
     return found

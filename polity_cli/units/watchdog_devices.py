@@ -1,0 +1,144 @@
+"""Finds the watchdog devices of this machine, knows which of them cannot reset it, and opens one."""
+
+import fcntl
+import os
+import struct
+from contextlib import ExitStack, suppress
+from functools import cache
+from glob import glob
+from math import inf
+from typing import NamedTuple
+
+from polity_cli.system.clock import boottime_s
+
+SYS = "/sys"
+TIMEOUTS_S = range(2, 61)
+"""The shortest that the device accepts is used. With 1 s, a restart of the owner could cause a reset."""
+_IPMI = "IPMI"
+_IPMI_TIMEOUT_S = 10
+"""The driver accepts any time-out, but each feeding is a message to a slow controller."""
+_IPMI_FEED_S = 1.0
+# From linux/watchdog.h.
+_GETSUPPORT = 0x80285700
+_SETTIMEOUT = 0xC0045706
+_MAGICCLOSE = 0x100
+
+
+class Candidate(NamedTuple):
+    """A device. It is never used if it has an `obstacle`, and with a `doubt` only if there is no other."""
+
+    path: str
+    identity: str
+    obstacle: str = ""
+    doubt: str = ""
+    is_active: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.path} ({self.identity})"
+
+
+def listed() -> list[Candidate]:
+    """Return all devices, in the kernel's order."""
+    found = [_described(folder) for folder in sorted(glob(f"{SYS}/class/watchdog/*"))]
+    # This driver has no entry in that class, and only the old common name.
+    parameters = f"{SYS}/module/ipmi_watchdog/parameters"
+    if os.path.isdir(parameters):
+        found.append(Candidate("/dev/watchdog", _IPMI, _ipmi_obstacle(parameters, found)))
+    return found
+
+
+def candidates(choice: str) -> list[Candidate]:
+    """Return the devices to try, the best first. A person's `choice` of path or identity ends a doubt."""
+    if choice:
+        return [found._replace(doubt="") for found in listed() if choice in (found.path, found.identity)]
+    return sorted(listed(), key=lambda found: bool(found.doubt))
+
+
+def _described(folder: str) -> Candidate:
+    found = Candidate(
+        path=f"/dev/{os.path.basename(folder)}",
+        identity=read(f"{folder}/identity"),
+        is_active=read(f"{folder}/state") == "active",
+    )
+    if read(f"{folder}/nowayout") != "0":
+        return found._replace(obstacle="it may be impossible to disarm (nowayout)")
+    is_soft = found.identity == "Software Watchdog"
+    if is_soft and read(f"{SYS}/module/softdog/parameters/soft_noboot") not in ("", "0"):
+        return found._replace(obstacle="it resets nothing (soft_noboot)")
+    if found.identity == "iTCO_wdt" and _is_virtual():
+        return found._replace(doubt="in a virtual machine it often resets nothing")
+    return found
+
+
+def _ipmi_obstacle(parameters: str, others: list[Candidate]) -> str:
+    if any(other.path == "/dev/watchdog0" for other in others):
+        return "another driver has that name"
+    if read(f"{parameters}/nowayout") not in ("0", "N"):
+        return "it is impossible to disarm (nowayout)"
+    if read(f"{parameters}/action") == "none":
+        return "it resets nothing (action=none)"
+    return ""
+
+
+@cache
+def _is_virtual() -> bool:
+    return "hypervisor" in read("/proc/cpuinfo").split()
+
+
+class Device:
+    """An open watchdog device, which is armed once it was fed. Raises OSError, and is disarmed then."""
+
+    def __init__(self, candidate: Candidate) -> None:
+        if candidate.obstacle:
+            raise OSError(0, candidate.obstacle)
+        self.candidate = candidate
+        self._is_ipmi = candidate.identity == _IPMI
+        self._fed_s = -inf
+        self._fd = os.open(candidate.path, os.O_WRONLY)
+        with ExitStack() as on_error:
+            on_error.callback(self.disarm)
+            (options,) = struct.unpack_from("I", fcntl.ioctl(self._fd, _GETSUPPORT, bytes(40)))
+            if not (options & _MAGICCLOSE or self._is_ipmi):  # that driver has it, but declares no options
+                raise OSError(0, "it stops when its owner is killed")
+            self.timeout_s = self._set_timeout()
+            on_error.pop_all()
+
+    def _set_timeout(self) -> int:
+        for wanted_s in [_IPMI_TIMEOUT_S] if self._is_ipmi else TIMEOUTS_S:
+            with suppress(OSError):
+                accepted = fcntl.ioctl(self._fd, _SETTIMEOUT, struct.pack("i", wanted_s))
+                return int(struct.unpack("i", accepted)[0])
+        raise OSError(0, f"it accepts no time-out of up to {TIMEOUTS_S[-1]} s")
+
+    def feed(self) -> None:
+        if self._is_ipmi and boottime_s() < self._fed_s + _IPMI_FEED_S:
+            return
+        os.write(self._fd, b".")
+        self._fed_s = boottime_s()
+
+    def disarm(self) -> None:
+        os.write(self._fd, b"V")
+        os.close(self._fd)
+
+
+def open_first(devices: list[Candidate], choice: str) -> Device:
+    """Open the first usable device. Raises OSError, which says what is wrong with each."""
+    problems = []
+    for candidate in devices:
+        try:
+            return Device(candidate)
+        except OSError as error:
+            problems.append(f"{candidate.path}: {error.strerror}")
+    missing = (
+        f"no device matches watchdog_device = {choice!r}" if choice else "the kernel lists no such device"
+    )
+    raise OSError(0, "; ".join(problems) or missing)
+
+
+def read(path: str) -> str:
+    """Return the text of a small file, or "" if there is none."""
+    try:
+        with open(path) as file:
+            return file.read().strip()
+    except FileNotFoundError:
+        return ""

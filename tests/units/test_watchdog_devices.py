@@ -1,0 +1,74 @@
+"""Which device the fence takes. No test here opens one: `tests/machines` does."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from polity_cli.errors import Unfit
+from polity_cli.system.stop import Stop
+from polity_cli.units import fence_trial, watchdog, watchdog_devices, watchdog_owner
+
+
+@pytest.fixture
+def machine(tmp_path, monkeypatch):
+    def open_device(candidate):
+        if candidate.obstacle:
+            raise OSError(0, candidate.obstacle)
+        return SimpleNamespace(candidate=candidate)
+
+    def write(folder, **files):
+        (tmp_path / folder).mkdir(parents=True, exist_ok=True)
+        for name, text in files.items():
+            (tmp_path / folder / name).write_text(f"{text}\n")
+
+    monkeypatch.setattr(watchdog_devices, "SYS", str(tmp_path))
+    monkeypatch.setattr(watchdog_devices, "Device", open_device)
+    monkeypatch.setattr(watchdog_devices, "_is_virtual", lambda: True)
+    monkeypatch.setattr(watchdog_owner, "_LAST_DEVICE", str(tmp_path / "last"))
+    monkeypatch.setenv("POLITY_CONFIG", str(tmp_path / "config"))
+    write(".", config="")
+    return write
+
+
+def chosen():
+    chooser = watchdog_owner.Chooser()
+    chooser.look()
+    return chooser.open().candidate.identity
+
+
+def test_the_chipset_of_a_virtual_machine_comes_last_unless_a_person_chooses_it(machine, monkeypatch):
+    monkeypatch.setattr(watchdog, "_ask", lambda: watchdog._Answer(True, 3, ""))
+    machine("class/watchdog/watchdog0", identity="iTCO_wdt", nowayout=0)
+    assert chosen() == "iTCO_wdt", "an existing tie keeps running"
+    assert "softdog" in next(watchdog.flaws()).hint
+    with pytest.raises(Unfit, match="may be no fence"):
+        watchdog.check_trusted()
+
+    machine("class/watchdog/watchdog1", identity="i6300ESB timer", nowayout=0)
+    assert watchdog_owner.Chooser().open().candidate.identity == "iTCO_wdt", "it may still be armed"
+    assert chosen() == "i6300ESB timer"
+    assert "polity service reload" in next(watchdog.flaws()).hint
+    watchdog.check_trusted()
+
+    machine(".", config='watchdog_device = "iTCO_wdt"')
+    assert (chosen(), list(watchdog.flaws())) == ("iTCO_wdt", [])
+    machine(".", config='watchdog_device = "/dev/typo"')
+    with pytest.raises(OSError, match="no device matches"):
+        chosen()
+
+
+def test_ipmi_is_found_without_an_entry_in_the_class(machine):
+    machine("module/ipmi_watchdog/parameters", nowayout="N", action="reset")
+    assert chosen() == "IPMI"
+    machine("module/ipmi_watchdog/parameters", action="none")
+    with pytest.raises(OSError, match="resets nothing"):
+        chosen()
+
+
+def test_a_trial_that_resets_nothing_leaves_the_device_disarmed():
+    calls = []
+    device = SimpleNamespace(
+        timeout_s=0.01, feed=lambda: calls.append("fed"), disarm=lambda: calls.append("off")
+    )
+    fence_trial.starve(device, Stop())
+    assert calls == ["fed", "off"]
