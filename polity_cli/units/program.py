@@ -38,9 +38,10 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
         raise _not_by_systemd()
     ending = StopSignal()
     package = replacement.receive()
-    for address in package.addresses if package else ():
-        if address not in definition.addresses:
-            Address(address).remove()
+    kept = {Address(text).ip for text in definition.addresses}  # another prefix is the same address
+    for address in map(Address, package.addresses if package else ()):
+        if address.ip not in kept:
+            address.remove()
     with closing(Client(load_settings())) as client:
         node = Node(
             job=job,

@@ -148,6 +148,24 @@ def test_several_addresses_and_ipv6(site: Site) -> None:
         assert not re.search("fd00::100|10.0.0.102", host.do("polity service remove six >&2; ip address"))
 
 
+def test_a_node_that_lost_its_link_just_after_a_start_is_fit_again(site: Site) -> None:
+    host = site["db3"]
+    host.do("ip link add wan up type veth peer name switch; ip link set switch up")
+    wait_for(lambda: "state UP" in host.do("ip link show wan"), 30, "the link")
+    # The check never passes, so the start is still under way when the link goes.
+    check = "--health-cmd false --health-start-period 600"
+    host.run(f"polity service add --ip 203.0.113.10 --interface wan --role wan --lease 3 --timeout 3 {check}")
+    wait_for(lambda: "203.0.113.10/32" in host.do("ip address show wan"), 30, "the address")
+    host.do("ip link set switch down")
+    wait_for(lambda: "has no link" in host.do("polity log wan"), 30, "the end of the term")
+    host.do("polity pause wan; ip link set switch up")
+    wait_for(
+        lambda: "standing by" in host.do("systemctl status -n0 polity-service@203.0.113.10"), 30, "a standby"
+    )
+    assert "has no link" not in host.do("polity clear wan"), "the node remembers a failed start"
+    host.do("polity service remove wan")
+
+
 def test_the_address_leaves_a_server_that_hangs(site: Site, witness: Witness) -> None:
     (check,) = re.findall(r"`(--health-cmd .*)`", text(PAGE))
     for host in site.hosts:
