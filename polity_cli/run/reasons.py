@@ -35,6 +35,7 @@ REMOVED = "ended by `polity service remove`"
 
 # Why a work lock was given back. The role may have moved on before the stop, so only this log can tell.
 WORK_GONE = "the work is gone"
+UNBLOCKED = "unblocked on "
 WORK_KILLED = "the work did not stop in time, and was killed"
 
 

@@ -20,7 +20,7 @@ from polity_cli.errors import PolityError
 from polity_cli.run.handover import wait_for_runs
 from polity_cli.run.held_role import HeldRole, check_given_back
 from polity_cli.run.job import QUERY_TIMEOUT_S, Bounds, Job
-from polity_cli.run.reasons import STILL_HERE, WORK_GONE
+from polity_cli.run.reasons import STILL_HERE, UNBLOCKED, WORK_GONE
 from polity_cli.run.takeover import HolderState, HolderWatch
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.stop import Stop
@@ -196,7 +196,7 @@ def unblock(session: Session, name: str, lock: Tenure, deadline: Deadline) -> bo
     """
     with session.changing_work_locks():
         outcome = session.recall(
-            name, term=lock.term, reason=f"unblocked on {session.node}", deadline=deadline
+            name, term=lock.term, reason=UNBLOCKED + session.node, deadline=deadline
         )
     check_given_back(session, name, outcome)
     return outcome.verdict is Verdict.RECALLED

@@ -21,7 +21,7 @@ _QUICK_S = 0.1
 
 
 class StopLimit:
-    """The members are killed at `kill_at_s`. The time up to then counts from `since_s`."""
+    """The members are killed at `kill_at_s`. The stop has begun at `since_s`."""
 
     def __init__(self, kill_at_s: float) -> None:
         self.since_s = boottime_s()
@@ -75,5 +75,4 @@ class _MovingLimit(StopLimit):
         if ignorers:
             logger.debug("the stop gets no more time: %s may ignore the work lock", ", ".join(ignorers))
             return
-        self.since_s = asked_s
         self.kill_at_s = max(self.kill_at_s, asked_s + held.job.bounds.longest_s)

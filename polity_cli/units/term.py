@@ -293,7 +293,7 @@ class Term:
         limit = limit_of(self._node, self.role.held, self._holder)
         is_gone = custody.end(limit, partial(self._on_blocked, ended), self.role.step)
         if custody.has_killed:
-            self._bulletin.reporter.describe(killed_term=self.role.held.tenure.term, killed_at=int(time()))
+            self._bulletin.reporter.describe(killed_at=int(time()))
         if is_gone and not keeps_pin:
             self._give_lock_back()
         if ended.stopped_by:

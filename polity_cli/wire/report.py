@@ -93,9 +93,8 @@ class WorkReport(NamedTuple):
     pinned_at: int = 0
     lock_term: int = 0
     """The latest term of the work lock whose pin, or lack of a pin, is in force on the node."""
-    killed_term: int = 0
-    """The latest term of the role whose work this supervisor had to kill."""
     killed_at: int = 0
+    """When this supervisor last had to kill its work."""
     can_reload: bool = False
     """Whether the supervisor can replace itself under its work. Only such a supervisor knows pins."""
     reload_error: str = ""
@@ -132,6 +131,8 @@ class NodeReport(NamedTuple):
     notify_error: str = ""
     """Why the agent cannot deliver notifications."""
     work: tuple[WorkReport, ...] = ()
+    can_reload: bool = False
+    """Whether the agent is of a version whose supervisors can replace themselves."""
 
     @property
     def disk_fault(self) -> str:
