@@ -6,8 +6,8 @@ with the cluster, and runs what the configuration's tables [watch], [notify], [r
 Its voter keeps all state in the ledger, as the hook does. So an agent may run beside a hook, may be killed at
 any time, and survives any number of restarts of Serf. While the agent is down, its voter is merely silent.
 
-Every part is tied to the settings and to the node's name. When either changes, the agent stops in order and
-executes itself again, with the same process ID.
+A reload replaces only the parts that the tables ask for, so voter, beats and connections go on. When the
+node's name changes, the agent stops in order and executes itself again, with the same process ID.
 """
 
 import os
@@ -17,12 +17,13 @@ import socket
 import sys
 import threading
 import time
+from collections import ChainMap
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 
 from polity_cli.client.client import Client
-from polity_cli.client.connect import check_reload, connect_to_serf
+from polity_cli.client.connect import check_reload, connect_to_serf, destination
 from polity_cli.client.electorate import is_voter
 from polity_cli.client.local import enrolled_nodes, node_name
 from polity_cli.config.direct import DirectSettings
@@ -45,6 +46,7 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
 from polity_cli.serf.process import bound_host
 from polity_cli.serf.types import Event, Member, MemberEvent, UserEvent
+from polity_cli.system import reload_socket
 from polity_cli.system.clock import Deadline
 from polity_cli.system.interfaces import is_local
 from polity_cli.system.log import log_to_stderr, logger, occurrence
@@ -80,11 +82,34 @@ _EXCHANGE_BUSY_TIMEOUT_S = 1.0
 """The exchange waits this long at most for a locked ledger, because it answers no reads meanwhile."""
 _JOIN_TIMEOUT_S = 1.0
 """A thread ends within milliseconds of the stop, unless it is in a call to a Serf agent that hangs."""
+_PART_ENDS_S = 10.0
+"""Enough for a part to end its running command, so that its successor finds its files and its port free."""
 _SIGNAL_DELAY_S = 0.01
 """Enough for the thread that handles signals to take one that has just arrived."""
 _ORPHAN_DELAY_S = 15.0
 """Long enough for a supervisor to restart a killed run, which then gives its role back itself."""
 _MEMBER_EVENTS = ("member-join", "member-update", "member-failed", "member-leave")
+
+
+class _Part:
+    """A thread of the agent that a reload can replace."""
+
+    def __init__(self, name: str, stopping: Stop) -> None:
+        self.stop = Stop(stopping)
+        self._name = name
+        self._stopping = stopping
+        self._thread: threading.Thread | None = None
+
+    def start(self, work: Callable[[], object]) -> None:
+        self._thread = start_thread(self._name, work)
+
+    def end(self, timeout_s: float) -> None:
+        """Set `stop`, wait for the thread, and make a new `stop` for the next one."""
+        self.stop.set()
+        if self._thread is not None:
+            self._thread.join(timeout_s)
+        self._thread = None
+        self.stop = Stop(self._stopping)
 
 
 class Agent:
@@ -108,15 +133,21 @@ class Agent:
         self._tag: OwnTag | None = None
         self._votes = True
         """Whether this node was a voter when the agent last looked."""
-        self._watcher = None if settings.watch is None else AgentWatcher(settings, self._stopping)
-        self._http = None if settings.http is None else HttpService(settings)
+        self._watcher: AgentWatcher | None = None
+        self._http: HttpService | None = None
+        self._failover_part = _Part("failover", self._stopping)
+        self._watch_part = _Part("watcher", self._stopping)
+        self._http_part = _Part("http", self._stopping)
+        self._notify_part = _Part("notify", self._stopping)
+        self._reloading = threading.RLock()
+        self._reloaded = Stop(self._stopping)
+        """Set, and then replaced, at each reload."""
         self._ledger: Ledger | None = None
         self._voter: Voter | None = None
         self._beats = BeatVoter(self._wake_waiters)
         self._beats_thread: threading.Thread | None = None
         self._board = Board()
         self._notify_topics: dict[str, Topic] = {}
-        self._notify_thread: threading.Thread | None = None
         self._inspector_thread: threading.Thread | None = None
         self._voters_serf: SerfClient | None = None
         self._exchange: Exchange | None = None
@@ -127,20 +158,21 @@ class Agent:
 
         Raises LedgerError, SerfAuthError, SerfRequestError, BadInput.
         """
-        on_stop_signal(self._handle_signal, signal.SIGHUP)
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGHUP])  # blocked by `serve` before a restart
-        start_thread("reconcile", self._reconcile_electorate)
-        failover = start_thread("failover", FailoverService(self._settings, self._stopping).run)
-        if self._watcher is not None:
-            self._watcher.start()
-        if self._http is not None:
-            start_thread("http", self._http.run)
+        with self._reloading:
+            on_stop_signal(self._handle_signal, signal.SIGHUP)
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGHUP])  # blocked by `serve` before a restart
+            reload_socket.listen(self._reload)
+            start_thread("reconcile", self._reconcile_electorate)
+            self._renew_failover()
+            self._renew_watcher()
+            self._renew_http()
         self._vote()
-        if self._http is not None:
-            self._http.stop()
-        failover.join(_JOIN_TIMEOUT_S)  # gives the thread time to kill its `only_if` commands
-        if self._watcher is not None:
-            self._watcher.join()
+        if http := self._http:
+            http.stop()
+        self._notify_part.end(_JOIN_TIMEOUT_S)
+        self._failover_part.end(_JOIN_TIMEOUT_S)  # gives the thread time to kill its `only_if` commands
+        if watcher := self._watcher:
+            watcher.join()
         self._client.close()
 
     def _handle_signal(self, number: int) -> None:
@@ -150,16 +182,74 @@ class Agent:
             self.is_terminated = True
             self._stopping.set()
 
-    def _reload(self) -> None:
-        """Restart, unless the agent could not go on voting with the new configuration."""
-        try:
-            check_reload(self._settings, self._load_settings(), "the agent")
-        except PolityError as error:
-            hint = f". {error.hint}" if error.hint else ""
-            logger.error("keeping the old configuration: %s%s", error, hint)
-            return
-        logger.info("restarting to read the configuration again")
-        self._stopping.set()
+    def _reload(self) -> str:
+        """Put the configuration into force. Returns why the agent could not go on voting with it, or ""."""
+        with self._reloading:
+            try:
+                new = self._load_settings()
+                check_reload(self._settings, new, "the agent")
+                self._apply(self._settings, new)
+            except PolityError as error:
+                why = f"{error}. {error.hint}" if error.hint else str(error)
+                logger.error("keeping the old configuration: %s", why)
+                return why
+        logger.info("the configuration was read again, and is in force")
+        return ""
+
+    def _apply(self, old: Settings, new: Settings) -> None:
+        self._settings = self._client.settings = new
+        has_other_serf = destination(old) != destination(new)
+        if has_other_serf or old.roles != new.roles:
+            self._renew_failover()
+        if has_other_serf or old.http != new.http:
+            self._renew_http()
+        # These two also read other files, which may have changed.
+        self._renew_watcher()
+        if self._node is not None and self._exchange_thread is not None:
+            self._notify_part.end(_PART_ENDS_S)
+            self._start_notifying(self._node)
+            self._follow_direct(self._node, self._exchange_thread)
+        reloaded = self._reloaded
+        self._reloaded = Stop(self._stopping)
+        reloaded.set()
+        self._members_changed.set()
+
+    def _renew_failover(self) -> None:
+        self._failover_part.end(_PART_ENDS_S)
+        self._failover_part.start(FailoverService(self._settings, self._failover_part.stop).run)
+
+    def _renew_watcher(self) -> None:
+        self._watch_part.end(0)
+        if self._watcher is not None:
+            self._watcher.join()
+        self._watcher = None
+        if self._settings.watch is not None:
+            watcher = AgentWatcher(self._settings, self._watch_part.stop)
+            watcher.start()
+            self._watcher = watcher
+
+    def _renew_http(self) -> None:
+        if self._http is not None:
+            self._http.stop()
+        self._http = None
+        self._http_part.end(_PART_ENDS_S)
+        if self._settings.http is not None:
+            http = self._http = HttpService(self._settings)
+            self._http_part.start(http.run)
+            if self._node is not None and self._voters_serf is not None and self._ledger is not None:
+                http.start_answering(self._node, self._ledger.path)
+                http.is_answering.wait(_PART_ENDS_S)
+
+    def _follow_direct(self, node: str, thread: threading.Thread) -> None:
+        """Move the direct port, or turn direct connections on or off."""
+        direct = self._settings.direct or DirectSettings()
+        if self._exchange is not None and direct.enabled:
+            self._exchange.move_port((direct.host, direct.port))
+        elif self._exchange is not None:
+            self._exchange.stop()
+            thread.join(_PART_ENDS_S)
+        if not thread.is_alive():
+            self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
 
     def _check_name(self, serf: SerfClient) -> str:
         """Return the node's name. If it has changed, stop voting with the old ledger, and restart."""
@@ -190,7 +280,7 @@ class Agent:
             if self._exchange is not None and self._exchange_thread is not None:
                 self._exchange.stop()
                 self._exchange_thread.join(_JOIN_TIMEOUT_S)
-            for thread in (self._beats_thread, self._inspector_thread, self._notify_thread):
+            for thread in (self._beats_thread, self._inspector_thread):
                 if thread is not None and self._stopping.is_set():
                     thread.join(_JOIN_TIMEOUT_S)
             if self._ledger is not None:
@@ -219,10 +309,10 @@ class Agent:
             self._exchange.poll_soon()
 
     def _wake_readers(self, event: Event) -> None:
-        if self._watcher is not None:
-            self._watcher.wake_up.wake_for_event(event, self._settings.namespace)
-        if self._http is not None:
-            self._http.on_event(event)
+        if watcher := self._watcher:
+            watcher.wake_up.wake_for_event(event, self._settings.namespace)
+        if http := self._http:
+            http.on_event(event)
 
     def _start_voting(self, client: SerfClient) -> None:
         """Open the ledger, if this is the first connection, and announce that the voter is ready."""
@@ -252,8 +342,9 @@ class Agent:
         self._tag = OwnTag(self._settings.namespace, node)
         self._set_votes(self._voter.votes(partial(self._tag.is_set, client)))
         if self._exchange_thread is None:
-            self._start_notifying(node)
-            self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
+            with self._reloading:
+                self._start_notifying(node)
+                self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
             start_thread("orphans", self._give_back_orphans, node)
             start_thread("rejoin", self._call_absent_voters)
             start_thread("record", self._record_follower.run)
@@ -264,18 +355,21 @@ class Agent:
         _notify_systemd(f"READY=1\nSTATUS={status}")
         self._voters_serf = client
         self._note_new_members()  # a Serf agent that has restarted may be alone, and lacks the tag
-        if self._watcher is not None:
-            self._watcher.wake_up.wake_for_all()  # events may have been missed
-        if self._http is not None:
-            self._http.start_answering(node, self._ledger.path)
+        if watcher := self._watcher:
+            watcher.wake_up.wake_for_all()  # events may have been missed
+        if http := self._http:
+            http.start_answering(node, self._ledger.path)
 
     def _start_notifying(self, node: str) -> None:
+        self._notify_topics.clear()
+        self._board.notify_error = lambda: ""
         if self._settings.notify is not None:
             from polity_cli.notify.service import NotifyService  # noqa: PLC0415 - an HTTP client takes memory
 
-            service = NotifyService(self._settings, node, lambda: self._votes, self._stopping)
-            self._notify_topics, self._board.notify_error = service.topics, service.error
-            self._notify_thread = start_thread("notify", service.run)
+            service = NotifyService(self._settings, node, lambda: self._votes, self._notify_part.stop)
+            self._notify_topics.update(service.topics)
+            self._board.notify_error = service.error
+            self._notify_part.start(service.run)
 
     def _set_votes(self, votes: bool) -> None:
         self._votes = votes
@@ -314,11 +408,11 @@ class Agent:
             connect=connect,
             listen_on=(direct.host, direct.port),
             enrolled=partial(enrolled_nodes, ledger_path(state_dir, namespace, node), node),
-            find_bound=partial(bound_host, self._settings.rpc_addr),
+            find_bound=lambda port: bound_host(self._settings.rpc_addr, port),
             on_announcement=lambda message: self._wake_readers(UserEvent(namespace, 0, message, False)),
             lender=Lender(state_dir, namespace, node),
             answer_beat=self._beats.answer,
-            topics=self._board.topics | self._notify_topics | output_topics(self._settings),
+            topics=ChainMap(self._notify_topics, self._board.topics, output_topics(self._settings)),
             listen_to_run=self._board.connection,
         )
         start_thread(
@@ -341,18 +435,30 @@ class Agent:
         elif change.error is not None:
             logger.warning("%s", change.error)
 
+    @property
+    def _tend_every_s(self) -> float:
+        return self._settings.reconcile.tend_every_s
+
+    def _wait_until_tending(self) -> bool:
+        """Wait while the settings turn the care of the electorate off. Returns False at the stop."""
+        while not self._stopping.is_set():
+            reloaded = self._reloaded
+            if self._tend_every_s:
+                return True
+            reloaded.wait()
+        return False
+
     def _call_absent_voters(self) -> None:
         """Serf reports changes of the members, but not of the electorate, so this also looks regularly."""
         settings = self._settings
-        every_s = settings.reconcile.tend_every_s
         failures = 0
-        while every_s and not self._stopping.is_set():
+        while self._wait_until_tending():
             try:
                 with (
                     self._connect() as serf,
                     closing(Rejoiner(serf, settings.state_dir, settings.namespace)) as rejoiner,
                 ):
-                    while not self._stopping.is_set():
+                    while not self._stopping.is_set() and (every_s := self._tend_every_s):
                         self._members_changed.clear()
                         is_waiting = not rejoiner.take_charge() or rejoiner.call_absent()
                         self._members_changed.wait(RETRY_S if is_waiting else every_s)
@@ -367,11 +473,12 @@ class Agent:
 
         Each round queries all voters in the Serf cluster, so it also finds and logs voters of another polity.
         """
-        every_s = self._settings.reconcile.tend_every_s
         failures = 0
         lock = None
-        # The jitter keeps agents that were started together from querying at the same time.
-        while every_s and not self._stopping.wait(every_s * random.uniform(0.75, 1.25)):
+        while self._wait_until_tending():
+            # The jitter keeps agents that were started together from querying at the same time.
+            if self._reloaded.wait(self._tend_every_s * random.uniform(0.75, 1.25)):
+                continue
             try:
                 with self._client.session(self._stopping) as session:
                     lock = lock or take_charge(session, self._settings.state_dir)

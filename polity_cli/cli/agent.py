@@ -4,6 +4,7 @@ import click
 
 from polity_cli.agent import serve
 from polity_cli.cli.options import Command, Location, with_location
+from polity_cli.system import reload_socket
 
 
 @click.command(
@@ -13,8 +14,15 @@ from polity_cli.cli.options import Command, Location, with_location
     example="polity agent --state-dir /var/lib/polity",
 )
 @click.option("--check", is_flag=True, help="Only check the configuration, as `systemctl reload` does first.")
+@click.option(
+    "--reload",
+    "pid",
+    type=click.IntRange(min=1),
+    metavar="PID",
+    help="Have the agent with this process ID read its configuration, and wait until that is in force.",
+)
 @with_location
-def agent(check: bool, location: Location) -> int:
+def agent(check: bool, pid: int | None, location: Location) -> int:
     """Run this node's voter in the foreground, until SIGTERM or SIGINT stops it with exit code 0.
 
     The agent also keeps the electorate in line with the cluster, reports changes as configured in the [watch]
@@ -24,6 +32,9 @@ def agent(check: bool, location: Location) -> int:
     """
     if check:
         location.settings()
+    elif pid is not None:
+        location.settings()
+        reload_socket.request(pid)
     else:
         serve(location.settings)
     return 0

@@ -33,7 +33,7 @@ def reload_services(role: str | None, as_json: bool) -> int:
     with open_invocation("service reload", Options(as_json=as_json)) as invocation:
         inspection.check_systemd(as_root=True)
         done = list(reloading.reload_all()) if role is None else [reloading.reload_one(_tie_named(role))]
-        return invocation.report(_answer(done))
+        return invocation.report(answer_of(done))
 
 
 def _tie_named(name: str) -> Tie:
@@ -43,7 +43,7 @@ def _tie_named(name: str) -> Tie:
     raise BadInput(f"this node has no service {name}", hint="`polity service list` shows the roles")
 
 
-def _answer(done: list[Reloaded]) -> Answer:
+def answer_of(done: list[Reloaded]) -> Answer:
     rows = [{"role": tie.definition().role, "result": result, "why": why} for tie, result, why in done]
     replaced = [row["role"] for row in rows if row["result"] is Result.REPLACED]
     text = "\n".join(f"the supervisor of {role} runs the installed version" for role in replaced)

@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+import threading
 from contextlib import suppress
 
 from polity_cli.client.client import Client
@@ -43,6 +44,7 @@ class HttpService:
         self._loop = EventLoop()
         self._ledger = "", ""
         self._has_ledger = asyncio.Event()
+        self.is_answering = threading.Event()
         self._stopping = Stop()
         self._client = Client(settings, is_service=True, uses_ledger=False)
         self._view = LedgerView(self._loop)
@@ -105,6 +107,7 @@ class HttpService:
             if role not in readings or readings[role].tenure.claim != claim:
                 self._reader.request(role, Urgency.AHEAD)
         self._roles.started.set()
+        self.is_answering.set()
         await asyncio.gather(self._reader.run(), self._unknown.run(), self._view.run(path, held_roles))
 
     def on_event(self, event: Event) -> None:

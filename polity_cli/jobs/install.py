@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from polity_cli.errors import Unfit
 from polity_cli.jobs.unit_files import JobUnits, path_of
-from polity_cli.system import systemd
+from polity_cli.system import needrestart, systemd
 from polity_cli.system.unit_files import DROP_IN, Changes, apply, read
 
 
@@ -30,6 +30,7 @@ def plan(units: JobUnits, wanted: Mapping[str, str]) -> Changes:
 
 def add(units: JobUnits, changes: Changes) -> bool:
     """Returns whether anything has changed. A run that is under way goes on. Raises Unfit."""
+    needrestart.exempt_units()
     states = systemd.show([units.timer, units.service], ["NeedDaemonReload"])
     is_loaded = all(state["NeedDaemonReload"] == "no" for state in states)
     if not changes.paths and is_loaded and units.is_enabled() and units.is_active():

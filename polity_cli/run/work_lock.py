@@ -195,9 +195,7 @@ def unblock(session: Session, name: str, lock: Tenure, deadline: Deadline) -> bo
     The lock is not released. So if the person errs, a watchdog still resets the node before another starts.
     """
     with session.changing_work_locks():
-        outcome = session.recall(
-            name, term=lock.term, reason=UNBLOCKED + session.node, deadline=deadline
-        )
+        outcome = session.recall(name, term=lock.term, reason=UNBLOCKED + session.node, deadline=deadline)
     check_given_back(session, name, outcome)
     return outcome.verdict is Verdict.RECALLED
 

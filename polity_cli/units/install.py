@@ -12,7 +12,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.run import pins, reasons
-from polity_cli.system import systemd
+from polity_cli.system import needrestart, systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.system.systemd import State, is_down
@@ -98,6 +98,7 @@ def blocked_tie(role: str) -> Tie | None:
 
 def add(tie: Tie, definition: Definition, changes: Changes, way: Way) -> None:
     """Tie the members, and stand by. Raises Unfit."""
+    needrestart.exempt_units()
     is_new = not os.path.exists(tie.supervisor_file)
     if way is Way.ADOPT:
         _start_adopter(tie, definition, changes)

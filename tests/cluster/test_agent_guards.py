@@ -4,6 +4,7 @@ import base64
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -11,8 +12,9 @@ import time
 import pytest
 
 from polity_cli.devcluster import wait_for
-from polity_cli.errors import SerfRequestError
+from polity_cli.errors import SerfRequestError, Unfit
 from polity_cli.serf.tags import excess_bytes
+from polity_cli.system import reload_socket
 from polity_cli.transport.access import token_of
 from tests.cluster.commands import OK, ask, founded
 
@@ -131,12 +133,32 @@ def test_a_short_lease_outlasts_a_new_key_and_a_reload(cluster):
         wait_for(lambda: before.isdisjoint(map(token, nodes.nodes)), 30, "new tokens")
         time.sleep(7)  # the old tokens expire
         assert run.poll() is None
-        os.kill(node.voter_pid, signal.SIGHUP)
-        logged(node, "voting as n1", 2)
+        for each in nodes.nodes:
+            os.kill(each.voter_pid, signal.SIGHUP)
+        logged(node, "is in force")
         time.sleep(3)
         assert run.poll() is None
         answer = ask(nodes["n2"], "who", "web")
         assert (answer.code, answer.data["holder"], answer.data["term"]) == (OK, "n1", 1)
+
+
+def test_a_reload_returns_with_its_result_and_never_restarts_the_voter(cluster, tmp_path):
+    file = tmp_path / "polity.toml"
+    file.write_text("")
+    (node,) = cluster(1, voters="agent", env={"POLITY_CONFIG": str(file)}).nodes
+    logged(node, "listening for other agents")
+    host = node.bind_addr.rpartition(":")[0]
+    for port in (7411, 7412):
+        file.write_text(f'[http]\nlisten = "{host}:{port}"')
+        reload_socket.request(node.voter_pid)
+        socket.create_connection((host, port)).close()
+    with pytest.raises(ConnectionRefusedError):
+        socket.create_connection((host, 7411))
+    file.write_text("nonsense = 1")
+    with pytest.raises(Unfit, match="nonsense"):
+        reload_socket.request(node.voter_pid)
+    log = node.voter_log.read_text()
+    assert (log.count("voting as"), log.count("listening for other agents")) == (1, 1)
 
 
 def test_hup_reads_the_configuration_again_unless_it_is_bad(cluster, tmp_path):

@@ -88,12 +88,13 @@ def finish(holder):
 
 
 def restart_agent(node, number):
-    starts = node.voter_log.read_text().count("voting as")
+    words = "is in force" if number == signal.SIGHUP else "voting as"
+    starts = node.voter_log.read_text().count(words)
     os.kill(node.voter_pid, number)
     if number != signal.SIGHUP:
         wait_for(lambda: node.voter_pid is None, 30, "the agent to end")
         node.start_voter()
-    wait_for(lambda: node.voter_log.read_text().count("voting as") > starts, 30, "the agent to vote again")
+    wait_for(lambda: node.voter_log.read_text().count(words) > starts, 30, "the agent to vote again")
 
 
 def test_seats_and_another_users_block_outlast_stalled_disks_and_a_seat_is_then_taken_over(nodes, tmp_path):

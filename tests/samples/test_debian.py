@@ -17,7 +17,7 @@ from tests.samples.package import run
 from tests.samples.page import recipe
 from tests.samples.tutorial import follow_tutorial, steps, type_in
 from tests.support.needs import demand
-from tests.support.releases import LATEST
+from tests.support.releases import BEFORE_PINS
 
 _CONTENT = ("--variant=minbase", "--include=systemd-sysv,python3", "--skip=cleanup/apt")
 _INSTALLS_S = 300
@@ -75,12 +75,8 @@ def check_units(host: Host) -> None:
     for relation in ("Wants", "After"):
         assert "network-online.target" in host.property("serf", relation).split()
 
-    def starts() -> int:
-        return host.do("journalctl --unit polity --output cat").count(" voting as ")
-
-    before = starts()
     host.do("systemctl reload polity")
-    wait_for(lambda: starts() > before, 30, "the agent to vote again")
+    wait_for(lambda: "is in force" in host.do("journalctl --unit polity"), 30, "the agent to log the reload")
 
 
 def check_log_filter(host: Host) -> None:
@@ -145,7 +141,7 @@ def test_the_package_is_installed_elects_and_is_removed(debian: Site) -> None:
 def test_the_package_upgrades_the_last_one_while_a_service_runs(debian: Site, tmp_path: Path) -> None:
     db1, db2, db3 = debian.hosts
     run("git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, old := tmp_path / "old")
-    run("git", "-C", old, "checkout", "--quiet", LATEST)
+    run("git", "-C", old, "checkout", "--quiet", BEFORE_PINS)
     run(old / "scripts/package", debian.shared / "old")
     for host in debian.hosts:
         host.do("apt-get install -y ./old/polity_*.deb", timeout_s=_INSTALLS_S)
@@ -157,16 +153,18 @@ def test_the_package_upgrades_the_last_one_while_a_service_runs(debian: Site, tm
     server = db1.property("web", "MainPID")
     assert server != "0"
 
-    upgrade, restart = commands("docs/upgrading.md", "# Upgrading")
+    (upgrade,) = commands("docs/upgrading.md", "# Upgrading")
+    (restart,) = commands("docs/upgrading.md", "## From 0.1.0")
     for host in debian.hosts:
         before, agent = host.do(_VERSION), host.property("polity", "MainPID")
         host.do(upgrade, timeout_s=_INSTALLS_S)
         host.do(f"dpkg --compare-versions {host.do(_VERSION)} gt {before}")
         assert host.property("polity", "MainPID") not in (agent, "0")
-    wait_for(lambda: not db3.run("polity status --strict").returncode, 60, "a green status")
+    wait_for(lambda: "web on db1 is too old" in db3.run("polity status").stdout, 60, "the old holder's name")
     assert [host.property("web", "MainPID") for host in (db1, db2)] == [server, "0"]
     assert db1.do("polity who primary") == "db3 holds primary (term 1)\n"
 
     for host, other in ((db1, db2), (db2, db1)):
         host.do(restart, timeout_s=120)
         assert [it.property("web", "ActiveState") for it in (host, other)] == ["inactive", "active"]
+    wait_for(lambda: not db3.run("polity status --strict").returncode, 60, "a green status")

@@ -18,14 +18,10 @@ def test_a_rolling_reboot_is_silent_and_a_blocked_role_is_told_once(new_site):
     db1, db2, db3 = (site := new_site()).hosts
     (inbox := site.shared / "messages").touch()
     install_work(site)
-    starts = {it.name: it.log().count("listening for other agents") for it in site.hosts}
     for host in site.hosts:
         path = "/etc/polity/polity.toml"
         host.install(path, f'{host.read(path)}\n[notify]\nexec = "cat >>/run/shared/messages"\n')
-        host.do("systemctl reload polity")  # in turn, or the quorum would be away for longer than the lease
-        wait_for(
-            lambda it=host: it.log().count("listening for other agents") > starts[it.name], 60, "a reload"
-        )
+        host.do("systemctl reload polity")
     wait_for(lambda: "one of: db1, db2, db3" in db1.run("polity doctor").stdout, 60, "all agents to notify")
     with reboots.powered(site) as power:
         db1.do("serf query reboot")

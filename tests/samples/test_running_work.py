@@ -39,6 +39,7 @@ def test_a_process_lives_through_adoption_changes_reloads_and_removal(site):
         ("running", False),
         ("standing_by", True),
     ]
+    assert "polity-(service|job|watchdog)" in db1.read("/etc/needrestart/conf.d/polity.conf")
     supervisor = pid(db1, "polity-service@shop")
 
     check = "--health-cmd 'touch /run/checked' --health-interval 0.2"
@@ -51,7 +52,7 @@ def test_a_process_lives_through_adoption_changes_reloads_and_removal(site):
     assert "polity.toml" in answer(db1, "service reload")["error"]
     db1.do("rm /etc/polity/polity.toml")
     wait_for_problem(site, "polity service reload")
-    db1.do("systemctl reload polity-service@shop")
+    db1.do("systemctl reload polity-service@shop; polity upgrade")
     assert (pid(db1, "polity-service@shop"), answer(db3, "who shop")["term"]) == (supervisor, 1)
 
     assert "db2 would take it over" in answer(db1, "service remove shop --keep-running")["error"]

@@ -79,6 +79,12 @@ class PeerPort:
             if shown == token:
                 task.cancel()
 
+    def move(self, listen_on: tuple[str, int]) -> None:
+        """Have the next `follow` listen elsewhere. Open connections stay."""
+        if listen_on != self._listen_on:
+            self._listen_on = listen_on
+            self._address = None
+
     async def follow(self, address: str, bound: str) -> bool:
         """Listen as befits the addresses that Serf announces and binds. True means a new `endpoint`.
 

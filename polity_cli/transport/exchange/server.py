@@ -169,6 +169,11 @@ class Exchange:
         """Read Serf's members again, because they have changed. May be called from any thread."""
         self._loop.call(self._poll_now.set)
 
+    def move_port(self, listen_on: tuple[str, int]) -> None:
+        """Listen at another host and port. May be called from any thread."""
+        self._listen_on = listen_on
+        self.poll_soon()
+
     def replace_token(self, is_certain: bool = True) -> None:
         """Shut out the nodes that can no longer read Serf's tags. May be called from any thread.
 
@@ -253,6 +258,7 @@ class Exchange:
             )
             if view is not None:
                 self._update_links(view)
+                port.move(self._listen_on)
                 if await port.follow(view.address, view.bound):
                     continue  # the next poll publishes the endpoint
             # A poll reads all members, so a non-voter among many polls less often, at a constant cost.

@@ -1,0 +1,20 @@
+"""Keeps needrestart from restarting supervisors, jobs and the watchdog's owner after an upgrade."""
+
+from polity_cli.errors import Unfit
+from polity_cli.system.log import logger
+from polity_cli.system.unit_files import Changes, apply, read
+
+PATH = "/etc/needrestart/conf.d/polity.conf"
+_TEXT = """# Written by polity. A restart of these units stops their work, or resets the machine.
+# `polity service reload` lets the supervisors take up new code and libraries instead.
+$nrconf{override_rc}{qr(^polity-(service|job|watchdog))} = 0;
+"""
+
+
+def exempt_units() -> None:
+    """Write the rule, also if needrestart is installed only later. An administrator's own file stays."""
+    try:
+        if not read(PATH):
+            apply(Changes({PATH: _TEXT}, []))
+    except Unfit as error:
+        logger.warning("needrestart may stop polity's work after an upgrade: %s", error)

@@ -1,0 +1,60 @@
+"""Lets a command ask a process on the same machine to reload, and wait for the result. A signal cannot."""
+
+import os
+import signal
+import socket
+import struct
+from collections.abc import Callable
+from contextlib import suppress
+
+from polity_cli.errors import Unfit
+from polity_cli.system.log import logger
+from polity_cli.system.threads import start_thread
+
+_OK = "ok"
+_TIMEOUT_S = 60.0
+"""Less than the time for which systemd waits for a reload."""
+
+
+def listen(reload: Callable[[], str]) -> None:
+    """Call `reload` for each caller that could also send a signal. It returns why it has failed, or ""."""
+    try:
+        listener = socket.create_server(_name(os.getpid()), family=socket.AF_UNIX)
+    except OSError as error:
+        logger.debug("a reload cannot be awaited: %s", error)
+        return
+    start_thread("reloads", _serve, listener, reload)
+
+
+def _serve(listener: socket.socket, reload: Callable[[], str]) -> None:
+    while True:
+        caller, _ = listener.accept()
+        with caller, suppress(OSError):
+            _, uid = _peer_of(caller)
+            error = reload() if uid in (0, os.geteuid()) else "only root and its own user may reload it"
+            caller.sendall((error or _OK).encode(errors="replace"))
+
+
+def request(pid: int) -> None:
+    """Return when the process has reloaded. An earlier version only gets SIGHUP. Raises Unfit."""
+    try:
+        with socket.socket(socket.AF_UNIX) as line:
+            line.settimeout(_TIMEOUT_S)
+            if line.connect_ex(_name(pid)) or _peer_of(line)[0] != pid:
+                os.kill(pid, signal.SIGHUP)
+                return
+            answer = line.recv(4096).decode(errors="replace") or "it has ended"
+    except OSError as error:
+        answer = str(error)
+    if answer != _OK:
+        raise Unfit(f"the process {pid} has not reloaded: {answer}", hint="`journalctl -u polity` says more")
+
+
+def _name(pid: int) -> str:
+    return f"\0polity-reload {pid}"
+
+
+def _peer_of(connection: socket.socket) -> tuple[int, int]:
+    """Return the process and the user at the other end."""
+    pid, uid, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+    return pid, uid
