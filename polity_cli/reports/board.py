@@ -93,11 +93,20 @@ class Board:
             )
         elif not new.failure and (old.command, old.members) == (new.command, new.members):
             new = new._replace(failure=old.failure)
+        if new.members:
+            self._forget_former_roles(new)
         self._remembered[new.role] = new
         if len(self._remembered) > _MOST_REMEMBERED:
             del self._remembered[next(iter(self._remembered))]
         if new.failure != old.failure:
             self.wake()
+
+    def _forget_former_roles(self, tie: WorkReport) -> None:
+        """Forget other ties with one of these members, because a member has only one role on a node."""
+        members = set(tie.members)
+        for role, work in list(self._remembered.items()):
+            if not members.isdisjoint(work.members):
+                del self._remembered[role]
 
     def _settle(self, entries: Iterable[_Entry]) -> None:
         """A start that has succeeded clears the failure of an earlier one."""

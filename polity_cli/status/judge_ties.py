@@ -11,7 +11,8 @@ from polity_cli.wire.ties import Effect, Holdings, Match, flaws_in, ties_by_role
 
 
 def judge_ties(reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
-    ties = ties_by_role(reports)
+    # An error needs proof, and an agent may remember a tie that was removed while the agent was down.
+    ties = ties_by_role(reports, only_running=True)
     for works in ties.values():
         for node, work in works.items():
             yield from _flaws(node, work)
@@ -59,7 +60,7 @@ def _shared_members(ties: Mapping[str, Mapping[str, WorkReport]]) -> Iterator[Pr
 
 
 def _services(works: Mapping[str, WorkReport]) -> set[str]:
-    members = {member for work in works.values() if work.is_running for member in work.members}
+    members = {member for work in works.values() for member in work.members}
     return {member for member in members if member.endswith(".service")}
 
 

@@ -108,13 +108,16 @@ def check_members(
             text = f"the role {role} on {', '.join(works)} {verb} {overlap.text} too"
             if overlap.is_conflict and overlap.member not in known:
                 raise BadInput(
-                    f"{text}. Under {own.role}, two nodes would use it at once", hint=_hint(overlap, role)
+                    f"{text}. Under {own.role}, two nodes would use it at once",
+                    hint=_hint(overlap, role, works),
                 )
             yield f"{text}, and nothing keeps two roles from using it at once"
 
 
-def _hint(overlap: Overlap, role: str) -> str:
+def _hint(overlap: Overlap, role: str, works: Mapping[str, WorkReport]) -> str:
     hint = f"for the same service, give --role {shell_word(role)}"
+    if not any(work.is_running for work in works.values()):
+        hint += ". If that role was removed from all nodes, retire it with `polity forget`"
     if not is_mount(overlap.member):
         return f"{hint}. Otherwise choose another address"
     if overlap.match is Match.SAME:

@@ -51,6 +51,12 @@ def test_a_failed_start_outlasts_its_run_until_a_start_has_lasted(board, clock, 
     assert run(board, WEB) == [{"is_unfit": bool(failure)}]
 
 
+def test_a_renamed_tie_leaves_no_former_role_that_would_seem_to_share_its_address(board):
+    for role, address in [("other", "10.0.0.8/24"), ("before", "10.0.0.9/24"), ("after", "10.0.0.9/24")]:
+        run(board, WEB._replace(role=role, origin="tie", members=(address,)))
+    assert [work.role for work in report(board).work] == ["other", "after"]
+
+
 def test_another_command_clears_a_failure(board):
     run(board, WEB._replace(failure="no file"))
     assert run(board, WEB._replace(command="5678")) == [{"is_unfit": False}]

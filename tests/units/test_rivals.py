@@ -75,6 +75,12 @@ def test_an_old_conflict_does_not_forbid_a_change_of_options():
     assert added(tie("pg", SDB), tie("db", SDB), known={"srv.mount"}) == "warned"
 
 
+def test_a_stopped_tie_keeps_its_disk_but_proves_no_error():
+    stopped = tie("db", SDB)._replace(phase="ended")
+    assert added(tie("pg", SDB), stopped) == "refused"
+    assert shown(tie("pg", SDB), stopped) == ""
+
+
 def test_a_job_and_a_service_with_one_role():
     job = WorkReport("shop", "job", "timer")
     assert shown(job, tie("shop", "shop.service")) == "error:hidden_job"
