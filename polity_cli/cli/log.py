@@ -19,6 +19,7 @@ from polity_cli.consensus.tenure import LEASED, check_role
 from polity_cli.run.reasons import CLOSED, LEFT_HELD, NOT_STARTED, RUN_STARTS, lease_over
 from polity_cli.run.slots.attempts import split_attempt
 from polity_cli.run.slots.slot_user import split_note
+from polity_cli.status.work_events import WorkEvent, work_events
 from polity_cli.system.clock import Deadline, utc
 
 _TAKE_OVER = "by a take-over"
@@ -57,6 +58,8 @@ _PLAIN = {
 def log(role: str, limit: int, cached: bool, options: Options) -> int:
     """Show the history of ROLE, newest last. Each line has a term, its start, its holder and what happened.
 
+    Lines without a term show when the work of a service was killed, pinned, unpinned or unblocked.
+
     The list comes from a quorum of the voters. Times are taken from the voters' clocks and shown in the local
     time zone. Each voter keeps the last 400 terms of each role, and the first failure of a service that is
     still unhealthy. Exits with 4 if no node ever held ROLE.
@@ -64,6 +67,7 @@ def log(role: str, limit: int, cached: bool, options: Options) -> int:
     check_role(role)
     with open_invocation("log", options) as invocation:
         note, term = "", 0
+        events: list[WorkEvent] = []
         if cached:
             node, ledger = invocation.open_ledger()
             entries = known_history(ledger, role, limit=limit)
@@ -73,11 +77,15 @@ def log(role: str, limit: int, cached: bool, options: Options) -> int:
             term, entries = invocation.with_retries(lambda: _ask(session, role, limit, invocation.deadline))
             if entries and entries[0].term == term:
                 note = note_on_block(session, role, entries[0].holder, invocation.deadline)
+            if any(entry.claim.startswith(LEASED) and not entry.slot for entry in entries):
+                events = work_events(session, role, limit, invocation.deadline)
+                events = [event for event in events if event.at >= entries[-1].at]
         lacks_early = lacks_start(entries, limit) or (term > 0 and not entries)
         data = {
             "role": role,
             "outcome": "told" if entries or term else "vacant",
             "tenures": [_row(entries, index) for index in reversed(range(len(entries)))],
+            "events": [{"seen": utc(at), "node": node, "text": text} for at, node, text in events],
             "missing": missing(entries)[::-1],
             "lacks_early_terms": lacks_early,
             "source": "ledger" if cached else "quorum",
@@ -85,7 +93,7 @@ def log(role: str, limit: int, cached: bool, options: Options) -> int:
         }
         if not entries and not term:
             return invocation.report(Answer(data, error=never_held(role, FROM_LEDGER if cached else "")))
-        lines = _lines(entries) if entries else []
+        lines = _lines(entries, events) if entries else []
         if lacks_early:
             who = "this ledger lacks" if cached else "no answering voter knows"
             lines.insert(0, f"...  earlier terms that {who}")
@@ -139,11 +147,12 @@ def _details(entry: HistoryEntry) -> list[str]:
     return [printable(detail) for detail in details]
 
 
-def _lines(entries: Sequence[HistoryEntry]) -> list[str]:
+def _lines(entries: Sequence[HistoryEntry], events: Sequence[WorkEvent] = ()) -> list[str]:
     """Return the table of tenures, oldest first. `entries` are newest first."""
     names = [printable(entry.holder) if entry.holder else "vacant" for entry in entries]
     width, digits = max(map(len, names)), len(str(entries[0].term))
     lines = []
+    pending = list(events)
     for index, (entry, name) in reversed(list(enumerate(zip(entries, names, strict=True)))):
         if missing(entries[index : index + 2]):
             lines.append(f"{'...':>{digits}}  terms that no answering voter knows")
@@ -152,4 +161,7 @@ def _lines(entries: Sequence[HistoryEntry]) -> list[str]:
         lines.append(
             f"{entry.term:>{digits}}  {local_time(entry.at)}  {name:<{width}}  {'; '.join(details)}".rstrip()
         )
+        while pending and (index == 0 or pending[0].at < entries[index - 1].at):
+            at, node, text = pending.pop(0)
+            lines.append(f"{'':>{digits}}  {local_time(at)}  {printable(node):<{width}}  {printable(text)}")
     return lines

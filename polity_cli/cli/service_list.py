@@ -85,6 +85,8 @@ def _row(node: str, work: WorkReport, why: str, remark: str) -> tuple[str, ...]:
     state = "not running" if work.phase == Phase.ENDED else work.phase or "not known"
     if why and work.phase == Phase.STANDBY:
         state = Phase.UNFIT
+    if work.is_pinned:
+        state = "up, pinned" if work.phase == Phase.UP else "not up, pinned"
     members = " ".join(work.members) or ("(Python)" if work.origin == Origin.BLOCK else "(polity run)")
     lease = f"{work.lease_s} s" if work.lease_s else "?"
     return work.role, node, lease, work.fence or "-", members, f"{state}{remark}{why and f': {why}'}"

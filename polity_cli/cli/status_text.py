@@ -11,6 +11,7 @@ from polity_cli.run.slots.cron import time_of
 from polity_cli.status.judge_nodes import grouped
 from polity_cli.status.status import View
 from polity_cli.status.work import Level, ScheduledJob, Service, Work
+from polity_cli.wire.report import Phase
 
 _MOST_ROWS = 8
 _MOST_NAMES = 5
@@ -21,7 +22,7 @@ _Row = Sequence[str]
 def screen(view: View, *, shows_all: bool) -> list[str]:
     """The lines. Without a quorum, only the nodes are known."""
     work, most = view.work, None if shows_all else _MOST_ROWS
-    parts = []
+    parts = [_reported_pins(view)]
     if work is not None:
         services = [_service_row(service) for service in work.services]
         parts = [
@@ -40,6 +41,18 @@ def screen(view: View, *, shows_all: bool) -> list[str]:
     return [line for part in parts if part for line in ("", *part)][1:]
 
 
+def _reported_pins(view: View) -> list[str]:
+    """Name the pinned work of the nodes that answer, for a status without a quorum."""
+    lines = []
+    for node, report in view.reports.items():
+        for work in report.work:
+            if work.is_pinned:
+                state = "keeps running" if work.phase == Phase.UP else "is not up"
+                reason = f" ({work.pin_reason})" if work.pin_reason else ""
+                lines.append(printable(f"{work.role} is pinned{reason}, and {state} on {node}"))
+    return lines
+
+
 def _problems(work: Work, most: int | None) -> list[str]:
     lines = [printable(work.headline)]
     for problem in work.problems[:most]:
@@ -56,7 +69,7 @@ def _problems(work: Work, most: int | None) -> list[str]:
 def _maintenance_rows(work: Work) -> list[_Row]:
     return [
         (name, state, _local(datetime.fromisoformat(since)) if since else "-", reason or "-")
-        for state, found in (("drained", work.drained), ("paused", work.paused))
+        for state, found in (("drained", work.drained), ("paused", work.paused), ("pinned", work.pinned))
         for name, reason, since in found
     ]
 

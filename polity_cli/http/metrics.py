@@ -138,7 +138,7 @@ def _work(work: dict[str, Any]) -> Iterator[Metric]:
         success.add_metric([job["role"]], _timestamp(job["last_success"]) if job["last_success"] else 0)
         failures.add_metric([job["role"]], job["failures"])
     yield from (success, failures)
-    for key, label in (("drained", "node"), ("paused", "role")):
+    for key, label in (("drained", "node"), ("paused", "role"), ("pinned", "role")):
         text = f"Since when a {label} is {key}; 0 if that is not known."
         since = _gauge(f"{label}_{key}_timestamp_seconds", text, labels=(label, "reason"))
         for it in work[key][:_MAX_ROLES]:

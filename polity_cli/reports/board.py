@@ -83,7 +83,9 @@ class Board:
 
     def _remember(self, told: WorkReport) -> None:
         old, now = self._remembered.pop(told.role, WorkReport()), int(time())
-        new = told._replace(phase="", phase_s=0.0, why="", seat="", term=0, flaws=(), flaw_hints=())
+        new = told._replace(
+            phase="", phase_s=0.0, why="", seat="", term=0, is_pinned=False, flaws=(), flaw_hints=()
+        )
         if told.kind == Kind.JOB:
             is_same = (old.line, old.zone) == (new.line, new.zone) and 0 < old.scheduled_at <= now
             new = new._replace(
@@ -142,6 +144,7 @@ class Board:
             work = [it for it in work if it.role in wanted]
         return self._found._replace(
             version=__version__,
+            can_reload=True,
             clock_at=time(),
             is_stale=is_stale,
             pending_s=pending_s,

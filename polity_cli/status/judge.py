@@ -11,11 +11,13 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.slot import NO_SLOT
 from polity_cli.consensus.uses import Kind
 from polity_cli.status.evidence import with_reports
+from polity_cli.status.judge_care import judge_care, with_pins
 from polity_cli.status.judge_jobs import judge_job
 from polity_cli.status.judge_nodes import Voters, is_time_known, judge_nodes, judge_voters
 from polity_cli.status.judge_services import age_s, judge_service, reason_of, row_of, stuck_holders
 from polity_cli.status.judge_ties import judge_ties
 from polity_cli.status.work import (
+    FORGOTTEN_H,
     Level,
     Maintenance,
     Problem,
@@ -25,9 +27,6 @@ from polity_cli.status.work import (
 )
 from polity_cli.system.clock import utc
 from polity_cli.wire.report import NodeReport
-
-_FORGOTTEN_H = 4
-"""A drain or a pause this old is a warning: longer than most maintenance, and shorter than a night."""
 
 
 def judge(
@@ -47,7 +46,8 @@ def judge(
         pauses += seats
         kind = facts.use and facts.use.kind
         if kind is Kind.SERVICE:
-            service, found = judge_service(facts, now_s)
+            service, found = judge_service(with_pins(facts), now_s)
+            found += judge_care(facts, now_s, reports or {})
             services.append(service)
         elif kind is Kind.JOB or (kind is None and facts.seats[0].tenure.slot != NO_SLOT):
             job, found = judge_job(
@@ -91,7 +91,7 @@ def _forgotten(
         ("long_pause", "paused", "resume", paused),
     ):
         for name, seat in found.items():
-            if (hours := age_s(seat, now_s) // 3600) >= _FORGOTTEN_H:
+            if (hours := age_s(seat, now_s) // 3600) >= FORGOTTEN_H:
                 time = f"for {hours:.0f} h" if seat.log else "since an unknown time"
                 why = f": {reason}" if (reason := reason_of(seat, 0)) else ""
                 hint = f"only if the maintenance is over, run `polity {command} {shell_word(name)}`"

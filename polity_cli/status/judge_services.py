@@ -13,6 +13,7 @@ from polity_cli.status.judge_nodes import differences, duration
 from polity_cli.status.work import (
     HAND_OVER_S,
     Level,
+    Maintenance,
     Problem,
     RoleFacts,
     SeatFacts,
@@ -40,7 +41,7 @@ def judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Problem
     crashes = max((_crashes(facts, seat, now_s) for seat in facts.seats), key=len)
     is_paused = not working and any(seat.tenure.is_paused for seat in facts.seats)
     stopping = [seat for seat in facts.seats if seat.left_on]
-    if blocked := [it for it in stopping if it.left_on in facts.unfit or age_s(it, now_s) >= HAND_OVER_S]:
+    if blocked := [seat for seat in stopping if _is_blocked(facts, seat, now_s)]:
         state, problems = "down", [_blocked(facts, seat) for seat in blocked]
     elif any(seat.idle for seat in facts.seats):
         state = "idle"
@@ -59,7 +60,7 @@ def judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Problem
         state = "starting"
     elif not unfinished:
         state = "finished"
-    elif facts.waiting and any(age_s(seat, now_s) < HAND_OVER_S for seat in unfinished):
+    elif facts.waiting and any(seat.left_on or age_s(seat, now_s) < HAND_OVER_S for seat in unfinished):
         state = "starting"
     else:
         state = "down"
@@ -78,11 +79,21 @@ def judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Problem
         problems.append(Problem(Level.WARNING, "vacant_seat", role, text, _why_none_starts(facts, stuck[0])))
     if state != "finished":
         problems += [_unfit(facts, node) for node in facts.unfit if all(it.left_on != node for it in blocked)]
-    if not blocked:
+    if not stopping:
         problems += _slow_starts(facts)
     service = row_of(facts, state)
     service.is_up = Phase.UP in phases or (None if "" in phases else False)
     return service, [*problems, *differences(facts)]
+
+
+def _is_blocked(facts: RoleFacts, seat: SeatFacts, now_s: float) -> bool:
+    """Whether a stop takes too long. A supervisor that reports a stop will itself say when that is so."""
+    if seat.pin or seat.left_on in facts.unfit:
+        return True
+    is_stopping = any(
+        node == seat.left_on and work.phase == Phase.STOPPING for node, work, *_ in facts.reported
+    )
+    return age_s(seat, now_s) >= (LONGEST_START_S if is_stopping else HAND_OVER_S)
 
 
 def _phase(facts: RoleFacts, seat: SeatFacts, now_s: float) -> str:
@@ -96,7 +107,7 @@ def _phase(facts: RoleFacts, seat: SeatFacts, now_s: float) -> str:
 
 def _slow_starts(facts: RoleFacts) -> Iterator[Problem]:
     for node, work, *_ in facts.reported:
-        if work.phase == Phase.STARTING and work.phase_s >= HAND_OVER_S:
+        if work.phase == Phase.STARTING and work.phase_s >= HAND_OVER_S and not work.is_pinned:
             is_long = work.phase_s >= LONGEST_START_S
             after = duration(LONGEST_START_S if is_long else HAND_OVER_S)
             text = f"{facts.role} is not up on {node} after {after}"
@@ -143,6 +154,10 @@ def _blocked(facts: RoleFacts, seat: SeatFacts) -> Problem:
         f"{seat.name} starts once {node} has stopped that work. If {node} does not answer, "
         f"`polity service unblock {shell_word(seat.name)}` says what to do"
     )
+    if seat.pin:
+        text = f"{seat.name} is blocked: it is pinned to {node}, which does not report that it runs it{why}"
+        hint = f"if {node} is only cut off, it keeps working. If it is dead, "
+        hint += f"`polity service unblock {shell_word(seat.name)}` says what to do"
     return Problem(Level.ERROR, "blocked", facts.role, text, hint)
 
 
@@ -241,6 +256,12 @@ def row_of(facts: RoleFacts, state: str) -> Service:
     )
     holders_first = sorted(facts.reported, key=lambda it: it.node not in holders)
     service.members = next((it.work.members for it in holders_first if it.work.members), ())
+    service.restarts = sum(found.work.restarts for found in facts.reported if found.work.is_running)
+    for seat in facts.seats:
+        if seat.pin is not None:
+            service.pin = Maintenance(
+                facts.role, seat.pin.reason, utc(seat.pin.since) if seat.pin.since else None
+            )
     return service
 
 

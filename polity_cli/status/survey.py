@@ -15,6 +15,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind, uses_in
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import NoQuorum
+from polity_cli.run.pins import Pin, pin_in
 from polity_cli.run.reasons import DRAINED, STILL_HERE
 from polity_cli.run.work_lock import node_with_work
 from polity_cli.status.changes import RecentChanges
@@ -51,6 +52,7 @@ class Survey:
         self.waiting: Mapping[str, list[str]] = {}
         self.marks: Mapping[str, SeatFacts] = {}
         self.reports: Mapping[str, NodeReport] = {}
+        self._pins: dict[Tenure, Pin | None] = {}
         self.silent: Collection[str] = ()
         self._asked_at, self._asked_s = time(), monotonic()
 
@@ -120,6 +122,7 @@ class Survey:
                     log,
                     runs,
                     _left_on(session, name, listed) if may_ask else None,
+                    self._pin_of(session, name, listed) if may_ask else None,
                 )
             )
         facts = []
@@ -135,6 +138,15 @@ class Survey:
                 )
             )
         return facts
+
+    def _pin_of(self, session: Session, seat: str, listed: Mapping[str, Tenure]) -> Pin | None:
+        """Return the seat's pin. Each pin costs one query, for its reason. Raises NoQuorum."""
+        lock = listed.get(lock_of(seat))
+        if lock is None or not lock.is_pinned:
+            return None
+        if lock not in self._pins:
+            self._pins[lock] = pin_in(session, seat, lock, Deadline(_IDLE_S))
+        return self._pins[lock]
 
 
 def _left_on(session: Session, seat: str, listed: Mapping[str, Tenure]) -> str | None:

@@ -7,11 +7,14 @@ from typing import NamedTuple, Self
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import RoleUse
+from polity_cli.run.pins import Pin
 from polity_cli.run.slots.runs import SlotRun
 from polity_cli.wire.report import Origin, WorkReport
 
 HAND_OVER_S = 10
 """A vacancy with a standby is a hand-over for this long. Hooks need some seconds for one."""
+FORGOTTEN_H = 4
+"""A drain, pause or pin this old is a warning: longer than most maintenance, and shorter than a night."""
 _COMMANDS: Mapping[str, str] = {
     Origin.TIMER: "`polity job add`",
     Origin.TIE: "`polity service add`",
@@ -44,6 +47,7 @@ class SeatFacts(NamedTuple):
     runs: Sequence[SlotRun] = ()
     left_on: str | None = None
     """A node without the role, on which the work of an earlier term may still be."""
+    pin: Pin | None = None
 
     @property
     def is_held(self) -> bool:
@@ -132,9 +136,15 @@ class Service(_Service):
     is_up: bool | None = None
     """Whether a holder has seen the service up. None if a holder reports nothing."""
     members: Sequence[str] = ()
+    restarts: int = 0
+    pin: "Maintenance | None" = None
 
     def data(self) -> dict[str, object]:
-        return self._asdict() | {"is_up": self.is_up, "members": list(self.members)}
+        return self._asdict() | {
+            "is_up": self.is_up,
+            "members": list(self.members),
+            "restarts": self.restarts,
+        }
 
 
 class _ScheduledJob(NamedTuple):
@@ -161,7 +171,7 @@ class ScheduledJob(_ScheduledJob):
 
 
 class Maintenance(NamedTuple):
-    """A drained node or a paused role. `since` is None if no answering voter knows the time."""
+    """A drained node or a paused or pinned role. `since` is None if no answering voter knows the time."""
 
     name: str
     reason: str
@@ -178,6 +188,10 @@ class Work(NamedTuple):
     vacant: Sequence[str] = ()
     drained: Sequence[Maintenance] = ()
     paused: Sequence[Maintenance] = ()
+
+    @property
+    def pinned(self) -> list[Maintenance]:
+        return [service.pin for service in self.services if service.pin is not None]
 
     @property
     def level(self) -> Level | None:
@@ -199,6 +213,7 @@ class Work(NamedTuple):
         states = {
             "starting": [it.role for it in self.services if it.state == "starting"],
             "paused": [it.name for it in self.paused],
+            "pinned": [pin.name for pin in self.pinned],
             "drained": [it.name for it in self.drained],
         }
         other = " other" if self.paused or states["starting"] else ""
@@ -222,6 +237,7 @@ class Work(NamedTuple):
             "vacant": list(self.vacant),
             "drained": [it._asdict() for it in self.drained],
             "paused": [it._asdict() for it in self.paused],
+            "pinned": [pin._asdict() for pin in self.pinned],
         }
 
 

@@ -62,7 +62,7 @@ class Bulletin:
         self._is_pinned = is_pinned
         self.reporter.describe(is_pinned=is_pinned)
         if not is_pinned:
-            self.reporter.describe(pin_reason="", pinned_at=0)
+            self.reporter.describe(pin_reason="")
 
     def on_blocked(self, left: str) -> None:
         """Say what is left of a stop that is blocked; "" once nothing is."""

@@ -116,7 +116,7 @@ class Term:
                 self._bulletin.reporter.excuse_start()
         self._bulletin.reporter.tell(Phase.STOPPING)
         ended = self._let_go() if isinstance(self.stopped_for, LetGo) else self._stop()
-        self._bulletin.reporter.describe(is_pinned=False, pin_reason="", pinned_at=0, lock_term=0, restarts=0)
+        self._bulletin.reporter.describe(is_pinned=False, pin_reason="", lock_term=0, restarts=0)
         if isinstance(self.stopped_for, Replace) and self.is_clear and self._has_role:
             self._restart_in_place(self.stopped_for)
         self.role.close()
@@ -205,7 +205,7 @@ class Term:
         with suppress(PolityError), lock.session(QUERY_TIMEOUT_S, Stop()) as session:
             pin = pins.pin_in(session, self.role.held.job.role, lock.tenure, Deadline(QUERY_TIMEOUT_S))
             if pin is not None and self._holder.is_pinned:
-                self._bulletin.reporter.describe(pin_reason=pin.reason, pinned_at=pin.since)
+                self._bulletin.reporter.describe(pin_reason=pin.reason)
 
     # Orders
 

@@ -90,7 +90,6 @@ class WorkReport(NamedTuple):
     is_pinned: bool = False
     """Whether the work stays here without a quorum. The node then has no deadline, and is not reset."""
     pin_reason: str = ""
-    pinned_at: int = 0
     lock_term: int = 0
     """The latest term of the work lock whose pin, or lack of a pin, is in force on the node."""
     killed_at: int = 0

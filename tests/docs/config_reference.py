@@ -21,7 +21,7 @@ The [sample](samples/polity.toml) has every key as a comment.
 # systemctl reload polity    # fails, and changes nothing, if the file has an error
 ```
 
-Reload one node at a time, because its voter is silent for a moment.
+The agent goes on voting meanwhile, and the reload returns when the settings are in force.
 
 A duration is a number of seconds, or a text such as `"5m"`. A relative path starts in the folder of the file.
 If `/etc/polity/polity.toml` does not exist, polity reads `$XDG_CONFIG_HOME/polity/polity.toml`.

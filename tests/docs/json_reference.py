@@ -143,6 +143,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         _more("vacant", "[text]", "the remaining roles"),
         Key("drained", "[maintenance]"),
         Key("paused", "[maintenance]"),
+        Key("pinned", "[maintenance]"),
     ),
     "listed job": (
         Key("role", "text"),
@@ -184,7 +185,9 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("drained_standbys", "[text]", "drained nodes whose runs are fit"),
         _more("is_up", "yes/no?", "whether a holder has seen it up; null if the holder reports nothing"),
         _more("members", "[text]", "the addresses and units of `polity service add`"),
+        _more("restarts", "count", "restarts in place, in the last ten minutes"),
     ),
+    "work event": (Key("seen", "text", "its time"), Key("node", "text"), Key("text", "text")),
     "pinned seat": (Key("role", "text"), Key("node", "text")),
     "supervisor": (
         Key("role", "text"),
@@ -444,6 +447,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         _ROLE_NAME,
         Key("outcome", "told|vacant", "`vacant`: no node ever held the role"),
         Key("tenures", "[tenure]", "newest last"),
+        _more("events", "[work event]", "kills, pins and unblocks of a service's work, newest last"),
         Key("missing", "[count]", "terms between them that no answering voter knows"),
         _more("lacks_early_terms", "yes/no", "the same for the terms before them"),
         _SOURCE,

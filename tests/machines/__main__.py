@@ -39,7 +39,6 @@ def main() -> int:
     parser.add_argument("events", nargs="*", metavar="EVENT", help="a name, or one half of it [all]")
     parser.add_argument("--lease", type=int, default=30, help="in seconds; containers get twice that [30]")
     parser.add_argument("--image", type=Path, default=ROOT / "build/machines", help="keeps the built image")
-    parser.add_argument("--accel", choices=("tcg", "kvm"), default="tcg", help="QEMU's accelerator [tcg]")
     given = parser.parse_args()
     chosen = set() if given.events else set(NAMES)
     for word in given.events:
@@ -62,7 +61,7 @@ def main() -> int:
     print(f"the logs are in {folder}, and stay there after a failure", flush=True)
     run("scripts/package", folder)
     with contextlib.closing(Children()) as children:
-        site = Site(children, image_folder, folder, given.accel)
+        site = Site(children, image_folder, folder)
         try:
             site.found(next(folder.glob("*.deb")))
             try_events(site, chosen, given.lease)

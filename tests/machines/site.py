@@ -60,7 +60,6 @@ class Machine:
         options = [
             # The chipset of q35 has a second watchdog, which resets nothing up to this version.
             ("-machine", "pc-q35-7.2" if self._number == 1 else "pc"),
-            ("-accel", site.accelerator),
             ("-m", "1G"),
             ("-display", "none"),
             ("-serial", f"file:{self._console}"),
@@ -133,8 +132,7 @@ class Machine:
 class Site:
     """Its processes end with `children`. Disks and logs stay in `folder`."""
 
-    def __init__(self, children: Children, image_folder: Path, folder: Path, accelerator: str) -> None:
-        self.accelerator = accelerator
+    def __init__(self, children: Children, image_folder: Path, folder: Path) -> None:
         self.children, self.image, self.folder = children, image_folder, folder
         self.shared = folder / "shared"
         run("truncate", "--size=600M", self.shared)

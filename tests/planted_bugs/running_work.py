@@ -1,7 +1,5 @@
 """A bug for each trap of adoptions, replacements and pins."""
 
-from math import inf
-
 from polity_cli.client.session import Session
 from polity_cli.maintenance import pin
 from polity_cli.run import pins
@@ -82,8 +80,9 @@ def an_adoption_waits_for_another_node(patch):
 def the_holder_disarms_before_the_pin_is_chosen(patch):
     proposed = []
     patch.setattr(pins, "pin", lambda session, name, *_: (proposed.append(name), session.query(name))[1])
-    patch.setattr(Custody, "follow_pin", lambda self, may_unpin: proposed and self._pin())
-    patch.setattr(Custody, "wake_s", inf)
+    patch.setattr(
+        Custody, "follow_pin", lambda self, may_unpin: proposed and self.held.node == "n0" and self._pin()
+    )
 
 
 @bug(_finds("G6", PIN, _cut(8.0)))
@@ -129,7 +128,15 @@ def a_pin_releases_the_earlier_tenure(patch):
 
 
 @bug(
-    _finds("G1", _reload(60), _reload(3, 9.0), PIN._replace(at_s=14.0), UNPIN._replace(at_s=16.0), _cut(20.0))
+    _finds(
+        "G1",
+        _reload(60),
+        _reload(3, 9.0),
+        PIN._replace(at_s=14.0),
+        UNPIN._replace(at_s=16.0),
+        _cut(20.0),
+        _cut(100.0),
+    )
 )
 def a_new_term_keeps_the_deadline_of_a_longer_lease(patch):
     patch.setattr(Holder, "on_new_term", lambda self, term, now_s: setattr(self, "_term", term))
@@ -140,7 +147,9 @@ def pinned_work_follows_its_role(patch):
     patch.setattr(RoleKeeper, "_tolerates", lambda *_: False)
 
 
-@bug(_finds("G6", PIN, Incident(8.0, "n0", Kind.CRASH, ("15",))))
+@bug(
+    _finds("G6", PIN, Incident(8.0, "n0", Kind.CRASH, ("15",)), Incident(10.0, "n2", Kind.TRANSFER, ("n1",)))
+)
 def a_boot_ends_the_pin(patch):
     def clear(self, reason):
         with self._client.session() as session, session.changing_work_locks():

@@ -315,7 +315,9 @@ def test_ties_of_the_latest_release_hold_and_stand_by_during_an_upgrade(site):
     wait_until_standing_by(db2, "old")
     db3.do("polity transfer old --to db2")
     assert running(site, "old", not_on=db1) is db2
-    assert f"{UNITS}/old.service.d/zz-polity.conf" in answer(db2, "service add old")["files"]
+    assert answer(db2, "service add old")["files"] == [], (
+        "the new supervisor has brought its files up to date"
+    )
     db2.do(f"PYTHONPATH={source} polity drain; polity undrain; polity service remove old")
     assert running(site, "old") is db1
     db1.do("polity service remove old")
