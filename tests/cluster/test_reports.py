@@ -14,7 +14,7 @@ from tests.cluster.waiters import waiting
 from tests.support import clocks
 from tests.support.disks import fill, make_room, small_disk, stall, stallable, unstall
 from tests.support.forked_commands import run_on
-from tests.support.releases import LATEST, exported, install
+from tests.support.releases import BEFORE_WORK_LOCKS, exported, install
 
 pytestmark = pytest.mark.slow
 
@@ -166,9 +166,9 @@ def test_jobs_go_by_the_voters_clocks_and_by_the_lines_of_all_nodes(cluster, tmp
     assert "the configuration of n1 has an error" in n3.polity("status", "--config", "/dev/null").stdout
 
 
-def test_nodes_of_the_last_release_are_not_known_and_raise_no_alarm(cluster, tmp_path):
+def test_nodes_without_reports_are_not_known_and_raise_no_alarm(cluster, tmp_path):
     n1, n2, n3 = configured(cluster, tmp_path).nodes
-    install(n2, exported(LATEST, tmp_path))
+    install(n2, exported(BEFORE_WORK_LOCKS, tmp_path))
     with Workload(tmp_path, n3) as work:
         work.serve(n1, "web")
         work.stand_by(n2, "web")

@@ -12,9 +12,10 @@ from tests.cluster.commands import NO, OK, ledger_files, ledger_of, start
 from tests.cluster.maintenance import line_of, told
 from tests.cluster.runs import clock, pid_in, running
 from tests.support.forked_commands import run_on
-from tests.support.releases import LATEST, RELEASES, exported, install
+from tests.support.releases import BEFORE_WORK_LOCKS, LATEST, RELEASES, exported, install
 
 pytestmark = pytest.mark.slow
+WITH_USES = [pytest.param(BEFORE_WORK_LOCKS, marks=pytest.mark.release), LATEST]
 
 
 def do(node, *words, code=OK):
@@ -57,7 +58,7 @@ def test_holders_terms_reasons_and_slots_are_kept(node, upgrade):
     assert do(node, "run", "job", "--slot-id", "8", "--", "printenv", "POLITY_TERM") == "3\n"
 
 
-@pytest.mark.parametrize("release", [LATEST])
+@pytest.mark.parametrize("release", WITH_USES)
 def test_uses_retries_drains_and_pauses_are_kept(node, upgrade):
     job = ("run", "backup", "--slot", line_of(10))
     do(node, *job, "--retries", "1", "--retry-delay", "0", "--", "false", code=1)
@@ -81,7 +82,7 @@ def test_uses_retries_drains_and_pauses_are_kept(node, upgrade):
     assert do(node, *job, "--rerun", "--", "printenv", "POLITY_ATTEMPT") == "3\n"
 
 
-@pytest.mark.parametrize("release", [LATEST])
+@pytest.mark.parametrize("release", WITH_USES)
 def test_a_lease_that_only_beats_have_renewed_is_kept(node, upgrade, tmp_path):
     """The agent's memory is lost, and the lease's own row has expired. The agent's note must cover it."""
     with running(node, "web", "--lease", "6", "--", *clock(tmp_path / "pid")) as run:

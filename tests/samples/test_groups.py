@@ -14,7 +14,7 @@ from tests.samples import fake_watchdog
 from tests.samples.fake_watchdog import FED
 from tests.samples.hosts import set_up, wait_for
 from tests.samples.test_service import UNITS, answer, install, running, signal_polity
-from tests.support.releases import LATEST, exported
+from tests.support.releases import BEFORE_WORK_LOCKS, exported
 
 pytestmark = pytest.mark.slow
 SLEEPS = "[Service]\nExecStart=sleep infinity\n"
@@ -302,9 +302,9 @@ def test_a_slow_unit_gets_its_time_to_start_and_to_stop(site):
     assert logged(site, "slow") == ["db1 lives"]
 
 
-def test_ties_of_the_latest_release_hold_and_stand_by_during_an_upgrade(site):
+def test_ties_without_work_locks_hold_and_stand_by_during_an_upgrade(site):
     db1, db2, db3 = site.hosts
-    source = exported(LATEST, site.shared)
+    source = exported(BEFORE_WORK_LOCKS, site.shared)
     old = f"{UNITS}/polity-service@old.service.d/old.conf"
     install(site, "old.service", f"{SLEEPS}ExecStartPre={logs('up')}\nExecStopPost={logs('down')}\n")
     for host in (db1, db2):
