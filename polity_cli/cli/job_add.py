@@ -28,6 +28,7 @@ from polity_cli.system import processes, systemd
 from polity_cli.system.clock import utc
 from polity_cli.units.tie import tie_of_role
 from polity_cli.wire.report import Origin, WorkReport
+from polity_cli.wire.ties import ties_by_role
 
 _EFFECTS = {
     Effect.NONE: "the change causes no extra run, and skips none",
@@ -144,6 +145,8 @@ def _ask_cluster(invocation: Invocation, job: Definition) -> dict[str, WorkRepor
         if tenure.is_paused:
             terminal.say(f"warning: {role} is paused until `polity resume {shell_word(role)}`")
         reports = read_reports(session, roles=[role])
+        if ties_by_role(reports):  # a tie that has never had a holder has no record
+            raise _is_a_service(role)
         others = {node: it.work[0] for node, it in reports.items() if it.work and node != session.node}
     except (NoQuorum, NotFounded, SerfError) as error:
         terminal.say(f"warning: the job cannot run yet: {error}. See `polity doctor`")

@@ -24,8 +24,8 @@ from polity_cli.run.slots.runs import Fate, read_runs
 from polity_cli.system import files, systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
+from polity_cli.system.systemd import is_down
 from polity_cli.system.threads import run_in_thread
-from polity_cli.units.members import is_down
 
 _FOLDER = "/run/polity-job-manual"
 _LOOK_S = 0.1

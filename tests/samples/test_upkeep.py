@@ -68,6 +68,7 @@ def test_add_refuses_what_another_role_or_a_job_has(site):
         (LINE, "the role db on db1, db2 has the disk of var-data.mount"),
         ("service add --ip 10.0.0.120/32", "has the address 10.0.0.120"),
         ("service add helper", "role of a job on db1"),
+        ("job add db --at '0 0 1 1 *' -- true", "db is the role of a service"),
     ]:
         done = db3.run(f"polity {line}")
         assert (done.returncode, complaint in done.stderr) == (2, True), done
