@@ -39,10 +39,22 @@ def debian(request: pytest.FixtureRequest, package: Path, tmp_path: Path) -> Ite
         demand("there is no `mmdebstrap` here; `scripts/setup --all` installs it")
     tree = tmp_path / "debian"
     try:
-        run("mmdebstrap", *_CONTENT, request.param, tree)
+        suite, *stock = request.param.split()
+        run("mmdebstrap", *_CONTENT, suite, tree)
         shutil.copy(package, tree / "srv")
         download, pack, *_ = commands("docs/operations.md", "## Installing")
         run("chroot", tree, "sh", "-ec", f"cd /srv; {download}; {pack}")
+        if stock:  # further packages that a test may install
+            run(
+                "chroot",
+                tree,
+                "apt-get",
+                "install",
+                "-y",
+                "--download-only",
+                "--no-install-recommends",
+                *stock,
+            )
         with Site(3, tree=tree) as site:
             for file in (tree / "srv").iterdir():
                 shutil.copy(file, site.shared)
