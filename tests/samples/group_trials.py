@@ -34,7 +34,9 @@ def trial(function):
 
 
 def sh(script):
-    return subprocess.check_output(["sh", "-ec", script], text=True, timeout=60).strip()
+    return subprocess.check_output(
+        ["sh", "-ec", script], stderr=subprocess.STDOUT, text=True, timeout=60
+    ).strip()
 
 
 def show(unit, key="InvocationID"):

@@ -372,3 +372,15 @@ def test_a_reload_fails_if_the_file_has_an_error(site):
     code = db3.run("systemctl reload polity").returncode
     db3.do("rm /etc/polity/polity.toml; systemctl reload polity")
     assert code == 1
+
+
+def test_a_crash_moves_the_role_only_when_no_restart_is_left(site, add):
+    db1, db2, db3 = site.hosts
+    install(site, "frail.service", f"{SLEEPS}ExecStartPost={logs('up')}\n")
+    add("frail --restarts 1")
+    db1.do("systemctl kill --signal=KILL frail")
+    wait_for(lambda: len(logged(site, "frail")) == 2, 30, "the restart")
+    assert (running(site, "frail"), answer(db3, "who frail")["term"]) == (db1, 1)
+    db1.do("systemctl kill --signal=KILL frail")
+    assert running(site, "frail", not_on=db1) is db2
+    assert "after 1 restart in ten minutes" in db3.do("polity log frail")
