@@ -5,7 +5,6 @@ import os
 import re
 import stat
 from contextlib import suppress
-from dataclasses import dataclass
 
 from polity_cli.errors import Unfit
 from polity_cli.system import processes, systemd
@@ -19,18 +18,18 @@ _REFUSED_BY_DRBD = (errno.EMEDIUMTYPE, errno.EROFS, errno.ENODATA, errno.EAGAIN)
 """See `drbd_open`. Linux answers EBUSY for a mounted device before it asks the driver."""
 
 
-@dataclass
 class Mount:
     """`device` is empty unless the mount has a block device to itself.
 
     `source` is any other origin, such as an image, an export of NFS or a dataset of ZFS.
     """
 
-    point: str
-    device: str = ""
-    source: str = ""
-    _seen: frozenset[Entry] = frozenset()
-    """What was mounted at `point`, and may have copies left."""
+    def __init__(self, point: str, device: str = "", source: str = "") -> None:
+        self.point = point
+        self.device = device
+        self.source = source
+        self._seen: frozenset[Entry] = frozenset()
+        """What was mounted at `point`, and may have copies left."""
 
     @staticmethod
     def of(unit: str) -> "Mount":
