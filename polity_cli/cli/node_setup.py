@@ -24,6 +24,7 @@ from polity_cli.setup.node import NodeSetup, Request
 from polity_cli.setup.readiness import Readiness, Standing
 from polity_cli.setup.scout import serf_program
 from polity_cli.setup.start import start_node
+from polity_cli.system import precedence_units
 from polity_cli.system.clock import Deadline
 from polity_cli.system.systemd import systemctl
 
@@ -106,17 +107,19 @@ def set_up(
     data = {
         "node": node.name,
         "address": str(node.address),
-        "files": [file.path for file in changes.files],
+        "files": [*(file.path for file in changes.files), *precedence_units.missing()],
         "commands": commands,
         "by_hand": steps.by_hand,
         "hint": note,
     }
     if options.dry_run:
         lines = [f"would move {path} away" for path in clone.inherited_files(machine)]
+        lines += [f"would write {path}" for path in precedence_units.missing()]
         lines += [*_preview(changes), *(f"would run {command}" for command in commands)]
         lines += [f"would leave to you: {command}" for command in steps.by_hand]
         text = "\n".join([*(lines or ["nothing to change"]), _ports(node, changes)])
         return Answer({"outcome": "dry_run", **data}, text, note=note)
+    precedence_units.install()
     for words in steps.before:
         systemctl(*words)
     if original := machine.original:

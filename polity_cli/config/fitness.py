@@ -7,6 +7,7 @@ from contextlib import suppress
 from time import monotonic
 
 from polity_cli.config.failover import FailoverPolicy
+from polity_cli.system import precedence
 from polity_cli.system.output import KEPT_BYTES, PIPE_BYTES, last_line
 
 _KILL_WAIT_S = 0.5
@@ -30,6 +31,7 @@ class FitnessCheck:
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
                 start_new_session=True,
+                preexec_fn=precedence.before_exec(),
             )
         except OSError as error:
             self._error = f"only_if cannot be started: {error.strerror}"

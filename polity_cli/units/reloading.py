@@ -5,7 +5,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from polity_cli.errors import BadInput, Unfit
-from polity_cli.system import needrestart, systemd
+from polity_cli.system import needrestart, precedence_units, systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.unit_files import apply
 from polity_cli.units import control, layout, watchdog
@@ -34,6 +34,7 @@ def reload_all() -> Iterator[Reloaded]:
     """Rewrite the files, and replace the supervisors one at a time, so that each starts quickly."""
     with layout.changing():
         needrestart.exempt_units()
+        precedence_units.install()
         watchdog.renew_owner()
         for tie in Tie.all():
             try:

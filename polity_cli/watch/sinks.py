@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping
 from time import monotonic, sleep
 from typing import Protocol
 
-from polity_cli.system import locks, processes
+from polity_cli.system import locks, precedence, processes
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
@@ -175,6 +175,7 @@ class CommandSink:
                 stderr=output,
                 pass_fds=fds,
                 process_group=0,
+                preexec_fn=precedence.before_exec(),
             )
         except OSError as error:
             raise DeliveryFailed(f"cannot start the command: {error.strerror}") from error

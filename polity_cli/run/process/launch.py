@@ -8,6 +8,7 @@ from typing import NoReturn
 
 from polity_cli.run.process.command import RunningCommand
 from polity_cli.run.process.parent_death import ParentDeathSignal
+from polity_cli.system import precedence
 from polity_cli.system.signals import STOP_SIGNALS
 
 _PR_SET_PDEATHSIG = 1
@@ -57,6 +58,7 @@ def _exec(
         os.setpgid(0, 0)
         parent_death.arm()
         restore_signals(ignored)
+        precedence.give_up()
         # Like env(1), execvp has /bin/sh run a script that has no #! line.
         libc.execvp(words[0], words)
         os.write(failure, str(ctypes.get_errno()).encode())
