@@ -1,9 +1,12 @@
 """`polity agent`."""
 
+import os
+
 import click
 
 from polity_cli.agent import serve
 from polity_cli.cli.options import Command, Location, with_location
+from polity_cli.errors import BadInput
 from polity_cli.system import reload_socket
 
 
@@ -14,15 +17,9 @@ from polity_cli.system import reload_socket
     example="polity agent --state-dir /var/lib/polity",
 )
 @click.option("--check", is_flag=True, help="Only check the configuration, as `systemctl reload` does first.")
-@click.option(
-    "--reload",
-    "pid",
-    type=click.IntRange(min=1),
-    metavar="PID",
-    help="Have the agent with this process ID read its configuration, and wait until that is in force.",
-)
+@click.option("--reload", is_flag=True, help="For ExecReload=: reload the unit's agent, and wait for that.")
 @with_location
-def agent(check: bool, pid: int | None, location: Location) -> int:
+def agent(check: bool, reload: bool, location: Location) -> int:
     """Run this node's voter in the foreground, until SIGTERM or SIGINT stops it with exit code 0.
 
     The agent also keeps the electorate in line with the cluster, reports changes as configured in the [watch]
@@ -32,9 +29,16 @@ def agent(check: bool, pid: int | None, location: Location) -> int:
     """
     if check:
         location.settings()
-    elif pid is not None:
+    elif reload:
         location.settings()
-        reload_socket.request(pid)
+        reload_socket.request(_main_pid())
     else:
         serve(location.settings)
     return 0
+
+
+def _main_pid() -> int:
+    pid = os.environ.get("MAINPID", "")
+    if not pid.isdecimal() or not int(pid):
+        raise BadInput("only systemd may give --reload", hint="run `systemctl reload polity`")
+    return int(pid)

@@ -8,6 +8,8 @@ PATH = "/etc/needrestart/conf.d/polity.conf"
 _TEXT = """# Written by polity. A restart of these units stops their work, or resets the machine.
 # `polity service reload` lets the supervisors take up new code and libraries instead.
 $nrconf{override_rc}{qr(^polity-(service|job|watchdog))} = 0;
+# needrestart would restart Serf together with the agent, and a holder needs one of the two.
+$nrconf{override_rc}{qr(^serf[.]service)} = 0;
 """
 
 
