@@ -11,7 +11,7 @@ from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Randomness
 from polity_cli.consensus.messages import RunningLease
 from polity_cli.consensus.rollback import RollbackDetector, Source
-from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.direct import NOTICE, AgentLink
 from polity_cli.wire import codec
 from polity_cli.wire.frames import REPLY_BYTES
 
@@ -23,6 +23,8 @@ class Beat:
         self.message = message
         self.silent = {voter.node for voter in electorate.voters}
         """The nodes from which an answer may still come."""
+        self.doubted: set[str] = set()
+        """The nodes to which the agent has a broken path, or which hang."""
         self._electorate = electorate
         self._verdicts: dict[bytes, bytes] = {}
 
@@ -39,6 +41,13 @@ class Beat:
     def has_quorum(self) -> bool:
         """Whether a quorum has answered, whatever it has kept."""
         return self._electorate.is_quorum(self._verdicts)
+
+    @property
+    def expects_quorum(self) -> bool:
+        """Whether a quorum has answered, or will do so by sound paths."""
+        slow = self.silent - self.doubted
+        expected = {entry.voter for entry in self._electorate.voters if entry.node in slow}
+        return self._electorate.is_quorum(expected.union(self._verdicts))
 
     def kept(self) -> list[RunningLease]:
         """The leases that a quorum has kept."""
@@ -68,6 +77,8 @@ class BeatSender:
     def send(self, electorate: Electorate, leases: Sequence[RunningLease]) -> Beat:
         """Send a beat to all voters. Answers to earlier beats no longer count."""
         beat = Beat(m.Beat(self._rng.id(), electorate.polity, electorate.epoch, tuple(leases)), electorate)
+        while self._link is not None and self._link.next() is not None:
+            pass  # old notices say nothing about this beat
         if self._link is None or not self._link.is_open:
             self._link = self._connect()
         self._rollbacks = RollbackDetector(self._serials(self._rollbacks.new_serials()))
@@ -77,13 +88,20 @@ class BeatSender:
             self._number = self._link.ask(data, sorted(beat.silent))
         return beat
 
-    def listen(self, beat: Beat, timeout_s: float) -> None:
-        """Wait until answers arrive or the time is over, and count those for the latest beat."""
+    def listen(self, beat: Beat, timeout_s: float) -> bool:
+        """Wait until answers arrive or the time is over, and count those for the latest beat.
+
+        Returns whether the agent has sent anything.
+        """
         assert self._link is not None
         self._link.wait(timeout_s)
+        has_heard = False
         while (answer := self._link.next()) is not None:
             number, node, data = answer
-            if number == self._number:
+            has_heard = True
+            if number == NOTICE and node:
+                beat.doubted.add(node)
+            elif number == self._number:
                 beat.silent.discard(node)
                 with suppress(codec.Garbled):
                     reply = codec.decode_reply(data or b"", REPLY_BYTES)
@@ -91,6 +109,7 @@ class BeatSender:
                         beat.count(node, reply)
         if not self._link.is_open:
             beat.silent.clear()
+        return has_heard
 
     def close(self) -> None:
         if self._link is not None:

@@ -216,6 +216,8 @@ class Broadcaster:
         answered: set[str] = set()
         while True:
             now_s, end_s = self.clock(), self._end_s(deadline)
+            if asks and now_s >= ask_at and self.network.may_be_unsent:
+                ask_at = now_s + self.ask_again_s()
             due_s = ask_at
             if self.backlog is not None and asks and not answered and now_s >= ask_at:
                 due_s = self.backlog.repeat_at_s(frozenset())

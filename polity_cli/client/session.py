@@ -46,7 +46,7 @@ from polity_cli.transport import outcomes
 from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.lending import RunFiles, report_end
 from polity_cli.transport.port import Node
-from polity_cli.transport.questions import Body, question
+from polity_cli.transport.questions import WITHIN_S, Body, question
 from polity_cli.voter.ledger import Ledger
 
 TENURES = 20
@@ -143,7 +143,8 @@ class Session:
         self, nodes: Collection[str], topic: str, body: Body, deadline: Deadline
     ) -> Iterator[tuple[str, Body]]:
         """Yield the answers of these nodes' agents as they arrive (`transport/questions.py`)."""
-        return self.connections.ask_agents(nodes, question(topic, body), deadline)
+        message = question(topic, body | {WITHIN_S: deadline.left_s()})
+        return self.connections.ask_agents(nodes, message, deadline)
 
     def ignore_ledger(self) -> None:
         """Ask the other voters in place of this node's ledger, which is out of date."""

@@ -1,6 +1,7 @@
 """Finds out who stands by for a role. One voter's answer is mostly enough: the queue is only a hint."""
 
 from collections.abc import Collection, Iterable, Mapping
+from functools import partial
 
 from polity_cli.client.session import Session
 from polity_cli.consensus import messages as m
@@ -23,7 +24,7 @@ def queue_of(session: Session, role: str, *, deadline: Deadline) -> RoleQueue | 
     sends = 2 if session.has_own_voter(deadline) else 1  # the second one goes to all voters
     session.voters.start()
     query = m.AskQueue(session.voters.rng.id(), electorate.polity, role)
-    for node, reply in session.voters.answers(query, deadline, lambda asks: asks >= sends):
+    for node, reply in session.voters.answers(query, deadline, partial(_is_in_vain, session, sends)):
         if isinstance(reply, m.Queue) and electorate.node_of(reply.voter) == node:
             return reply.queue
     return None
@@ -36,10 +37,15 @@ def excerpt_of(
     electorate = session.electorate(deadline=deadline)
     session.voters.start()
     query = m.AskExcerpt(session.voters.rng.id(), electorate.polity, role, place)
-    for node, reply in session.voters.answers(query, deadline, lambda asks: asks >= 1):
+    for node, reply in session.voters.answers(query, deadline, partial(_is_in_vain, session, 1)):
         if isinstance(reply, m.Excerpt) and electorate.node_of(reply.voter) == node:
             return reply.queue, reply.skipped
     return None
+
+
+def _is_in_vain(session: Session, most_sends: int, sends: int) -> bool:
+    """Whether to do without a hint. Slow voters are waited for: a standby without a hint asks far more."""
+    return sends >= most_sends and not session.connections.network.expects_answers
 
 
 def is_queued(session: Session, role: str, node: str, deadline: Deadline) -> bool | None:

@@ -2,7 +2,13 @@
 
 A confirmation is the same beat twice (`voter/beats.py`), each kept by a quorum. As in `handover.py`, the
 first records the lease, and the second shows that no later tenure was chosen before. A beat never says that a
-role is lost. So a role gets a `Renewer` too while its beats fail or are late, or a later term was seen.
+role is lost. So a role gets a `Renewer` too while its beats fail, or a later term was seen.
+
+A renewer costs the voters commits, and may cost all nodes Serf queries. So a late beat gets one
+
+- soon, if the agent reports that the paths to a quorum are broken;
+- as late as the grace allows, if the agent itself is silent: it may be slow, or hang;
+- never, if the voters are merely slow. They answer beats before anything else.
 """
 
 import os
@@ -23,7 +29,9 @@ from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Bounds
 from polity_cli.run.renewer import Renewer
 from polity_cli.system.clock import backoff_s, boottime_s
+from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
+from polity_cli.transport.direct import HEARTBEAT_S
 
 _NEWS_AFTER_S = 0.02
 """News within this time of a query waits, so short work needs no subscription, and a busy role little."""
@@ -31,6 +39,8 @@ _LONGEST_PAUSE_S = 5.0
 """Between beats that fail. Agents of earlier versions take each beat for a malformed message."""
 _TICK_S = 0.05
 """While a beat is unanswered, the thread looks this often for news and for late roles, also new ones."""
+_BY_SERF_S = 2.0
+"""Ample for a confirmation by Serf, with a lost query."""
 _MOST_RENEWING = 16
 """All roles of a process are late together, and each query needs a session with about five descriptors."""
 
@@ -56,12 +66,13 @@ class Confirmer:
         self.due_s = held.confirmed_s + self.bounds.check_s
         """The time of the next beat."""
         self.late_s = self.due_s + self.bounds.patience_s
-        """The time at which the role gets a renewer."""
+        """The time at which the role gets a renewer, unless a beat is under way on sound paths."""
         self._on_answer = on_answer
         self._renews = renews
         self._confirmed_s = held.confirmed_s
         self._took_s = max(0.0, boottime_s() - held.confirmed_s)
         self._failures = 0
+        self._was_beaten = False
         self._stopped = Stop()
         self._renewer: Renewer | None = None
         self._limiter: threading.Semaphore | None = None
@@ -107,33 +118,51 @@ class Confirmer:
     def has_renewer(self) -> bool:
         return self._renewer is not None
 
+    def late_on_sound_paths_s(self, agent_heard_s: float) -> float:
+        """When the role gets a renewer if the agent stays silent after `agent_heard_s`."""
+        bounds = self.bounds
+        agent_missed_s = agent_heard_s + max(2 * HEARTBEAT_S, bounds.patience_s)
+        last_chance_s = self._confirmed_s + bounds.grace_s - max(_BY_SERF_S, bounds.grace_s / 3)
+        return max(self.late_s, agent_missed_s, last_chance_s)
+
+    def late_between_beats_s(self) -> float:
+        """When the role gets a renewer while no beat is under way. A slow success is no reason for one."""
+        return self.late_s if self._failures else inf
+
     def on_beaten(self, asked_s: float) -> None:
         if self._renewer is not None:
+            logger.debug("beats confirm %s again", self.lease.role)
             self._renewer.stop()
-        self._renewer, self._failures, self._confirmed_s = None, 0, asked_s
+        self._renewer = None
+        self._failures = 0
+        self._was_beaten = True
+        self._confirmed_s = asked_s
         # At multiples of the clock, so that all roles of a node share their messages and wake-ups.
         self.due_s = (asked_s // self.bounds.beat_s + 1) * self.bounds.beat_s
         self.late_s = self.due_s + self.bounds.patience_s
         self._on_answer(asked_s, self.held.tenure)
 
     def on_failure(self, *, is_answered: bool) -> None:
-        """The first beat of a lease fails, because it only makes the voters note the lease.
-
-        So if a quorum of agents has answered, the next beat must come before their notes end.
-        """
+        """Plan the next beat after one that no quorum has kept. `is_answered` if a quorum has replied."""
         self._failures += 1
-        now_s, bounds = boottime_s(), self.bounds
-        # Renewers cannot carry hundreds of roles, so beats must be back before the last one runs out.
-        is_urgent = now_s < self._confirmed_s + bounds.grace_s
-        longest_s = bounds.patience_s if is_urgent else bounds.beat_s if is_answered else inf
-        pause_s = backoff_s(self._failures, bounds.patience_s / 4, min(longest_s, _LONGEST_PAUSE_S))
-        self.due_s = now_s + pause_s
+        longest_s = min(self._longest_pause_s(is_answered), _LONGEST_PAUSE_S)
+        self.due_s = boottime_s() + backoff_s(self._failures, self.bounds.patience_s / 4, longest_s)
 
-    def ask_now(self) -> None:
+    def _longest_pause_s(self, is_answered: bool) -> float:
+        if boottime_s() < self._confirmed_s + self.bounds.grace_s:
+            # Renewers cannot carry hundreds of roles, so beats must be back before the last one runs out.
+            return self.bounds.patience_s
+        if is_answered or self._was_beaten:
+            # The voters know beats. The first only makes them note the lease, and such a note soon ends.
+            return self.bounds.beat_s
+        return inf
+
+    def ask_now(self, why: str) -> None:
         """Have a renewer ask a quorum at once."""
         if self._renewer is not None:
             self._renewer.hurry()
             return
+        logger.debug("renewing %s on the voters' disks, because %s", self.lease.role, why)
         held = self.held._replace(confirmed_s=self._confirmed_s)
         renewer = Renewer(
             held,
@@ -146,7 +175,8 @@ class Confirmer:
         self.late_s = boottime_s() + self.bounds.patience_s
         with suppress(RuntimeError):  # this user has reached the limit of threads
             self.held.client.dialer.start_thread("polity renewer", renewer.run)
-            self._renewer, self.late_s = renewer, inf
+            self._renewer = renewer
+            self.late_s = inf
 
 
 class _Beater:
@@ -158,6 +188,7 @@ class _Beater:
         self._sender = self._client.beat_sender(self._node)
         self._followed: set[Confirmer] = set()
         self._has_seen_agent = False
+        self._agent_heard_s = -inf
         self.roles: tuple[Confirmer, ...] = ()
         self.limiters: dict[Bounds, threading.Semaphore] = defaultdict(
             partial(threading.Semaphore, _MOST_RENEWING)
@@ -190,14 +221,15 @@ class _Beater:
         now_s = boottime_s()
         if due := [role for role in roles if role.due_s <= now_s][:MOST_BEATEN]:
             self._confirm(due, follower)
-        wake_s = min(self._help_late_roles(), self._follow(roles, follower), *(role.due_s for role in roles))
+        late_s = self._help_late_roles(Confirmer.late_between_beats_s, "no quorum keeps its beats")
+        wake_s = min(late_s, self._follow(roles, follower), *(role.due_s for role in roles))
         self._hear_news(follower, wake_s - boottime_s())
 
     def _hear_news(self, follower: Follower, timeout_s: float) -> None:
         terms = follower.wait(timeout_s, stop=self.changed)
         for role in self.roles if terms else ():
             if terms.get(role.lease.role, 0) > role.lease.term:
-                role.ask_now()
+                role.ask_now(f"there is news of term {terms[role.lease.role]}")
 
     def _follow(self, roles: Sequence[Confirmer], follower: Follower) -> float:
         """Follow the roles that are old enough. Returns when the next role will be."""
@@ -212,13 +244,22 @@ class _Beater:
         self._followed = wanted
         return min((at_s for at_s in from_s.values() if at_s > now_s), default=inf)
 
-    def _help_late_roles(self) -> float:
+    def _help_late_roles(self, late_s: Callable[[Confirmer], float], why: str) -> float:
         """Give a renewer to each role that is late. Returns when the next role will be."""
-        now_s, roles = boottime_s(), self.roles
-        for role in roles:
-            if role.late_s <= now_s:
-                role.ask_now()
-        return min((role.late_s for role in roles), default=inf)
+        now_s = boottime_s()
+        for role in self.roles:
+            if late_s(role) <= now_s:
+                role.ask_now(why)
+        return min(map(late_s, self.roles), default=inf)
+
+    def _help_during(self, beat: Beat) -> float:
+        """Like `_help_late_roles`, by what the agent says about this unanswered beat."""
+        if beat.expects_quorum:
+            return self._help_late_roles(
+                lambda role: role.late_on_sound_paths_s(self._agent_heard_s), "this node's agent is silent"
+            )
+        why = f"its beat reaches no quorum; paths in doubt: {sorted(beat.doubted)}"
+        return self._help_late_roles(lambda role: role.late_s, why)
 
     def _confirm(self, due: Sequence[Confirmer], follower: Follower) -> None:
         self._has_seen_agent |= follower.has_agent
@@ -227,13 +268,16 @@ class _Beater:
         beaten = [role for role in due if may_beat and role.bounds.lease_s <= LONGEST_BEATEN_S]
         for role in due:
             if role not in beaten and not role.has_renewer:
-                role.ask_now()
+                role.ask_now(
+                    f"beats need an agent, a stable electorate and a lease up to {LONGEST_BEATEN_S} s"
+                )
         asked_s = boottime_s()
         is_answered = False
         for _ in range(2):
             if beaten := [role for role in beaten if role.goes_on()]:
                 beat = self._sender.send(electorate, [role.lease for role in beaten])
-                kept, is_answered = set(self._await(beat, asked_s, follower)), beat.has_quorum
+                kept = set(self._await(beat, asked_s, follower))
+                is_answered = beat.has_quorum
                 beaten = [role for role in beaten if role.lease in kept]
         for role in due:
             if role in beaten:
@@ -252,8 +296,9 @@ class _Beater:
                 break
             if boottime_s() >= asked_s + _TICK_S:
                 self._hear_news(follower, 0)
-            late_in_s = self._help_late_roles() - boottime_s()
-            self._sender.listen(beat, max(0.0, min(left_s, late_in_s, _TICK_S)))
+            late_in_s = self._help_during(beat) - boottime_s()
+            if self._sender.listen(beat, max(0.0, min(left_s, late_in_s, _TICK_S))):
+                self._agent_heard_s = boottime_s()
         return beat.kept()
 
 

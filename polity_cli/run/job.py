@@ -65,7 +65,7 @@ class Bounds(NamedTuple):
 
     @property
     def patience_s(self) -> float:
-        """How late beats may be before the holder asks in the way that needs the disks."""
+        """How long beats may fail, or be late on a broken path, before the holder asks in the costly way."""
         return self.grace_s / 12
 
     @property

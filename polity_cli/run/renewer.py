@@ -2,9 +2,11 @@
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
+from math import inf
 
+from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.errors import PolityError
+from polity_cli.errors import NoQuorum, PolityError
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline, boottime_s
@@ -15,6 +17,8 @@ _SHORTEST_PAUSE_S = 0.02
 """Even if it is hurried, so that a role that many candidates want causes few queries."""
 _SHORTEST_LIMIT_S = 0.8
 """By Serf, each of a confirmation's two round trips takes a gossip tick, or two if a message is lost."""
+_LAPSED_QUERY_EVERY_S = 20.0
+"""An attempt in vain takes about five queries, so a dozen lapsed roles use a seventh of what Serf carries."""
 
 
 class Renewer:
@@ -22,6 +26,8 @@ class Renewer:
 
     It calls `on_answer` with the time of each query, and the resulting tenure or error. Each query waits
     until it can enter `limiter`, and is sent only if `goes_on` agrees.
+
+    A role has *lapsed* if its grace is over and it still goes on, as under a pin. Haste then saves nothing.
     """
 
     def __init__(
@@ -41,6 +47,8 @@ class Renewer:
         self._stopped = Stop(stop)
         self._hurried = Stop(self._stopped)
         self._asked_s = self._confirmed_s = held.confirmed_s
+        self._next_query_s = -inf
+        """When a lapsed role may use Serf again."""
         self._took_s = took_s
         """How long the last confirmation took."""
 
@@ -54,15 +62,17 @@ class Renewer:
     def run(self) -> None:
         bounds = self._held.job.bounds
         while not self._stopped.is_set():
-            self._hurried, self._asked_s = Stop(self._stopped), boottime_s()
+            self._hurried = Stop(self._stopped)
+            self._asked_s = boottime_s()
             try:
                 with self._limiter:
                     if self._stopped.is_set() or not self._goes_on():
                         return
-                    tenure, pause_s = self._ask(), self._pause_s()
+                    tenure = self._ask()
+                pause_s = self._pause_s()
                 self._on_answer(self._asked_s, tenure)
             except PolityError as error:
-                pause_s = min(bounds.check_s, bounds.grace_s / 6)
+                pause_s = QUERY_TIMEOUT_S if self._has_lapsed() else min(bounds.check_s, bounds.grace_s / 6)
                 if not self._stopped.is_set():
                     self._on_answer(self._asked_s, error)
             # Count from the last query, not from its answer: if that was slow, little of the grace is left.
@@ -71,17 +81,39 @@ class Renewer:
             self._hurried.wait(next_s - boottime_s())
 
     def _ask(self) -> Tenure:
-        held, bounds = self._held, self._held.job.bounds
+        held = self._held
+        bounds = held.job.bounds
         limit_s = min(QUERY_TIMEOUT_S, max(_SHORTEST_LIMIT_S, bounds.grace_s / 2))
         wait_until_s = self._confirmed_s + min(bounds.spare_s, bounds.grace_s - 2 * self._took_s)
         with (
             held.session(limit_s, self._stopped) as session,
             held.admitted(session, bounds.grace_s / 3, wait_until_s - boottime_s()),
         ):
+            if self._has_lapsed():
+                self._spare_serf(session)
             self._asked_s = boottime_s()
             tenure = held.confirm(session, Deadline(limit_s))
-        self._confirmed_s, self._took_s = self._asked_s, boottime_s() - self._asked_s
+        self._confirmed_s = self._asked_s
+        self._took_s = boottime_s() - self._asked_s
+        self._next_query_s = -inf
         return tenure
+
+    def _has_lapsed(self) -> bool:
+        return boottime_s() > self._confirmed_s + self._held.job.bounds.grace_s
+
+    def _spare_serf(self, session: Session) -> None:
+        """Keep this attempt from Serf, unless a query is due. Raises NoQuorum if there is no other way.
+
+        A node that is cut off would queue its queries, and flood the cluster with them when it is back.
+        """
+        electorate = self._held.client.newest(self._held.electorate)
+        alive = session.voters.alive(electorate.voters)
+        if electorate.is_quorum(alive) and boottime_s() >= self._next_query_s:
+            self._next_query_s = boottime_s() + _LAPSED_QUERY_EVERY_S
+        elif session.has_agent:
+            session.spare_serf()
+        else:
+            raise NoQuorum(f"no quorum has answered; Serf shows {len(alive)} voters alive")
 
     def _pause_s(self) -> float:
         """The time until the next confirmation: longer after a slow one, because Serf carries few queries."""

@@ -4,14 +4,14 @@ A message goes to the agent, which forwards it over its direct connections (see 
 with the same message follows if the agent cannot reach a majority, or any of the voters that have yet to
 answer. The agent judges that (`exchange/silence.py`). The query also follows if the agent itself is silent. A
 voter may safely handle a message twice, so either answer may arrive first.
+
+A voter that is merely slow gets neither a query nor a repeat, because it has the message already.
 """
 
-import random
 import select
 import socket
 from collections.abc import Callable, Collection
 from contextlib import suppress
-from functools import partial
 from time import monotonic
 
 import msgpack
@@ -32,9 +32,9 @@ from polity_cli.consensus.messages import (
 )
 from polity_cli.serf.client import SerfClient
 from polity_cli.system.greenlets import native_poll
+from polity_cli.system.log import logger
 from polity_cli.transport.access import AgentAddress, Handshake
 from polity_cli.transport.port import GOSSIP_TICK_S, Node, Received
-from polity_cli.transport.query_budget import take_query
 from polity_cli.transport.serf_fallback import SerfFallback
 from polity_cli.wire import codec
 from polity_cli.wire.fields import pack
@@ -42,18 +42,19 @@ from polity_cli.wire.frames import MAX_BYTES, REPLY_BYTES, frame, take_frame
 
 NOTICE = 0
 """The number of the agent's notices, which no request has. Processes of earlier versions ignore them."""
+HEARTBEAT_S = 0.06
+"""How often the agent shows a waiting process that it is alive."""
 QUERY_AFTER_S = 0.25
-"""An agent that is silent for this long hangs, or is of an earlier version and sends no heartbeat."""
-_SHORT_LEASE_S, _SHORT_LEASE_QUERY_AFTER_S = 4, 0.12
+"""A holder waits this long for a silent agent, which may hang, or be too old to send heartbeats."""
+AGENT_PATIENCE_S = 1.0
+"""Other processes lose no role by waiting, so they allow for an agent on a busy machine."""
+_SHORT_LEASE_S = 4
+_SHORT_LEASE_QUERY_AFTER_S = 2 * HEARTBEAT_S
 """The renewal of a short lease needs most of its time for the way by Serf."""
 _MANY_QUERY_AFTER_S = 2.0
 """The delay for messages about many roles, which take longer to answer. An answer by Serf has room for only a
 few roles, so one Serf query would lead to hundreds more."""
 _MANY = (ListBallots, ListRegisters, ListLeases, PrepareMany, AcceptMany, RenewMany)
-_FEW_NODES, _STAGGER_PER_NODE_S = 10, 0.05
-"""Slow voters are slow for all nodes at once, and Serf carries 20 queries a second for the whole cluster."""
-_MOST_QUEUED, _QUEUE_DRAINS_S = 8, 1.0
-"""Every node passes each query on a dozen times. More queries would keep a large cluster overloaded."""
 _SEND_TIMEOUT_S = 1.0
 """An agent that leaves a full socket unread for this long hangs."""
 _PROOF_TIMEOUT_S = 2.0
@@ -65,8 +66,9 @@ MEMBERS_CACHE_S = 1.0
 def connect(serf: SerfClient, namespace: str, agent: AgentAddress) -> "DirectNetwork":
     """Return a transport that uses Serf, and also this node's agent whenever that listens."""
     link = AgentLink(agent, is_optional=True)
-    may_query = partial(take_query, agent.path.removesuffix("socket") + "queries")
-    return DirectNetwork(link, SerfFallback(serf, namespace, lambda: link.is_open), may_query=may_query)
+    return DirectNetwork(
+        link, SerfFallback(serf, namespace, lambda: link.is_open), patience_s=AGENT_PATIENCE_S
+    )
 
 
 def is_served(agent: AgentAddress | str) -> bool:
@@ -204,7 +206,7 @@ class AgentLink:
         """Return the number, node and bytes of the next answer, or None if none has arrived.
 
         The bytes are None if the agent cannot reach the node. A NOTICE names a node whose answer is overdue,
-        or no node if it is a heartbeat.
+        or no node if it is a heartbeat. The bytes of a heartbeat list requests that get no more answers.
         """
         self._finish_handshake()
         while self.is_open and self._handshake is None:
@@ -227,7 +229,7 @@ class AgentLink:
 class _Request:
     """A message that was sent to the agent. `asked` are the nodes that are alive and should answer."""
 
-    def __init__(self, message: Query, again: bool, asked: set[str], now_s: float) -> None:
+    def __init__(self, message: Query, again: bool, asked: set[str], now_s: float, wait_s: float) -> None:
         self.message = message
         self.again = again
         self.asked = asked
@@ -235,19 +237,23 @@ class _Request:
         self.unreachable: set[str] = set()
         self.sent_at_s = now_s
         self.is_about_many = isinstance(message, _MANY)
-        self.wait_s = _MANY_QUERY_AFTER_S if self.is_about_many else QUERY_AFTER_S
+        self.wait_s = max(wait_s, _MANY_QUERY_AFTER_S) if self.is_about_many else wait_s
         if isinstance(message, Renew) and 0 < message.lasts_s <= _SHORT_LEASE_S:
             self.wait_s = _SHORT_LEASE_QUERY_AFTER_S
         self.query_at_s = now_s + self.wait_s
         self.needs_query = False
         self.is_queried = False
-        self.may_be_staggered = True
-        """False once the query has been delayed, or the agent has failed to reach a node."""
+
+    @property
+    def under_way(self) -> set[str]:
+        """The nodes whose direct answers are worth waiting for."""
+        return set() if self.needs_query else self.silent - self.unreachable
 
     def give_up(self) -> None:
         """Stop relying on direct answers. They still count if they arrive."""
         if not self.needs_query:
-            self.needs_query, self.query_at_s = True, 0.0
+            self.needs_query = True
+            self.query_at_s = 0.0
 
     def record(self, node: str, has_answered: bool) -> None:
         """Record that a node has answered, or else that no direct answer can be expected from it."""
@@ -262,7 +268,7 @@ class _Request:
 class DirectNetwork:
     """Implements `Network` with this node's agent and with Serf queries. Not thread-safe.
 
-    `may_query` is asked before a query replaces a direct message.
+    `patience_s` is how long the agent may be silent, unless this process asks as a holder.
     `own_voter` is this node's name if its voter is known to be enrolled, and so knows the queues. `enrolled`
     are the nodes of the electorate if known: a question about a queue then needs no list of Serf's members.
     """
@@ -273,14 +279,14 @@ class DirectNetwork:
         by_serf: SerfFallback,
         *,
         clock: Callable[[], float] = monotonic,
-        may_query: Callable[[], bool] = lambda: True,
+        patience_s: float = QUERY_AFTER_S,
     ) -> None:
         self.own_voter = ""
         self.enrolled: set[str] = set()
         self.spares_serf = False
         """Whether no query may follow a message that the agent has taken."""
-        self._may_query = may_query
-        self._is_agent_silent = False
+        self._patience_s = patience_s
+        self._is_agent_silent = self._has_heard_agent = False
         self._link = link
         self._by_serf = by_serf
         self._clock = clock
@@ -299,12 +305,14 @@ class DirectNetwork:
     def start_session(self, voters: Collection[str]) -> None:
         """Forget what may be outdated after a pause. The holder of a role passes the nodes of its `voters`.
 
-        For a holder the agent alone is enough: Serf may fail. And its queries need no budget, so that no
-        other process can cost it its role.
+        For a holder the agent alone is enough: Serf may fail. And its queries are never held back, so that
+        no other process can cost it its role.
         """
         self._link.notice_hang_up()
         self._by_serf.is_for_holder = bool(voters)
-        self.own_voter, self.undecodable, self.spares_serf = "", 0, False
+        self.own_voter = ""
+        self.undecodable = 0
+        self.spares_serf = False
         if self._clock() >= self._members_until_s:
             self._by_serf.assume_members(voters)
 
@@ -325,28 +333,59 @@ class DirectNetwork:
     def serial_entries(self, serial_entries: Callable[[], list[bytes]]) -> None:
         self._by_serf.serial_entries = serial_entries
 
+    @property
+    def expects_answers(self) -> bool:
+        """Whether direct answers are under way, however slowly."""
+        return any(request.under_way for request in self._requests.values())
+
+    @property
+    def may_be_unsent(self) -> bool:
+        """Whether the agent has shown no life since the latest request, and still has time to do so."""
+        return not self._has_heard_agent and self.expects_answers
+
     def ask(self, message: Query, *, again: bool) -> None:
         nodes = [message.node] if isinstance(message, AskEnd) else []
         if isinstance(message, AskQueue) and self.own_voter and not again:
             nodes = [self.own_voter]
+        earlier = [other for other in self._requests.values() if other.message == message]
+        under_way = {node for other in earlier for node in other.under_way}
+        if under_way and self._link.is_open:
+            self._repeat(message, self._addressees(message, nodes) - under_way, earlier)
+            return
         number = self._ask_agent(message, nodes)
         if number is None:
             self._ask_by_serf(message, again)
             return
-        asked = set(nodes) or (self.enrolled if isinstance(message, QueueQuery) else set())
-        if not asked and not self.last_members:
-            self.members()
-        request = _Request(message, again, asked or self._voters(), self._clock())
-        earlier = [other for other in self._requests.values() if other.message == message]
-        # A repeat needs Serf unless direct answers are still under way: a voter may be unknown to the agent.
-        is_under_way = any(not (other.needs_query or other.is_queried) for other in earlier)
-        if not request.is_about_many and (self._is_agent_silent or (again and not is_under_way)):
+        request = self._add_request(number, message, again, self._addressees(message, nodes))
+        self._has_heard_agent = False
+        # A repeat needs Serf, because a voter may be unknown to the agent.
+        if not request.is_about_many and (self._is_agent_silent or again):
             request.give_up()
         for other in earlier:
             if not other.is_queried:  # one query is enough for both
                 other.is_queried = True
                 request.query_at_s = min(request.query_at_s, other.query_at_s)
-        self._requests[number] = request
+
+    def _repeat(self, message: Query, nodes: set[str], earlier: list[_Request]) -> None:
+        """Ask only these nodes, which may have a newer answer by now. `earlier` still decide on a query."""
+        for request in earlier:
+            request.again = True
+        if nodes and (number := self._ask_agent(message, sorted(nodes))) is not None:
+            self._add_request(number, message, True, nodes).is_queried = True
+
+    def _addressees(self, message: Query, nodes: list[str]) -> set[str]:
+        if nodes:
+            return set(nodes)
+        if isinstance(message, QueueQuery) and self.enrolled:
+            return self.enrolled
+        if not self.last_members:
+            self.members()
+        return self._voters()
+
+    def _add_request(self, number: int, message: Query, again: bool, asked: set[str]) -> _Request:
+        wait_s = QUERY_AFTER_S if self._by_serf.is_for_holder else self._patience_s
+        self._requests[number] = _Request(message, again, asked, self._clock(), wait_s)
+        return self._requests[number]
 
     def _ask_agent(self, message: Query, nodes: list[str]) -> int | None:
         """Return the number of the request, or None if there is no agent."""
@@ -404,29 +443,24 @@ class DirectNetwork:
         for request in self._requests.values():
             if not self._link.is_open:
                 request.give_up()
-            if request.is_queried or now_s < request.query_at_s:
+            if now_s < request.query_at_s:
                 continue
             if not request.needs_query and request.silent == request.asked:
                 self._is_agent_silent = True
             request.needs_query = True
-            if self.spares_serf:
+            if request.is_queried or self.spares_serf:
                 request.is_queried = True
-            elif delay_s := self._delay_s(request):
-                request.query_at_s, request.may_be_staggered = now_s + delay_s, False
-            elif self._by_serf.is_for_holder or self._may_query():
+            elif self._link.is_open and not self._by_serf.has_room():
+                request.query_at_s = now_s + 2 * GOSSIP_TICK_S
+            else:
                 request.is_queried = True
+                logger.debug(
+                    "sending %s by Serf; silent: %s; out of the agent's reach: %s",
+                    type(request.message).__name__,
+                    sorted(request.silent),
+                    sorted(request.unreachable),
+                )
                 self._ask_by_serf(request.message, request.again)
-            else:  # the node has no budget left
-                request.query_at_s = now_s + random.uniform(GOSSIP_TICK_S / 2, GOSSIP_TICK_S)
-
-    def _delay_s(self, request: _Request) -> float:
-        """In a large cluster a query waits for Serf's queue, and at random if slow answers caused it."""
-        more = len(self.last_members) - _FEW_NODES
-        if more <= 0 or self._by_serf.is_for_holder or not self._link.is_open:
-            return 0.0
-        if request.may_be_staggered:
-            return random.uniform(0, more * _STAGGER_PER_NODE_S)
-        return _QUEUE_DRAINS_S if self._by_serf.queued() > _MOST_QUEUED else 0.0
 
     def _wait(self, until_s: float) -> None:
         """Wait until the agent or Serf has an answer, but no longer than `until_s`."""
@@ -441,13 +475,13 @@ class DirectNetwork:
         while (found := self._link.next()) is not None:
             number, node, answer = found
             self._is_agent_silent = False
+            self._has_heard_agent = True
             if number == NOTICE:
-                self._take_notice(node)
+                self._take_notice(node, msgpack.unpackb(answer) if answer else [])
                 continue
             request = self._requests.get(number)
             if request is not None:
                 request.record(node, bool(answer))
-                request.may_be_staggered &= answer is not None
                 if not request.silent:
                     del self._requests[number]
             if not answer:
@@ -463,12 +497,17 @@ class DirectNetwork:
                 self.undecodable += 1
         return None
 
-    def _take_notice(self, overdue: str) -> None:
-        for request in self._requests.values():
-            if not request.needs_query and not request.is_about_many:
-                request.query_at_s = self._clock() + request.wait_s
-                if overdue:
-                    request.record(overdue, has_answered=False)
+    def _take_notice(self, overdue: str, finished: list[int]) -> None:
+        for number, request in self._requests.items():
+            if request.needs_query:
+                continue
+            if request.is_about_many and (overdue or finished):
+                continue  # TCP gets more time for these
+            request.query_at_s = self._clock() + request.wait_s
+            if number in finished:
+                request.give_up()
+            elif overdue:
+                request.record(overdue, has_answered=False)
 
     @property
     def answer_s(self) -> float:

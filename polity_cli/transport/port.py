@@ -53,6 +53,10 @@ class Network(Protocol):
     def message_bytes(self) -> int:
         """The current size limit of a message to all voters."""
 
+    @property
+    def may_be_unsent(self) -> bool:
+        """Whether a message may not have left this node yet, so that the voters' silence says nothing."""
+
     def ask(self, message: Query, *, again: bool) -> None:
         """Send a message to all voters. `again` is True if it was sent before."""
 

@@ -12,11 +12,13 @@ import msgpack
 
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.access import AgentAddress
-from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.direct import NOTICE, AgentLink
 from polity_cli.transport.endpoint import Peer
 
 QUESTION = b"status of \0"
 """Agents of earlier versions take this for `directory.ASK_STATUS`: they pass it on, and log no warning."""
+WITHIN_S = "within_s"
+"""The key under which a question may say how long its asker waits."""
 
 Body = dict[str, Any]
 """The map of a question or an answer. It comes from another process, so its reader checks each value."""
@@ -55,12 +57,11 @@ def ask(
 ) -> Iterator[tuple[str, Body]]:
     """Yield each node's answer. This process connects by itself to nodes that its agent does not reach."""
     unreached = set(nodes)
-    # The other half of the time is for the case that this node's agent hangs.
-    for node, data in _by_agent(agent, nodes, message, deadline, patience_s=deadline.left_s() / 2):
+    for node, data in _by_agent(agent, nodes, message, deadline):
         unreached.discard(node)
         if (answer := decode(data)) is not None:
             yield node, answer
-    peers = {node: it for node, it in find_peers().items() if node in unreached} if unreached else {}
+    peers = {node: peer for node, peer in find_peers().items() if node in unreached} if unreached else {}
     if peers and deadline.left_s():
         from polity_cli.transport.exchange.visit import visit  # noqa: PLC0415 - asyncio imports slowly
 
@@ -70,16 +71,34 @@ def ask(
 
 
 def _by_agent(
-    agent: AgentAddress, nodes: Collection[str], message: bytes, deadline: Deadline, patience_s: float
+    agent: AgentAddress, nodes: Collection[str], message: bytes, deadline: Deadline
 ) -> Iterator[tuple[str, bytes]]:
+    """Yield the answers that this node's agent gets.
+
+    Half of the time is left to the caller if the agent hangs, or all its paths are broken. Slow nodes get the
+    whole time, because another connection would only cost them a handshake.
+    """
+    half_s = deadline.left_s() / 2
     awaited = set(nodes)
+    broken: set[str] = set()
+    is_agent_alive = False
     with closing(AgentLink(agent, is_optional=True)) as link:
-        number = link.ask(message, sorted(awaited)) if link.is_open and awaited else None
-        while awaited and link.is_open and (left_s := deadline.left_s() - patience_s) > 0:
-            if (reply := link.next()) is None:
+        asked = link.ask(message, sorted(awaited)) if link.is_open and awaited else None
+        while awaited and link.is_open:
+            is_working = is_agent_alive and not broken.issuperset(nodes)
+            left_s = deadline.left_s() - (0.0 if is_working else half_s)
+            if left_s <= 0:
+                return
+            reply = link.next()
+            if reply is None:
                 link.wait(left_s)
-            elif reply[0] == number and reply[1] in awaited:
-                awaited.remove(reply[1])
-                patience_s = 0.0
-                if reply[2] is not None:
-                    yield reply[1], reply[2]
+                continue
+            is_agent_alive = True
+            number, node, answer = reply
+            if number == NOTICE:
+                broken.add(node)
+            elif number == asked and node in awaited:
+                awaited.remove(node)
+                broken.discard(node)
+                if answer is not None:
+                    yield node, answer

@@ -10,6 +10,12 @@ from polity_cli.system.greenlets import native_poll
 from polity_cli.transport.port import Node, Received
 from polity_cli.transport.serf_queries import SerfNetwork
 
+_MOST_QUEUED = 30
+"""Serf passes so many queries on in a second or two."""
+_FEW_NODES = 10
+_MOST_QUEUED_AMONG_MANY = 8
+"""In a larger cluster each node passes each query on eight times or more."""
+
 
 class SerfFallback(SerfNetwork):
     """For a holder, treats a failure of Serf as a lost message for as long as `has_agent` returns True.
@@ -55,9 +61,20 @@ class SerfFallback(SerfNetwork):
                 self._tolerate(error)
         return self.last_members
 
-    def queued(self) -> int:
-        """How many queries this node's Serf has yet to pass on. Raises SerfError."""
-        return int(self._serf.stats().get("serf", {}).get("query_queue") or 0)
+    def has_room(self) -> bool:
+        """Whether Serf can carry a query in place of a direct message. Raises SerfError.
+
+        Each node passes all queries on, so its own queue shows the load of the whole cluster.
+        """
+        if self.is_for_holder:
+            return True
+        queued = int(self._serf.stats().get("serf", {}).get("query_queue") or 0)
+        if queued <= _MOST_QUEUED_AMONG_MANY:
+            return True
+        alive = sum(node.status == "alive" for node in self.last_members or self.members())
+        if alive <= 1:  # the queue of a lone node never drains
+            return True
+        return alive <= _FEW_NODES and queued <= _MOST_QUEUED
 
     def _is_optional(self) -> bool:
         return self.is_for_holder and self._has_agent()

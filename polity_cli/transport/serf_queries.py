@@ -64,6 +64,10 @@ class SerfNetwork:
         self.undecodable = 0
 
     @property
+    def may_be_unsent(self) -> bool:
+        return False
+
+    @property
     def is_asked(self) -> bool:
         """Whether answers may still arrive."""
         return bool(self._sent_s)

@@ -14,6 +14,7 @@ from polity_cli.consensus.tenure import ELECTORATE, Tenure
 from polity_cli.run import confirmer
 from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.job import Bounds
+from polity_cli.transport.direct import HEARTBEAT_S, NOTICE
 from polity_cli.wire import codec
 from tests.run.jobs import held_role
 from tests.simulator.dialer import GivenLedger, NoNews
@@ -29,7 +30,8 @@ RECALLED = Tenure(8, None, b"claim--8")
 class World(Dialer, NoNews):
     """Stands for the dialer, the link and the news. Times count from the start; a round trip takes 10 ms."""
 
-    is_open = True
+    is_open = has_notices = True
+    round_trip_s = 0.01
 
     def __init__(self, folder, monkeypatch, opened):
         self._machine = Machine(monkeypatch)
@@ -117,7 +119,11 @@ class World(Dialer, NoNews):
         self.beats.append((self.now_s, [lease.role for lease in codec.decode_with_serials(data)[0].leases]))
         for node in set(nodes) - self.silent:
             reply = None if node in self.old else self.agents[node].voter.answer(data)
-            self.at(self.now_s + 0.01, self._answers.append, (len(self.beats), node, reply))
+            self.at(self.now_s + self.round_trip_s, self._answers.append, (len(self.beats), node, reply))
+        if self.has_notices:
+            self._answers += [(NOTICE, node, None) for node in self.silent]
+            for number in range(1, 1 + int(self.round_trip_s / HEARTBEAT_S)):
+                self.at(self.now_s + number * HEARTBEAT_S, self._answers.append, (NOTICE, "", None))
         return len(self.beats)
 
     def next(self):
@@ -210,6 +216,35 @@ def test_a_renewer_runs_while_beats_fail(world, fault):
     (renewer,) = world.renewers
     assert renewer.started_s == 5 + TEN.patience_s
     assert 7 < confirmed_s[2] < renewer.stopped_s < 10
+
+
+@pytest.mark.parametrize("dead", [(), ("n3",)])
+@pytest.mark.parametrize("lease_s", [2, 10])
+def test_slow_voters_get_no_renewer(world, lease_s, dead):
+    confirmed_s = world.hold(bounds=Bounds.of_lease(lease_s))
+    world.silent.update(dead)
+    world.at(0.4 * lease_s, setattr, world, "round_trip_s", 0.14 * lease_s)
+    world.run(4 * lease_s)
+    assert world.renewers == []
+    assert confirmed_s[-1] > 3 * lease_s
+
+
+@pytest.mark.parametrize(("lease_s", "started_s"), [(2, 1.1), (10, 6.5)])
+def test_a_silent_agent_is_waited_for_while_the_grace_leaves_time_for_serf(world, lease_s, started_s):
+    world.hold(bounds=Bounds.of_lease(lease_s))
+    world.has_notices = False
+    world.at(0.4 * lease_s, world.silent.update, NODES)
+    world.run(lease_s)
+    assert [renewer.started_s for renewer in world.renewers] == [started_s]
+
+
+def test_a_role_that_goes_on_without_a_quorum_beats_calmly_and_is_confirmed_soon_afterwards(world):
+    confirmed_s = world.hold(bounds=Bounds.of_lease(2))
+    world.at(3, world.old.update, NODES[1:])
+    world.at(40, world.old.clear)
+    world.run(41.2)
+    assert sum(10 <= at_s < 40 for at_s, _ in world.beats) <= 60
+    assert confirmed_s[-1] > 40
 
 
 @pytest.mark.parametrize("lease_s", [1, 2, 4])

@@ -73,3 +73,13 @@ def test_a_hurried_renewer_asks_once_more(cluster, confirm):
     cluster.at(1.0, cluster.session("n2").recall, "job")
     _, (asked_s, answer) = confirm(Bounds(), 4.9, hurried_s=[2.0])
     assert (round(asked_s, 1), answer.is_vacant) == (2.0, True)
+
+
+def test_a_role_that_goes_on_without_a_quorum_spares_serf_until_the_voters_are_back(cluster, confirm):
+    sent_s = []
+    cluster.on_ask = lambda message: sent_s.append(cluster.now_s)
+    cluster.at(0.5, cluster.kill, "n2", "n3")
+    cluster.at(120, cluster.revive, "n2")
+    answers = confirm(Bounds.of_lease(3), 125.5)
+    assert [at_s for at_s in sent_s if 10 < at_s < 120] == []
+    assert answers[-1][1].holder == "n1"

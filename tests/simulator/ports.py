@@ -29,7 +29,7 @@ class SimPort:
     answer_s = 0.0
     serial_entries = list
     has_serf = works = True
-    has_agent = is_for_holder = False
+    has_agent = is_for_holder = expects_answers = may_be_unsent = False
 
     def __init__(self, net: SimNet, home: str, caller: Caller | None = None) -> None:
         self.name = f"port of {home}"
@@ -63,8 +63,8 @@ class SimPort:
 
     assume_members = start_session
 
-    def queued(self) -> int:
-        return 0
+    def has_room(self) -> bool:
+        return True
 
     def connect_agent(self) -> bool:
         return False

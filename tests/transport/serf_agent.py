@@ -37,6 +37,7 @@ class Agent:
     """The part of `SerfClient` that a transport uses."""
 
     addr = "127.0.0.1:0"
+    queued = 0
 
     def __init__(self, *names: str) -> None:
         voter = Member("", "", 0, {"polity": "voter"}, "alive", 0, 0, 0, 0, 0, 0)
@@ -45,6 +46,9 @@ class Agent:
 
     def members(self) -> list[Member]:
         return self.nodes
+
+    def stats(self) -> dict[str, dict[str, str]]:
+        return {"serf": {"query_queue": str(self.queued)}}
 
     def query(self, name: str, payload: bytes, *, filter_nodes: Any, relay_factor: int, **_: Any) -> Asked:
         self.asked.append(Asked(tuple(filter_nodes), payload, relay_factor))

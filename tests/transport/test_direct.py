@@ -8,12 +8,14 @@ from types import SimpleNamespace
 
 import pytest
 
+from polity_cli.client.broadcast import Broadcaster
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.tenure import VACANT
+from polity_cli.system.clock import Deadline
 from polity_cli.transport import direct
 from polity_cli.transport.access import AgentAddress
-from polity_cli.transport.direct import QUERY_AFTER_S, DirectNetwork, connect
+from polity_cli.transport.direct import NOTICE, QUERY_AFTER_S, DirectNetwork, connect
 from polity_cli.transport.port import Node, Received
 from polity_cli.wire import codec
 from tests.transport.serf_agent import Agent
@@ -71,8 +73,8 @@ class Serf(Silent):
     def members(self):
         return self.last_members
 
-    def queued(self):
-        return 0
+    def has_room(self):
+        return True
 
     def ask(self, message, *, again):
         codec.encode(message)  # fails if it is too long
@@ -293,30 +295,46 @@ def test_an_agent_that_hangs_does_not_stop_commands(tmp_path):
         assert {network.has_agent for network in networks} == {True, False}
 
 
-@pytest.mark.parametrize(
-    ("is_holder", "is_unreachable", "queries"), [(False, False, 0), (True, False, 1), (False, True, 1)]
-)
-def test_in_a_large_cluster_slow_answers_bring_the_query_later(
-    network, link, serf, monkeypatch, is_holder, is_unreachable, queries
-):
-    monkeypatch.setattr(direct.random, "uniform", max)
-    serf.last_members += tuple(Node(f"other{number}", "alive", False) for number in range(97))
-    serf.is_for_holder = is_holder
-    network.ask(READ, again=False)
-    if is_unreachable:
-        link.answers += [(1, "n2", None), (1, "n3", None)]
-    network.listen(4)
-    assert len(serf.asked) == queries
-    network.listen(1)
-    assert len(serf.asked) == 1
-
-
-def test_in_a_large_cluster_no_query_joins_a_long_queue(network, serf):
-    serf.last_members += tuple(Node(f"other{number}", "alive", False) for number in range(97))
-    serf.queued = lambda: 9
+def test_no_query_joins_a_long_queue(network, serf):
+    serf.has_room = lambda: False
     network.ask(READ, again=False)
     network.listen(30)
     assert serf.asked == []
-    serf.queued = lambda: 8
+    serf.has_room = lambda: True
     network.listen(1.1)
     assert len(serf.asked) == 1
+
+
+@pytest.mark.parametrize("message", [READ, m.ListRegisters(READ.attempt, READ.polity, READ.epoch, "")])
+def test_slow_voters_get_neither_a_repeat_nor_a_query(network, link, serf, message):
+    for number in range(20):
+        network.ask(message, again=number > 0)
+        link.answers.append((NOTICE, "", None))
+        network.listen(0.2)
+    assert (link.asked, serf.asked) == ([(message, [])], [])
+
+
+def test_a_repeat_goes_to_the_voters_that_owe_no_answer(network, link, serf):
+    network.ask(READ, again=False)
+    link.answers += [(1, "n2", None), (1, "n1", codec.encode(answer("n1")))]
+    network.listen(0)
+    network.ask(READ, again=True)
+    link.answers.append((2, "n2", None))
+    network.listen(0)
+    assert (link.asked[1:], serf.asked) == ([(READ, ["n1", "n2"])], [])
+
+
+@pytest.mark.parametrize(("is_holder", "queries"), [(True, 1), (False, 0)])
+def test_only_a_holder_takes_a_slow_agent_for_hanging(network, serf, is_holder, queries):
+    network._patience_s = direct.AGENT_PATIENCE_S
+    serf.is_for_holder = is_holder
+    network.ask(READ, again=False)
+    network.listen(0.8)
+    assert len(serf.asked) == queries
+
+
+def test_a_question_that_is_asked_only_once_gets_past_an_agent_that_hangs(network, serf, clock):
+    network._patience_s = direct.AGENT_PATIENCE_S
+    voters = Broadcaster(network, clock=lambda: clock.now_s)
+    list(voters.answers(READ, Deadline(5, voters.clock), lambda asks: asks >= 1))
+    assert serf.asked == [(READ, False)]

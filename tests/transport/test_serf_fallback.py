@@ -47,3 +47,16 @@ def test_after_a_failure_only_a_repeated_message_tries_serf(call):
     network.ask(READ, again=True)
     network.ask(READ, again=False)
     assert ([node.name for node in network.members()], len(serf.asked)) == (["n1"], 2)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "queued", "has_room"),
+    [(3, 30, True), (3, 31, False), (11, 8, True), (11, 9, False), (1, 99, True)],
+)
+def test_only_holders_and_lone_nodes_add_to_a_long_queue(nodes, queued, has_room):
+    serf = Agent(*(f"n{number}" for number in range(nodes)))
+    serf.queued = queued
+    network = SerfFallback(serf, "polity", lambda: True)
+    assert network.has_room() == has_room
+    network.is_for_holder = True
+    assert network.has_room()

@@ -3,6 +3,9 @@
 The messages that arrive during one commit are handled in the next transaction together. So the more messages
 there are, the fewer commits each of them costs. The thread is not a `Worker`, because it starts the
 next commit without waiting for the event loop.
+
+A question that has waited for longer than askers do is dropped. A vote never is: a slow voter that keeps up
+with the decisions saves later operations a round trip.
 """
 
 import asyncio
@@ -10,11 +13,14 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from queue import Empty, Queue
 from time import monotonic, sleep
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
+from polity_cli.consensus import messages as m
 from polity_cli.errors import LedgerError
+from polity_cli.system.log import logger
 from polity_cli.system.loop import call_in_loop, contain_errors
 from polity_cli.system.threads import start_thread
+from polity_cli.transport.exchange.silence import HUNG_S
 from polity_cli.wire import codec
 from polity_cli.wire.frames import REPLY_BYTES
 
@@ -26,7 +32,22 @@ _LINGER_S, _LONGEST_LINGER_S = 0.0007, 0.015
 _MAX_QUEUED_BYTES = 32 << 20
 
 _Reply = Callable[[bytes], object]
-_Request = tuple[bytes, _Reply | None]
+_QUESTIONS = (m.Read, m.AskLease, m.AskQueue, m.AskExcerpt, m.AskEnd, m.ListRegisters)
+
+
+def is_question(message: bytes) -> bool:
+    """Whether this is one of the frequent messages that are of no use once their asker has given up."""
+    return any(codec.is_kind(message, kind) for kind in _QUESTIONS)
+
+
+class _Request(NamedTuple):
+    message: bytes
+    reply: _Reply | None
+    """None for an announcement."""
+    arrived_s: float
+
+    def is_abandoned(self, now_s: float) -> bool:
+        return now_s > self.arrived_s + HUNG_S and is_question(self.message)
 
 
 class BatchVoter(Protocol):
@@ -57,11 +78,12 @@ class VoterThread:
         if not self._is_started:
             start_thread(self._name, self._run, asyncio.get_running_loop())
             self._is_started = True
-        is_news, queued_bytes = codec.is_announcement(message), self._bytes_put - self._bytes_taken
+        is_news = codec.is_announcement(message)
+        queued_bytes = self._bytes_put - self._bytes_taken
         has_room = self._requests.qsize() < self._most_queued and queued_bytes < _MAX_QUEUED_BYTES
         if has_room:
             self._bytes_put += len(message)
-            self._requests.put((message, None if is_news else reply))
+            self._requests.put(_Request(message, None if is_news else reply, monotonic()))
         if is_news or not has_room:
             reply(b"")
 
@@ -75,18 +97,18 @@ class VoterThread:
         while (requests := self._take(max(0.0, news_due_s - monotonic()) if news else None)) is not None:
             if not news:
                 news_due_s = monotonic() + _NEWS_DELAY_S
-            if any(reply is not None and not codec.is_read(message) for message, reply in requests):
-                news, requests = [], news + requests
-            else:
-                news += [request for request in requests if request[1] is None]
-                requests = [request for request in requests if request[1] is not None]
-                if monotonic() >= news_due_s or len(news) >= self._per_commit:
-                    news, requests = [], news + requests
-            if requests:
-                answers = self._answer([message for message, _ in requests])
-                call_in_loop(loop, _deliver, requests, answers)
-                if (callers := sum(reply is not None for _, reply in requests)) > 1:
-                    sleep(min(_LINGER_S * callers, _LONGEST_LINGER_S))
+            news += [request for request in requests if request.reply is None]
+            asked = _drop_abandoned([request for request in requests if request.reply is not None], loop)
+            needs_commit = any(not codec.is_read(request.message) for request in asked)
+            batch = asked
+            if needs_commit or monotonic() >= news_due_s or len(news) >= self._per_commit:
+                batch = sorted(news + asked, key=lambda request: request.arrived_s)
+                news = []
+            if batch:
+                answers = self._answer([request.message for request in batch])
+                call_in_loop(loop, _deliver, batch, answers)
+            if len(asked) > 1:
+                sleep(min(_LINGER_S * len(asked), _LONGEST_LINGER_S))
 
     def _take(self, timeout_s: float | None) -> list[_Request] | None:
         """Wait for a request, and return all that have arrived. Returns None after `stop`."""
@@ -97,7 +119,7 @@ class VoterThread:
                 if request is None:
                     return None
                 requests.append(request)
-                self._bytes_taken += len(request[0])
+                self._bytes_taken += len(request.message)
         return requests
 
     def _answer(self, messages: list[bytes]) -> list[bytes | None]:
@@ -109,7 +131,17 @@ class VoterThread:
         return answers  # noqa: RET504 - the assignment above may fail
 
 
+def _drop_abandoned(requests: list[_Request], loop: asyncio.AbstractEventLoop) -> list[_Request]:
+    """Return the requests that are still wanted. The others get an empty answer."""
+    now_s = monotonic()
+    abandoned = [request for request in requests if request.is_abandoned(now_s)]
+    if abandoned:
+        logger.debug("dropping %d questions that have waited for over %g s", len(abandoned), HUNG_S)
+        call_in_loop(loop, _deliver, abandoned, [None] * len(abandoned))
+    return [request for request in requests if not request.is_abandoned(now_s)]
+
+
 def _deliver(requests: list[_Request], answers: list[bytes | None]) -> None:
-    for (_, reply), answer in zip(requests, answers, strict=True):
-        if reply is not None:
-            reply(answer or b"")
+    for request, answer in zip(requests, answers, strict=True):
+        if request.reply is not None:
+            request.reply(answer or b"")

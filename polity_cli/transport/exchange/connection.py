@@ -14,7 +14,7 @@ import hmac
 import socket
 import ssl
 import struct
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import ExitStack, suppress
 from hashlib import sha256
 
@@ -41,8 +41,6 @@ _TCP_THIN_LINEAR_TIMEOUTS, _TCP_RTO_MIN_US = 16, 45
 """Options of <linux/tcp.h> that Python does not name. The second exists since Linux 6.15."""
 _RESEND_AFTER_US = 50_000
 """TCP's default is 200 ms. Less would resend packets whose acknowledgement a peer merely delays, by 40 ms."""
-_TOTAL_RETRANS = struct.Struct("100xI")
-"""The start of `struct tcp_info`, up to the number of packets that were resent."""
 
 
 class _Reader(asyncio.StreamReader):
@@ -87,14 +85,6 @@ class MessageStream:
         if self._writer.is_closing():
             return 0
         return len(self._unsent) + self._writer.transport.get_write_buffer_size()
-
-    def count_resent(self) -> int:
-        """Return how many packets TCP has sent again, or 0 if it does not tell."""
-        with suppress(OSError, struct.error):
-            if (sock := self._writer.get_extra_info("socket")) is not None:
-                info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TOTAL_RETRANS.size)
-                return int(_TOTAL_RETRANS.unpack(info)[0])
-        return 0
 
     def close(self) -> None:
         """Close at once. An orderly shutdown would wait for a peer that may hang."""
@@ -155,14 +145,23 @@ async def _take_over(
     return connection
 
 
-async def connect_to_peer(host: str, endpoint: Endpoint, context: ssl.SSLContext) -> MessageStream:
-    """Connect to another agent, as the client of the handshake. Raises one of PEER_ERRORS."""
+async def connect_to_peer(
+    host: str,
+    endpoint: Endpoint,
+    context: ssl.SSLContext,
+    on_socket: Callable[[socket.socket], None] = lambda sock: None,
+) -> MessageStream:
+    """Connect to another agent, as the client of the handshake. Raises one of PEER_ERRORS.
+
+    `on_socket` gets the socket before it connects.
+    """
     loop = asyncio.get_running_loop()
     async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
         with ExitStack() as on_error:
             sock = on_error.enter_context(socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET))
             _configure(sock)
             resend_soon(sock)
+            on_socket(sock)
             await loop.sock_connect(sock, (host, endpoint.port))
             await loop.sock_sendall(sock, preamble(endpoint.token))
             on_error.pop_all()  # from here on asyncio closes the socket

@@ -1,10 +1,16 @@
-"""Answers the questions of `../questions.py` in an agent. Belongs to the event loop."""
+"""Answers the questions of `../questions.py` in an agent. Belongs to the event loop.
+
+Beats come first: an iteration of the loop handles all beats that have arrived, but only one question.
+"""
 
 import asyncio
 from collections.abc import Callable, Mapping
+from math import inf
+from time import monotonic
 
+from polity_cli.system.log import logger
 from polity_cli.system.loop import Worker, contain_errors
-from polity_cli.transport.questions import QUESTION, Body, Topic, decode, encode
+from polity_cli.transport.questions import QUESTION, WITHIN_S, Body, Topic, decode, encode
 from polity_cli.wire.frames import MAX_BYTES
 
 _MAX_QUEUED = 8
@@ -16,20 +22,33 @@ class Desk:
         self._topics = topics
         self._tasks = tasks
         self._worker = Worker("exchange-questions")
+        self._turn = asyncio.Lock()
 
     def answer(self, message: bytes, reply: Callable[[bytes], object]) -> None:
         """Call `reply` once; with empty bytes if there is no answer."""
-        self._tasks.create_task(self._answer(decode(message.removeprefix(QUESTION)) or {}, reply))
+        body = decode(message.removeprefix(QUESTION)) or {}
+        within_s = body.pop(WITHIN_S, None)
+        until_s = monotonic() + within_s if isinstance(within_s, float) else inf
+        self._tasks.create_task(self._answer(body, until_s, reply))
 
-    async def _answer(self, body: Body, reply: Callable[[bytes], object]) -> None:
+    async def _answer(self, body: Body, until_s: float, reply: Callable[[bytes], object]) -> None:
+        async with self._turn:
+            await asyncio.sleep(0)
         answer = b""
         with contain_errors(OSError):
             topic = self._topics.get(str(body.get("topic")))
             if topic is not None and not topic.reads_disk:
-                answer = encode(topic.answer(body))
+                answer = _answer_in_time(topic, body, until_s)
             elif topic is not None and self._worker.unfinished < _MAX_QUEUED:
-                answer = encode(await self._worker.run(topic.answer, body))
+                answer = await self._worker.run(_answer_in_time, topic, body, until_s)
         reply(answer if len(answer) <= MAX_BYTES // 2 else b"")
 
     def stop(self) -> None:
         self._worker.stop()
+
+
+def _answer_in_time(topic: Topic, body: Body, until_s: float) -> bytes:
+    if monotonic() > until_s:
+        logger.debug("dropping a question about %s, because its asker has given up", body["topic"])
+        return b""
+    return encode(topic.answer(body))

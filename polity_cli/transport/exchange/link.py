@@ -4,9 +4,9 @@ import asyncio
 import ssl
 from collections.abc import Callable
 from contextlib import closing
-from math import inf
 from time import monotonic
 
+from polity_cli.system.log import logger
 from polity_cli.system.loop import contain_errors
 from polity_cli.transport.endpoint import Peer
 from polity_cli.transport.exchange.connection import (
@@ -17,10 +17,11 @@ from polity_cli.transport.exchange.connection import (
     MessageStream,
     connect_to_peer,
 )
+from polity_cli.transport.exchange.path import Path
 from polity_cli.transport.exchange.silence import Silence
 
 _LOST_AFTER_S = 2.0
-"""Longer than any answer takes, even an answer about many roles."""
+"""TCP has resent a lost packet several times by then."""
 _RETRY_S = 0.5
 """The back-off after a failed attempt to connect. An agent with a new token gets a new link at once."""
 _MAX_PENDING = 8192
@@ -41,42 +42,55 @@ class Link:
         self._pending: dict[int, Callable[[bytes | None], None]] = {}
         """The callback of each unanswered request, by number."""
         self._number = 0
-        self._last_used_s = self._opened_s = 0.0
-        self._silent_since_s = inf
-        """The time of the last answer, or of the first request after it. Infinity if no answer is due."""
+        self._last_used_s = 0.0
         self._retry_at_s = 0.0
         self._silence = Silence()
+        self._path = Path()
         self.has_failed = False
         """Whether the last attempt to connect has failed."""
 
     @property
     def is_responsive(self) -> bool:
-        """Whether the link is connected, and the peer answers as promptly as usual."""
-        return self._connection is not None and not self.is_overdue
+        """Whether the link is connected, and its answers are worth waiting for."""
+        return self._connection is not None and not self.why_overdue()
 
     @property
-    def is_overdue(self) -> bool:
-        """Whether the peer has been silent for longer than its distance and its load explain."""
-        return self.has_failed or self._silence.is_overdue
+    def is_late(self) -> bool:
+        """Whether the peer has been silent for longer than its distance explains."""
+        return self._silence.lasted_s > self._path.usual_s
+
+    def fault(self) -> str:
+        """Return why answers may get lost, or "". A peer that is merely slow has no fault."""
+        if self.has_failed:
+            return "the last attempt to connect has failed"
+        return self._path.fault() or self._silence.fault()
+
+    def why_overdue(self) -> str:
+        """Return the fault if it holds up an answer now, or else ""."""
+        fault = self.fault()
+        return fault if self.has_failed or self.is_late else ""
 
     @property
     def seems_lost(self) -> bool:
-        """Whether all answers are lost, as behind a firewall that drops packets. TCP is slower to notice."""
-        return monotonic() - self._silent_since_s >= _LOST_AFTER_S
+        """Whether all answers are lost, as behind a firewall that drops packets. TCP is slower to give up."""
+        return self._silence.lasted_s >= _LOST_AFTER_S and bool(self.fault())
+
+    @property
+    def is_clogged(self) -> bool:
+        """Whether the peer hangs, and has just been sent a request.
+
+        More questions would only pile up. An occasional one shows whether the connection still exists.
+        """
+        return bool(self._silence.fault()) and monotonic() < self._last_used_s + _LOST_AFTER_S
 
     @property
     def unanswered(self) -> int:
         return len(self._pending)
 
-    def is_opening(self, within_s: float) -> bool:
-        """Whether a handshake has begun within this time, and follows no failure."""
-        is_pending = self._task is not None and self._connection is None and not self.has_failed
-        return is_pending and monotonic() < self._opened_s + within_s
-
     def open(self) -> None:
         """Start to connect, unless there is a connection, or an attempt has just failed."""
         if self._task is None and monotonic() >= self._retry_at_s:
-            self._task, self._opened_s = self._tasks.create_task(self._run()), monotonic()
+            self._task = self._tasks.create_task(self._run())
 
     def close(self) -> None:
         if self._task is not None:
@@ -91,7 +105,7 @@ class Link:
         if peer != self.peer:
             self.peer, self._retry_at_s = peer, 0.0
             if self._task is not None:
-                self.ask(NEW_TOKEN + token.encode(), lambda answer: None, is_timed=False)
+                self.ask(NEW_TOKEN + token.encode(), lambda answer: None)
         return True
 
     def close_if_idle(self, idle_s: float) -> None:
@@ -99,19 +113,13 @@ class Link:
         if monotonic() > self._last_used_s + (IDLE_S if self._pending else idle_s):
             self.close()
 
-    def ask(
-        self, message: bytes, on_answer: Callable[[bytes | None], None], *, is_timed: bool = True
-    ) -> None:
-        """Send a request. `on_answer` gets the answer, or None if the peer cannot be reached.
-
-        A request that takes far more or less time than a vote must not be timed.
-        """
+    def ask(self, message: bytes, on_answer: Callable[[bytes | None], None]) -> None:
+        """Send a request. `on_answer` gets the answer, or None if the peer cannot be reached."""
         self._last_used_s = monotonic()
         self.open()
         self._number = (self._number + 1) % 2**32
         if len(self._pending) < _MAX_PENDING and self._send(self._number, message):
-            self._pending[self._number] = self._silence.timed(on_answer) if is_timed else on_answer
-            self._silent_since_s = min(self._silent_since_s, self._last_used_s)
+            self._pending[self._number] = self._silence.timed(on_answer)
         else:
             on_answer(None)
 
@@ -126,13 +134,11 @@ class Link:
 
     async def _run(self) -> None:
         with contain_errors(*PEER_ERRORS):
-            started_s = monotonic()
-            self._connection = await connect_to_peer(*self.peer, self._context)
-            round_trip_s = (monotonic() - started_s) / 2  # TCP and TLS take a round trip each
-            self._silence.connected(round_trip_s, self._connection.count_resent)
+            self._connection = await connect_to_peer(*self.peer, self._context, self._path.watch)
             self.has_failed = False
             with closing(self._connection):
                 await self._converse(self._connection)
+        logger.debug("no connection to the agent at %s; %d answers are lost", self.peer.host, self.unanswered)
         self._reset()  # not reached after `close`, which has done this already
 
     async def _converse(self, connection: MessageStream) -> None:
@@ -144,7 +150,6 @@ class Link:
         while True:
             number, answer = await connection.receive()
             self._pending.pop(number)(answer)
-            self._silent_since_s = monotonic() if self._pending else inf
 
     def _reset(self) -> None:
         """Forget the connection, and fail the requests that it has left unanswered."""
@@ -153,7 +158,7 @@ class Link:
             self.has_failed = True
         self._task = self._connection = None
         self._backlog.clear()
-        self._silent_since_s = inf
+        self._path.watch(None)
         pending, self._pending = self._pending, {}
         for on_answer in pending.values():
             on_answer(None)

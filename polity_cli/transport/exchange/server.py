@@ -16,7 +16,7 @@ import asyncio
 import secrets
 import socket
 from collections.abc import Callable, Collection, Mapping
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from functools import partial
 from io import FileIO
 from math import inf
@@ -34,7 +34,7 @@ from polity_cli.system.loop import EventLoop, Worker, contain_errors
 from polity_cli.system.shortage import shortage
 from polity_cli.transport.direct import NOTICE, is_served
 from polity_cli.transport.endpoint import Endpoint
-from polity_cli.transport.exchange.answering import BatchVoter, VoterThread
+from polity_cli.transport.exchange.answering import BatchVoter, VoterThread, is_question
 from polity_cli.transport.exchange.connection import MessageStream
 from polity_cli.transport.exchange.desk import Desk
 from polity_cli.transport.exchange.directory import ASK_STATUS, ClusterView, Directory
@@ -68,9 +68,6 @@ _TO_NON_VOTER_IDLE_S = 2.0
 """A link to a non-voter is closed soon after its use, because a TLS connection takes 300 KB in asyncio."""
 _FROM_NON_VOTER_IDLE_S = 70.0
 """A non-voter keeps its links to the voters this long, so that a job of each minute needs no handshake."""
-_HANDSHAKE_S = 0.01
-"""Ample for a voter's part of a handshake. A cron line makes all non-voters connect in the same moment, and a
-query from each of them would overload Serf."""
 _FEW_NON_VOTERS = 16
 """Up to this many non-voters get a voter's announcements directly, and so a gossip tick sooner."""
 _UNLISTED_KEPT_S = 300.0
@@ -145,7 +142,8 @@ class Exchange:
         self._non_voters: frozenset[str] = frozenset()
         self._subscribers = Subscribers()
         self._own_silence = Silence()
-        self._notices = Notices(self._is_overdue)
+        self._notices = Notices(self._why_overdue)
+        self._notices_aside = Notices(self._fault_aside)
         self._gossip = Gossip(self._send_event, lambda: 1 + len(self._links))
         self._poll_now = asyncio.Event()
         self._key_removed = asyncio.Event()
@@ -302,12 +300,16 @@ class Exchange:
     def _voter_links(self) -> dict[str, Link]:
         return {node: link for node, link in self._links.items() if node not in self._non_voters}
 
-    def _is_overdue(self, node: str) -> bool:
+    def _why_overdue(self, node: str) -> str:
         if node == self._node:
-            return self._own_silence.is_overdue
+            return self._own_silence.fault()
         link = self._links.get(node)
-        handshakes_s = len(self._non_voters) * _HANDSHAKE_S
-        return link is not None and link.is_overdue and not link.is_opening(handshakes_s)
+        return "" if link is None else link.why_overdue()
+
+    def _fault_aside(self, node: str) -> str:
+        """Return a fault even before it delays an answer: a holder knows best how long it can wait."""
+        link = self._beat_links.get(node)
+        return "" if link is None else link.fault()
 
     def _keeps_unlisted(self, node: str) -> bool:
         """Whether to keep the link to an agent that Serf no longer lists.
@@ -332,7 +334,11 @@ class Exchange:
             self._loop.call(forward, number, self._node, encode(answer))
 
         process = WaitingProcess(lambda node: forward(NOTICE, node, None))
-        with self._subscribers.of_connection() as subscribe, self._listen_to_run() as tell:
+        with ExitStack() as stack:
+            subscribe = stack.enter_context(self._subscribers.of_connection())
+            tell = stack.enter_context(self._listen_to_run())
+            stack.callback(self._notices.forget, process)
+            stack.callback(self._notices_aside.forget, process)
             while True:
                 number, data = await connection.receive()
                 nodes, message = msgpack.unpackb(data)
@@ -341,17 +347,18 @@ class Exchange:
                 elif message.startswith(SUBSCRIBE):
                     subscribe(number, message, partial(forward, number, self._node))
                 elif is_kind(message, Beat):
-                    self._ask_aside(nodes, message, partial(forward, number))
+                    self._ask_aside(process, nodes, message, partial(forward, number))
                 elif message.startswith(QUESTION):
                     body = decode(message.removeprefix(QUESTION)) or {}
                     if body.get("topic") == TELL:
                         tell(body, partial(reply_to_run, number))
                     else:
-                        self._ask_aside(nodes, message, partial(forward, number))
+                        self._ask_aside(process, nodes, message, partial(forward, number))
                 elif nodes:
                     self._ask_nodes(process, nodes, message, partial(forward, number))
                 else:
-                    self._ask_all(process, message, partial(forward, number))
+                    on_done = partial(forward, NOTICE, "", pack([number]))
+                    self._ask_all(process, message, partial(forward, number), on_done)
 
     async def _answer_call(self, request: list[Any]) -> FileIO | None:
         if (
@@ -373,15 +380,17 @@ class Exchange:
             tells_all = self._node not in self._non_voters and len(self._non_voters) <= _FEW_NON_VOTERS
             links = self._links if tells_all else self._voter_links()
             for link in links.values():
-                link.ask(message, lambda answer: None, is_timed=False)
+                link.ask(message, lambda answer: None)
             self._answer(message, lambda answer: None)
             self._gossip.add(news, message)
 
     async def _send_event(self, message: bytes) -> None:
         await _result_of(self._serf_worker, self._directory.announce, message)
 
-    def _ask_all(self, process: WaitingProcess, message: bytes, forward: _Forward) -> None:
-        """Send a message to all voters.
+    def _ask_all(
+        self, process: WaitingProcess, message: bytes, forward: _Forward, on_done: Callable[[], None]
+    ) -> None:
+        """Send a message to all voters that this agent knows, and call `on_done` after the last answer.
 
         If no majority can be reached directly, this node's voter is asked only after another voter has
         answered. The other voters then get the message by Serf, which is slower. Without this delay, every
@@ -390,30 +399,48 @@ class Exchange:
         links = self._voter_links()
         others = [*links, *self._unlinked]
         is_own_deferred = 2 * sum(link.is_responsive for link in links.values()) < len(others)
+        silent = {self._node, *others}
 
         def on_answer(node: str, answer: bytes | None) -> None:
             nonlocal is_own_deferred
             forward(node, answer)
+            silent.discard(node)
+            if not silent:
+                on_done()
             if answer and is_own_deferred:
                 is_own_deferred = False
-                self._ask(process, self._node, message, forward)
+                self._ask(process, self._node, message, on_answer)
 
         for node in others:
             self._ask(process, node, message, on_answer)
         if not is_own_deferred:
-            self._ask(process, self._node, message, forward)
+            self._ask(process, self._node, message, on_answer)
 
-    def _ask_aside(self, nodes: list[str], message: bytes, forward: _Forward) -> None:
+    def _ask_aside(
+        self, process: WaitingProcess, nodes: list[str], message: bytes, forward: _Forward
+    ) -> None:
+        """Send a beat or a question by the links on which nothing waits for a commit."""
+
+        def on_answer(node: str, answer: bytes | None) -> None:
+            self._notices_aside.settle(process, node)
+            forward(node, answer)
+
         for node in nodes:
             if node != self._node and node in self._links and node not in self._beat_links:
                 self._beat_links[node] = Link(self._links[node].peer, self._client_context, self._tasks)
             link = self._beat_links.get(node)
-            if link is not None and (link.unanswered < _MAX_UNANSWERED or not message.startswith(QUESTION)):
-                link.ask(message, partial(forward, node), is_timed=False)
-            elif node == self._node:
+            if node == self._node:
                 self._answer(message, partial(forward, node))
-            else:
+            elif link is None:
                 forward(node, None)
+            elif link.is_clogged:
+                forward(node, b"")
+            elif link.unanswered >= _MAX_UNANSWERED and message.startswith(QUESTION):
+                # After None the process connects by itself, which would cost a slow peer a handshake.
+                forward(node, b"" if link.is_late else None)
+            else:
+                self._notices_aside.expect(process, node)
+                link.ask(message, partial(on_answer, node))
 
     def _ask_nodes(
         self, process: WaitingProcess, nodes: list[str], message: bytes, forward: _Forward
@@ -425,23 +452,21 @@ class Exchange:
 
     def _ask(self, process: WaitingProcess, node: str, message: bytes, forward: _Forward) -> None:
         """Send a message to one voter. Forwarding None makes the process fall back to Serf at once."""
-        is_timed = not is_about_many(message) and not message.startswith(ASK_STATUS)
 
         def on_answer(answer: bytes | None) -> None:
-            if is_timed:
-                self._notices.settle(process, node)
+            self._notices.settle(process, node)
             forward(node, answer)
 
-        if is_timed:
-            self._notices.expect(process, node)
+        self._notices.expect(process, node)
+        link = self._links.get(node)
         if node == self._node:
-            self._answer(message, self._own_silence.timed(on_answer) if is_timed else on_answer)
-        elif (link := self._links.get(node)) is None:
+            self._answer(message, self._own_silence.timed(on_answer))
+        elif link is None or (link.is_clogged and is_question(message)):
             on_answer(None)
         else:
             if link.seems_lost:
                 forward(node, None)  # a late direct answer still counts
-            link.ask(message, on_answer, is_timed=is_timed)
+            link.ask(message, on_answer)
 
     # This node's answers
 

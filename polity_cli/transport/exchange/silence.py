@@ -1,63 +1,48 @@
-"""Tells a voter that is slow, busy or far away from one that has stopped answering.
+"""Tells the processes of a node which answers are worth waiting for.
 
-Only the agent can tell, because it sees the answers to all processes of its node. While a process waits, the
-agent therefore sends it notices: a heartbeat, and the name of each voter whose answer is overdue.
+A slow voter answers no sooner if it is asked again, or by Serf. Only the agent knows whether a voter is slow
+or out of reach (`path.py`). While a process waits, the agent therefore sends it notices: a heartbeat, and the
+name of each voter for which the process should try another way.
 """
 
 import asyncio
 from collections import Counter
 from collections.abc import Callable
-from math import exp2, inf
+from math import inf
 from time import monotonic
 from typing import TypeVar
 
+from polity_cli.system.log import logger
+from polity_cli.transport.direct import HEARTBEAT_S
+
 T = TypeVar("T", bound=bytes | None)
 
-_MARGIN_S = 0.1
-"""Covers a slow commit, or a thread that waits for a processor."""
-_LONGEST_PAUSE_S = 0.5
-"""A longer pause was an outage, and says nothing about the next answer."""
-_HALF_LIFE_S = 2.0
-"""One slow answer should not hide a dead voter for more than a few seconds."""
+HUNG_S = 5.0
+"""A voter that answers nothing for this long is not merely slow. A proxy may acknowledge its packets, or a
+hook may answer in its place. It is also the time limit of a run's question."""
 _CHECK_EVERY_S = 0.02
-"""A fifth of the margin, so a silent voter is reported little later than it is overdue."""
-_HEARTBEAT_S = 0.06
-"""Half of the shortest time after which a process takes its agent for hanging."""
+"""A fifth of the margin of `path.py`, so a broken path is reported little later than it shows."""
+_QUICK_CHECKS = 12
+"""By then TCP has resent a lost packet, even on older kernels. Later checks come with the heartbeats."""
 
 
 class Silence:
     """Measures how long a voter is silent while it owes answers.
 
-    Each answer ends the silence, so a voter that works through a long queue is never overdue.
-
-    Lost packets cause pauses too, but those are no reason for patience: Serf is then the quicker way. So a
-    silence in which TCP has resent a packet gets only the margin, and is not measured (Karn's algorithm).
+    Each answer ends the silence, so a voter that works through a long queue never hangs.
     """
 
     def __init__(self) -> None:
-        self._round_trip_s = 0.0
         self._owed = 0
         self._since_s = inf
-        self._pause_s = 0.0
-        """The longest of the recent pauses before an answer."""
-        self._measured_at_s = 0.0
-        self._count_resent: Callable[[], int] = lambda: 0
-        self._resent = 0
-        """How many packets TCP had resent before this silence."""
 
     @property
-    def is_overdue(self) -> bool:
-        late_s = monotonic() - self._since_s - _MARGIN_S
-        return late_s > 0 and (
-            late_s > 2 * max(self._round_trip_s, self._faded_pause_s(self._since_s))
-            or self._count_resent() > self._resent
-        )
+    def lasted_s(self) -> float:
+        return max(0.0, monotonic() - self._since_s)
 
-    def connected(self, round_trip_s: float, count_resent: Callable[[], int] = lambda: 0) -> None:
-        """Count the silence from now on. A handshake that took long may just have lost packets."""
-        self._round_trip_s = min(round_trip_s, _LONGEST_PAUSE_S / 2)
-        self._since_s = monotonic() if self._owed else inf
-        self._count_resent, self._resent = count_resent, count_resent()
+    def fault(self) -> str:
+        """Return why the voter counts as hanging, or ""."""
+        return f"it has answered nothing for {self.lasted_s:.0f} s" if self.lasted_s >= HUNG_S else ""
 
     def timed(self, on_answer: Callable[[T], object]) -> Callable[[T], None]:
         """Start to wait for an answer. Call the result once: with the answer, or with None if it is lost."""
@@ -66,24 +51,10 @@ class Silence:
 
         def finish(answer: T) -> None:
             self._owed -= 1
-            if answer:
-                self._measure_pause()
-            if not self._owed and answer is not None:  # else the silence lasts until the next connection
-                self._since_s = inf
+            self._since_s = monotonic() if self._owed else inf
             on_answer(answer)
 
         return finish
-
-    def _measure_pause(self) -> None:
-        now_s, resent = monotonic(), self._count_resent()
-        pause_s = max(self._faded_pause_s(now_s), min(now_s - self._since_s, _LONGEST_PAUSE_S))
-        # Earlier pauses go too: they may be due to packets that the voter has resent, which do not show here.
-        self._pause_s = 0.0 if resent > self._resent else pause_s
-        self._measured_at_s = self._since_s = now_s
-        self._resent = resent
-
-    def _faded_pause_s(self, at_s: float) -> float:
-        return self._pause_s * exp2((self._measured_at_s - at_s) / _HALF_LIFE_S)
 
 
 class WaitingProcess:
@@ -96,24 +67,29 @@ class WaitingProcess:
 
 
 class Notices:
-    """Sends the notices to all waiting processes, from one timer of the running event loop."""
+    """Sends the notices to all waiting processes, from one timer of the running event loop.
 
-    def __init__(self, is_overdue: Callable[[str], bool]) -> None:
-        self._is_overdue = is_overdue
+    `fault_of` returns why a node's answer is not worth waiting for, or "".
+    """
+
+    def __init__(self, fault_of: Callable[[str], str]) -> None:
+        self._fault_of = fault_of
         self._waiting: set[WaitingProcess] = set()
-        self._check_at_s: float | None = None
-        self._was_late = False
+        self._timer: asyncio.TimerHandle | None = None
+        self._checks = 0
+        """How many checks have followed the latest question."""
 
     def expect(self, process: WaitingProcess, node: str) -> None:
         """Record that `process` has asked the voter on `node`."""
-        if self._is_overdue(node):
+        if self._has_fault(node):
             process.notify(node)
             return
         if not process.awaited:
-            process.heartbeat_at_s = monotonic() + _HEARTBEAT_S
+            process.heartbeat_at_s = monotonic() + HEARTBEAT_S
         process.awaited[node] += 1
         self._waiting.add(process)
-        if self._check_at_s is None:
+        self._checks = 0
+        if self._timer is None:
             self._schedule()
 
     def settle(self, process: WaitingProcess, node: str) -> None:
@@ -121,26 +97,39 @@ class Notices:
         process.awaited[node] -= 1
         if process.awaited[node] <= 0:
             del process.awaited[node]
+        if not process.awaited:
+            self.forget(process)
+
+    def forget(self, process: WaitingProcess) -> None:
+        """Send no more notices to `process`."""
+        self._waiting.discard(process)
+        if not self._waiting and self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _has_fault(self, node: str) -> bool:
+        fault = self._fault_of(node)
+        if fault:
+            logger.debug("not relying on a direct answer of %s: %s", node, fault)
+        return bool(fault)
 
     def _schedule(self) -> None:
-        self._check_at_s = monotonic() + _CHECK_EVERY_S
-        asyncio.get_running_loop().call_later(_CHECK_EVERY_S, self._check)
+        pause_s = _CHECK_EVERY_S if self._checks < _QUICK_CHECKS else HEARTBEAT_S
+        self._timer = asyncio.get_running_loop().call_later(pause_s, self._check)
 
     def _check(self) -> None:
         now_s = monotonic()
-        # If this agent was held up itself, the answers may have arrived and still be unread.
-        is_punctual = self._check_at_s is not None and now_s < self._check_at_s + _CHECK_EVERY_S
         nodes = {node for process in self._waiting for node in process.awaited}
-        overdue = set(filter(self._is_overdue, nodes)) if is_punctual or self._was_late else set()
-        self._was_late = not is_punctual and not self._was_late
+        faulty = {node for node in nodes if self._has_fault(node)}
         for process in self._waiting:
-            for node in overdue.intersection(process.awaited):
+            for node in faulty.intersection(process.awaited):
                 del process.awaited[node]
                 process.notify(node)
             if process.awaited and now_s >= process.heartbeat_at_s:
-                process.heartbeat_at_s = now_s + _HEARTBEAT_S
+                process.heartbeat_at_s = now_s + HEARTBEAT_S - _CHECK_EVERY_S / 2
                 process.notify("")
         self._waiting = {process for process in self._waiting if process.awaited}
-        self._check_at_s = None
+        self._checks += 1
+        self._timer = None
         if self._waiting:
             self._schedule()

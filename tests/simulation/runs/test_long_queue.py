@@ -32,11 +32,7 @@ class Crowd(Simulation):
 
     def __init__(self, waiters, incidents, folder, span_s, **options):
         names = [f"w{number}" for number in range(waiters + 1)]
-        runs = [
-            service(1 + n / 5, node, LEASE_S, **{"seconds": 999.0, "obeys_s": 0.0, **options})
-            for n, node in enumerate(names)
-        ]
-        runs[0] = runs[0]._replace(seconds=999.0)
+        runs = self.plan_runs(names, options)
         super().__init__(Schedule(0, "3", tuple(runs), tuple(incidents), False, has_direct_way=True), folder)
         self.span_s, self.log, self.longest_reply, self.is_lost = span_s, [], 0, lambda message: False
         environment, net = self.environment, self.environment.net
@@ -50,6 +46,14 @@ class Crowd(Simulation):
         net.members = lambda: tuple(node._replace(votes=node.name in VOTERS) for node in members())
         net.voters = lambda: VOTERS
         net.broadcast = self._broadcast
+
+    def plan_runs(self, names, options):
+        runs = [
+            service(1 + n / 5, node, LEASE_S, **{"seconds": 999.0, "obeys_s": 0.0, **options})
+            for n, node in enumerate(names)
+        ]
+        runs[0] = runs[0]._replace(seconds=999.0)
+        return runs
 
     def count(self, from_s, until_s, nodes=None):
         return Counter(

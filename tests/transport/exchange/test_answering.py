@@ -77,3 +77,20 @@ def test_long_messages_do_not_pile_up_while_the_disk_hangs():
         thread.stop()
 
     asyncio.run(check())
+
+
+def test_after_a_long_wait_questions_are_dropped_but_votes_are_not(monkeypatch):
+    async def check():
+        voter = Voter()
+        thread = VoterThread("voter", lambda: voter, per_commit=10, most_queued=10)
+        monkeypatch.setattr(answering, "monotonic", lambda: 0.0)
+        ask(thread, b"first")
+        await asyncio.to_thread(voter.started.wait, 20)
+        answers = [ask(thread, READ), ask(thread, b"vote")]
+        monkeypatch.setattr(answering, "monotonic", lambda: 6.0)
+        answers.append(ask(thread, READ))
+        voter.disk.set()
+        assert await asyncio.gather(*answers) == [b"", b"vote", READ]
+        thread.stop()
+
+    asyncio.run(check())

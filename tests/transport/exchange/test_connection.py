@@ -5,14 +5,14 @@ import os
 import socket
 import struct
 from contextlib import ExitStack, closing, suppress
-from itertools import count
 
 import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.transport.direct import AgentLink
 from polity_cli.transport.endpoint import Endpoint
-from polity_cli.transport.exchange import connection, link, silence
+from polity_cli.transport.exchange import connection, silence
+from polity_cli.transport.exchange.path import read_tcp_info
 from tests.transport.agents import TAG, FakeSerf, agents, answers
 
 SO_ATTACH_FILTER, BPF_RET = 26, 6
@@ -76,9 +76,11 @@ def test_both_ends_resend_sooner_than_by_default(lose_answers):
             assert sock.getsockopt(socket.IPPROTO_TCP, 45) < 100_000
 
 
-def test_a_far_voter_is_overdue_once_a_packet_is_lost(lose_answers, monkeypatch):
-    monkeypatch.setattr(silence, "_LONGEST_PAUSE_S", 600)
-    monkeypatch.setattr(link, "monotonic", count(step=100).__next__)  # so long takes the handshake
+def test_a_voter_is_overdue_once_a_packet_is_lost(lose_answers, monkeypatch):
+    monkeypatch.setattr(silence, "HUNG_S", 600)
     monkeypatch.setattr(connection, "_UNACKNOWLEDGED_MS", 60_000)
-    first, _ = lose_answers()
-    wait_for(lambda: first._links["n2"].is_overdue, 20, "the voter to be overdue")
+    first, (here, _) = lose_answers()
+    wait_for(lambda: first._links["n2"].why_overdue() == "packets were lost", 20, "the voter to be overdue")
+    info = read_tcp_info(here)
+    assert (info.state, info.unacked, info.notsent_bytes) == (1, 1, 0)
+    assert 0 < info.min_rtt_us < 1_000_000

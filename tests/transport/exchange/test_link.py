@@ -110,7 +110,7 @@ async def test_a_link_that_failed_to_open_is_tried_again_soon(agent):
         peer = link.peer
         link.peer = peer._replace(endpoint=peer.endpoint._replace(token="wrong"))
         assert await ask(link, b"hello") is None
-        assert link.is_overdue
+        assert link.why_overdue()
         link.peer = peer
         await asyncio.sleep(0.6)
         assert await ask(link, b"hello") == b"hello"

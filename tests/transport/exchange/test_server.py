@@ -151,11 +151,12 @@ def test_only_a_voter_announces_directly_to_a_few_non_voters(
     assert (("n2", NEWS) in heard) == is_direct
 
 
-def test_a_voter_has_time_for_the_handshakes_of_all_non_voters(fast, tmp_path):
+def test_a_voter_has_time_for_its_handshake(fast, tmp_path, monkeypatch):
+    monkeypatch.setattr("polity_cli.transport.exchange.silence.HUNG_S", 0.6)
     with socket.create_server(("127.0.0.1", 0)) as busy:
         serf = FakeSerf("n2")
         serf.tags_of["n2"][TAG] = f"{busy.getsockname()[1]}:token:print"
-        serf.tags_of |= {"n1": {}} | {f"m{i}": {TAG: "1:token:print"} for i in range(50)}
+        serf.tags_of |= {"n1": {}}
         with agents(serf, tmp_path, "n1"):
             link, asked_s = AgentLink(str(tmp_path / "n1" / "socket")), monotonic()
             link.ask(b"hello", ["n2"])
@@ -396,6 +397,7 @@ def test_a_closed_port_is_reported_at_once(fast, tmp_path, closed_port):
 
 def test_an_agent_whose_answer_is_overdue_is_not_waited_for_but_still_heard(fast, tmp_path, monkeypatch):
     monkeypatch.setattr("polity_cli.transport.exchange.link._LOST_AFTER_S", 0.05)
+    monkeypatch.setattr("polity_cli.transport.exchange.silence.HUNG_S", 0.05)
     resume, shipped = threading.Event(), Voter.answer
     monkeypatch.setattr(Voter, "answer", lambda *args: resume.wait(20) and shipped(*args))
     with agents(FakeSerf("n1", "n2"), tmp_path, "n1", "n2") as (first, _):

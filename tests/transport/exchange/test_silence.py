@@ -9,10 +9,10 @@ import pytest
 
 from polity_cli.consensus import messages as m
 from polity_cli.devcluster import wait_for
-from polity_cli.transport import query_budget
 from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.direct import QUERY_AFTER_S, AgentLink, DirectNetwork, connect
-from polity_cli.transport.exchange import silence
+from polity_cli.transport.exchange import path, silence
+from polity_cli.transport.exchange.path import Path, TcpInfo
 from polity_cli.transport.exchange.silence import Silence
 from polity_cli.wire import codec
 from tests.transport.agents import FakeSerf, Voter, agents
@@ -23,74 +23,78 @@ from tests.transport.test_direct import READ, Link, Serf, answer
 @pytest.fixture
 def clock(monkeypatch):
     clock = SimpleNamespace(now_s=1000.0)
-    for module in (silence, query_budget):
+    for module in (silence, path):
         monkeypatch.setattr(module, "monotonic", lambda: clock.now_s)
     return clock
 
 
-def test_a_voter_that_works_through_a_long_queue_is_never_overdue(clock):
+def test_a_voter_that_works_through_a_long_queue_never_hangs(clock):
     voter = Silence()
-    *queue, _ = [voter.timed(bool) for _ in range(100)]
+    *queue, last = [voter.timed(bool) for _ in range(100)]
     for finish in queue:
-        clock.now_s += 0.09
-        assert not voter.is_overdue
+        clock.now_s += 4
+        assert not voter.fault()
         finish(b"answer")
-    clock.now_s += 0.3
-    assert voter.is_overdue
-
-
-def test_the_wait_follows_the_round_trip_and_forgets_an_outage(clock):
-    voter = Silence()
-    voter.connected(0.15)
-    for pause_s, is_overdue in ((0.3, False), (30, True), *[(0.15, False)] * 50, (0.5, True)):
-        finish = voter.timed(bool)
-        clock.now_s += pause_s
-        assert voter.is_overdue == is_overdue
-        finish(b"answer")
-
-
-def test_a_slow_answer_long_ago_does_not_hide_a_dead_voter(clock):
-    voter = Silence()
-    finish = voter.timed(bool)
-    clock.now_s += 0.5
-    finish(b"answer")
-    clock.now_s += 60
-    voter.timed(bool)
-    clock.now_s += 0.15
-    assert voter.is_overdue
-
-
-def test_a_voter_stays_overdue_from_a_broken_connection_until_the_next_one(clock):
-    voter = Silence()
-    finish = voter.timed(bool)
     clock.now_s += 5
-    finish(None)
-    voter.timed(bool)
-    assert voter.is_overdue
-    voter.connected(0.001)
-    assert not voter.is_overdue
+    assert voter.fault()
+    last(b"answer")
+    clock.now_s += 60
+    assert not voter.fault()
 
 
-def test_lost_packets_do_not_prolong_the_wait(clock):
-    voter, resent = Silence(), [3]
-    voter.connected(0.001, lambda: sum(resent))
-    for pause_s, packets, is_overdue in (
-        (0.4, 0, True),
-        (0.4, 0, False),  # the voter is slow
-        (0.25, 1, True),
-        (0.15, 0, True),
-        (0.15, 0, False),
-        (0.06, 1, False),
-    ):
-        finish = voter.timed(bool)
-        clock.now_s += pause_s
-        resent.append(packets)
-        assert voter.is_overdue == is_overdue
-        finish(b"answer")
+SOUND = TcpInfo(
+    state=1,
+    unacked=0,
+    last_data_sent_ms=900,
+    total_retrans=0,
+    notsent_bytes=0,
+    min_rtt_us=100,
+    retransmits=0,
+    dsack_dups=0,
+)
+
+
+def path_with(info, monkeypatch):
+    monkeypatch.setattr(path, "read_tcp_info", lambda sock: info)
+    made = Path()
+    made.watch("a socket")
+    return made
+
+
+@pytest.mark.parametrize(
+    ("info", "is_broken"),
+    [
+        pytest.param(SOUND, False, id="a slow peer"),
+        pytest.param(SOUND._replace(unacked=1, last_data_sent_ms=40), False, id="a delayed acknowledgement"),
+        pytest.param(SOUND._replace(unacked=1, last_data_sent_ms=110), True, id="no acknowledgement"),
+        pytest.param(
+            SOUND._replace(unacked=1, last_data_sent_ms=190, min_rtt_us=150_000), False, id="far away"
+        ),
+        pytest.param(SOUND._replace(notsent_bytes=1), True, id="no route"),
+        pytest.param(SOUND._replace(state=2), True, id="a firewall"),
+        pytest.param(SOUND._replace(total_retrans=1, dsack_dups=1), False, id="a needless probe"),
+        pytest.param(
+            SOUND._replace(total_retrans=1, unacked=2, last_data_sent_ms=0), False, id="a probe under way"
+        ),
+        pytest.param(SOUND._replace(retransmits=1, unacked=1, last_data_sent_ms=0), True, id="a time-out"),
+        pytest.param(None, True, id="a sandbox"),
+    ],
+)
+def test_tcp_shows_whether_a_path_is_broken(clock, monkeypatch, info, is_broken):
+    way = path_with(info, monkeypatch)
+    clock.now_s += 0.9
+    assert bool(way.fault()) == is_broken
+
+
+def test_a_lost_packet_puts_the_path_in_doubt_for_a_while(clock, monkeypatch):
+    way = path_with(SOUND._replace(total_retrans=1), monkeypatch)
+    for expected in ("packets were lost", "packets were lost", ""):
+        assert way.fault() == expected
+        clock.now_s += 6
 
 
 @contextmanager
-def held_up_voters(tmp_path, monkeypatch):
+def held_up_voters(tmp_path, monkeypatch, patience_s):
     """A network whose voters answer only after the block, and its Serf."""
     resume, serf = threading.Event(), Serf("n1", "n2")
     monkeypatch.setattr(Voter, "answer", lambda *_: resume.wait(20) and None)
@@ -98,15 +102,13 @@ def held_up_voters(tmp_path, monkeypatch):
         wait_for(lambda: first._links and first._links["n2"].is_responsive, 20, "the link to open unasked")
         with closing(AgentLink(str(tmp_path / "n1" / "socket"))) as link:
             try:
-                yield DirectNetwork(link, serf), serf
+                yield DirectNetwork(link, serf, patience_s=patience_s), serf
             finally:
                 resume.set()
 
 
 def test_no_query_follows_while_the_agent_expects_the_answers(fast, tmp_path, monkeypatch):
-    monkeypatch.setattr(silence, "_MARGIN_S", 60)
-    monkeypatch.setattr("polity_cli.transport.direct.QUERY_AFTER_S", 0.6)
-    with held_up_voters(tmp_path, monkeypatch) as (network, serf):
+    with held_up_voters(tmp_path, monkeypatch, patience_s=0.6) as (network, serf):
         for again in (False, True):
             network.ask(READ, again=again)
             network.listen(0.5)
@@ -114,8 +116,8 @@ def test_no_query_follows_while_the_agent_expects_the_answers(fast, tmp_path, mo
 
 
 def test_a_query_follows_when_the_agent_finds_the_answers_overdue(fast, tmp_path, monkeypatch):
-    monkeypatch.setattr("polity_cli.transport.direct.QUERY_AFTER_S", 60)
-    with held_up_voters(tmp_path, monkeypatch) as (network, serf):
+    monkeypatch.setattr(silence, "HUNG_S", 0.2)
+    with held_up_voters(tmp_path, monkeypatch, patience_s=60) as (network, serf):
         network.ask(READ, again=False)
         wait_for(lambda: network.listen(0.01) or serf.asked, 10, "the query")
 
@@ -138,26 +140,12 @@ def test_a_silent_agent_is_waited_for_once_however_often_a_message_is_repeated(c
     assert len(serf.asked) == 2
 
 
-def test_the_processes_of_a_node_share_a_budget_of_queries(clock, tmp_path):
-    serf = Serf("n1", "n2", "n3")
-    networks = [
-        DirectNetwork(
-            Link(),
-            serf,
-            clock=lambda: clock.now_s,
-            may_query=lambda: query_budget.take_query(str(tmp_path / "queries")),
-        )
-        for _ in range(45)
-    ]
-    for network in networks:
-        network.ask(READ, again=True)
-    for expected in (30, 40, 45):
-        for network in networks:
-            network.listen(0)
-        assert len(serf.asked) == pytest.approx(expected, abs=1)
-        clock.now_s += 1
-    clock.now_s = 5.0
-    assert query_budget.take_query(str(tmp_path / "queries")), "the machine has rebooted"
+def test_a_query_follows_for_a_voter_that_the_agent_does_not_know(fast, tmp_path):
+    serf = Serf("n1", "n2")
+    with agents(FakeSerf("n1"), tmp_path, "n1"), closing(AgentLink(str(tmp_path / "n1" / "socket"))) as link:
+        network = DirectNetwork(link, serf, patience_s=60)
+        network.ask(READ, again=False)
+        wait_for(lambda: network.listen(0.01) or serf.asked, 10, "the query")
 
 
 def test_a_session_uses_an_agent_that_starts_or_restarts_later(fast, tmp_path, monkeypatch):

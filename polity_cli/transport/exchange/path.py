@@ -1,0 +1,94 @@
+"""Tells a broken path from a slow peer, by what TCP knows.
+
+The peer's kernel acknowledges packets even while its agent gets no processor. So packets that stay
+unacknowledged, or have to be sent again, show a fault of the network or a dead machine.
+"""
+
+import socket
+import struct
+from math import inf
+from time import monotonic
+from typing import NamedTuple
+
+MARGIN_S = 0.1
+"""A kernel may delay an acknowledgement by 40 ms, and a sound voter commits within this time."""
+_LOSSY_FOR_S = 10.0
+"""A lost answer shows only at the peer, which resends it. So a loss puts the next answers in doubt too."""
+_LONGEST_ROUND_TRIP_S = 0.25
+"""A longer measurement has probably included a lost packet."""
+_TCP_INFO = struct.Struct("BxB21xI16xI52xI40xII64xI")
+_SYN_SENT = 2
+
+
+class TcpInfo(NamedTuple):
+    """Some fields of `struct tcp_info` in <linux/tcp.h>, under their names there."""
+
+    state: int
+    retransmits: int
+    """How many time-outs in a row the oldest unacknowledged packet has had."""
+    unacked: int
+    last_data_sent_ms: int
+    total_retrans: int
+    notsent_bytes: int
+    min_rtt_us: int
+    dsack_dups: int
+    """How many packets the peer has received twice."""
+
+    @property
+    def lost(self) -> int:
+        """How many packets were resent with good reason.
+
+        The kernel of a slow peer delays its acknowledgement, so TCP probes with a copy of the last packet.
+        The peer reports that copy as a duplicate, unless it is still under way.
+        """
+        return self.total_retrans - self.dsack_dups - min(1, self.unacked)
+
+
+def read_tcp_info(sock: socket.socket) -> TcpInfo | None:
+    """Return None if the socket is closed, and in a sandbox or before Linux 4.19."""
+    try:
+        return TcpInfo(
+            *_TCP_INFO.unpack(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size))
+        )
+    except (OSError, struct.error):
+        return None
+
+
+class Path:
+    """The way to one peer, as the latest connection to it shows it."""
+
+    def __init__(self) -> None:
+        self.usual_s = MARGIN_S
+        """Ample time for an answer, as of the last call of `fault`."""
+        self._socket: socket.socket | None = None
+        self._opened_s = 0.0
+        self._lost = 0
+        self._lossy_until_s = -inf
+
+    def watch(self, sock: socket.socket | None) -> None:
+        """Follow a socket that is about to connect, or none."""
+        self._socket = sock
+        self._opened_s = monotonic()
+        self._lost = 0
+
+    def fault(self) -> str:
+        """Return what is wrong with the path, or "". A loss is dated by the first call after it."""
+        if self._socket is None:
+            return ""
+        info = read_tcp_info(self._socket)
+        if info is None:
+            return "TCP does not tell its state"
+        if info.state == _SYN_SENT:
+            return "its port does not answer" if monotonic() > self._opened_s + self.usual_s else ""
+        self._record(info)
+        if monotonic() < self._lossy_until_s:
+            return "packets were lost"
+        if (info.unacked or info.notsent_bytes) and info.last_data_sent_ms > 1000 * self.usual_s:
+            return "packets are not acknowledged"
+        return ""
+
+    def _record(self, info: TcpInfo) -> None:
+        self.usual_s = MARGIN_S + 2 * min(info.min_rtt_us / 1e6, _LONGEST_ROUND_TRIP_S)
+        if info.retransmits or info.lost > self._lost:
+            self._lost = max(self._lost, info.lost)
+            self._lossy_until_s = monotonic() + _LOSSY_FOR_S
