@@ -43,6 +43,7 @@ from tests.bench.jobs import measure_jobs
 from tests.bench.links import measure_links
 from tests.bench.load import measure_load
 from tests.bench.notify import measure_notifications
+from tests.bench.pacemaker import measure_beside_pacemaker, measure_crowded_machine
 from tests.bench.queue import measure_queue
 from tests.bench.recipes import measure_recipes
 from tests.bench.soak import measure_long_life
@@ -81,6 +82,8 @@ def main() -> None:
             "fleet",
             "status",
             "notify",
+            "pacemaker",
+            "crowded",
         ),
         default="elections",
         help="elections; how long a role has no living holder (needs root); many roles and voters; "
@@ -97,6 +100,8 @@ def main() -> None:
         "five voters among 100 nodes; "
         "`polity status` for 500 roles; "
         "the delay of notifications; "
+        "what ten tied services cost, and a planned move, beside Pacemaker (needs root); "
+        "whether busy processes stop those services (needs root); "
         "or whether 100,000 elections in one process leave memory and open files where they were",
     )
     parser.add_argument("--quick", action="store_true", help="a quarter of the rounds, or a tenth")
@@ -113,6 +118,7 @@ def main() -> None:
     )
     parser.add_argument("--nodes", type=int, default=100, metavar="N", help="of fleet and status [100]")
     parser.add_argument("--part", action="append", choices=PARTS, help="of fleet: only this part")
+    parser.add_argument("--spinners", type=int, default=50, metavar="N", help="of crowded [50]")
     options = parser.parse_args()
     if not FEWEST_NODES <= options.nodes <= MAX_NODES:
         parser.error(f"--nodes takes {FEWEST_NODES} to {MAX_NODES}, not {options.nodes}")
@@ -129,6 +135,10 @@ def main() -> None:
         measure_status(report, options.nodes, 3 if options.quick else 9)
     elif options.what == "notify":
         measure_notifications(report, cpu_s)
+    elif options.what == "pacemaker":
+        measure_beside_pacemaker(report, *((30, 3) if options.quick else (120, 10)))
+    elif options.what == "crowded":
+        measure_crowded_machine(report, 10 if options.quick else 600, options.spinners)
     elif options.what == "busy":
         measure_busy_machine(report, 30 if options.quick else 600, options.lease, options.only_writer)
     elif options.what == "idle":
