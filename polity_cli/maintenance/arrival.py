@@ -16,7 +16,7 @@ from polity_cli.client.waiters import queue_of, waiting_nodes
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.maintenance.patience import Obstacle, blocked, soon
-from polity_cli.run.reasons import Cause, ending_of
+from polity_cli.run.reasons import ending_of
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline
 from polity_cli.wire.report import LONGEST_START_S, STEADY_S, Phase, WorkReport
@@ -113,7 +113,7 @@ class Arrival:
         ends = [
             (run.holder, end.reason)
             for end, run in pairwise(session.tenures(self.seat, current=tenure, deadline=soon()))
-            if run.holder and run.term > self._after and ending_of(end.reason).cause is not Cause.OTHER
+            if run.holder and run.term > self._after and not ending_of(end.reason).is_withdrawn
         ]
         # The log cuts a cause short.
         causes = {node: it.failure for node in dict(ends) for it in self._work_on(session, node)}

@@ -35,7 +35,6 @@ from polity_cli.maintenance.standbys import Standbys
 from polity_cli.membership.voters import VoterStatus, voter_list
 from polity_cli.run import reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
-from polity_cli.run.holder import UNCONFIRMED
 from polity_cli.run.nesting import enclosing_run
 from polity_cli.run.takeover import FIRST_LEASE_S, Lapses
 from polity_cli.run.work_lock import node_with_work, strays
@@ -513,8 +512,9 @@ def _services_in(tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
 
 def _has_failed(end: HistoryEntry) -> bool:
     """Whether a run has given its role back although nobody had asked it to stop."""
-    is_failure = reasons.ending_of(end.reason).is_failure and end.reason != reasons.NOT_STARTED
-    return end.holder is None and (is_failure or UNCONFIRMED in end.reason)
+    ending = reasons.ending_of(end.reason)
+    is_by_run = ending.cause not in (reasons.Cause.LEASE_OVER, reasons.Cause.HOLDER_GONE)
+    return end.holder is None and is_by_run and ending.is_unplanned
 
 
 def _absence(voter: VoterStatus) -> str:

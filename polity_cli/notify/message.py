@@ -8,7 +8,7 @@ from time import gmtime, strftime
 from typing import NamedTuple
 
 from polity_cli.config.notify import NotifySettings
-from polity_cli.notify.journal import TAKE_OVER, Incident
+from polity_cli.notify.journal import OUTAGE, TAKE_OVER, Incident
 from polity_cli.status.work import Level
 
 _LEVELS = {"FAIL": "error", "WARN": "warning", "MOVED": "info", "OVER": "info", "OK": "ok"}
@@ -72,6 +72,8 @@ def _label(incident: Incident, open_subjects: Collection[str]) -> str:
 def _lines(label: str, incident: Incident, settings: NotifySettings) -> list[str]:
     head, began = f"[{settings.name}] {label}", _time(incident.began_at)
     runbook = f"Runbook: {settings.runbook}#{incident.kind}"
+    if incident.kind == OUTAGE:  # no voter has seen it begin
+        return [f"{head} {incident.text}", incident.hint, f"Until {began}. {runbook}"]
     if label not in ("OK", "OVER"):
         when = "At" if label == "MOVED" else "Since"
         return [f"{head} {incident.text}", incident.hint, f"{when} {began}. {runbook}"]

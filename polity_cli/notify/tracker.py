@@ -7,8 +7,9 @@ from math import inf
 from typing import NamedTuple
 
 from polity_cli.consensus.shell import shell_word
-from polity_cli.notify.journal import ALL, NOTHING, TAKE_OVER, Incident, Journal
+from polity_cli.notify.journal import ALL, NOTHING, OUTAGE, TAKE_OVER, Incident, Journal
 from polity_cli.notify.takeovers import TakeOver
+from polity_cli.run.reasons import LEFT_HELD
 from polity_cli.run.slots.cron import time_of
 from polity_cli.run.slots.runs import MAY_TAKE_S, Fate
 from polity_cli.status.work import Level, Problem, ScheduledJob, Service, Work
@@ -227,6 +228,13 @@ def _outcome(incident: Incident, work: Work) -> str:
     return f"{role} is {row.state}"
 
 
+def _described(move: TakeOver) -> str:
+    if move.holder != move.previous:
+        return f"{move.holder} has taken {move.seat} over from {move.previous}: {move.reason}"
+    why = "the machine went down, or polity was killed there" if move.reason == LEFT_HELD else move.reason
+    return f"{move.seat} was down, and is back on {move.holder}: {why}"
+
+
 def _moves(
     journal: Journal, sight: Sight, now: Moment, gone_since: Mapping[str, Moment]
 ) -> Iterator[Incident]:
@@ -248,10 +256,10 @@ def _moves(
         yield Incident(
             id=name,
             subject=subject,
-            kind=TAKE_OVER,
+            kind=OUTAGE if move.holder == move.previous else TAKE_OVER,
             role=move.role,
             node=move.holder,
-            text=f"{move.holder} has taken {move.seat} over from {move.previous}: {move.reason}",
+            text=_described(move),
             hint=hint,
             began_at=move.at,
             ended_at=max(1, now.at),

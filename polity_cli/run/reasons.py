@@ -6,10 +6,11 @@ know `ended_with` and NOT_STARTED. They show any other reason as it is, as the c
 
 import re
 import signal
-from enum import Enum
+from enum import Enum, Flag, auto
 from typing import NamedTuple
 
-from polity_cli.consensus.history import UNHEALTHY
+from polity_cli.consensus.history import HOLDER_GONE, UNHEALTHY
+from polity_cli.run.holder import UNCONFIRMED
 
 TIMED_OUT_CODE = 124
 """The exit code of timeout(1)."""
@@ -26,6 +27,8 @@ CLOSED = "its program has stopped it"
 """A block that is a service has been left without an error."""
 DETACHED = "the command ended with 0, but left processes behind, which polity has stopped"
 """Only for a service, whose server has put itself into the background."""
+WATCHDOG_KILLED = "the watchdog of its command was killed"
+LOCK_LOST = "its work lock is lost: "
 
 # Why a supervisor has stopped healthy members.
 SHUTDOWN = "stopped for a shutdown or reboot"
@@ -75,8 +78,44 @@ class Cause(Enum):
     KILLED = "killed"
     NOT_STARTED = "not_started"
     LEASE_OVER = "lease_over"
+    UNCONFIRMED = "unconfirmed"
+    LOCK_LOST = "lock_lost"
+    HOLDER_GONE = "holder_gone"
+    WATCHDOG_KILLED = "watchdog_killed"
+    DRAINED = "drained"
     OTHER = "other"
-    """The run lost its role, a user gave the reason, or there is none."""
+    """Another node has the role, a user gave the reason, or there is none."""
+
+
+class _Means(Flag):
+    """What follows from a cause. The properties of `Ending` explain each flag."""
+
+    FAILURE = auto()
+    UNPLANNED = auto()
+    LOST_LEASE = auto()
+    RETRY = auto()
+    WITHDRAWN = auto()
+
+
+_CRASH = _Means.FAILURE | _Means.UNPLANNED | _Means.RETRY
+_LOSS = _Means.LOST_LEASE | _Means.UNPLANNED | _Means.RETRY
+_MEANINGS = {
+    Cause.ENDED: _CRASH,
+    Cause.TIMED_OUT: _CRASH,
+    Cause.UNHEALTHY: _CRASH,
+    Cause.KILLED: _CRASH,
+    Cause.DETACHED: _Means.FAILURE | _Means.UNPLANNED,
+    Cause.NOT_STARTED: _Means.FAILURE,
+    Cause.LEASE_OVER: _LOSS,
+    Cause.UNCONFIRMED: _LOSS | _Means.WITHDRAWN,
+    Cause.LOCK_LOST: _LOSS | _Means.WITHDRAWN,
+    Cause.HOLDER_GONE: _LOSS | _Means.WITHDRAWN,
+    Cause.WATCHDOG_KILLED: _Means.UNPLANNED | _Means.RETRY | _Means.WITHDRAWN,
+    Cause.STOPPED: _Means.RETRY,
+    Cause.DRAINED: _Means.RETRY | _Means.WITHDRAWN,
+    Cause.OTHER: _Means.WITHDRAWN,
+}
+"""The one answer to "did the run fail?". It does not apply to a command that has ended with 0."""
 
 
 class Ending(NamedTuple):
@@ -93,9 +132,30 @@ class Ending(NamedTuple):
     @property
     def is_failure(self) -> bool:
         """Whether the work has failed on its node, as opposed to being stopped or cut off."""
-        if self.cause in (Cause.ENDED, Cause.TIMED_OUT):
-            return self.code != 0
-        return self.cause in (Cause.UNHEALTHY, Cause.DETACHED, Cause.KILLED, Cause.NOT_STARTED)
+        return self._means(_Means.FAILURE)
+
+    @property
+    def is_unplanned(self) -> bool:
+        """Whether running work has stopped although nobody had asked for that."""
+        return self._means(_Means.UNPLANNED)
+
+    @property
+    def is_lost_lease(self) -> bool:
+        """Whether the work has stopped because its node and a quorum did not hear each other."""
+        return self._means(_Means.LOST_LEASE)
+
+    @property
+    def calls_for_retry(self) -> bool:
+        """Whether this proves that a job has not done its work. A person's recall proves nothing."""
+        return self._means(_Means.RETRY)
+
+    @property
+    def is_withdrawn(self) -> bool:
+        """Whether the role was withdrawn from a run that may have been alive and well."""
+        return self._means(_Means.WITHDRAWN)
+
+    def _means(self, flag: _Means) -> bool:
+        return self.code != 0 and flag in _MEANINGS[self.cause]
 
 
 _PATTERNS = {
@@ -107,6 +167,11 @@ _PATTERNS = {
     Cause.KILLED: f"{KILLED}|{LEFT_HELD}",
     Cause.NOT_STARTED: NOT_STARTED,
     Cause.LEASE_OVER: r"the lease of .*",  # a long name of a node cuts the end off
+    Cause.UNCONFIRMED: f"{UNCONFIRMED}.*",
+    Cause.LOCK_LOST: f"{LOCK_LOST}.*",
+    Cause.HOLDER_GONE: f"{HOLDER_GONE} .*",
+    Cause.WATCHDOG_KILLED: f"{WATCHDOG_KILLED}.*",
+    Cause.DRAINED: f"{DRAINED}.*",
 }
 
 

@@ -13,6 +13,7 @@ from polity_cli.consensus.uses import Kind
 from polity_cli.status.evidence import with_reports
 from polity_cli.status.judge_care import judge_care, with_pins
 from polity_cli.status.judge_jobs import judge_job
+from polity_cli.status.judge_leases import judge_leases
 from polity_cli.status.judge_nodes import Voters, is_time_known, judge_nodes, judge_voters
 from polity_cli.status.judge_services import age_s, judge_service, reason_of, row_of, stuck_holders
 from polity_cli.status.judge_ties import judge_ties
@@ -49,6 +50,7 @@ def judge(
             service, found = judge_service(with_pins(facts), now_s)
             found += judge_care(facts, now_s, reports or {})
             services.append(service)
+            found += judge_leases(facts, now_s)
         elif kind is Kind.JOB or (kind is None and facts.seats[0].tenure.slot != NO_SLOT):
             job, found = judge_job(
                 facts._replace(may_be_elsewhere=bool(silent)), now_s, is_time_known=has_time

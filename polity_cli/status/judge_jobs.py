@@ -7,7 +7,7 @@ from polity_cli.client.explain import recall_words
 from polity_cli.client.reports import clear_words
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.slot import is_after
-from polity_cli.run.reasons import Cause, ending_of
+from polity_cli.run.reasons import ending_of
 from polity_cli.run.slots.attempts import split_attempt
 from polity_cli.run.slots.runs import MAY_TAKE_S, Fate, SlotRun, pause_of, slot_time
 from polity_cli.status.schedules import Schedule, judge_schedules, schedules_of
@@ -38,9 +38,7 @@ def judge_job(facts: RoleFacts, now_s: float, *, is_time_known: bool) -> tuple[S
 
 def _state_of(facts: RoleFacts, run: SlotRun | None) -> str:
     """Without a record, a recall may be the usual end: the library's `elect(slot=)` has no other."""
-    if run is None or (
-        run.fate is Fate.CUT_OFF and not facts.use and ending_of(run.reason).cause is Cause.OTHER
-    ):
+    if run is None or (run.fate is Fate.CUT_OFF and not facts.use and ending_of(run.reason).is_withdrawn):
         return "unknown"
     if run.fate is Fate.ENDED:
         return "failed" if run.exit_code else "done"

@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from polity_cli.notify.journal import TAKE_OVER
+from polity_cli.notify.journal import OUTAGE, TAKE_OVER
 from polity_cli.notify.tracker import NO_QUORUM, NO_STATUS
 from tests.docs.command_lines import ROOT
 from tests.support.needs import demand
@@ -47,7 +47,7 @@ def kinds():
 
 def test_each_kind_of_problem_has_one_section():
     sections = re.findall(r"^### ([a-z_]+)$", PAGE.read_text(), re.MULTILINE)
-    assert sorted(sections) == sorted({*kinds(), NO_QUORUM, NO_STATUS, TAKE_OVER})
+    assert sorted(sections) == sorted({*kinds(), NO_QUORUM, NO_STATUS, OUTAGE, TAKE_OVER})
 
 
 def test_each_alert_points_to_a_section():

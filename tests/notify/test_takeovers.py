@@ -9,6 +9,8 @@ from polity_cli.notify.takeovers import take_overs
 from polity_cli.run import reasons
 from polity_cli.status.changes import HolderChange
 from polity_cli.status.work import RoleFacts, SeatFacts
+from tests.notify.world import EPOCH, World
+from tests.status.facts import held, service, vacated
 
 
 @pytest.mark.parametrize(
@@ -18,6 +20,9 @@ from polity_cli.status.work import RoleFacts, SeatFacts
         ([("n2", f"{HOLDER_GONE} for 60 s"), ("n2", reasons.RUN_STARTS)], True),
         ([(None, reasons.ended_with(1)), ("n2", "")], True),
         ([(None, reasons.unhealthy("refused")), ("n2", "")], True),
+        ([(None, "its work lock is lost: no quorum has confirmed it for 5 s"), ("n2", "")], True),
+        ([(PAUSED, reasons.lease_over("n1")), (None, ""), ("n2", "")], False),
+        ([(None, reasons.SHUTDOWN), ("n2", "")], False),
         ([(None, reasons.ended_with(1)), ("n1", "")], False),
         ([(None, reasons.stopped(15, 143)), ("n2", "")], False),
         ([(None, reasons.drained("kernel")), ("n2", "")], False),
@@ -33,6 +38,21 @@ def test_only_a_move_after_a_failure_is_a_take_over(after_n1, is_take_over):
     seat = SeatFacts("web", Tenure(log[0].term, log[0].holder, b""), log=log)
     found = take_overs([RoleFacts("web", RoleUse(Kind.SERVICE), [seat])], [])
     assert [(it.previous, it.holder) for it in found] == [("n1", "n2")] * is_take_over
+
+
+def test_a_later_move_hides_no_take_over():
+    facts = service(held("n1"), vacated(reasons.KILLED, 9), held("n2", 9), held("n3", 8))
+    assert [(move.previous, move.holder) for move in take_overs([facts], [])] == [("n1", "n2")]
+
+
+@pytest.mark.parametrize("reason", [reasons.LEFT_HELD, "no quorum has confirmed it for 5 s"])
+def test_an_outage_of_all_nodes_is_told_once_it_is_over(reason):
+    world = World()
+    world.kill(*world.names)
+    world.start(*world.names)
+    (move,) = take_overs([service(held("n1"), vacated(reason, 9), held("n1", 9))], [])
+    assert world.show(120, take_overs=[move._replace(at=EPOCH)]) == ["OVER"]
+    assert "web was down, and is back on n1" in world.messages[0].subject
 
 
 def test_the_failover_of_a_role_without_a_run_is_a_take_over():

@@ -40,7 +40,7 @@ LOST = "no quorum has confirmed it for 30 s"
             ("ended", 0),
         ),
         (Ended(0, unhealthy="full"), "unhealthy: full", Ending(Cause.UNHEALTHY), None, ("cut_off", None)),
-        (Ended(0, LOST, stopped_by=signal.SIGTERM), LOST, Ending(Cause.OTHER), None, ("cut_off", None)),
+        (Ended(0, LOST, stopped_by=signal.SIGTERM), LOST, Ending(Cause.UNCONFIRMED), None, ("cut_off", None)),
         (Ended(127, unstarted="none"), "nothing was started", Ending(Cause.NOT_STARTED), None, None),
     ],
 )

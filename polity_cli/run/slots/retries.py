@@ -25,7 +25,7 @@ from polity_cli.client.explain import shell_word
 from polity_cli.client.follow import Follower
 from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.session import Session
-from polity_cli.consensus.history import HOLDER_GONE, HistoryEntry, entry_of, missing
+from polity_cli.consensus.history import HistoryEntry, entry_of, missing
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.slot import check_slot, is_after
 from polity_cli.consensus.tenure import VACANT, Tenure
@@ -42,10 +42,9 @@ from polity_cli.errors import (
 )
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import check_given_back
-from polity_cli.run.holder import UNCONFIRMED
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.lifecycle import not_started
-from polity_cli.run.reasons import DRAINED, Cause, ending_of, lease_over
+from polity_cli.run.reasons import Cause, ending_of, lease_over
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.run.slots.cron import cron_zone, next_slot, time_of
 from polity_cli.run.slots.runs import (
@@ -76,20 +75,12 @@ _VOTE_S = 0.2
 _AGENTS_HANDICAP_S, _HOOKS_HANDICAP_S = 3.0, 15.0
 """For each attempt of its own, a node lets the others go first for so long: thrice an ample election."""
 _PASSING = NoQuorum, OutcomeUnknown, SerfError, NotFounded
-_FAILED = Cause.KILLED, Cause.LEASE_OVER, Cause.STOPPED, Cause.UNHEALTHY
-LOSSES = (
-    UNCONFIRMED,
-    "the watchdog of its command was killed",
-    f"{HOLDER_GONE} ",
-    DRAINED,
-)
-"""The beginnings of the other reasons that prove a failure. A person's recall is no failure."""
 
 
 def has_failed(run: SlotRun) -> bool:
     """Whether the log proves a failure that calls for another attempt."""
     if run.fate is Fate.CUT_OFF:
-        return ending_of(run.reason).cause in _FAILED or run.reason.startswith(LOSSES)
+        return ending_of(run.reason).calls_for_retry
     return bool(run.exit_code)
 
 

@@ -4,12 +4,12 @@ import inspect
 
 import pytest
 
-from polity_cli.consensus import history
 from polity_cli.consensus.history import entry_of
 from polity_cli.consensus.tenure import VACANT, exited_claim
-from polity_cli.run import holder, reasons, runner
-from polity_cli.run.slots.retries import LOSSES, has_failed, progress_of
+from polity_cli.run import reasons, runner
+from polity_cli.run.slots.retries import has_failed, progress_of
 from polity_cli.run.slots.runs import Fate, slot_runs
+from polity_cli.units import term
 from tests.run.slots.test_runs import log
 
 
@@ -38,8 +38,8 @@ def test_only_a_reason_of_failure_is_proof(reason: str, is_proof: bool) -> None:
 
 
 def test_the_reasons_of_a_loss_are_still_written_like_that() -> None:
-    source = "".join(map(inspect.getsource, (holder, runner, history, reasons)))
-    assert [text for text in LOSSES if f'"{text.strip()}' not in source] == []
+    assert f'"{reasons.WATCHDOG_KILLED}"' in inspect.getsource(runner)
+    assert f'"{reasons.LOCK_LOST}' in inspect.getsource(term)
 
 
 def test_a_log_with_a_gap_proves_nothing() -> None:

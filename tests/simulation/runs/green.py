@@ -269,7 +269,8 @@ class Trusting(Simulation):
 
         def status(client):
             view = Status(client.settings, is_once=True, client=client).read()
-            return view.error or "; ".join(it.text for it in view.work.problems)
+            # `flapping` is about the past, and is meant to outlast the faults.
+            return view.error or "; ".join(it.text for it in view.work.problems if it.kind != "flapping")
 
         return self._command(node, "status", status)
 

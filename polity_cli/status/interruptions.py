@@ -1,0 +1,40 @@
+"""Finds in the log of a service when its work has stopped although nobody had asked for that."""
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from polity_cli.consensus.history import HistoryEntry, missing
+from polity_cli.consensus.tenure import PAUSED
+from polity_cli.run.reasons import Ending, ending_of
+
+
+class Interruption(NamedTuple):
+    """`at` is the Unix time at which the voters have logged it. The work may have stopped long before."""
+
+    node: str | None
+    """Where the work was. None if the log lacks that term."""
+    at: int
+    reason: str
+    successor: HistoryEntry | None
+    """The tenure in which the work went on. None while the role is vacant, or if it was paused."""
+
+    @property
+    def ending(self) -> Ending:
+        return ending_of(self.reason)
+
+
+def interruptions(log: Sequence[HistoryEntry]) -> Iterator[Interruption]:
+    """Yield the interruptions, oldest first. `log` is newest first."""
+    for index in reversed(range(len(log) - 1)):
+        end = log[index]
+        before = log[index + 1]
+        if ending_of(end.reason).is_unplanned:
+            node = None if missing([end, before]) else before.holder
+            yield Interruption(node, end.at, end.reason, _first_holder(log[: index + 1]))
+
+
+def _first_holder(log: Sequence[HistoryEntry]) -> HistoryEntry | None:
+    for entry in reversed(log):
+        if entry.holder is not None:
+            return None if entry.holder == PAUSED else entry
+    return None

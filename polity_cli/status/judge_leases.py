@@ -1,0 +1,44 @@
+"""The part of `judge.py` for services that keep losing their leases."""
+
+from collections.abc import Iterator, Sequence
+
+from polity_cli.consensus.shell import shell_word
+from polity_cli.run.reasons import Cause
+from polity_cli.status.interruptions import Interruption, interruptions
+from polity_cli.status.work import Level, Problem, RoleFacts, SeatFacts, few
+
+_SEEN_BY_OTHERS = Cause.LEASE_OVER, Cause.HOLDER_GONE
+_LOSSES = 3
+_WITHIN_S = 3600
+_CALM_S = 1800
+"""The warning lasts this long after the latest loss: longer than a notification waits by default."""
+
+
+def judge_leases(facts: RoleFacts, now_s: float) -> Iterator[Problem]:
+    """Warn of repeated losses. Seats count separately, because one fault may hit all of them."""
+    seat = max(facts.seats, key=lambda seat: len(_recent_losses(seat, now_s)))
+    losses = _recent_losses(seat, now_s)
+    if len(losses) < _LOSSES:
+        return
+    nodes = sorted({loss.node for loss in losses if loss.node})
+    where = f", on {few(nodes)}" if nodes else ""
+    text = f"{seat.name} has lost its lease {len(losses)} times within an hour{where}"
+    hint = f"{_likely_cause(losses, nodes)}. `polity log {shell_word(seat.name)}` has the times"
+    yield Problem(Level.WARNING, "flapping", facts.role, text, hint)
+
+
+def _recent_losses(seat: SeatFacts, now_s: float) -> list[Interruption]:
+    if seat.tenure.is_paused or seat.tenure.exit_code == 0:
+        return []
+    losses = [found for found in interruptions(seat.log) if found.ending.is_lost_lease]
+    if not losses or abs(now_s - losses[-1].at) > _CALM_S:
+        return []
+    return [loss for loss in losses if abs(losses[-1].at - loss.at) <= _WITHIN_S]
+
+
+def _likely_cause(losses: Sequence[Interruption], nodes: Sequence[str]) -> str:
+    if not any(loss.ending.cause in _SEEN_BY_OTHERS for loss in losses):
+        return "its holder was alive, but no quorum answered in time: look for slow voters or lost packets"
+    if len(nodes) == 1:
+        return f"{nodes[0]} probably has a bad link, is overloaded, or keeps going down"
+    return "the network between the nodes probably fails at times, or the lease is too short for their load"
