@@ -234,6 +234,7 @@ def _stop_supervisor(tie: Tie, cause: str) -> None:
     stopping = run_in_thread("polity stop", stop)
     Stop().wait(members.definition.patience_s, until=stopping)
     if not stopping.done():  # systemd stops the services first, and knows no --stop-timeout
+        control.note_stop_cause(tie, f"{cause}; {reasons.WORK_KILLED}")
         members.look()
         members.kill()
     stopping.result()

@@ -79,13 +79,17 @@ def test_an_address_with_the_shortest_lease_outlasts_a_slow_new_program(site):
 def test_a_restart_stays_in_place_and_a_pin_leaves_the_members_to_a_person(site):
     db1, db2, db3 = site.hosts
     install(site, "db.service", f"{SLEEPS}ExecStartPre={logs('up')}\n")
-    line = "polity service add db --lease 4 --health-cmd 'test ! -e /run/sick' --health-interval 0.2"
+    install(site, "aide.service", SLEEPS)
+    line = "polity service add db --role db --lease 4 --health-cmd 'test ! -e /run/sick' --health-interval 0.2"
     for host in (db1, db2):
-        host.do(line)
+        host.do(f"{line} aide")
+    assert "--drop" in db1.run(line).stderr
+    line += " --drop aide"
     assert "would restart db.service, because --fence" in db1.do(f"{line} --fence watchdog --dry-run")
     for host in (db1, db2):
         host.do(f"{line} --fence watchdog")
     assert (logged(site, "db"), bool(db1.read(FED))) == (["db1 up"] * 2, True)
+    assert active(site, "aide") == []
 
     assert answer(db3, "pin db --reason 'new switch'")["pins"] == [{"role": "db", "node": "db1"}]
     assert not db1.read(FED)
