@@ -177,7 +177,7 @@ _PATTERNS = {
 
 def ending_of(reason: str) -> Ending:
     """Recognise a reason of the log."""
-    if reason in (SHUTDOWN, BY_PERSON, CHANGED, REMOVED):
+    if reason.startswith((SHUTDOWN, BY_PERSON, CHANGED, REMOVED)):
         return Ending(Cause.STOPPED, 0)
     for cause, pattern in _PATTERNS.items():
         if found := re.fullmatch(pattern, reason):

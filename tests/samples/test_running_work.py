@@ -80,7 +80,9 @@ def test_a_restart_stays_in_place_and_a_pin_leaves_the_members_to_a_person(site)
     db1, db2, db3 = site.hosts
     install(site, "db.service", f"{SLEEPS}ExecStartPre={logs('up')}\n")
     install(site, "aide.service", SLEEPS)
-    line = "polity service add db --role db --lease 4 --health-cmd 'test ! -e /run/sick' --health-interval 0.2"
+    line = (
+        "polity service add db --role db --lease 4 --health-cmd 'test ! -e /run/sick' --health-interval 0.2"
+    )
     for host in (db1, db2):
         host.do(f"{line} aide")
     assert "--drop" in db1.run(line).stderr
