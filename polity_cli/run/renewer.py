@@ -4,6 +4,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from math import inf
 
+from polity_cli.client.reports import alive_nodes
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, PolityError
@@ -107,7 +108,8 @@ class Renewer:
         A node that is cut off would queue its queries, and flood the cluster with them when it is back.
         """
         electorate = self._held.client.newest(self._held.electorate)
-        alive = session.voters.alive(electorate.voters)
+        nodes = alive_nodes(session)
+        alive = {entry.voter for entry in electorate.voters if entry.node in nodes}
         if electorate.is_quorum(alive) and boottime_s() >= self._next_query_s:
             self._next_query_s = boottime_s() + _LAPSED_QUERY_EVERY_S
         elif session.has_agent:
