@@ -26,7 +26,10 @@ ONLY_COMMANDS = {
     "run/slots/cron.py": "a block has no cron line",
     "run/slots/runs.py:too_old": "a block has no cron line",
     **dict.fromkeys(
-        (f"status/{name}.py" for name in ("judge_services", "judge_jobs", "judge_nodes", "work")),
+        (
+            f"status/{name}.py"
+            for name in ("judge_services", "judge_jobs", "judge_nodes", "judge_ties", "work")
+        ),
         "the status describes the runs of the whole cluster",
     ),
     "system/systemd.py": "the options of systemctl and journalctl",
