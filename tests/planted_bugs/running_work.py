@@ -76,7 +76,7 @@ def an_adoption_waits_for_another_node(patch):
     patch.setattr(Adoption, "has_run_alone", lambda *_: True)
 
 
-@bug(_finds("G1", PIN, _cut(7.0)))
+@bug(_finds("G1", PIN, _cut(9.0)))
 def the_holder_disarms_before_the_pin_is_chosen(patch):
     proposed = []
     patch.setattr(pins, "pin", lambda session, name, *_: (proposed.append(name), session.query(name))[1])
@@ -135,7 +135,8 @@ def a_pin_releases_the_earlier_tenure(patch):
         PIN._replace(at_s=14.0),
         UNPIN._replace(at_s=16.0),
         _cut(20.0),
-        _cut(100.0),
+        _cut(70.0),
+        rates=(0.9, 1.1, 1.1),
     )
 )
 def a_new_term_keeps_the_deadline_of_a_longer_lease(patch):
