@@ -70,12 +70,14 @@ def reroute(site, verb):
 
 @pytest.mark.release
 @pytest.mark.timeout(1500)
-@pytest.mark.parametrize("debian", ["bookworm iproute2 nginx postgresql needrestart"], indirect=True)
+@pytest.mark.parametrize(
+    "debian", ["bookworm serf openssl iproute2 nginx postgresql needrestart"], indirect=True
+)
 def test_no_routine_task_ends_a_connection(debian):  # noqa: F811
     db1, db2, db3 = debian.hosts
     for host in debian.hosts:
         servers = "" if host is db3 else "nginx postgresql"
-        host.do(f"{APT} ./polity_*.deb iproute2 {servers}", timeout_s=400)
+        host.do(f"{APT} ./polity_*.deb serf openssl iproute2 {servers}", timeout_s=400)
     type_in(debian, steps("README.md", "Set up a cluster"))
     for host in (db1, db2):
         host.do(SERVERS)

@@ -96,7 +96,7 @@ def test_a_hanging_thread_drops_the_excess_messages_and_does_not_delay_the_stop(
             link.ask(MANY, [])
             assert started.wait(20)
             numbers = [link.ask(MANY, []) for _ in range(_MAX_QUEUED + 1)]
-            assert wait_for(link.next, 20, "the refusal") == (numbers[-1], "n1", b"")
+            assert wait_for(lambda: next_answer(link), 20, "the refusal") == (numbers[-1], "n1", b"")
     finally:
         resume.set()
 
