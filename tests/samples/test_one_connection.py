@@ -30,7 +30,7 @@ class Clients(ExitStack):
     def __init__(self, site):
         super().__init__()
         self.rounds = 0
-        space = site.client()
+        space = site.client
         self._web = HTTPConnection(ADDRESS)
         self._web.auto_open = False
         with space.inside():
