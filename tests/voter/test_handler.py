@@ -296,7 +296,7 @@ def test_any_message_gets_a_reply_of_its_attempt_or_is_garbled(message):
         assert isinstance(message, m.Offer | m.Delta)
         return
     is_foreign_queue = isinstance(message, m.QueueQuery) and message.polity != twin.me().polity
-    assert (data is None) == (isinstance(message, m.Announce) or is_foreign_queue)
+    assert (data is None) == (isinstance(message, m.Announce | m.Beat) or is_foreign_queue)
     if data is not None and not isinstance(message, m.Announce):
         assert codec.decode_reply(data).attempt == message.attempt
 
