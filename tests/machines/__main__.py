@@ -37,7 +37,7 @@ def main() -> int:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("events", nargs="*", metavar="EVENT", help="a name, or one half of it [all]")
-    parser.add_argument("--lease", type=int, default=30, help="in seconds; containers get twice that [30]")
+    parser.add_argument("--lease", type=int, default=30, help="in seconds; more for LVM and containers [30]")
     parser.add_argument("--image", type=Path, default=ROOT / "build/machines", help="keeps the built image")
     given = parser.parse_args()
     chosen = set() if given.events else set(NAMES)

@@ -181,6 +181,10 @@ class PostgreSQL(Trial):
 class LVM(PostgreSQL):
     """The same recipe on a logical volume, with the manual's sample as its first member."""
 
+    def __init__(self, site: Site, lookout: Lookout, lease_s: int) -> None:
+        # Under emulation, the three stops need up to 20 s, and a node without a quorum has 0.3 of its lease.
+        super().__init__(site, lookout, 3 * lease_s)
+
     def set_up(self) -> None:
         for machine in self.site.machines:
             machine.do(
