@@ -360,6 +360,7 @@ def test_an_answer_after_the_deadline_raises_serfs_own_text(client: SerfClient) 
     query = client.query("late", timeout_s=0.2)
     event = next_of(stream, lambda record: isinstance(record, QueryEvent))
     assert list(query) == [Done()]
+    time.sleep(0.2)  # the receiver counts from the query's arrival, and so ends later than the asker
     with pytest.raises(
         SerfRequestError, match=r"No pending queries matching ID|response is past the deadline"
     ):
