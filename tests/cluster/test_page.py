@@ -9,10 +9,14 @@ from itertools import product
 import pytest
 
 from polity_cli import Polity
+from polity_cli.client.client import open_session
 from polity_cli.config import settings
+from polity_cli.consensus.work_locks import lock_of
 from polity_cli.devcluster import wait_for
 from polity_cli.http import web
 from polity_cli.http.durations import Durations
+from polity_cli.run import pins
+from polity_cli.system.clock import Deadline
 from tests.cluster.commands import OK, ask
 from tests.docs.json_reference import HTTP
 from tests.docs.page_picture import FOREVER, OPTIONS, at_work, polity
@@ -228,3 +232,19 @@ def test_the_page_shows_drains_and_pauses_with_their_reasons(nodes, url, tmp_pat
         assert not any(word in text for word in ("polity:drained", "(paused)", "unknown to Serf"))
         assert browser.run("document.images.length") == 0
         check_appearance(browser, tmp_path / "maintenance")
+
+
+@pytest.mark.slow
+def test_the_page_shows_a_pin_with_its_reason(nodes, url, tmp_path):
+    with nodes["n1"].popen(
+        "run", "db", "--wait", "--lease", "30", "--", "sh", "-c", "echo; exec sleep 600"
+    ) as run:
+        run.stdout.readline()
+        with open_session(settings.load(environ=nodes["n1"].env)) as session, session.changing_work_locks():
+            lock = session.elect(lock_of("db")).tenure
+            pins.pin(session, lock_of("db"), lock, HOSTILE, Deadline(20))
+        with Browser(tmp_path / "profile") as browser:
+            browser.open(url)
+            browser.wait_for("document.querySelectorAll('#maintenance li').length == 1")
+            shown = browser.run("document.querySelector('#maintenance').innerText")
+            assert all(text in shown for text in ("db is pinned", HOSTILE))
