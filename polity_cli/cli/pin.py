@@ -17,7 +17,7 @@ TIMEOUT_S = 60.0
 
 @click.command(
     cls=Command,
-    short_help="Keep services on their nodes during maintenance, even without a quorum.",
+    short_help="Keep services on their nodes, even without a quorum.",
     exits=(2, 3, 4, 5, 6, 7, 8, 130),
     meanings={
         3: "no: a service cannot be pinned, or its holder has not confirmed the pin",
