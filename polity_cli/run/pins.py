@@ -21,6 +21,7 @@ from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import queue_of
 from polity_cli.consensus.operation import Outcome
+from polity_cli.consensus.places import Place
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.work_locks import lock_of
@@ -114,15 +115,25 @@ def _succeed(
         )
 
 
-def contenders(session: Session, seat: str, deadline: Deadline) -> set[str]:
-    """Return the living nodes that hold a seat or may stand by for it. Raises PolityError."""
+def contenders(session: Session, seat: str, deadline: Deadline, *, confirm: bool = False) -> set[str]:
+    """Return the living nodes that hold a seat or may stand by for it. Raises PolityError.
+
+    `confirm` leaves out standbys that have just left, at the cost of one query for each standby.
+    """
     role, _ = split_seat(seat)
     alive = set(alive_nodes(session))
     queue = queue_of(session, role, deadline=deadline)
     if queue is None:  # voters of early versions know no queues
         return alive
     holder = session.tenure_of(seat, deadline=deadline).holder
-    return alive & {holder, *(place.node for place in queue.places)}
+    left = [place for place in queue.places if confirm and _has_left(session, role, place, deadline)]
+    return alive & {holder, *(place.node for place in queue.places if place not in left)}
+
+
+def _has_left(session: Session, role: str, place: Place, deadline: Deadline) -> bool:
+    """Ask a quorum, because the voter that has listed the place may have missed its end."""
+    leases = session.place_leases(role, place, deadline=deadline)
+    return max(lease.term for lease in leases) == place.ticket + 1
 
 
 def lock_ignorers(session: Session, seat: str, nodes: Collection[str], deadline: Deadline) -> list[str]:

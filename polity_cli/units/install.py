@@ -198,7 +198,7 @@ def check_can_let_go(tie: Tie) -> None:
 def check_last_node(session: Session, role: str, deadline: Deadline) -> None:
     """Raise PolityError if another node might start the service once this node gives the role back."""
     users = other_users(session, role, deadline, but=session.node)
-    others = {*users.nodes, *pins.contenders(session, role, deadline)} - {session.node}
+    others = {*users.nodes, *pins.contenders(session, role, deadline, confirm=True)} - {session.node}
     if others:
         raise BadInput(
             f"{role} would run twice, because {', '.join(sorted(others))} would take it over",

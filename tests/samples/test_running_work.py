@@ -57,7 +57,8 @@ def test_a_process_lives_through_adoption_changes_reloads_and_removal(site):
 
     assert "db2 would take it over" in answer(db1, "service remove shop --keep-running")["error"]
     db2.do("polity service remove shop")
-    assert answer(db1, "service remove shop --keep-running")["retired"]
+    removed = answer(db1, "service remove shop --keep-running")
+    assert removed.get("retired"), removed
     assert "forever" in db1.do("ip -o address | grep 10.0.0.121")
     assert (pid(db1, "shop"), active(site, "cart")) == (first, [db1])
 
