@@ -21,6 +21,8 @@ ASK_STATUS = b"status of "
 
 No message to a voter starts with the prefix. Agents of earlier versions do not answer the request.
 """
+_STILL_SPREADING = "timeout waiting for update broadcast"
+"""With this error Serf has set the tag, and goes on telling the other nodes (memberlist's `UpdateNode`)."""
 
 
 class ClusterView(NamedTuple):
@@ -123,6 +125,8 @@ class Directory:
                 return
             except SerfRequestError as error:
                 reason = str(error)
+                if _STILL_SPREADING in reason:
+                    return
                 may_be_saved = "exceeds limit" in reason  # another client has just added a tag
         self._refusals += 1
         logger.warning(

@@ -91,6 +91,13 @@ def test_a_refused_tag_is_logged_sparingly_and_does_not_hide_the_others(caplog):
     assert TAG in serf.deleted, "Serf has saved the refused tag in its tags_file"
 
 
+def test_a_tag_that_spreads_slowly_is_not_refused(caplog):
+    serf = Serf(member("n1"))
+    serf.refusal = SerfRequestError("timeout waiting for update broadcast")
+    poll(serf)
+    assert not caplog.records
+
+
 def test_a_tag_that_does_not_fit_never_reaches_serf(caplog):
     me = member("n1")
     serf = Serf(me._replace(tags={"many": "x" * 490}))
