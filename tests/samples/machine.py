@@ -7,9 +7,10 @@
         site.plug_in(site["db1"])
 
 Files are written to an overlay in memory and vanish with the site. So a pulled plug loses no writes, synced
-or not. The systemd of this machine runs as process 1. It reads units only from /etc/systemd/system and from
-/usr/local/lib/systemd/system, which has Debian's units for Serf and cron, and empty targets. There is no
-journal: the output of units goes to a file. polity is in /opt/polity and the manual in /usr/share/polity.
+or not. Each boot has a new boot ID. The systemd of this machine runs as process 1. It reads units only from
+/etc/systemd/system and from /usr/local/lib/systemd/system, which has Debian's units for Serf and cron, and
+empty targets. There is no journal: the output of units goes to a file. polity is in /opt/polity and the
+manual in /usr/share/polity.
 
 `Site(3, tree=...)` boots hosts from the files of another installation instead, such as a new Debian, with the
 units that this has. Nothing of this machine is there but /run/shared.
@@ -144,6 +145,8 @@ mount -t cgroup2 cgroup2 sys/fs/cgroup
 mount -t tmpfs tmpfs run
 echo '0.00 0.00 0.00 0/100 1' >run/loadavg
 mount --bind run/loadavg proc/loadavg
+cat proc/sys/kernel/random/uuid >run/boot_id
+mount --bind run/boot_id proc/sys/kernel/random/boot_id
 mkdir run/shared
 mount --bind "$shared" run/shared
 mount -t tmpfs tmpfs dev

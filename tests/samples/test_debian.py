@@ -109,6 +109,7 @@ def check_log_filter(host: Host) -> None:
 @pytest.mark.timeout(900)
 def test_the_package_is_installed_elects_and_is_removed(debian: Site) -> None:
     db1, db2, db3 = debian.hosts
+    assert len({host.read("/proc/sys/kernel/random/boot_id") for host in debian.hosts}) == 3
     (install,) = commands("README.md", "## Set up a cluster")
     assert [install] == commands("docs/tutorial.md", "## 1. Set up the nodes")
     unpack = commands("docs/operations.md", "## Installing")[2]
