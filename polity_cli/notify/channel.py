@@ -8,6 +8,8 @@ import json
 import os
 import ssl
 from base64 import b64encode
+from collections.abc import Iterator
+from contextlib import contextmanager
 from http.client import HTTPException
 from time import time
 from urllib.error import URLError
@@ -60,11 +62,8 @@ class Channel:
         }
         sink = CommandSink(command, timeout_s=self._settings.timeout_s, lock_path=None, stop=self._stop)
         try:
-            # A file in memory needs no room on a disk, and no reader.
-            with open(os.memfd_create("message"), "w+b") as stdin:
-                stdin.write(f"{message.text}\n".encode())
-                stdin.seek(0)
-                sink.run(variables, stdin=stdin.fileno())
+            with _pipe_with(f"{message.text}\n") as stdin:
+                sink.run(variables, stdin=stdin)
         except OSError as error:
             raise DeliveryFailed(f"cannot start the command: {error.strerror}") from error
 
@@ -86,6 +85,22 @@ class Channel:
         if not 200 <= code < 300:
             redirection = ", and polity follows no redirection" * (300 <= code < 400)
             raise DeliveryFailed(f"the receiver answers {code}{redirection}", retry_after_s(pause, time()))
+
+
+@contextmanager
+def _pipe_with(text: str) -> Iterator[int]:
+    """Yield the descriptor of a pipe from which `text` can be read.
+
+    A pipe needs no room on a disk, and some builds of Python lack `os.memfd_create`. Even the smallest pipe
+    holds a whole message, so the write does not wait for a reader.
+    """
+    reader, writer = os.pipe()
+    try:
+        with open(writer, "wb") as file:
+            file.write(text.encode())
+        yield reader
+    finally:
+        os.close(reader)
 
 
 def read_url(path: str | None) -> str:

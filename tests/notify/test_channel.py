@@ -54,6 +54,12 @@ def test_a_name_adds_no_header_and_no_line_to_a_mail(tmp_path):
     assert "$(false) ü\\r\\nBcc" in subject
 
 
+def test_a_command_gets_the_longest_message_on_a_python_without_memfd_create(tmp_path, monkeypatch):
+    monkeypatch.delattr("os.memfd_create", raising=False)
+    send(*map(str, range(500)), exec=f"cat >{tmp_path}/mail")
+    assert (tmp_path / "mail").read_text().endswith("Open problems: 500.\n")
+
+
 @pytest.mark.parametrize("code", [302, 404, 500])
 def test_only_2xx_is_a_delivery(code):
     with receiver(lambda _: code) as server, pytest.raises(DeliveryFailed, match=f"answers {code}"):
