@@ -8,7 +8,7 @@ import json
 import os
 import ssl
 from base64 import b64encode
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from http.client import HTTPException
 from time import time
@@ -20,12 +20,19 @@ from polity_cli.config.environment import unquoted
 from polity_cli.config.file import read_text
 from polity_cli.config.notify import URL_HINT, NotifySettings, is_url
 from polity_cli.notify.message import Message, for_chat
+from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.version import __version__
 from polity_cli.watch.sinks import CommandSink, DeliveryFailed
 from polity_cli.watch.webhook import BoundedRequests, retry_after_s
 
 _TEXT = "text/plain; charset=utf-8"
+_MAY_MEAN_TOO_LONG = (400, 413, 422)
+"""Only 413 says so, but chats answer a long text as they answer any invalid field."""
+
+
+class _MayBeTooLong(DeliveryFailed):
+    """The receiver has refused the request in a way that a shorter message may avoid."""
 
 
 class Channel:
@@ -39,15 +46,28 @@ class Channel:
         self._messages = BoundedRequests("the receiver", settings.timeout_s, stop)
         self._heartbeats = BoundedRequests("the receiver", settings.timeout_s, stop)
 
-    def send(self, message: Message) -> None:
-        settings = self._settings
-        if settings.exec:
-            self._run(settings.exec, message)
-            return
-        body, kind = message.text, _TEXT
-        if settings.format == "slack":
-            body, kind = json.dumps({"text": for_chat(body)}), "application/json"
-        self._messages.call(lambda: self._post(settings.url or read_url(settings.url_file), body, kind))
+    def send(self, message: Message, *shorter: Message) -> None:
+        """Deliver the message. If a URL refuses it, try the `shorter` versions within the same time limit."""
+        if self._settings.exec:
+            self._run(self._settings.exec, message)
+        else:
+            self._messages.call(lambda: self._post_what_fits([message, *shorter]))
+
+    def _post_what_fits(self, versions: Sequence[Message]) -> None:
+        url = self._settings.url or read_url(self._settings.url_file)
+        for message in versions[:-1]:
+            try:
+                self._post_message(url, message)
+                return
+            except _MayBeTooLong as refusal:
+                logger.info("notify: %s to a message, so a shorter one follows", refusal)
+        self._post_message(url, versions[-1])
+
+    def _post_message(self, url: str, message: Message) -> None:
+        if self._settings.format == "slack":
+            self._post(url, json.dumps({"text": for_chat(message.text)}), "application/json")
+        else:
+            self._post(url, message.text, _TEXT)
 
     def beat(self) -> None:
         url, path = self._settings.heartbeat_url, self._settings.heartbeat_url_file
@@ -82,9 +102,13 @@ class Channel:
                 code, pause = response.status, response.headers.get("Retry-After", "")
         except (OSError, HTTPException, ValueError) as error:
             raise DeliveryFailed(f"cannot reach the receiver: {_reason(error)}") from None
-        if not 200 <= code < 300:
-            redirection = ", and polity follows no redirection" * (300 <= code < 400)
-            raise DeliveryFailed(f"the receiver answers {code}{redirection}", retry_after_s(pause, time()))
+        if 200 <= code < 300:
+            return
+        why = f"the receiver answers {code}"
+        if 300 <= code < 400:
+            why += ", and polity follows no redirection"
+        failure = _MayBeTooLong if code in _MAY_MEAN_TOO_LONG else DeliveryFailed
+        raise failure(why, retry_after_s(pause, time()))
 
 
 @contextmanager

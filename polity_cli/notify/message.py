@@ -13,8 +13,12 @@ from polity_cli.status.work import Level
 
 _LEVELS = {"FAIL": "error", "WARN": "warning", "MOVED": "info", "OVER": "info", "OK": "ok"}
 """The labels of entries, the most urgent first, and the level of a message that starts with each."""
-_MOST_BYTES = 3500
-"""ntfy turns more than 4,096 bytes into an attachment. The rest is for the last lines."""
+_FULL_BYTES = 3500
+"""The room for entries. With the last lines, ntfy still takes the message as text: up to 4,096 bytes."""
+_MEDIUM_BYTES = 1700
+"""Fits the 2,000 characters of Discord."""
+SHORT_BYTES = 700
+"""Fits the 1,024 characters of Pushover."""
 _LINE_BYTES = 700
 _SUBJECT_BYTES = 150
 
@@ -27,10 +31,25 @@ class Message(NamedTuple):
     level: str
 
 
-def compose(
+def compose_versions(
     batch: Sequence[Incident], still_open: Collection[Incident], settings: NotifySettings, node: str
+) -> list[Message]:
+    """Return the message, and then ever shorter versions of it, down to its subject alone."""
+    sizes = _FULL_BYTES, _MEDIUM_BYTES, SHORT_BYTES
+    versions = [compose(batch, still_open, settings, node, size) for size in sizes]
+    full = versions[0]
+    versions.append(full._replace(text=full.subject))
+    return list(dict.fromkeys(versions))
+
+
+def compose(
+    batch: Sequence[Incident],
+    still_open: Collection[Incident],
+    settings: NotifySettings,
+    node: str,
+    most_bytes: int = _FULL_BYTES,
 ) -> Message:
-    """One message for all that has not been told yet."""
+    """Return one message for all that has not been told yet. Entries beyond `most_bytes` are only counted."""
     subjects = {it.subject for it in still_open}
     # Both sides of a partition may have begun an incident, and a problem may have come and gone twice.
     unique = {
@@ -42,7 +61,9 @@ def compose(
     shown: list[str] = []
     for block in blocks:
         text = "\n    ".join(_line(line, _LINE_BYTES) for line in block if line)
-        if len("\n".join([*shown, text]).encode()) > _MOST_BYTES:
+        if not shown:
+            text = _cut(text, most_bytes)
+        elif len("\n".join([*shown, text]).encode()) > most_bytes:
             rest = Counter(label for label, _ in entries[len(shown) :])
             counts = ", ".join(f"{count} {label}" for label, count in rest.items())
             shown.append(f"And {counts}: `polity status --all` lists the problems.")
@@ -90,8 +111,15 @@ def _time(at: int) -> str:
 
 
 def _line(text: str, most_bytes: int) -> str:
-    data = "".join(c if c.isprintable() else repr(c)[1:-1] for c in text).encode()
-    return data[:most_bytes].decode(errors="ignore") + "..." * (len(data) > most_bytes)
+    printable = "".join(c if c.isprintable() else repr(c)[1:-1] for c in text)
+    return _cut(printable, most_bytes)
+
+
+def _cut(text: str, most_bytes: int) -> str:
+    data = text.encode()
+    if len(data) <= most_bytes:
+        return text
+    return data[:most_bytes].decode(errors="ignore") + "..."
 
 
 def for_chat(text: str) -> str:

@@ -20,7 +20,7 @@ from polity_cli.notify import peers
 from polity_cli.notify.channel import Channel, read_url
 from polity_cli.notify.journal import Incident, Journal, incidents_in
 from polity_cli.notify.lookout import Lookout
-from polity_cli.notify.message import compose
+from polity_cli.notify.message import SHORT_BYTES, Message, compose, compose_versions
 from polity_cli.notify.notifier import ROUND_S, Card, Notifier
 from polity_cli.notify.tracker import Moment
 from polity_cli.system import files
@@ -140,14 +140,24 @@ class NotifyService:
         try:
             self._ask_voters()
             if batch := self._notifier.batch(monotonic()):
-                message = compose(batch, self._notifier.journal.open, self._settings, self._node)
-                sending = run_in_thread("notify send", lambda: self._channel.send(message))
+                versions = self._compose(batch)
+                sending = run_in_thread("notify send", lambda: self._channel.send(*versions))
                 self._sending, self._sending_since_s = (sending, batch), monotonic()
         except Exception as error:  # noqa: BLE001 - a card that keeps saying "sending" would silence all nodes
             self._fail(error)
         if self._sending is not None:
             self._stop.wait(ROUND_S, until=self._sending[0])
             self._collect()
+
+    def _compose(self, batch: list[Incident]) -> list[Message]:
+        """Return the versions of the next message, the one to try first in front.
+
+        A command cannot say that a message was too long. So after two failures, every second try is short.
+        """
+        still_open = self._notifier.journal.open
+        if self._settings.exec and self._failures > 0 and self._failures % 2 == 0:
+            return [compose(batch, still_open, self._settings, self._node, SHORT_BYTES)]
+        return compose_versions(batch, still_open, self._settings, self._node)
 
     def _collect(self) -> None:
         """Take the result of a delivery that has ended."""

@@ -8,7 +8,7 @@ import pytest
 from polity_cli.config.notify import NotifySettings
 from polity_cli.notify.channel import Channel
 from polity_cli.notify.journal import Incident
-from polity_cli.notify.message import compose
+from polity_cli.notify.message import compose_versions
 from polity_cli.system.stop import Stop
 from polity_cli.watch.sinks import DeliveryFailed
 from tests.support.watching import receiver
@@ -21,7 +21,7 @@ def send(*texts, **table):
     batch = [
         Incident(it, it, "error", "down", text=it, hint="`polity log`") for it in texts or ["web is down"]
     ]
-    Channel(settings, "n1", Stop()).send(compose(batch, batch, settings, "n1"))
+    Channel(settings, "n1", Stop()).send(*compose_versions(batch, batch, settings, "n1"))
 
 
 def test_a_message_says_what_since_when_and_what_helps(tmp_path):
@@ -58,6 +58,24 @@ def test_a_command_gets_the_longest_message_on_a_python_without_memfd_create(tmp
     monkeypatch.delattr("os.memfd_create", raising=False)
     send(*map(str, range(500)), exec=f"cat >{tmp_path}/mail")
     assert (tmp_path / "mail").read_text().endswith("Open problems: 500.\n")
+
+
+@pytest.mark.parametrize(("limit", "code", "tries"), [(2000, 400, 2), (1024, 422, 3), (200, 413, 4)])
+@pytest.mark.parametrize("texts", [range(100), ["x" * 600 + str(n) for n in range(9)]], ids=["many", "long"])
+def test_a_message_that_is_refused_as_too_long_is_shortened(limit, code, tries, texts):
+    with receiver(lambda request: code if len(request.body) > limit else 204) as server:
+        send(*map(str, texts), url=server.url, format="text")
+    assert len(server.requests) == tries
+    text = server.requests[-1].body.decode()
+    assert text.startswith("[polity] FAIL ")
+    listed = text.count("[polity] FAIL ")
+    assert f"And {len(texts) - listed} FAIL" in text or f"(and {len(texts) - listed} more)" in text
+
+
+def test_a_receiver_that_refuses_every_version_has_no_message():
+    with receiver(lambda _: 400) as server, pytest.raises(DeliveryFailed, match="answers 400"):
+        send(url=server.url)
+    assert len(server.requests) == 2
 
 
 @pytest.mark.parametrize("code", [302, 404, 500])

@@ -3,18 +3,22 @@
 import threading
 import time
 from contextlib import contextmanager
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 
 from polity_cli.client.client import Client
 from polity_cli.config.notify import NotifySettings
+from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.errors import SerfUnreachable
 from polity_cli.notify import lookout, peers, service
+from polity_cli.notify.journal import Incident, Journal
 from polity_cli.status.status import Status
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
+from polity_cli.transport.questions import encode
 from tests.support.watching import receiver, until
 
 
@@ -64,6 +68,27 @@ def test_a_node_without_status_and_disk_says_so_and_sends_no_heartbeat(tmp_path,
         until(lambda: server.requests, "a message")
     (request,) = server.requests
     assert all(it in request.body.decode() for it in ("FAIL n1 cannot tell", cause, "#no_status"))
+
+
+def leave_untold(folder, count):
+    """Write a journal with problems that no message has told yet."""
+    journal = Journal(Incident(f"j{n}", f"j{n}", "error", "failed", text=f"j{n} fails") for n in range(count))
+    Path(file_of(str(folder), "polity", "n1", "notify")).write_bytes(encode({"incidents": journal.data()}))
+
+
+def test_a_long_message_holds_up_no_later_one(tmp_path):
+    leave_untold(tmp_path, 50)
+    with receiver(lambda it: 400 if len(it.body) > 2000 else 204) as server, running(tmp_path, url=server.url):
+        until(lambda: any(b"FAIL j" in it.body and len(it.body) <= 2000 for it in server.requests), "the jobs")
+        until(lambda: any(b"Open problems: 51" in it.body for it in server.requests), "the later problem")
+
+
+def test_a_command_that_keeps_failing_gets_a_short_message(tmp_path):
+    leave_untold(tmp_path, 50)
+    command = f'test ${{#POLITY_MESSAGE}} -le 1024 && cat >>{tmp_path}/mail'
+    (mail := tmp_path / "mail").touch()
+    with running(tmp_path, exec=command):
+        until(lambda: "FAIL j" in mail.read_text(), "a short message")
 
 
 def test_a_thread_that_hangs_leaves_the_lead_to_others_and_shows_in_the_report(tmp_path, sessions, hang):
