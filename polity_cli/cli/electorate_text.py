@@ -8,8 +8,15 @@ def counted(count: int, noun: str) -> str:
     return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
-def size_of(roll: Roll) -> str:
-    """Describe a roll: the number of voters, the quorum, and how many voters may fail."""
+def size_of(roll: Roll, answering: int | None = None) -> str:
+    """Describe a roll: the number of voters, the quorum, and how many voters may fail.
+
+    `answering` voters answer and can write now. Without it, the text is about the roll at its best.
+    """
+    if answering is not None and answering < roll.n:
+        spare = answering - roll.q
+        outlook = "there is no quorum" if spare < 0 else f"{spare or 'none'} may fail"
+        return f"{counted(roll.n, 'voter')}, quorum {roll.q} ({roll.rule}); {answering} answer, so {outlook}"
     may_fail = roll.n - roll.q or "none"
     return f"{counted(roll.n, 'voter')}, quorum {roll.q} ({roll.rule}), {may_fail} may fail"
 

@@ -15,7 +15,9 @@ from polity_cli.config.direct import DirectSettings
 from polity_cli.config.http import DEFAULT_PORT as HTTP_PORT
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import Unfit
+from polity_cli.membership.advice import advice_on_voters
 from polity_cli.membership.fault_tolerance import advice
+from polity_cli.membership.voters import VoterList
 from polity_cli.setup import clone, services
 from polity_cli.setup.addresses import Address
 from polity_cli.setup.files import Changes
@@ -146,7 +148,7 @@ def set_up(
         status.clear()
     text = "\n".join([f"{_role(node)}. {_state(standing)}", _ports(node, changes)])
     note = ". ".join([*node.remarks, *warnings, *_advice(machine, node, standing)])
-    outcome = "waiting" if standing.electorate is None else "ready"
+    outcome = "waiting" if standing.found is None else "ready"
     return Answer({"outcome": outcome, **data, "hint": note}, text, note=note)
 
 
@@ -162,9 +164,10 @@ def _role(node: NodeSetup) -> str:
 
 
 def _state(standing: Standing) -> str:
-    if standing.electorate is not None:
-        names = ", ".join(voter.node for voter in standing.electorate.voters)
-        return f"The polity is ready: {names}; {size_of(standing.electorate.current)}."
+    if (found := standing.found) is not None:
+        names = ", ".join(voter.node for voter in found.electorate.voters)
+        size = size_of(found.electorate.current, answering=found.quorum + found.spare)
+        return f"The polity is ready: {names}; {size}."
     if not standing.expected:
         return "No voter knows a polity: wait for its voters, or in a new cluster run `polity found`."
     return (
@@ -189,8 +192,9 @@ def _ports(node: NodeSetup, changes: Changes) -> str:
 
 
 def _advice(machine: LocalMachine, node: NodeSetup, standing: Standing) -> Iterator[str]:
-    if (electorate := standing.electorate) is None:
+    if (found := standing.found) is None:
         return
+    electorate = found.electorate
     is_enrolled = any(voter.node == node.name for voter in electorate.voters)
     if is_enrolled and not node.votes:
         yield "This node is still enrolled: remove it from the voters with `polity voters remove`"
@@ -199,5 +203,12 @@ def _advice(machine: LocalMachine, node: NodeSetup, standing: Standing) -> Itera
     former = machine.config.text("node_name")
     if former != node.name and any(voter.node == former for voter in electorate.voters):
         yield f"The former name is still a voter: run `polity voters remove {shell_word(former)}`"
-    elif text := advice(electorate):
+    elif text := _advice_on_spare(found):
         yield text
+
+
+def _advice_on_spare(found: VoterList) -> str:
+    """Say how to let more voters fail: by repairing voters, or else by another electorate."""
+    if found.spare < found.may_fail:
+        return advice_on_voters(found)
+    return advice(found.electorate)

@@ -154,7 +154,7 @@ def _change(invocation: Invocation, wish: Wish, status: VoterList, dry_run: bool
     if still_tagged:
         note = f"{', '.join(still_tagged)}: remove the voters' tag there, or the node is added again."
     data = _data(outcome, plan, electorate, carried, invocation.seconds())
-    return Answer(data, _describe_change(electorate, outcome, carried), note=note)
+    return Answer(data, _describe_change(electorate, plan, outcome, carried), note=note)
 
 
 def _data(
@@ -179,8 +179,8 @@ def _data(
 
 def _describe_plan(plan: Plan) -> str:
     lines = [
-        f"now:  {size_of(plan.electorate.current)}; {plan.answer_before} answer",
-        f"then: {size_of(plan.target)}; {plan.answer_after} answer",
+        f"now:  {size_of(plan.electorate.current, plan.answer_before)}",
+        f"then: {size_of(plan.target, plan.answer_after)}",
         f"adds {', '.join(plan.enrols) or 'no node'}, removes {', '.join(plan.strikes) or 'no node'}",
     ]
     if plan.is_empty:
@@ -192,9 +192,11 @@ def _describe_plan(plan: Plan) -> str:
     return "\n".join(lines)
 
 
-def _describe_change(electorate: Electorate, outcome: str, carried: tuple[str, ...]) -> str:
+def _describe_change(electorate: Electorate, plan: Plan, outcome: str, carried: tuple[str, ...]) -> str:
     names = ", ".join(e.node for e in electorate.voters)
     done = "nothing to do"
     if outcome == "changed":
         done = f"changed, {counted(len(carried), 'role')} carried over"
-    return f"{done}: electorate {electorate.epoch}, {size_of(electorate.current)}: {names}"
+    # Another node may have changed the electorate at the same time.
+    answering = plan.answer_after if electorate.current == plan.target else None
+    return f"{done}: electorate {electorate.epoch}, {size_of(electorate.current, answering)}: {names}"

@@ -9,7 +9,6 @@ from polity_cli.client.client import open_session
 from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.enrolment import MOST_VOTERS
 from polity_cli.doctor.direct import check_direct
 from polity_cli.doctor.finding import FAIL, OK
@@ -27,6 +26,7 @@ from polity_cli.errors import (
     Unfit,
 )
 from polity_cli.membership import founding, voters
+from polity_cli.membership.voters import VoterList
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Ack
 from polity_cli.setup.addresses import parse
@@ -48,9 +48,9 @@ _JOURNAL_S = 0.5
 
 
 class Standing(NamedTuple):
-    """`electorate` is None until `expected` voters are there. `voters` are the nodes with the voters' tag."""
+    """`found` is None until `expected` voters are there. `voters` are the nodes with the voters' tag."""
 
-    electorate: Electorate | None
+    found: VoterList | None
     voters: list[str]
     expected: int
 
@@ -143,19 +143,19 @@ class Readiness:
             else:
                 return Standing(None, tagged, expected)
         found = voters.voter_list(session, deadline=deadline, awaited=[session.node])
-        electorate = found.electorate
         is_enrolled = any(row.node == session.node and row.enrolled and row.answers for row in found.voters)
-        if self._node.votes and not is_enrolled and len(electorate.voters) < MOST_VOTERS:
+        if self._node.votes and not is_enrolled and found.population < MOST_VOTERS:
             if not any(row.node == session.node and (row.answers or row.set_back) for row in found.voters):
                 # Nodes that are set up at once keep each other's hooks busy.
                 raise NoQuorum("this node's voter has not answered in time", hint="run this command again")
             wish = voters.wish_to_add(session, [session.node], found)
-            electorate = voters.carry_out(session, wish, found, deadline=self._deadline).electorate
+            voters.carry_out(session, wish, found, deadline=self._deadline)
+            found = voters.voter_list(session, deadline=self._deadline.within(_ATTEMPT_S))
         elif found.spare < 0:
             raise NoQuorum(
                 "too few voters answer for a quorum", hint="`polity voters` names the silent voters"
             )
-        return Standing(electorate, tagged, expected)
+        return Standing(found, tagged, expected)
 
     def warnings(self, serf: SerfClient) -> list[str]:
         """Return what keeps the agents from reaching each other directly. The node works without that."""
