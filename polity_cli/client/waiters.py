@@ -1,6 +1,6 @@
 """Finds out who stands by for a role. One voter's answer is mostly enough: the queue is only a hint."""
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import partial
 
 from polity_cli.client.session import Session
@@ -41,6 +41,21 @@ def excerpt_of(
         if isinstance(reply, m.Excerpt) and electorate.node_of(reply.voter) == node:
             return reply.queue, reply.skipped
     return None
+
+
+def places_by_voter(session: Session, role: str, deadline: Deadline) -> Iterator[tuple[Place, ...]]:
+    """Ask all voters for the queue of a role, and yield the places that each knows. Raises SerfError."""
+    electorate = session.electorate(deadline=deadline)
+    session.connections.network.own_voter = ""  # or the question would go to that voter alone
+    session.voters.start()
+    silent = set(session.voters.alive(electorate.voters))
+    query = m.AskQueue(session.voters.rng.id(), electorate.polity, role)
+    for node, reply in session.voters.answers(query, deadline, partial(_is_in_vain, session, 1)):
+        if isinstance(reply, m.Queue) and electorate.node_of(reply.voter) == node:
+            yield reply.queue.places
+            silent.discard(reply.voter)
+            if not silent:
+                return
 
 
 def _is_in_vain(session: Session, most_sends: int, sends: int) -> bool:

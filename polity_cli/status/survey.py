@@ -23,6 +23,7 @@ from polity_cli.status.idle import IdleRoles
 from polity_cli.status.judge import judge
 from polity_cli.status.judge_nodes import CLOCK_OFF_S, Voters
 from polity_cli.status.leases import Leases, read_leases
+from polity_cli.status.queues import complete_queue, reported_standbys
 from polity_cli.status.work import RoleFacts, SeatFacts, Work
 from polity_cli.system.clock import Deadline
 from polity_cli.wire.report import NodeReport
@@ -99,11 +100,12 @@ class Survey:
         if may_ask:
             deadline = Deadline(_ONCE_S if self._is_once else _QUEUES_S)
             queued = waiting or waiting_by_role(session, tenures, deadline, also=services)
+            if waiting is None:
+                known = {role_of[name] for name in services & queued.keys()}
+                unfit = unfit_by_role(session, known, deadline)
+            queued = self._complete_queues(session, queued, {role_of[name] for name in services}, deadline)
             # A run may not know yet that its node is drained.
             self.waiting = {name: [it for it in nodes if it not in drained] for name, nodes in queued.items()}
-            if waiting is None:
-                known = {role_of[name] for name in services & self.waiting.keys()}
-                unfit = unfit_by_role(session, known, deadline)
             unattended = {name for name, role in role_of.items() if self.waiting.get(role) == []}
             idle_s = _ONCE_S if self._is_once else _IDLE_S
             idle = self._idle.find(
@@ -138,6 +140,17 @@ class Survey:
                 )
             )
         return facts
+
+    def _complete_queues(
+        self, session: Session, queued: Mapping[str, list[str]], services: set[str], deadline: Deadline
+    ) -> dict[str, list[str]]:
+        """Add the standbys that only other voters know, so that a voter's reboot causes no false alarm."""
+        reported = reported_standbys(self.reports, drained=self.marks)
+        completed = dict(queued)
+        for role in sorted(services & queued.keys()):
+            standbys = reported.get(role, ())
+            completed[role] = complete_queue(session, role, queued[role], standbys, self.silent, deadline)
+        return completed
 
     def _pin_of(self, session: Session, seat: str, listed: Mapping[str, Tenure]) -> Pin | None:
         """Return the seat's pin. Each pin costs one query, for its reason. Raises NoQuorum."""
