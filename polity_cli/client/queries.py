@@ -199,12 +199,14 @@ def list_tenures(
     current: Tenure | None,
     limit: int,
     fills_gaps: bool = False,
+    earliest: bool = False,
     deadline: Deadline,
 ) -> list[HistoryEntry]:
     """Return the latest tenures of a role, newest first, that a quorum knows to be chosen.
 
     The `current` tenure is included even if no voter has learned yet that it is chosen. New voters lack the
-    early tenures, and may be a quorum: with `fills_gaps`, the other voters are then awaited. Raises NoQuorum.
+    early tenures, and may be a quorum: with `fills_gaps`, the other voters are then awaited. For
+    `earliest` see `history.merged`. Raises NoQuorum.
     """
     voters.start()
     voters.electorate = electorate
@@ -220,10 +222,12 @@ def list_tenures(
         )
         if fills_gaps and voters.electorate.epoch > 1 and _has_gaps(pages, answers, current, limit):
             answers = _with_late(voters, answers, voters.electorate, deadline, ANSWER_S)
+        elif earliest and voters.electorate.epoch > 1:
+            answers = _with_late(voters, answers, voters.electorate, deadline, voters.ask_again_s())
         before = history.cut_of((answer.seen, answer.more) for answer in answers)
         # Some voters list tenures of lower terms already. The next question asks all voters for those.
         pages += [tuple(seen for seen in answer.seen if seen.term >= before) for answer in answers]
-        found = history.merged(pages, current)
+        found = history.merged(pages, current, earliest=earliest)
         if not before or len(found) > limit:
             voters.check_polities(electorate.polity)
             return found[:limit]

@@ -436,6 +436,7 @@ class Session:
         current: Tenure | None = None,
         limit: int = TENURES,
         fills_gaps: bool = False,
+        earliest: bool = False,
         deadline: Deadline | None = None,
     ) -> list[HistoryEntry]:
         """Return the latest tenures of `role` that a quorum knows to be chosen, newest first.
@@ -445,6 +446,7 @@ class Session:
 
         Tenures may be missing if voters have forgotten them or were enrolled later; see
         `consensus/history.py`. With `fills_gaps`, the other voters then get some time to answer too.
+        With `earliest`, each tenure has the time of the first voter that has logged it.
         """
         deadline = deadline or Deadline(DEFAULT_TIMEOUT_S)
         name = role
@@ -459,6 +461,7 @@ class Session:
                 current=current,
                 limit=limit,
                 fills_gaps=fills_gaps,
+                earliest=earliest,
                 deadline=deadline,
             )
 

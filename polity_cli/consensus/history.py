@@ -76,12 +76,17 @@ def cut_of(pages: Iterable[tuple[Sequence[HistoryEntry], bool]]) -> int:
     return max((page[-1].term for page, more in pages if more and page), default=0)
 
 
-def merged(pages: Iterable[Sequence[HistoryEntry]], current: Tenure | None = None) -> list[HistoryEntry]:
+def merged(
+    pages: Iterable[Sequence[HistoryEntry]], current: Tenure | None = None, *, earliest: bool = False
+) -> list[HistoryEntry]:
     """The chosen tenures on these pages, newest first. `current` is known to be chosen.
 
     The time of a tenure is the median of the times at which voters learned that it was chosen, or else
     accepted it. So one wrong clock does no harm. If the tenure used a slot later, the time of that use
     counts.
+
+    A voter that was away or not enrolled logs a tenure when it catches up. With `earliest`, the first time
+    counts, which is right however many voters were late, but needs clocks that agree.
     """
     found: dict[tuple[int, bytes], list[HistoryEntry]] = defaultdict(list)
     for page in pages:
@@ -95,7 +100,8 @@ def merged(pages: Iterable[Sequence[HistoryEntry]], current: Tenure | None = Non
         is_chosen = any(entry.is_chosen for entry in entries)
         is_current = current is not None and (term, claim) == (current.term, current.claim)
         if is_chosen or is_current or any(_follows(later, term, claim) for later in chosen.values()):
-            at = median_low(entry.at for entry in announced or newest)
+            times = [entry.at for entry in announced or newest]
+            at = min(times) if earliest else median_low(times)
             reason = max(entry.reason for entry in entries)
             chosen[term, claim] = newest[0]._replace(at=at, is_chosen=True, reason=reason)
     return list(chosen.values())

@@ -1,8 +1,9 @@
 """Finds out from the logs of the roles since when each node holds its roles, and why.
 
 This node's ledger has every tenure that its voter accepted, and reading the ledger costs the other voters
-nothing. They are asked only if this voter has missed a role's latest tenure, or lacks the reason of a recent
-tenure. Each update asks about a few roles, and leaves the rest to later updates.
+nothing. They are asked only if this voter has missed a role's latest tenure, or lacks that tenure's reason:
+a voter that catches up after a boot or a join logs the tenure without a reason, and with the time of that
+moment. Each update asks about a few roles, and leaves the rest to later updates.
 """
 
 import re
@@ -40,6 +41,8 @@ _ASK_FOR_S = 0.02
 """A refresh starts no further query after this time, because a page or a scrape is waiting."""
 _ASK_ONCE_FOR_S = 10.0
 """A command has no later refresh that could fill the gaps."""
+_CHECK_ONCE_FOR_S = 0.3
+"""For the times of tenures that are probably right. Agents answer about a hundred roles, hooks about two."""
 _BRIEF_S = 60
 """A shorter vacancy counts as part of the next change: a node took the role over from a dead holder."""
 
@@ -64,7 +67,7 @@ class RecentChanges:
     """The recent history of all roles. Call `update` with the current tenures, as a quorum reported them.
 
     Set `is_once` if there will be only one update, as in `polity metrics`. That update may take longer, and
-    asks the voters only about slots and services.
+    asks the voters about no vacant lock.
     """
 
     def __init__(self, *, is_once: bool = False, now: Callable[[], float] = time) -> None:
@@ -79,6 +82,7 @@ class RecentChanges:
         self._slots: dict[str, list[SlotRun]] = {}
         self._services: Collection[str] = ()
         self._logs: dict[str, Sequence[HistoryEntry]] = {}
+        self._clocks_agree = True
 
     def latest(self, role: str) -> HolderChange | None:
         """Return the change that started the current tenure of a role, or None if it is not known yet.
@@ -114,12 +118,14 @@ class RecentChanges:
         may_ask: bool = True,
         services: Collection[str] = (),
         running: Collection[str] = (),
+        clocks_agree: bool = True,
     ) -> None:
         """Read the logs of the roles whose tenure has changed. With `may_ask`, also ask the voters.
 
         The leases of the `running` roles are known to run.
         """
         before, self._services = self._services, services
+        self._clocks_agree = clocks_agree
         for role in self._tenures.keys() - tenures.keys():
             self._forget(role)
         for role, tenure in tenures.items():
@@ -144,38 +150,61 @@ class RecentChanges:
                 self._to_ask[role] = tenure
         elif tenure.slot and not had_slot and _is_end_in_doubt(self._slots[role]):
             self._to_ask[role] = tenure
-        elif _lacks_reason(known[0], self._now()):
-            # This reason records how the command exited.
-            is_end = tenure.is_vacant and (tenure.slot or role in self._services)
-            if is_end or _is_maintenance(role, tenure):
-                self._to_ask[role] = tenure
-            else:
-                self._unexplained[role] = known[0].at
+        elif not known[0].reason:
+            self._doubt(role, tenure, known[0].at)
+
+    def _doubt(self, role: str, tenure: Tenure, at: int) -> None:
+        """Note how urgently the voters must confirm the time and the reason of a tenure without a reason."""
+        is_service = role in self._services
+        is_end = tenure.is_vacant and (tenure.slot or is_service)  # its reason says how the command exited
+        if is_end or _is_maintenance(role, tenure) or (is_service and not self._is_once):
+            self._to_ask[role] = tenure
+        elif not tenure.is_vacant or (not self._is_once and at > self._now() - DAY_S):
+            self._unexplained[role] = at
 
     def _ask_voters(self, session: Session) -> None:
         """Ask a quorum about the roles with gaps in their logs, for a limited time."""
-        deadline = Deadline(_ASK_ONCE_FOR_S if self._is_once else _ASK_FOR_S)
-        if self._unexplained and not self._to_ask and not self._is_once:
-            # Only the newest change: most changes have no reason, so other voters seldom know more.
-            role = max(self._unexplained, key=self._unexplained.__getitem__)
-            del self._unexplained[role]
-            self._to_ask[role] = self._tenures[role]
+        with suppress(NoQuorum):  # the next update asks again
+            if self._is_once:
+                self._fill_gaps(session, Deadline(_ASK_ONCE_FOR_S))
+                deadline = Deadline(_CHECK_ONCE_FOR_S)
+                while self._unexplained and deadline.left_s():
+                    self._check_newest_change(session)
+            elif self._to_ask:
+                self._fill_gaps(session, Deadline(_ASK_FOR_S))
+            elif self._unexplained:
+                # Only one: most changes have no reason, so other voters seldom know more.
+                self._check_newest_change(session)
+
+    def _fill_gaps(self, session: Session, deadline: Deadline) -> None:
         while self._to_ask and deadline.left_s():
-            role, tenure = next(iter(self._to_ask.items()))
-            try:
-                log = session.tenures(role, current=tenure, limit=_TENURES, deadline=Deadline(ANSWER_S))
-            except NoQuorum:
-                return  # the next update asks again
+            role = next(iter(self._to_ask))
+            self._ask_about(session, role)
             del self._to_ask[role]
-            if not self._store(role, tenure, log):
-                self._store_slots(role, slot_runs([], tenure))  # the voters were enrolled after this tenure
-            elif len(log) == _TENURES and tenure.slot and self._slots[role][0].fate is Fate.UNKNOWN:
-                with suppress(NoQuorum):  # a long log may take hooks too long, now as in the next update
-                    self._store(role, tenure, read_log(session, role, tenure, 1, deadline=self._answer_by()))
-            elif len(log) == _TENURES and session.has_agent and _only_fails(self.runs(role)):
-                with suppress(NoQuorum):
-                    log = read_log(session, role, tenure, 1, deadline=self._answer_by(), counts=_is_success)
-                    self._store(role, tenure, log)
+
+    def _check_newest_change(self, session: Session) -> None:
+        """Ask about the newest change without a reason. What a voter has caught up on looks new to it."""
+        role = max(self._unexplained, key=self._unexplained.__getitem__)
+        self._ask_about(session, role)
+        del self._unexplained[role]
+
+    def _ask_about(self, session: Session, role: str) -> None:
+        """Store the log that a quorum has of a role. Raises NoQuorum."""
+        tenure = self._tenures[role]
+        log = session.tenures(
+            role, current=tenure, limit=_TENURES, earliest=self._clocks_agree, deadline=Deadline(ANSWER_S)
+        )
+        if not self._store(role, tenure, log):
+            self._store_slots(role, slot_runs([], tenure))  # the voters were enrolled after this tenure
+            return
+        if len(log) < _TENURES:
+            return
+        with suppress(NoQuorum):  # a long log may take hooks too long, now as in the next update
+            if tenure.slot and self._slots[role][0].fate is Fate.UNKNOWN:
+                self._store(role, tenure, read_log(session, role, tenure, 1, deadline=self._answer_by()))
+            elif session.has_agent and _only_fails(self.runs(role)):
+                log = read_log(session, role, tenure, 1, deadline=self._answer_by(), counts=_is_success)
+                self._store(role, tenure, log)
 
     def _check_leases(self, session: Session, running: Collection[str]) -> None:
         """Find the commands whose nodes have died, which changes no tenure."""
@@ -261,11 +290,6 @@ def _only_fails(runs: Sequence[SlotRun]) -> bool:
 
 def _start_time(role_and_run: tuple[str, SlotRun]) -> int:
     return role_and_run[1].begun_at or 0
-
-
-def _lacks_reason(entry: HistoryEntry, now: float) -> bool:
-    """Return whether a recent tenure has no reason here, perhaps because this voter only saw it announced."""
-    return not entry.reason and entry.at > now - DAY_S
 
 
 def _changes(role: str, log: Sequence[HistoryEntry]) -> Iterator[HolderChange]:

@@ -75,6 +75,9 @@ class Survey:
             return not session.has_agent and os.path.exists(session.file_of("socket"))
         return bool(own.disk_fault) or abs(own.clock_at - self._asked_at) > CLOCK_OFF_S
 
+    def _do_clocks_agree(self) -> bool:
+        return all(abs(report.clock_at - self._asked_at) <= CLOCK_OFF_S for report in self.reports.values())
+
     def judge(self, facts: Iterable[RoleFacts], voters: Voters | None = None) -> Work:
         return judge(facts, self._asked_at, voters, self.marks, self.reports, self.silent)
 
@@ -90,7 +93,14 @@ class Survey:
         }
         running, waiting, unfit = read_leases(session, tenures) if may_ask else Leases()
         marks = {mark_of(node): tenure for node, tenure in drained.items()}
-        self.changes.update(session, marks | tenures, may_ask=may_ask, services=services, running=running)
+        self.changes.update(
+            session,
+            marks | tenures,
+            may_ask=may_ask,
+            services=services,
+            running=running,
+            clocks_agree=self._do_clocks_agree(),
+        )
         self.marks = {
             node: SeatFacts(node, tenure, log=self.changes.log(mark_of(node)))
             for node, tenure in drained.items()

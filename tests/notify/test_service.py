@@ -78,14 +78,19 @@ def leave_untold(folder, count):
 
 def test_a_long_message_holds_up_no_later_one(tmp_path):
     leave_untold(tmp_path, 50)
-    with receiver(lambda it: 400 if len(it.body) > 2000 else 204) as server, running(tmp_path, url=server.url):
-        until(lambda: any(b"FAIL j" in it.body and len(it.body) <= 2000 for it in server.requests), "the jobs")
+    with (
+        receiver(lambda it: 400 if len(it.body) > 2000 else 204) as server,
+        running(tmp_path, url=server.url),
+    ):
+        until(
+            lambda: any(b"FAIL j" in it.body and len(it.body) <= 2000 for it in server.requests), "the jobs"
+        )
         until(lambda: any(b"Open problems: 51" in it.body for it in server.requests), "the later problem")
 
 
 def test_a_command_that_keeps_failing_gets_a_short_message(tmp_path):
     leave_untold(tmp_path, 50)
-    command = f'test ${{#POLITY_MESSAGE}} -le 1024 && cat >>{tmp_path}/mail'
+    command = f"test ${{#POLITY_MESSAGE}} -le 1024 && cat >>{tmp_path}/mail"
     (mail := tmp_path / "mail").touch()
     with running(tmp_path, exec=command):
         until(lambda: "FAIL j" in mail.read_text(), "a short message")

@@ -2,13 +2,16 @@
 
 import pytest
 
-from polity_cli.client.uses import declare_use
+from polity_cli.client import uses
+from polity_cli.consensus.messages import AskQueue
 from polity_cli.consensus.places import Place
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.status import idle, status, survey
-from polity_cli.system.clock import Deadline
-from polity_cli.consensus.messages import AskQueue
+from polity_cli.system.clock import Deadline, utc
 from polity_cli.wire.report import NodeReport, Phase, WorkReport
+from tests.simulator.calls import alter
+from tests.simulator.cluster import roll
+from tests.simulator.faults import Slow
 from tests.status.histories import NOW
 
 
@@ -26,8 +29,8 @@ def set_clocks(cluster, at):
 
 def start_web(cluster):
     session = cluster.session("n1")
-    declare_use(session, "web", RoleUse(Kind.SERVICE), Deadline(5))
-    session.elect("web", leased=True)
+    won = session.elect("web", leased=True).tenure
+    uses.record(session, "web", RoleUse(Kind.SERVICE), won, Deadline(5))
     session.renew("web", 1, 600, deadline=Deadline(5))
 
 
@@ -85,3 +88,38 @@ def test_a_queue_that_agrees_with_the_reports_costs_no_question(cluster, monkeyp
     report(cluster, monkeypatch, standbys)
     assert work_on(cluster, "n1").services[0].standbys == standbys
     assert not any(isinstance(message, AskQueue) for message in cluster.sent)
+
+
+@pytest.mark.parametrize("is_once", [True, False], ids=["the command", "the page"])
+def test_a_voter_that_was_down_shows_since_when_a_service_really_runs(cluster, is_once):
+    set_clocks(cluster, -9000)
+    with cluster.without("n3"):
+        start_web(cluster)
+    set_clocks(cluster, -5)
+    with cluster.without("n2"):
+        cluster.session("n3").who("web")
+    assert work_on(cluster, "n3", is_once=is_once).services[0].since == utc(NOW - 9000)
+
+
+@pytest.mark.parametrize("joined_at", [-5, -200_000])
+def test_voters_that_have_joined_show_since_when_roles_are_really_held(simulated, joined_at):
+    cluster = simulated(1, 3)
+    set_clocks(cluster, -900_000)
+    start_web(cluster)
+    cluster.session("n1").elect("primary")
+    set_clocks(cluster, joined_at)
+    alter(cluster, cluster.record, roll(1, 2, 3))
+    for role in ("web", "primary"):
+        cluster.session("n3").who(role)
+    cluster.faults = [Slow("n1", 0.02)]
+    work = work_on(cluster, "n3")
+    assert [row.since for row in (*work.services, *work.held)] == [utc(NOW - 900_000)] * 2
+
+
+def test_a_clock_that_is_behind_makes_no_service_older(simulated, monkeypatch):
+    cluster = simulated(5)
+    set_clocks(cluster, -60)
+    cluster.ledger("n1").time_of_day -= 3600
+    start_web(cluster)
+    report(cluster, monkeypatch, clocks={"n1": -3600})
+    assert work_on(cluster, "n3").services[0].since == utc(NOW - 60)
