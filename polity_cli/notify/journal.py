@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 TAKE_OVER = "take_over"
 OUTAGE = "outage"
-"""A service is back on the same node, as after a power cut of all nodes, which no voter could report."""
+"""The cluster is back, or a service on the same node, as after a power cut that no voter could report."""
 NOTHING, BEGINNING, ALL = range(3)
 """The values of `Incident.told`."""
 _MOST_ENDED = 500

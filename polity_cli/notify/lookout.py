@@ -71,6 +71,7 @@ class Lookout:
             take_overs=list(take_overs(view.facts, view.changes)),
             reports={it["node"]: it["has_report"] for it in view.data["nodes"]},
             retries=_retries(view),
+            voters=_count_voters(view),
         )
 
     def _blind(self, why: str) -> Sight:
@@ -83,6 +84,12 @@ def _retries(view: View) -> dict[str, Retries]:
     """If nodes differ, the most retries count, because any node may make the next attempt."""
     jobs = (it for report in view.reports.values() for it in report.work if it.retries)
     return dict(sorted((it.role, Retries(it.retries, it.retry_delay_s)) for it in jobs))
+
+
+def _count_voters(view: View) -> int:
+    """Return the number of voters. If two polities meet, that is unknown, and all nodes count."""
+    electorate = view.data["electorate"]
+    return int(electorate["population"]) if electorate else len(view.data["nodes"])
 
 
 def _has_hooks(view: View) -> bool:

@@ -15,6 +15,7 @@ from random import Random
 from typing import NamedTuple
 
 from polity_cli.notify.journal import Incident, Journal
+from polity_cli.notify.outage import OutageDetector
 from polity_cli.notify.tracker import Moment, Sight, Tracker
 from polity_cli.system.clock import backoff_s
 
@@ -39,24 +40,35 @@ class Card(NamedTuple):
     is_sending: bool = False
     is_failing: bool = False
     """Whether it cannot deliver."""
+    is_fresh: bool = False
+    """Whether it has booted, and has met no voter that was up before (`outage.py`)."""
 
 
 class Notifier:
     """`error` says why this node cannot deliver, or is empty."""
 
-    def __init__(self, node: str, warn_after_s: float, rng: Random) -> None:
+    def __init__(self, node: str, warn_after_s: float, rng: Random, boot: str = "") -> None:
         self.card = Card()
         self.journal = Journal()
         self.error = ""
         self._node = node
         self._rng = rng
         self._tracker = Tracker(warn_after_s)
+        self._outages = OutageDetector(node, boot)
         self._others: Mapping[str, Card] = {}
         self._is_current = self._was_current = False
         """Whether the journal is known to be that of the side with the quorum: now, and at `batch`."""
         self._failures = 0
         self._retry_s = -inf
         self._gathered_s = inf
+
+    def restore(self, journal: Journal) -> None:
+        """Go on with the journal that this node has saved."""
+        self.journal = journal
+        self._show_freshness()
+
+    def _show_freshness(self) -> None:
+        self.card = self.card._replace(is_fresh=self._outages.is_fresh(self.journal))
 
     def whom_to_ask(self, voters: Collection[str]) -> list[str]:
         """A follower asks all voters only once it has lost its leader."""
@@ -69,6 +81,9 @@ class Notifier:
         """Take the answers of the other voters."""
         before, self._others = self._others, cards
         self.journal = self.journal.merged(incidents)
+        if self.card.is_fresh and not all(card.is_fresh for card in cards.values()):
+            self.journal = self.journal.changed([self._outages.mark])
+        self._show_freshness()
         has_recovered = any(before.get(node, it).is_failing > it.is_failing for node, it in cards.items())
         if has_recovered and not self.journal.untold:
             self._forget_failures()  # the receiver was down, which says nothing against this node
@@ -94,6 +109,9 @@ class Notifier:
         changes = self._tracker.changes(self.journal, sight, now, blind)
         if self.card.leads and (sight.work is not None or len(blind) == len(self._others)):
             self.journal = self.journal.changed(changes)
+        if self.card.leads and self.card.is_fresh:
+            self.journal = self.journal.changed(self._outages.changes(self.journal, sight, self._others, now))
+            self._show_freshness()
 
     def claim(self, now_s: float) -> bool:
         """Whether this node wants to send. If so, ask all voters, call `hear`, and then `batch`."""

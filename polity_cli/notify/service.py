@@ -24,7 +24,7 @@ from polity_cli.notify.message import SHORT_BYTES, Message, compose, compose_ver
 from polity_cli.notify.notifier import ROUND_S, Card, Notifier
 from polity_cli.notify.tracker import Moment
 from polity_cli.system import files
-from polity_cli.system.clock import backoff_s
+from polity_cli.system.clock import backoff_s, boot_id
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread, start_thread
@@ -55,13 +55,14 @@ class NotifyService:
         self._client = Client(settings, uses_ledger=False)
         self._lookout = Lookout(settings, node, stop)
         self._channel = Channel(self._settings, node, stop)
-        self._notifier = Notifier(node, self._settings.warn_after_s, Random())
+        self._notifier = Notifier(node, self._settings.warn_after_s, Random(), boot_id())
         self._round_s, self._sending_since_s, self._beat_s = monotonic(), inf, -inf
         self._sending: tuple[Future[None], list[Incident]] | None = None
         self._saving: Future[None] | None = None
         self._saved = self._notifier.journal.digest
         self._failures = self._failed_beats = self._failed_saves = self._bugs = 0
         self._is_resting = False
+        self._is_restored = False
 
     @property
     def topics(self) -> dict[str, Topic]:
@@ -78,7 +79,7 @@ class NotifyService:
         return monotonic() > min(self._round_s + _STUCK_S, sent_by_s)
 
     def _answer(self, question: Body) -> Body:
-        if self._is_resting or self._is_stuck():
+        if self._is_resting or not self._is_restored or self._is_stuck():
             return {}
         # The card is read first: once it shows that a delivery is over, the journal has the result.
         return peers.answer(self._notifier.card, self._notifier.journal, question)
@@ -196,10 +197,12 @@ class NotifyService:
             )
 
     def _restore(self) -> None:
+        saved: Body = {}
         with suppress(OSError):  # the other voters have copies
             saved = decode(Path(self._path).read_bytes()) or {}
-            self._notifier.journal = Journal(incidents_in(saved.get("incidents")))
-            self._saved = self._notifier.journal.digest
+        self._notifier.restore(Journal(incidents_in(saved.get("incidents"))))
+        self._saved = self._notifier.journal.digest
+        self._is_restored = True
         try:
             if self._settings.url_file and self._votes():
                 read_url(self._settings.url_file)

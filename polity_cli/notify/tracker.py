@@ -47,7 +47,8 @@ class Retries(NamedTuple):
 class Sight(NamedTuple):
     """One look. Without `work` the status is unknown, and `obstacle` says why if that is a problem.
 
-    `reports` says for each node whether it has given a report. `retries` is by job.
+    `reports` says for each node whether it has given a report. `retries` is by job. `voters` is the number
+    of enrolled voters.
     """
 
     work: Work | None = None
@@ -55,6 +56,7 @@ class Sight(NamedTuple):
     take_overs: Sequence[TakeOver] = ()
     reports: Mapping[str, bool] = {}
     retries: Mapping[str, Retries] = {}
+    voters: int = 0
 
 
 class Moment(NamedTuple):

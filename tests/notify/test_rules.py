@@ -2,11 +2,13 @@
 
 import inspect
 import textwrap
+from itertools import product
 
 import pytest
 
 from polity_cli.notify import tracker
 from polity_cli.notify.notifier import Notifier
+from polity_cli.notify.outage import OutageDetector
 from polity_cli.notify.takeovers import TakeOver
 from polity_cli.notify.tracker import Retries, Tracker
 from polity_cli.run.slots.runs import Fate, SlotRun
@@ -102,7 +104,7 @@ def test_a_rolling_reboot_is_silent_and_a_node_that_stays_away_is_not():
     for name in world.names * 2:
         world.kill(name)
         world.show(600, warning())
-        world.start(name)
+        world.boot(name)
         world.cut = {name}
         world.run(20)
         world.cut = set()
@@ -208,6 +210,42 @@ def test_a_restart_of_all_agents_repeats_and_loses_nothing():
     assert world.show(60) == ["FAIL", "OK"]
 
 
+def power_cut(world, pause_s=0):
+    world.kill(*world.names)
+    for name in world.rng.sample(world.names, len(world.names)):
+        world.boot(name)
+        world.run(pause_s)
+
+
+def test_a_power_cut_is_told_once_although_only_jobs_run():
+    for seed, size, pause_s in product(range(5), (1, 3, 5), (0, 2, 20)):
+        world = World(seed, size)
+        world.show(20, jobs=backup("done"))
+        for count in (1, 2):
+            power_cut(world, pause_s)
+            assert world.run(200) == ["OVER"] * count
+        assert "the whole cluster was down" in world.messages[0].subject
+        world.kill(*world.names)
+        world.start(*world.names)
+        assert world.run(200) == ["OVER"] * 2
+
+
+def test_a_service_alone_tells_of_its_outage():
+    world = World()
+    world.show(20, services=web("running"))
+    power_cut(world)
+    assert world.run(200) == []
+
+
+def test_the_reboot_of_the_only_voter_that_notifies_is_no_outage():
+    world = World()
+    world.kill(*world.names)
+    world.hooks = {"n2", "n3"}
+    world.boot("n1")
+    assert world.run(200) == []
+    assert not world.up["n1"].card.is_fresh
+
+
 def test_one_voter_reads_the_status_and_the_others_ask_only_that_voter():
     world = World(size=9)
     world.questions = world.looks = 0
@@ -258,6 +296,11 @@ BUGS = [
     (Notifier.hear, "everyone[it].is_blind, ", "", "is_replaced"),
     (Notifier.hear, "if has_recovered and", "if", "delivers_for"),
     (Notifier.hear, "|= self._is_current", "|= False", "lost_quorum"),
+    (Notifier.hear, "self.card.is_fresh and", "False and", "rolling_reboot"),
+    (OutageDetector.changes, "has_service or ", "", "alone_tells"),
+    (OutageDetector.changes, " or not has_run_before", "", "power_cut"),
+    (OutageDetector.changes, "2 * len(fresh) > sight.voters", "True", "only_voter"),
+    (OutageDetector.changes, "[self.mark, ", "[", "power_cut"),
     (Notifier.claim, " + gather_s", "", "arrive_together"),
     (Notifier.claim, "it.leads and it.is_failing", "False", "delivers_for"),
     (Notifier.batch, "it.is_sending for", "False for", "was_down"),

@@ -1,5 +1,6 @@
 """Voters with the shipped `Notifier` on a simulated clock. A test says what the status shows."""
 
+from collections import Counter
 from random import Random
 
 from polity_cli.config.notify import NotifySettings
@@ -23,17 +24,22 @@ def warning(kind="no_spare", role=None, node=None):
 
 
 class World:
-    """`mute` nodes cannot deliver, and `cut` nodes reach only each other. `hung` nodes read no status."""
+    """`mute` nodes cannot deliver, and `cut` nodes reach only each other. `hung` nodes read no status.
+
+    `hooks` vote, but have no agent.
+    """
 
     def __init__(self, seed=0, size=3):
         self.rng = Random(seed)
         self.names = [f"n{number + 1}" for number in range(size)]
         self.now_s, self.questions, self.looks, self.tries = 0.0, 0, 0, 0
-        self.sight = Sight(Work())
+        self.sight = Sight(Work(), voters=size)
         self.mute, self.cut, self.hung = set(), set(), set()
+        self.hooks = set()
         self.skew_s = dict.fromkeys(self.names, 0)
         self.pause_s = 0.0
         self.messages, self.up, self._disks, self._sending = [], {}, {}, {}
+        self._boots = Counter()
         self.start(*self.names)
         self.run(10)
 
@@ -50,8 +56,13 @@ class World:
 
     def start(self, *names):
         for name in names:
-            self.up[name] = Notifier(name, SETTINGS.warn_after_s, self.rng)
-            self.up[name].journal = Journal(incidents_in(self._disks.get(name)))
+            self.up[name] = Notifier(name, SETTINGS.warn_after_s, self.rng, f"boot {self._boots[name]}")
+            self.up[name].restore(Journal(incidents_in(self._disks.get(name))))
+
+    def boot(self, *names):
+        """Like `start`, which only restarts the agents."""
+        self._boots.update(names)
+        self.start(*names)
 
     def kill(self, *names):
         for name in names:
@@ -59,7 +70,7 @@ class World:
             self._sending.pop(name, None)
 
     def show(self, seconds, *problems, services=(), jobs=(), **more):
-        self.sight = Sight(Work(problems, services, jobs), **more)
+        self.sight = Sight(Work(problems, services, jobs), voters=len(self.names), **more)
         return self.run(seconds)
 
     def run(self, seconds):
@@ -83,7 +94,7 @@ class World:
         yield from self._ask(name, notifier)
         if notifier.looks:
             self.looks += 1
-            is_blind = name in self.hung or 2 * len(self._reached(name)) <= len(self.names)
+            is_blind = name in self.hung or 2 * len(self._reached(name) | self.hooks) <= len(self.names)
             sight = Sight(obstacle=error(NO_QUORUM, None, name)) if is_blind else self.sight
             notifier.see(sight, Moment(self.now_s, EPOCH + int(self.now_s) + self.skew_s[name]))
         if notifier.claim(self.now_s):

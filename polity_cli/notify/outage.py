@@ -1,0 +1,60 @@
+"""Finds out that the whole cluster was down, which no voter can see while it lasts. It has no clock.
+
+A voter is *fresh* from its boot until it has met a voter that is not fresh. It then puts a *mark* for this
+boot into the journal, so a restart of its agent does not make it fresh again. In a rolling reboot each voter
+meets the others at once. If most voters are fresh together, all of them were down.
+"""
+
+from collections.abc import Collection
+from math import inf
+
+from polity_cli.notify.journal import ALL, OUTAGE, Incident, Journal
+from polity_cli.notify.tracker import Moment, Sight
+from polity_cli.status.work import few
+
+_MARK = "boot"
+"""The kind of a mark: an incident that is over and told, which every version keeps and none sends."""
+_SEARCH_S = 60.0
+"""How long a fresh voter with a quorum waits for other agents. They may be hooks, or lack [notify]."""
+
+
+class OutageDetector:
+    """`boot` is the ID of this boot. Without one, the voter is never fresh."""
+
+    def __init__(self, node: str, boot: str) -> None:
+        self._node = node
+        self._boot = boot
+        self._has_quorum_since_s = inf
+        self.mark = Incident(id=f"{_MARK} {node} {boot}", kind=_MARK, ended_at=1, told=ALL)
+
+    def is_fresh(self, journal: Journal) -> bool:
+        return bool(self._boot) and all(incident.id != self.mark.id for incident in journal)
+
+    def changes(self, journal: Journal, sight: Sight, others: Collection[str], now: Moment) -> list[Incident]:
+        """Return the mark and the outage, once a fresh leader knows enough. The `others` are fresh too."""
+        if sight.work is None:
+            self._has_quorum_since_s = inf
+            return []
+        self._has_quorum_since_s = min(self._has_quorum_since_s, now.s)
+        has_run_before = any(incident.kind == _MARK for incident in journal)
+        # A service tells of the outage itself, and says where it runs now.
+        has_service = any(service.state not in ("paused", "finished") for service in sight.work.services)
+        if has_service or not has_run_before:
+            return [self.mark]
+        fresh = sorted([self._node, *others])
+        if 2 * len(fresh) > sight.voters:
+            return [self.mark, self._outage(fresh, now)]
+        if now.s >= self._has_quorum_since_s + _SEARCH_S:
+            return [self.mark]
+        return []
+
+    def _outage(self, fresh: list[str], now: Moment) -> Incident:
+        return Incident(
+            id=f"{OUTAGE} {self._node} {self._boot}",
+            subject=OUTAGE,
+            kind=OUTAGE,
+            text=f"the whole cluster was down, and is back after the boot of {few(fresh)}",
+            hint="`journalctl --list-boots` there shows for how long, and `polity status` how the jobs stand",
+            began_at=now.at,
+            ended_at=max(1, now.at),
+        )
