@@ -9,24 +9,14 @@ from polity_cli.cli.decision import decide
 from polity_cli.cli.invocation import Invocation, open_invocation
 from polity_cli.cli.options import Command, Options, holder_option, reason_option, term_option, with_options
 from polity_cli.cli.results import holder_and_term
-from polity_cli.client import uses
-from polity_cli.client.drains import check_undrained, check_unreserved
-from polity_cli.client.explain import shell_word
-from polity_cli.client.reports import read_reports, why_unfit
-from polity_cli.client.seats import split_seat
-from polity_cli.client.session import Session
-from polity_cli.client.waiters import unfit_by_role
-from polity_cli.consensus.names import known_as
+from polity_cli.client.drains import check_unreserved
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, Tenure, check_name, check_role
-from polity_cli.consensus.uses import Kind
-from polity_cli.errors import BadInput, NoQuorum, StillWorking
-from polity_cli.maintenance.arrival import Arrival, Return
-from polity_cli.maintenance.patience import TIMEOUT_S, Obstacle, soon
+from polity_cli.errors import NoQuorum
+from polity_cli.maintenance.patience import TIMEOUT_S, soon
 from polity_cli.maintenance.pin_checks import unless_pinned
-from polity_cli.run.transfer_target import WaiterPresence, standby_on
+from polity_cli.maintenance.transfer import check_service, check_target, wait_until_up
 from polity_cli.system.clock import Deadline
-from polity_cli.transport.port import ANSWER_S
 
 
 @click.command(
@@ -76,11 +66,11 @@ def transfer(
         session = invocation.connect()
         warning = ""
         if until_up:
-            _check_service(session, role, invocation.deadline)
+            check_service(session, role, invocation.deadline)
         if not force:
             with suppress(NoQuorum):  # the transfer retries, or reports that
                 deadline = Deadline(invocation.deadline.left_s() / 2)
-                warning = _check_target(session, role, to, holder, term, deadline)
+                warning = check_target(session, role, to, holder, term, deadline)
         operation = partial(session.transfer, to=to, holder=holder, term=term, reason=reason)
         decision = decide(invocation, Purpose.TRANSFER, role, unless_pinned(session, operation, to=to))
         tenure, previous = decision.outcome.tenure, decision.outcome.previous_holder
@@ -100,82 +90,9 @@ def transfer(
         return invocation.report(decision.answer(data, text, warning and f"polity: {warning}"))
 
 
-def _check_service(session: Session, role: str, deadline: Deadline) -> None:
-    name = session.name_of(role, deadline=deadline)
-    use = uses.read(session, name, deadline) or uses.read(session, split_seat(name)[0], deadline)
-    if use is None or use.kind is not Kind.SERVICE:
-        raise BadInput(
-            f"{role} is not a service, so --until-up has nothing to wait for; nothing was transferred",
-            hint="leave out --until-up; `polity status` lists the services",
-        )
-
-
 def _wait_until_up(invocation: Invocation, seat: str, given: Tenure, previous: str | None) -> str:
-    """Raises StillWorking unless the service stays up on the node that it was given to."""
-    node = str(given.holder)
-    arrival = Arrival(seat, given.term - 1, [node])
-
-    def look(session: Session) -> Obstacle | None:
-        obstacle = arrival.look(session)
-        if obstacle is None or arrival.ends or arrival.failure or arrival.tenure.holder != node:
-            return None
-        return obstacle._replace(
-            hint=f"the transfer to {node} stays in effect; `polity status` shows its progress"
-        )
-
+    """Return the line that says that the service is up. Raises StillWorking."""
     if not invocation.options.has_timeout:
         invocation.deadline = Deadline(TIMEOUT_S)
-    patience = invocation.patience()
-    patience.until(look)
-    if arrival.is_steady and arrival.tenure.holder == node:
-        return arrival.doubt or f"{seat} is up on {node}"
-    why = dict(arrival.ends).get(node) or arrival.failure or "that node no longer holds the role"
-    back = Return(arrival, previous or node)
-    with suppress(StillWorking):
-        patience.until(back.look)
-    raise StillWorking(
-        f"{seat} has not come up on {node}: {why}. {back.outcome}",
-        hint="`polity status` shows what to correct",
-    )
-
-
-def _check_target(
-    session: Session, role: str, to: str, holder: str | None, term: int | None, deadline: Deadline
-) -> str:
-    """Raise BadInput if the transfer would stop a run's work for good. Return a warning if it might."""
-    name = session.name_of(role, deadline=deadline)
-    tenure = session.tenure_of(name, deadline=deadline)
-    nodes = {node.name: node.status for node in session.members()}
-    to = known_as(to, list(nodes))
-    if nodes.get(to) == "alive":
-        check_undrained(session, role, to, deadline)
-    is_expected = term in (None, tenure.term) and (
-        not holder or known_as(holder, list(nodes)) == tenure.holder
-    )
-    if not tenure.is_leased or not is_expected or to == tenure.holder or nodes.get(to) != "alive":
-        return ""  # the transfer has its own answer
-    standby = standby_on(session, name, tenure, to, deadline)
-    start = f"start `polity run --wait {shell_word(role)}` on {to}"
-    if standby is WaiterPresence.ABSENT:
-        base = split_seat(name)[0]
-        if why := unfit_by_role(session, [base], Deadline(ANSWER_S)).get(base, {}).get(to):
-            raise BadInput(
-                f"{to} is not fit for {role}, so nothing was transferred: {why}",
-                hint=f"fix that on {to}, or choose a standby that `polity status` shows",
-            )
-        raise BadInput(
-            f"no run stands by for {role} on {to}, so a transfer would stop the command on {tenure.holder} "
-            "and start none",
-            hint=f"{start} first, or transfer the role anyway with --force",
-        )
-    for report in read_reports(session, [to], roles={name, split_seat(name)[0]}, deadline=deadline).values():
-        if report.disk_fault:
-            raise BadInput(
-                f"{to} cannot write, so nothing was transferred: {report.disk_fault}",
-                hint=f"fix that on {to}, or choose a standby that `polity status` shows",
-            )
-        if why := max((why_unfit(report, work) for work in report.work), default=""):
-            return f"{role} may not start on {to}, because {why}"
-    if standby is WaiterPresence.UNKNOWN:
-        return f"no run is known to stand by for {role} on {to}; if the command does not start, {start}"
-    return ""
+    arrival = wait_until_up(invocation.patience(), seat, given.term - 1, str(given.holder), previous)
+    return arrival.doubt or f"{seat} is up on {given.holder}"

@@ -1,0 +1,101 @@
+"""The checks before a transfer, and the wait for its service afterwards."""
+
+from contextlib import suppress
+
+from polity_cli.client import uses
+from polity_cli.client.drains import check_undrained
+from polity_cli.client.explain import shell_word
+from polity_cli.client.reports import read_reports, why_unfit
+from polity_cli.client.seats import split_seat
+from polity_cli.client.session import Session
+from polity_cli.client.waiters import unfit_by_role
+from polity_cli.consensus.names import known_as
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.uses import Kind
+from polity_cli.errors import BadInput, StillWorking
+from polity_cli.maintenance.arrival import Arrival, Return
+from polity_cli.maintenance.patience import Obstacle, Patience
+from polity_cli.run.transfer_target import WaiterPresence, standby_on
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import ANSWER_S
+
+
+def check_service(session: Session, role: str, deadline: Deadline) -> None:
+    """Raise BadInput unless the role is a service, or a seat of one."""
+    name = session.name_of(role, deadline=deadline)
+    use = uses.read(session, name, deadline) or uses.read(session, split_seat(name)[0], deadline)
+    if use is None or use.kind is not Kind.SERVICE:
+        raise BadInput(
+            f"{role} is not a service, so --until-up has nothing to wait for; nothing was transferred",
+            hint="leave out --until-up; `polity status` lists the services",
+        )
+
+
+def check_target(
+    session: Session, role: str, to: str, holder: str | None, term: int | None, deadline: Deadline
+) -> str:
+    """Raise BadInput if the transfer would stop a run's work for good. Return a warning if it might."""
+    name = session.name_of(role, deadline=deadline)
+    tenure = session.tenure_of(name, deadline=deadline)
+    statuses = {node.name: node.status for node in session.members()}
+    to = known_as(to, statuses)
+    # In these cases the transfer has its own answer, or stops no run.
+    if statuses.get(to) != "alive":
+        return ""
+    check_undrained(session, role, to, deadline)
+    if term not in (None, tenure.term) or (holder and known_as(holder, statuses) != tenure.holder):
+        return ""
+    if not tenure.is_leased or to == tenure.holder:
+        return ""
+    return _check_standby(session, role, name, tenure, to, deadline)
+
+
+def _check_standby(session: Session, role: str, name: str, tenure: Tenure, to: str, deadline: Deadline) -> str:
+    """`role` is spelt as it was typed, and `name` as the voters know it."""
+    base, _ = split_seat(name)
+    presence = standby_on(session, name, tenure, to, deadline)
+    start = f"start `polity run --wait {shell_word(role)}` on {to}"
+    fix = f"fix that on {to}, or choose a standby that `polity status` shows"
+    if presence is WaiterPresence.ABSENT:
+        if why := unfit_by_role(session, [base], Deadline(ANSWER_S)).get(base, {}).get(to):
+            raise BadInput(f"{to} is not fit for {role}, so nothing was transferred: {why}", hint=fix)
+        raise BadInput(
+            f"no run stands by for {role} on {to}, so a transfer would stop the command on {tenure.holder} "
+            "and start none",
+            hint=f"{start} first, or transfer the role anyway with --force",
+        )
+    for report in read_reports(session, [to], roles={name, base}, deadline=deadline).values():
+        if report.disk_fault:
+            raise BadInput(f"{to} cannot write, so nothing was transferred: {report.disk_fault}", hint=fix)
+        if why := max((why_unfit(report, work) for work in report.work), default=""):
+            return f"{role} may not start on {to}, because {why}"
+    if presence is WaiterPresence.UNKNOWN:
+        return f"no run is known to stand by for {role} on {to}; if the command does not start, {start}"
+    return ""
+
+
+def wait_until_up(patience: Patience, seat: str, after_term: int, node: str, previous: str | None) -> Arrival:
+    """Return once the service has stayed up on `node`, in a term after `after_term`.
+
+    If it fails there, wait until it is up elsewhere, or bring it back to `previous`. Then raise StillWorking.
+    """
+    arrival = Arrival(seat, after_term, [node])
+
+    def look(session: Session) -> Obstacle | None:
+        obstacle = arrival.look(session)
+        if obstacle is None or arrival.ends or arrival.failure or arrival.tenure.holder != node:
+            return None
+        hint = f"the transfer to {node} stays in effect; `polity status` shows its progress"
+        return obstacle._replace(hint=hint)
+
+    patience.until(look)
+    if arrival.is_steady and arrival.tenure.holder == node:
+        return arrival
+    why = dict(arrival.ends).get(node) or arrival.failure or "that node no longer holds the role"
+    back = Return(arrival, previous or node)
+    with suppress(StillWorking):
+        patience.until(back.look)
+    raise StillWorking(
+        f"{seat} has not come up on {node}: {why}. {back.outcome}",
+        hint="`polity status` shows what to correct",
+    )
