@@ -70,10 +70,12 @@ def _with_job(function: Function) -> Function:
             given.pop("stop_timeout"),
             given.pop("restarts") or None,
             given.pop("interface"),
+            given.pop("prefer"),
         )
         admission.check_line(definition, lease, seats)
         job = Job(role or "", (), Bounds.of_lease(lease), wait=True, takes_over=True, health=health)
-        return function(job=job._replace(seats=seats, unit=definition.text), definition=definition, **given)
+        job = job._replace(seats=seats, unit=definition.text, prefer=definition.prefer or "")
+        return function(job=job, definition=definition, **given)
 
     return add_options(
         wrapped,
@@ -113,6 +115,12 @@ def _with_job(function: Function) -> Function:
             metavar="N",
             help="Start a service that has crashed again on its node, up to N times in ten minutes, before "
             "the role moves. Mounts and addresses stay meanwhile [0].",
+        ),
+        click.option(
+            "--prefer",
+            metavar="NODE",
+            help="The service's home: the first of its standbys. Only `polity rebalance` moves a running "
+            "service there.",
         ),
         click.option(
             "--lease",

@@ -187,6 +187,7 @@ def _options(job: Job, definition: Definition, location: Location) -> list[str]:
     values |= lasting_location(location)
     values |= {"fence": definition.fence, "stop_timeout": definition.stop_timeout_s}
     values["restarts"] = definition.restarts
+    values["prefer"] = definition.prefer
     pairs = [*values.items(), *(("ip", address) for address in definition.addresses)]
     pairs += [("interface", card) for card in definition.interfaces]
     return [f"--{name.replace('_', '-')}={value}" for name, value in pairs if value is not None]

@@ -14,6 +14,7 @@ from polity_cli.client.reports import read_reports, why_unfit
 from polity_cli.client.session import Session
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import PolityError
+from polity_cli.run.spread import is_home
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.units.definition import Fence
@@ -87,6 +88,8 @@ def _row(node: str, work: WorkReport, why: str, remark: str) -> tuple[str, ...]:
         state = Phase.UNFIT
     if work.is_pinned:
         state = "up, pinned" if work.phase == Phase.UP else "not up, pinned"
+    if is_home(node, work.prefer):
+        state += " (home)"
     members = " ".join(work.members) or ("(Python)" if work.origin == Origin.BLOCK else "(polity run)")
     lease = f"{work.lease_s} s" if work.lease_s else "?"
     return work.role, node, lease, work.fence or "-", members, f"{state}{remark}{why and f': {why}'}"
@@ -100,6 +103,7 @@ def _data(node: str, work: WorkReport, why: str) -> dict[str, object]:
         "members": work.members,
         "lease": work.lease_s or None,
         "fence": work.fence or None,
+        "prefer": work.prefer or None,
         "phase": work.phase or None,
         "unfit": why,
     }

@@ -133,6 +133,17 @@ def unfit_nodes(places: Iterable[Place], members: Collection[Node]) -> dict[str,
     return {node: why for node, why in notes.items() if node in alive}
 
 
+def tenures_in_ledger(session: Session, deadline: Deadline) -> dict[str, Tenure] | None:
+    """Return each register's newest tenure, decided or only proposed. None without `has_voting_ledger`."""
+    ledger = _voting_ledger(session, deadline)
+    if ledger is None:
+        return None
+    return {
+        name: register.confirmed if register.confirmed_ballot > register.accepted else register.tenure
+        for name, register in ledger.registers(limit=-1)
+    }
+
+
 def has_local_queues(session: Session, deadline: Deadline) -> bool:
     """Whether `queue_of` needs no other node."""
     return has_voting_ledger(session, deadline) or session.has_own_voter(deadline)

@@ -36,6 +36,7 @@ from polity_cli.membership.voters import VoterStatus, voter_list
 from polity_cli.run import reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.nesting import enclosing_run
+from polity_cli.run.spread import services_in
 from polity_cli.run.takeover import FIRST_LEASE_S, Lapses
 from polity_cli.run.work_lock import node_with_work, strays
 from polity_cli.system.clock import Deadline
@@ -120,7 +121,7 @@ class Drain:
         tenures = session.holders(deadline=soon())
         marks = session.tenures(mark_of(self.node), deadline=soon())
         since = min((it.at for it in takewhile(lambda it: it.holder, marks)), default=0)
-        for seat, tenure in _services_in(tenures).items():
+        for seat, tenure in services_in(tenures).items():
             if tenure.holder != self.node:
                 log = session.tenures(seat, current=tenure, deadline=soon())
                 end = next((end for end, run in pairwise(log) if run.holder == self.node), None)
@@ -144,7 +145,7 @@ class Drain:
                     self._settled.discard(seat)
         self._serving = {
             seat: it.term
-            for seat, it in _services_in(tenures).items()
+            for seat, it in services_in(tenures).items()
             if it.holder == self.node and (seat, it.term) != self.kept
         }
 
@@ -503,11 +504,6 @@ class Drain:
             f"{self.node} {state}: {', '.join(['the other voters are too few for a quorum', *away])}",
             hint="repair those voters first, or undrain them once their maintenance is over",
         )
-
-
-def _services_in(tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
-    services = {role for role, use in uses_in(tenures).items() if use.kind is Kind.SERVICE}
-    return {seat: it for seat, it in roles_in(tenures).items() if services & {seat, split_seat(seat)[0]}}
 
 
 def _has_failed(end: HistoryEntry) -> bool:

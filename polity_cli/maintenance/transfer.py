@@ -50,7 +50,9 @@ def check_target(
     return _check_standby(session, role, name, tenure, to, deadline)
 
 
-def _check_standby(session: Session, role: str, name: str, tenure: Tenure, to: str, deadline: Deadline) -> str:
+def _check_standby(
+    session: Session, role: str, name: str, tenure: Tenure, to: str, deadline: Deadline
+) -> str:
     """`role` is spelt as it was typed, and `name` as the voters know it."""
     base, _ = split_seat(name)
     presence = standby_on(session, name, tenure, to, deadline)

@@ -142,6 +142,8 @@ class Job(NamedTuple):
     """How long after the time of its slot the command may start."""
     unit: str = ""
     """The members of a tie, which are the work in place of a command. A failure counts as unhealthy."""
+    prefer: str = ""
+    """The home of a service: the node that comes first among its standbys."""
 
     @property
     def plain_slot(self) -> str:

@@ -31,7 +31,6 @@ from polity_cli.client.gate import Caller
 from polity_cli.client.seats import seat_name
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
-from polity_cli.config.failover import MAX_PRIORITY
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import (
@@ -62,6 +61,7 @@ from polity_cli.run.reload import LastGoodSettings
 from polity_cli.run.reporter import Reporter
 from polity_cli.run.slots.clocks import future_slot
 from polity_cli.run.slots.runs import is_too_old, not_run, refusal, too_old
+from polity_cli.run.spread import priority_of
 from polity_cli.run.takeover import first_lease_s
 from polity_cli.run.unfit import UnfitStandby
 from polity_cli.run.use import is_service, record_if_locked_out, record_use, use_of
@@ -283,8 +283,8 @@ class Run:
             deadline = Deadline(self._waiter.limited(self.job.query_timeout_s))
             self._check_undrained(session, deadline, must_ask=self._waiter.is_asked)
 
-        # A node that may fail to start goes last, but it is better than no node.
-        priority = (policy.priority if policy else 0) + (MAX_PRIORITY + 1) * self._reporter.is_unfit
+        configured = policy.priority if policy else 0
+        priority = priority_of(session.node, configured, self.job.prefer, is_unfit=self._reporter.is_unfit)
         try:
             seat = self._waiter.choose_seat(session, self.job, priority, is_fit)
         except NotFit as error:

@@ -104,6 +104,17 @@ class OwnPlace:
         session.renew_place(self._role, self.place, PLACE_S, deadline=deadline)
         self._renewed_s, self._answered = monotonic(), queue.question if queue else self._answered
 
+    def step_back(self, queue: RoleQueue) -> None:
+        """Go behind all waiters of the same priority. The voters learn of that at the next `renew`."""
+        self.place = self.place._replace(ticket=queue.next_ticket(time()))
+        self._renewed_s = -inf
+
+    def wake_others(self, session: Session) -> None:
+        """Have the other waiters read the queue. Agents announce only a leave, so leave an earlier ticket."""
+        earlier = self.place._replace(ticket=self.place.ticket - 2)
+        with suppress(PolityError):
+            session.renew_place(self._role, earlier, 0, deadline=Deadline(ANSWER_S))
+
     def is_asked(self, queue: RoleQueue | None) -> bool:
         """Whether a drain waits for a renewal as a sign of life (`maintenance/standbys.py`)."""
         return queue is not None and queue.question not in (0, self._answered)

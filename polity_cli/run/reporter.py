@@ -51,6 +51,8 @@ class Reporter:
             return
         with self._lock:
             self._node, self._work = session.node, self._work._replace(role=role)
+        policy = self._client.settings.failover_of(role)
+        self.describe(priority=policy.priority if policy else 0)
         if session.has_agent and (link := self._reconnect()) and self._work.kind == Kind.SERVICE:
             with suppress(OSError, ValueError):  # the thread has closed the link
                 link.wait(QUERY_AFTER_S)  # for `is_unfit`
@@ -185,6 +187,7 @@ def _definition(job: Job) -> WorkReport:
         command=user_of(job).command,
         lease_s=job.bounds.lease_s,
         seats=job.seats,
+        prefer=job.prefer,
         line=use.line,
         zone=use.zone,
         retries=job.retries,

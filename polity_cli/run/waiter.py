@@ -42,7 +42,8 @@ from polity_cli.run.relapse import pause_before
 from polity_cli.run.seats import DOUBT_S, LONGEST_SLEEP_S, LOOK_S, Seats, SeatState
 from polity_cli.run.slots.runs import SHARED_ROLE_HINT
 from polity_cli.run.slots.slot_lock import SlotLock, slot_lock_of
-from polity_cli.run.use import record_if_locked_out
+from polity_cli.run.spread import Heir
+from polity_cli.run.use import is_service, record_if_locked_out
 from polity_cli.system.clock import Deadline, backoff_s
 
 _ASK_QUORUM_S = 5.0
@@ -76,6 +77,8 @@ class Waiter:
         self._seat = 0
         """The seat of the attempt that is under way, or 0."""
         self._place: OwnPlace | None = None
+        self._heir: Heir | None = None
+        """Only for a service with one seat, while it has a place. All other runs keep their order."""
         self._follower: Follower | None = None
         self._slot_lock: SlotLock | None = None
         self._why: PolityError | None = None
@@ -247,7 +250,7 @@ class Waiter:
         for part in (self._place, self._follower):
             if part is not None:
                 part.close()
-        self._place = self._follower = self._seats = None
+        self._place = self._heir = self._follower = self._seats = None
 
     def _look(self, session: Session, seats: Seats, priority: int, check_fit: Callable[[], None]) -> int:
         """Do what is due, until a seat is due or nothing is. Returns that seat's number, or 0."""
@@ -281,10 +284,26 @@ class Waiter:
                 self._fit_s = monotonic()
                 if now_s >= renew_at_s:
                     self._renew(session, self._place, seats)
-            else:
-                self._look_at_s = min(due_s, ask_at_s, renew_at_s, seats.look_at_s())
+            elif not self._gives_way(session, seats):
+                count_at_s = inf if self._heir is None else self._heir.wake_at_s
+                self._look_at_s = min(due_s, ask_at_s, renew_at_s, count_at_s, seats.look_at_s())
                 break
         return 0
+
+    def _gives_way(self, session: Session, seats: Seats) -> bool:
+        """Go to the end of the queue if that spreads the holder's services (`spread.py`), and say so."""
+        if self._heir is None or self._place is None or seats.queue is None:
+            return False
+        if not self._heir.should_step_back(session, seats):
+            return False
+        if self._follower is not None:  # the agent knows the old place
+            self._follower.close()
+            self._follower = None
+        self._place.step_back(seats.queue)
+        self._renew(session, self._place, seats)
+        self._place.wake_others(session)
+        seats.is_outdated = True
+        return True
 
     def _pauses_for_health(self, session: Session, seat: SeatState) -> bool:
         """Close a vacant seat for a while if its runs keep failing their health checks. Raises NoQuorum."""
@@ -327,7 +346,10 @@ class Waiter:
             self._follower.close()
         self._follower, self._fit_s = None, monotonic()
         self._place = OwnPlace(session, self._job.role, priority, seats.queue or RoleQueue())
+        self._heir = Heir(self._job.role) if is_service(self._job) and self._job.seats == 1 else None
         self._renew(session, self._place, seats)
+        if self._heir is not None and seats.position.ahead:  # the heir may give way to it
+            self._place.wake_others(session)
         seats.is_outdated = seats.queue is not None
         if priority:  # nodes with a better priority may be starting at this moment too
             for seat in seats.all:

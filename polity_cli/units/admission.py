@@ -6,7 +6,9 @@ import sys
 from collections.abc import Collection, Mapping, Sequence
 
 from polity_cli.client.session import Session
+from polity_cli.consensus.names import known_as
 from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.run.job import QUERY_TIMEOUT_S
@@ -32,6 +34,8 @@ def check_line(definition: Definition, lease_s: int, seats: int) -> None:
     if not definition.text:
         raise BadInput("no unit and no address was given", hint="name a unit, or give --ip")
     addresses_of(definition.addresses, definition.interfaces)
+    if definition.prefer is not None:
+        check_name(definition.prefer, "node name of --prefer", MAX_NODE_BYTES)
     if definition.units and lease_s < SHORTEST_LEASE_S:
         raise BadInput(
             f"a unit needs a --lease of at least {SHORTEST_LEASE_S} s", hint="give a longer --lease"
@@ -206,7 +210,8 @@ def check_cluster(
     """
     role = definition.role
     tenure = session.tenure_of(role, deadline=Deadline(timeout_s))
-    warnings = rivals.check(session, tie, definition, Deadline(timeout_s))
+    warnings = _check_home(session, tie, definition)
+    warnings += rivals.check(session, tie, definition, Deadline(timeout_s))
     warnings += address_conflicts.check_network(session, definition, timeout_s)
     lasting = _changed_lasting_members(tie, definition)
     if lasting and not tenure.is_paused:
@@ -218,6 +223,21 @@ def check_cluster(
     if not definition.is_plain:
         _check_holder_has_lock(session, role, interruption, timeout_s)
     return warnings
+
+
+def _check_home(session: Session, tie: Tie, definition: Definition) -> list[str]:
+    """Raise BadInput if --prefer names no node. A home that the tie has already only gets a warning."""
+    home = definition.prefer
+    if home is None:
+        return []
+    nodes = {member.name for member in session.members()}
+    nodes |= {voter.node for voter in session.electorate().voters}
+    if known_as(home, nodes) in nodes:
+        return []
+    problem = f"no node is called {home}, so it cannot be the home of {definition.role}"
+    if tie.definition().prefer == home:
+        return [problem]
+    raise BadInput(problem, hint=f"give --prefer one of {', '.join(sorted(nodes))}, or let {home} join first")
 
 
 def _changed_lasting_members(tie: Tie, definition: Definition) -> list[str]:

@@ -26,6 +26,7 @@ class Definition(NamedTuple):
     restarts: int | None = None
     interfaces: tuple[str, ...] = ()
     """One network card for all addresses, or one for each."""
+    prefer: str | None = None
 
     @property
     def mounts(self) -> list[str]:

@@ -91,6 +91,7 @@ class Line(NamedTuple):
             stop_timeout_s=float(stop_timeout) if stop_timeout else None,
             restarts=int(restarts) if restarts else None,
             interfaces=tuple(self.values("interface")),
+            prefer=self.value("prefer"),
         )
 
 

@@ -62,6 +62,9 @@ class WorkReport(NamedTuple):
     seats: int = 1
     members: tuple[str, ...] = ()
     fence: str = ""
+    prefer: str = ""
+    priority: int = 0
+    """From the node's own table [roles.ROLE], and so no part of the definition."""
     flaws: tuple[str, ...] = ()
     flaw_hints: tuple[str, ...] = ()
     disk_sources: tuple[str, ...] = ()

@@ -1,0 +1,200 @@
+"""Orders the standbys of services in advance, so that the services of one node go to different nodes.
+
+A service's *heir* is its first standby. The heir counts what each standby would run without the holder: its
+own services, and those of the holder that it is the heir of. If a standby of the same priority would have at
+least two fewer, the heir goes to the end of the queue.
+
+A take-over by the heir changes none of these counts. So when a node dies or is drained, its services find
+their queues in order, and nobody has anything to decide. Like the queue itself, this concerns no safety.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from math import inf
+from time import monotonic
+from typing import NamedTuple
+
+from polity_cli.client.seats import split_seat
+from polity_cli.client.session import Session
+from polity_cli.client.waiters import queue_of, tenures_in_ledger
+from polity_cli.config.failover import MAX_PRIORITY
+from polity_cli.consensus.drain_marks import roles_in
+from polity_cli.consensus.names import known_as
+from polity_cli.consensus.places import Place, RoleQueue
+from polity_cli.consensus.tenure import VACANT, Tenure
+from polity_cli.consensus.uses import Kind, RoleUse, uses_in
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.errors import NoQuorum
+from polity_cli.run.seats import DOUBT_S, LONGEST_SLEEP_S, Seats
+from polity_cli.system.clock import Deadline, backoff_s
+from polity_cli.system.log import logger
+
+_BY_LEDGER_S = 30.0
+"""No news tell an heir that other services have moved, so it counts again this often."""
+_BY_QUORUM_S = 120.0
+"""The same on a node that must ask the voters."""
+_BETWEEN_STEPS_S = 5.0
+"""Two heirs whose ledgers disagree must not pass a service back and forth at full speed."""
+
+
+def priority_of(node: str, configured: int, home: str, *, is_unfit: bool = False) -> int:
+    """Return the priority of a node's place: the home is first, and a node that may fail to start is last."""
+    if is_home(node, home) and not is_unfit:
+        return 0
+    priority = configured + 1 if home else configured
+    return priority + MAX_PRIORITY + 1 if is_unfit else priority
+
+
+def is_home(node: str, home: str) -> bool:
+    return known_as(home, [node]) == node
+
+
+def services_in(tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
+    """Return the seats of all services in a list of registers."""
+    services = {role for role, use in uses_in(tenures).items() if use.kind is Kind.SERVICE}
+    return {
+        seat: tenure
+        for seat, tenure in roles_in(tenures).items()
+        if seat in services or split_seat(seat)[0] in services
+    }
+
+
+class Succession(NamedTuple):
+    """The nodes that may inherit a seat, in serving order. `last_ticket` grows when its queue changes."""
+
+    seat: str
+    standbys: Sequence[str]
+    last_ticket: int
+
+
+def even_heirs(successions: Collection[Succession], own_services: Mapping[str, int]) -> dict[str, str]:
+    """Return the heir that each seat of one holder should have. `own_services` counts what each node runs.
+
+    All heirs compute the same result, so no more of them step back than must. The queues that have changed
+    last give way first, because the news have just woken their heirs.
+    """
+    heirs = {succession.seat: succession.standbys[0] for succession in successions}
+    load = Counter(own_services) + Counter(heirs.values())
+    newest_first = sorted(successions, key=lambda succession: (-succession.last_ticket, succession.seat))
+    has_changed = True
+    while has_changed:
+        has_changed = False
+        for seat, standbys, _ in newest_first:
+            lightest = min(standbys, key=load.__getitem__)
+            if load[heirs[seat]] - load[lightest] >= 2:
+                load[heirs[seat]] -= 1
+                load[lightest] += 1
+                heirs[seat] = lightest
+                has_changed = True
+    return heirs
+
+
+class Heir:
+    """Tells a standby of `role` whether to step back. It counts only while it is the first standby."""
+
+    def __init__(self, role: str) -> None:
+        self.wake_at_s = inf
+        """When to call again. Rare counts wait until the run wakes for another reason."""
+        self._role = role
+        self._seen: object = None
+        self._counts = 0
+        """Since the role or its queue has last changed."""
+        self._count_at_s = inf
+        self._stepped_s = -inf
+        self._holders: dict[str, str | None] = {}
+
+    def should_step_back(self, session: Session, seats: Seats) -> bool:
+        """Return whether another standby should be the heir. Raises SerfError, LedgerError."""
+        queue = seats.queue
+        if queue is None or seats.position.ahead or not _is_standing_by(seats, queue, session.node):
+            self._seen = None
+            self.wake_at_s = inf
+            return False
+        self._note_change(queue, is_local=seats.is_local)
+        if monotonic() < self._count_at_s:
+            return False
+        heir = self._count(session)
+        if heir == session.node:
+            return False
+        logger.debug("%s: goes to the end of the queue, because %s has fewer services", self._role, heir)
+        self._stepped_s = monotonic()
+        return True
+
+    def _note_change(self, queue: RoleQueue, *, is_local: bool) -> None:
+        """Plan a count after each change. A node that must ask the voters first lets the change settle."""
+        seen = queue.tenure.term, queue.last_ticket, queue.places
+        if seen == self._seen:
+            return
+        self._seen = seen
+        self._counts = 0
+        settled_s = monotonic() if is_local else monotonic() + DOUBT_S
+        self._count_at_s = max(settled_s, self._stepped_s + _BETWEEN_STEPS_S)
+        self.wake_at_s = self._count_at_s
+
+    def _count(self, session: Session) -> str:
+        """Return the node that should be the heir, and plan the next count."""
+        deadline = Deadline(DOUBT_S)  # the holder may die meanwhile
+        tenures = tenures_in_ledger(session, deadline)
+        self._counts += 1
+        pause_s = _BY_QUORUM_S if tenures is None else backoff_s(self._counts, DOUBT_S, _BY_LEDGER_S)
+        self._count_at_s = monotonic() + pause_s
+        self.wake_at_s = self._count_at_s if pause_s < LONGEST_SLEEP_S else inf
+        if tenures is not None:
+            return self._best_heir(session, tenures, deadline)
+        if session.has_agent:  # hooks could not bear the queries
+            with suppress(NoQuorum):
+                return self._best_heir_by_quorum(session, deadline)
+        return session.node
+
+    def _best_heir_by_quorum(self, session: Session, deadline: Deadline) -> str:
+        """Each queue costs a query, so they are read only if something has changed."""
+        tenures = session.holders(deadline=deadline)
+        before = self._holders
+        self._holders = {seat: tenure.holder for seat, tenure in services_in(tenures).items()}
+        if self._counts > 1 and self._holders == before:
+            return session.node
+        return self._best_heir(session, tenures, deadline)
+
+    def _best_heir(self, session: Session, tenures: Mapping[str, Tenure], deadline: Deadline) -> str:
+        services = services_in(tenures)
+        if self._role not in services or len(services) == 1:
+            return session.node
+        holder = services[self._role].holder
+        seats = [
+            seat
+            for seat, tenure in services.items()
+            if tenure.holder == holder and not tenures.get(lock_of(seat), VACANT).is_pinned
+        ]
+        successions = _successions(session, holder, seats, uses_in(tenures), deadline)
+        own_services = Counter(tenure.holder for tenure in services.values() if tenure.holder)
+        return even_heirs(successions, own_services).get(self._role, session.node)
+
+
+def _is_standing_by(seats: Seats, queue: RoleQueue, node: str) -> bool:
+    """Return whether a run on another node has the role, and no take-over is due."""
+    return queue.tenure.is_leased and queue.tenure.holder != node and seats.all[0].open_since_s == inf
+
+
+def _successions(
+    session: Session, holder: str | None, seats: list[str], uses: Mapping[str, RoleUse], deadline: Deadline
+) -> list[Succession]:
+    """Return who would take these seats of `holder` over, as far as anybody would."""
+    queues = {}
+    for seat in seats:
+        role = seat if seat in uses else split_seat(seat)[0]
+        queues[seat] = queue_of(session, role, deadline=deadline) or RoleQueue()
+    nodes = {place.node for queue in queues.values() for place in queue.places}
+    alive = {node for node, status in session.status_of(nodes).items() if status == "alive"}
+    successions = []
+    for seat, queue in queues.items():
+        places = [place for place in queue.places if place.node in alive and place.node != holder]
+        if seat not in uses or uses[seat].seats > 1:
+            places = places[:1]  # the queue serves several holders, so it keeps its order
+        if places:
+            successions.append(Succession(seat, _first_equals(places), queue.last_ticket))
+    return successions
+
+
+def _first_equals(places: Sequence[Place]) -> list[str]:
+    return [place.node for place in places if place.priority == places[0].priority]
