@@ -10,7 +10,7 @@ from polity_cli.errors import BadInput
 from polity_cli.version import __version__
 
 SECTIONS = {
-    "Everyday commands": ("service", "job", "run", "status", "drain", "undrain", "pin", "unpin"),
+    "Everyday commands": ("service", "job", "run", "status", "drain", "undrain", "rebalance", "pin", "unpin"),
     "Setting up": ("demo", "init", "join", "notify", "doctor", "upgrade"),
     "Looking at roles": ("who", "roles", "log", "slots", "watch", "metrics"),
     "Changing roles": ("elect", "resign", "transfer", "recall", "pause", "resume", "clear", "forget"),

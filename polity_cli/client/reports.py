@@ -64,6 +64,15 @@ def why_unfit(report: NodeReport, work: WorkReport) -> str:
     return work.why or fault or (work.failure and f"its last start has failed: {work.failure}")
 
 
+def why_not_take_over(report: NodeReport, roles: Collection[str]) -> str:
+    """Return what speaks against a take-over on the node of `report`, or "". `roles` name one service.
+
+    A run of an earlier version is in no report, but it needs the same disk.
+    """
+    causes = [why_unfit(report, work) for work in report.work if work.role in roles]
+    return report.fault or max(causes, default="")
+
+
 def cluster_time(reports: Mapping[str, NodeReport], voters: Collection[str]) -> float:
     """The Unix time by the middle one of the voters' clocks. Without a report, this node's clock must do."""
     clocks = [report.clock_at for node, report in reports.items() if node in voters]

@@ -9,7 +9,7 @@ from collections.abc import Collection
 from math import inf
 from time import monotonic
 
-from polity_cli.client.reports import read_reports, why_unfit
+from polity_cli.client.reports import read_reports, why_not_take_over
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import queue_of, waiting_nodes
@@ -27,14 +27,15 @@ _AGENTS_ASK_AGAIN_S, _HOOKS_ASK_AGAIN_S = 2.5, 10.0
 
 
 class Standbys:
-    """The waiters for one seat, as a drain has seen them."""
+    """The waiters for one seat, as a drain has seen them, or `only` those of one node."""
 
-    def __init__(self, seat: str) -> None:
+    def __init__(self, seat: str, only: str | None = None) -> None:
         self.nodes: list[str] = []
         """The nodes in the latest queue that are alive, fit and not drained."""
         self.unfit: dict[str, str] = {}
         """What the reports of the other nodes have against them."""
         self.reporting: set[str] = set()
+        self._only = only
         self._queues = dict.fromkeys((split_seat(seat)[0], seat))
         self._ends: dict[tuple[str, Place, bytes], tuple[float, float]] = {}
         """For each place and voter: when it was read, and when it would lapse at the latest."""
@@ -46,6 +47,8 @@ class Standbys:
         for role in self._queues:
             queue = queue_of(session, role, deadline=Deadline(ANSWER_S))
             places += [(role, it) for it in (queue.places if queue else ()) if it.node not in drained]
+        if self._only is not None:
+            places = [(role, place) for role, place in places if place.node == self._only]
         self.nodes = self._fit(session, waiting_nodes((place for _, place in places), session.members()))
         watched = [(role, place) for role, place in places if place.node in self.nodes][:_WATCHED]
         if any(self._is_renewed(session, *it) for it in watched):
@@ -53,14 +56,14 @@ class Standbys:
         again_s = _AGENTS_ASK_AGAIN_S if session.has_agent else _HOOKS_ASK_AGAIN_S
         if watched and monotonic() >= self._asked_s + again_s:
             for role in {role for role, _ in watched}:
-                _ask(session, role)
+                ask_to_renew(session, role)
             self._asked_s = monotonic()
         return False
 
     def _fit(self, session: Session, nodes: list[str]) -> list[str]:
         self.unfit = {}
         for node, report in read_reports(session, nodes, roles=self._queues, fresh_s=ANSWER_S).items():
-            if why := report.fault or max((why_unfit(report, it) for it in report.work), default=""):
+            if why := why_not_take_over(report, self._queues):
                 self.unfit[node] = why
             if any(it.is_running for it in report.work):
                 self.reporting.add(node)
@@ -87,8 +90,11 @@ class Standbys:
         return is_renewed
 
 
-def _ask(session: Session, role: str) -> None:
-    """Each question has a new ticket. The tickets are low, so the place is ahead of all waiters."""
+def ask_to_renew(session: Session, role: str) -> None:
+    """Ask the first waiters to renew their places.
+
+    Each question has a new ticket. The tickets are low, so the place is ahead of all waiters.
+    """
     place = Place(ASKER, 0, 0, 0)
     last = max(lease.term for lease in session.place_leases(role, place, deadline=soon()))
     session.renew_place(role, place._replace(ticket=last + 2), _QUESTION_S, deadline=soon())

@@ -38,6 +38,7 @@ _PAGES = {
     "transfer": "maintenance.md#moving-a-role",
     "drain": "maintenance.md#patching-a-node",
     "undrain": "maintenance.md#patching-a-node",
+    "rebalance": "maintenance.md#spreading-services",
     "pause": "maintenance.md#pausing-a-role",
     "resume": "maintenance.md#pausing-a-role",
     "run": "running.md",

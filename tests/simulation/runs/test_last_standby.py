@@ -95,7 +95,7 @@ def test_two_drains_at_once_do_not_wait_for_each_other(monkeypatch) -> None:
 def test_a_renewal_that_one_voter_has_missed_is_no_sign_of_life(monkeypatch) -> None:
     place = Place("n1", 0, 7, 0)
     monkeypatch.setattr(standbys, "queue_of", lambda *_, **__: SimpleNamespace(places=[place]))
-    monkeypatch.setattr(standbys, "_ask", lambda *_: None)
+    monkeypatch.setattr(standbys, "ask_to_renew", lambda *_: None)
     monkeypatch.setattr(standbys, "monotonic", lambda: 0.0)
     monkeypatch.setattr(standbys, "read_reports", lambda *_, **__: {})
     watch = standbys.Standbys("web")

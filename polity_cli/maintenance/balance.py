@@ -1,0 +1,112 @@
+"""Plans the moves of `polity rebalance`, without input or output.
+
+Of all placements that have each service at its home, the plan reaches the most even one: the squares of the
+nodes' numbers of services have the least sum. Of those placements it takes one that needs the fewest moves.
+
+This is a flow of least cost, found by successive shortest paths. The seats are placed one after the other.
+Each goes to the lightest node that it can reach, if need be by pushing placed seats on to other nodes.
+"""
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import NamedTuple
+
+
+class Options(NamedTuple):
+    """Where a service's seats are, and where else they may go. A `home` is one of these nodes."""
+
+    holders: frozenset[str]
+    standbys: frozenset[str]
+    home: str | None = None
+
+    @property
+    def free_nodes(self) -> frozenset[str]:
+        """The nodes for the seats that do not go home."""
+        return (self.holders | self.standbys) - {self.home}
+
+    def moves_to(self, node: str) -> int:
+        return 0 if node in self.holders else 1
+
+
+class Move(NamedTuple):
+    role: str
+    source: str
+    target: str
+
+
+class _Route(NamedTuple):
+    """A way to give one node one more seat. `moves` is what that adds to the length of the plan."""
+
+    moves: int
+    first_node: str
+    pushes: tuple[Move, ...] = ()
+
+
+def plan(services: Mapping[str, Options], staying: Mapping[str, int]) -> list[Move]:
+    """Return the moves, those to a home first. `staying` counts each node's seats that cannot move."""
+    placement = _Placement(services, staying)
+    for role, options in sorted(services.items()):
+        homes = 0 if options.home is None else 1
+        for _ in range(len(options.holders) - homes):
+            placement.add_seat(role)
+    moves = []
+    for role, options in sorted(services.items()):
+        nodes = placement.nodes[role] | ({options.home} if options.home else set())
+        sources = sorted(options.holders - nodes)
+        targets = sorted(nodes - options.holders)
+        moves += [Move(role, source, target) for source, target in zip(sources, targets, strict=True)]
+    return sorted(moves, key=lambda move: move.target != services[move.role].home)
+
+
+class _Placement:
+    """The best placement of the seats that were added so far. `nodes` leaves out the homes."""
+
+    def __init__(self, services: Mapping[str, Options], staying: Mapping[str, int]) -> None:
+        self.nodes: dict[str, set[str]] = {role: set() for role in sorted(services)}
+        self._services = services
+        self._load = Counter(staying) + Counter(options.home for options in services.values() if options.home)
+
+    def add_seat(self, role: str) -> None:
+        routes = self._shortest_routes(role)
+        lightest = min(routes, key=lambda node: (self._load[node], routes[node].moves, node))
+        self._load[lightest] += 1
+        self.nodes[role].add(routes[lightest].first_node)
+        for push in routes[lightest].pushes:
+            self.nodes[push.role].remove(push.source)
+            self.nodes[push.role].add(push.target)
+
+    def _shortest_routes(self, role: str) -> dict[str, _Route]:
+        """Return the route to each node that a new seat of `role` can reach, by Bellman and Ford's method."""
+        routes = {node: _Route(self._services[role].moves_to(node), node) for node in self._open_nodes(role)}
+        pushes = self._cheapest_pushes()
+        has_changed = True
+        while has_changed:
+            has_changed = False
+            for push in pushes:
+                if push.source not in routes:
+                    continue
+                before = routes[push.source]
+                moves = before.moves + self._added_moves(push)
+                if push.target not in routes or moves < routes[push.target].moves:
+                    routes[push.target] = _Route(moves, before.first_node, (*before.pushes, push))
+                    has_changed = True
+        return routes
+
+    def _cheapest_pushes(self) -> list[Move]:
+        """Return the cheapest push of a placed seat between each pair of nodes."""
+        cheapest: dict[tuple[str, str], Move] = {}
+        for role, sources in self.nodes.items():
+            for source in sorted(sources):
+                for target in self._open_nodes(role):
+                    push = Move(role, source, target)
+                    known = cheapest.setdefault((source, target), push)
+                    if self._added_moves(push) < self._added_moves(known):
+                        cheapest[source, target] = push
+        return list(cheapest.values())
+
+    def _open_nodes(self, role: str) -> list[str]:
+        return sorted(self._services[role].free_nodes - self.nodes[role])
+
+    def _added_moves(self, push: Move) -> int:
+        options = self._services[push.role]
+        return options.moves_to(push.target) - options.moves_to(push.source)

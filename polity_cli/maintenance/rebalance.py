@@ -1,0 +1,147 @@
+"""The steps of `polity rebalance`: look (`layout.py`), plan (`balance.py`), and move one service at a time.
+
+Nothing is stored, so a command that was interrupted is simply given again. Each move is a transfer in a
+tenure that needs a lease. So if the target dies just then, another standby takes over without this command.
+"""
+
+from collections import Counter
+from contextlib import suppress
+from typing import NamedTuple
+
+from polity_cli.client.session import Session
+from polity_cli.consensus.operation import Purpose, Verdict
+from polity_cli.errors import NoQuorum, SerfError
+from polity_cli.maintenance import balance
+from polity_cli.maintenance.balance import Move
+from polity_cli.maintenance.layout import Layout
+from polity_cli.maintenance.patience import Obstacle, Patience, decided, soon
+from polity_cli.maintenance.standbys import Standbys, ask_to_renew
+from polity_cli.maintenance.transfer import wait_until_up
+
+_REASON = "moved by `polity rebalance`"
+_WAIT_LONGER = "wait longer with --timeout; repeating the command is safe"
+_TERMS_OF_A_START = 2
+"""A run that is given a role starts a term of its own. A later term belongs to another start."""
+
+
+class SeatMove(NamedTuple):
+    seat: str
+    source: str
+    target: str
+    is_home: bool
+
+
+class _Transfer(NamedTuple):
+    """A move that was asked for while its seat was in `term`."""
+
+    move: SeatMove
+    term: int
+
+
+class Rebalance:
+    """`moves` are those that have succeeded, or that a preview has planned. `load` is their result."""
+
+    def __init__(self) -> None:
+        self.moves: list[SeatMove] = []
+        self.load: Counter[str] = Counter()
+        self.notes: dict[str, str] = {}
+        """See `Layout.notes`."""
+        self.doubts: list[str] = []
+        """What this command could not see."""
+        self._plan: list[Move] = []
+        self._standbys: dict[Move, Standbys] = {}
+        self._transfer: _Transfer | None = None
+        self._awaited_terms: dict[str, int] = {}
+        """The term in which each seat was first seen to start."""
+
+    def preview(self, session: Session) -> None:
+        """Plan the moves, and make none. Raises PolityError."""
+        layout = self._look(session)
+        for move in balance.plan(layout.options, layout.staying):
+            self.moves.append(_seat_move(layout, move))
+            self.load[move.source] -= 1
+            self.load[move.target] += 1
+
+    def run(self, patience: Patience) -> None:
+        """Return when no move is left. Raises PolityError, also if a service fails on its new node."""
+        patience.until(self._begin_next_move)
+        while self._transfer is not None:
+            move, term = self._transfer
+            arrival = wait_until_up(patience, move.seat, term, move.target, move.source)
+            if arrival.doubt:
+                self.doubts.append(arrival.doubt)
+            self.moves.append(move)
+            self._transfer = None
+            patience.until(self._begin_next_move)
+
+    def _look(self, session: Session) -> Layout:
+        """No seat moves twice, so the command ends even if others keep changing things."""
+        layout = Layout(session, settled={move.seat for move in self.moves})
+        self.load = layout.load
+        self.notes = layout.notes
+        return layout
+
+    def _begin_next_move(self, session: Session) -> Obstacle | None:
+        """Set `_transfer`, unless no move is left."""
+        if self._has_transfer_taken_effect(session):
+            return None
+        layout = self._look(session)
+        # Keeping to the plan makes the moves those that a dry run has shown.
+        if not (self._plan and layout.allows(self._plan[0])):
+            self._plan = balance.plan(layout.options, layout.staying)
+        if obstacle := self._start_under_way(layout):
+            return obstacle
+        if self._plan:
+            return self._hand_over(session, layout, self._plan[0])
+        self._transfer = None
+        if self.moves:
+            _wake_heirs(session, layout)
+        return None
+
+    def _has_transfer_taken_effect(self, session: Session) -> bool:
+        """Return whether a transfer whose outcome was unknown has ended its term. Until then it still may."""
+        if self._transfer is None:
+            return False
+        move, term = self._transfer
+        if session.tenure_of(move.seat, deadline=soon()).term == term:
+            return False
+        self._plan = []
+        return True
+
+    def _start_under_way(self, layout: Layout) -> Obstacle | None:
+        """Wait for a move of an interrupted command, or any other start, but not for a row of failures."""
+        for seat in layout.starting:
+            tenure = layout.tenures[seat]
+            if tenure.term <= self._awaited_terms.setdefault(seat, tenure.term) + _TERMS_OF_A_START:
+                self._plan = []
+                return Obstacle(f"{seat} is starting on {tenure.holder}", hint=_WAIT_LONGER)
+        return None
+
+    def _hand_over(self, session: Session, layout: Layout, move: Move) -> Obstacle | None:
+        seat = layout.seat_of(move)
+        standbys = self._standbys.setdefault(move, Standbys(seat, only=move.target))
+        if not standbys.is_one_ready(session, drained=()):
+            return Obstacle(f"{seat} {standbys.obstacle}", hint=_WAIT_LONGER)
+        term = layout.tenures[seat].term
+        self._transfer = _Transfer(_seat_move(layout, move), term)
+        outcome = session.transfer(
+            seat, move.target, term=term, anew=True, leased=True, reason=_REASON, deadline=soon()
+        )
+        decided(session, Purpose.TRANSFER, seat, outcome)
+        if outcome.verdict is not Verdict.TRANSFERRED:
+            self._transfer = None
+            return Obstacle(f"{seat} is changing hands", hint=_WAIT_LONGER)
+        self._plan.remove(move)
+        return None
+
+
+def _seat_move(layout: Layout, move: Move) -> SeatMove:
+    is_home = move.target == layout.options[move.role].home
+    return SeatMove(layout.seat_of(move), move.source, move.target, is_home)
+
+
+def _wake_heirs(session: Session, layout: Layout) -> None:
+    """Have the standbys order themselves for the new layout now (`run/spread.py`), and not in their time."""
+    with suppress(NoQuorum, SerfError):
+        for role in layout.roles:
+            ask_to_renew(session, role)

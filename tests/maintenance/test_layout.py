@@ -1,0 +1,128 @@
+"""Which services `polity rebalance` may move, and where to."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from polity_cli.consensus.drain_marks import mark_of
+from polity_cli.consensus.places import Place, RoleQueue
+from polity_cli.consensus.tenure import LEASED, PAUSED, PINNED, Tenure
+from polity_cli.consensus.uses import Kind, RoleUse
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.maintenance import layout
+from polity_cli.maintenance.balance import Options
+from polity_cli.transport.port import Node
+from polity_cli.wire.report import LONGEST_START_S, NodeReport, Phase, WorkReport
+
+
+class World:
+    """web is up on n1, and n2 and n3 stand by."""
+
+    def __init__(self):
+        self.tenures = {
+            "web": Tenure(1, "n1", LEASED),
+            lock_of("web"): Tenure(1, "n1", LEASED),
+            RoleUse(Kind.SERVICE).name("web"): Tenure(0, None, b"", slot="1"),
+        }
+        self.status = dict.fromkeys(("n1", "n2", "n3"), "alive")
+        self.priorities = {"n2": 0, "n3": 0}
+        self.work = {node: WorkReport("web", phase=Phase.STANDBY) for node in self.priorities}
+        self.work["n1"] = WorkReport("web", phase=Phase.UP, phase_s=60.0, seat="web")
+        self.nodes = dict.fromkeys(self.status, NodeReport())
+
+    def report(self, *nodes, **fields):
+        for node in nodes:
+            self.work[node] = self.work[node]._replace(**fields)
+
+    def hold(self, name, holder, claim=b"claim"):
+        self.tenures[name] = Tenure(3, holder, claim)
+
+    def look(self, settled=()):
+        members = [Node(node, status, True) for node, status in self.status.items()]
+        session = SimpleNamespace(holders=lambda deadline: self.tenures, members=lambda: members)
+        places = tuple(Place(node, priority, 2, 0) for node, priority in self.priorities.items())
+        reports = {node: self.nodes[node]._replace(work=(work,)) for node, work in self.work.items()}
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(layout, "queue_of", lambda *_, **__: RoleQueue(places=places))
+            patch.setattr(layout, "read_reports", lambda *_, **__: reports)
+            return layout.Layout(session, settled)
+
+
+def options(*standbys, home=None):
+    return {"web": Options(frozenset(["n1"]), frozenset(standbys), home)}
+
+
+STUCK = {
+    "it is pinned": lambda world: world.hold(lock_of("web"), "n1", PINNED),
+    "that node is down": lambda world: world.status.update(n1="failed"),
+    "that node is drained": lambda world: world.hold(mark_of("n1"), "n1"),
+    "it is blocked": lambda world: world.report("n3", phase=Phase.BLOCKED),
+    "it is blocked ": lambda world: world.hold(lock_of("web"), "gone"),
+    "that node holds it without a run": lambda world: world.hold("web", "n1"),
+    "it is not up": lambda world: world.report("n1", phase=Phase.STARTING, phase_s=LONGEST_START_S),
+    "it is not up ": lambda world: world.report("n1", phase=Phase.ENDED),
+}
+UNABLE = {
+    "it is down": lambda world: world.status.update(n2="failed"),
+    "Serf knows no such node": lambda world: world.status.pop("n2"),
+    "it is drained": lambda world: world.hold(mark_of("n2"), "n2"),
+    "it is unfit, because its last start has failed": lambda world: world.report("n2", failure="exit 1"),
+    "it is unfit, because full": lambda world: world.nodes.update(n2=NodeReport(write_error="full")),
+    "it does not stand by": lambda world: world.priorities.pop("n2"),
+    "it does not stand by ": lambda world: world.report("n2", phase=Phase.ENDED),
+}
+
+
+def test_a_service_that_is_up_may_move_to_each_standby_but_only_once():
+    found = World().look()
+    assert (found.options, found.notes, found.starting) == (options("n2", "n3"), {}, [])
+    assert dict(found.load) == {"n1": 1, "n2": 0, "n3": 0}
+    found = World().look(settled=["web"])
+    assert (found.options, found.staying) == ({}, {"n1": 1})
+
+
+@pytest.mark.parametrize("why", STUCK)
+def test_a_service_that_must_not_move_still_counts(why):
+    STUCK[why](world := World())
+    found = world.look()
+    assert (found.options, found.staying) == ({}, {"n1": 1})
+    assert found.notes["web"].startswith(f"stays on n1: {why.strip()}")
+
+
+def test_a_paused_service_counts_nowhere():
+    (world := World()).hold("web", PAUSED)
+    found = world.look()
+    assert (found.options, found.load, found.notes) == ({}, {}, {"web": "is paused"})
+
+
+@pytest.mark.parametrize("why", UNABLE)
+def test_a_home_that_cannot_take_over_is_no_target(why):
+    (world := World()).report("n1", "n3", prefer="n2")
+    assert world.look().options == options("n2", "n3", home="n2")
+    UNABLE[why](world)
+    found = world.look()
+    assert found.options == options("n3")
+    assert found.notes["web"].startswith(f"cannot go home to n2: {why.strip()}")
+
+
+def test_nodes_that_name_different_homes_give_the_service_none():
+    (world := World()).report("n1", prefer="n2")
+    world.report("n3", prefer="n3")
+    found = world.look()
+    assert found.options == options("n2", "n3")
+    assert "differ in --prefer (n2, n3)" in found.notes["web"]
+
+
+def test_only_its_home_takes_a_service_to_a_worse_priority():
+    (world := World()).priorities.update(n2=2, n3=1)
+    assert "higher `priority`" in world.look().notes["web"]
+    world.report("n1", priority=1)
+    assert world.look().options == options("n3")
+    world.report("n3", prefer="n2")
+    assert world.look().options == options("n2", "n3", home="n2")
+
+
+@pytest.mark.parametrize("phase", [Phase.STANDBY, Phase.STARTING, Phase.UP])
+def test_a_service_that_has_just_moved_is_awaited(phase):
+    (world := World()).report("n1", phase=phase, phase_s=1.0)
+    assert world.look().starting == ["web"]
