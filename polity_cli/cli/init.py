@@ -10,6 +10,7 @@ from polity_cli.cli.node_setup import SetupOptions, set_up, this_machine, with_s
 from polity_cli.cli.options import Command, Options, from_home
 from polity_cli.client.records import JOIN_HINT
 from polity_cli.consensus.enrolment import MOST_VOTERS
+from polity_cli.consensus.shell import shell_line
 from polity_cli.errors import BadInput, FoundingRefused
 from polity_cli.setup.admission import current_keys
 from polity_cli.setup.files import plan_changes
@@ -103,7 +104,7 @@ def _check_sole_voter(machine: LocalMachine, node: NodeSetup, *, is_first_run: b
 
 
 def _with_invitation(answer: Answer, machine: LocalMachine, node: NodeSetup, keys: list[str]) -> Answer:
-    command = f"polity join {node.address.short}"
+    command = shell_line(["polity", "join", node.address.short])
     if not keys:
         text = f"On each other node run `{command} --no-key`. {_NO_KEY}"
     elif sys.stdout is not None and sys.stdout.isatty():

@@ -16,7 +16,7 @@ from polity_cli.client.seats import check_seats
 from polity_cli.client.session import Session
 from polity_cli.config.environment import variable
 from polity_cli.config.paths import expanded
-from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.shell import shell_line
 from polity_cli.errors import NoQuorum, NotFounded, SerfError, Unfit
 from polity_cli.run.job import Bounds, Job
 from polity_cli.system import systemd
@@ -205,7 +205,7 @@ def _wait_for_outcome(invocation: Invocation, tie: Tie, definition: Definition, 
     """Wait until the members run or the node stands by. Returns the outcome and its text. Raises Unfit."""
     names = [tie.supervisor, *definition.units]
     tied = f"{definition.text} is tied to {definition.role}"
-    journal = f"`journalctl {' '.join(f'-u {shell_word(name)}' for name in names)}`"
+    journal = f"`journalctl {' '.join(f'-u {shell_line([name])}' for name in names)}`"
     deadline = Deadline(invocation.options.timeout)
     has_held = False
     while True:

@@ -35,7 +35,7 @@ PHRASES = {
     "is lost: the command for ": "is lost: the work for ",
     "; its command for the slot ": "; its work for the slot ",
     "to run it again, type the line once by hand, with --rerun": "to try again, hold the role without a slot",
-    "to run it all the same: `polity run … -- ...`": "to work all the same, hold the role without a slot",
+    "to run it all the same: `polity run … ...`": "to work all the same, hold the role without a slot",
     "the same command starts if it does not": "the same hold succeeds if it does not",
     "run the same command again": "try again",
     "this command cannot take effect later": "this call cannot take effect later",

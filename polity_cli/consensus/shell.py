@@ -4,7 +4,11 @@ Other users choose these names, and root pastes the commands. So a name must bec
 option.
 """
 
+from collections.abc import Iterable
+
 from polity_cli.consensus.names import invisible_in
+
+_PLAIN = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:@+,")
 
 
 def shell_word(*names: str) -> str:
@@ -18,13 +22,23 @@ def shell_option(option: str, name: str) -> str:
     return f"{option}{'=' if name.startswith('-') else ' '}{_quoted(name)}"
 
 
+def shell_line(words: Iterable[str]) -> str:
+    """A whole command, or any words in the middle of one, which a shell splits into these words again."""
+    return " ".join(word if _PLAIN.issuperset(word) and word else _quoted(word) for word in words)
+
+
 def _quoted(name: str) -> str:
-    if all(c.isalnum() or c in "-_./" for c in name):
+    if name and all(c.isalnum() or c in "-_./" for c in name):
         return name
     if name.isprintable() and invisible_in(name) is None:
         return "'" + name.replace("'", "'\\''") + "'"
-    visible = (
-        c if c.isprintable() and c not in "'\\" and invisible_in(c) is None else f"\\U{ord(c):08x}"
-        for c in name
-    )
-    return f"$'{''.join(visible)}'"
+    return f"$'{''.join(map(_escaped, name))}'"
+
+
+def _escaped(char: str) -> str:
+    """A character within bash's $'...'."""
+    if char.isprintable() and char not in "'\\" and invisible_in(char) is None:
+        return char
+    if "\udc80" <= char <= "\udcff":  # Python's stand-in for a byte that is not UTF-8
+        return f"\\x{ord(char) - 0xDC00:02x}"
+    return f"\\U{ord(char):08x}"

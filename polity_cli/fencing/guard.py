@@ -27,7 +27,7 @@ from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.consensus.names import composed
-from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.consensus.tenure import MAX_TERM, check_role, check_visible
 from polity_cli.errors import BadInput, GuardBusy, GuardError, TermRefused
 from polity_cli.fencing import state_file
@@ -149,7 +149,7 @@ def _record(path: str, term: int, role: str | None) -> tuple[GuardState | None, 
         if lock is None:
             raise GuardBusy(
                 f"{path}.lock stays locked: another guard was stopped or hangs while it has the lock",
-                hint=f"to find it: fuser -v {path}.lock",
+                hint=f"to find it: fuser -v {shell_line([f'{path}.lock'])}",
             )
         try:
             before = state_file.read(path)
@@ -235,8 +235,8 @@ def _lock_running(
     if fd is None and not is_shared():
         raise GuardBusy(
             f"{found} still runs under the guard of {path} after {wait_s:g} s",
-            hint=f"try again, or find it: fuser -v {_running_path(path)}. Term {term} is recorded, so no "
-            "command of a lower term starts any more",
+            hint=f"try again, or find it: fuser -v {shell_line([_running_path(path)])}. Term {term} is "
+            "recorded, so no command of a lower term starts any more",
         )
     return fd
 

@@ -16,6 +16,7 @@ from binascii import crc32
 from contextlib import suppress
 from typing import NamedTuple
 
+from polity_cli.consensus.shell import shell_option
 from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.errors import GuardError
 from polity_cli.system import files
@@ -119,7 +120,7 @@ def _decode(data: bytes, path: str) -> GuardState:
     raise GuardError(
         f"{path} {problem}, so the highest term is not known",
         hint="if the file is not the guard's, name another one. Otherwise move it away, and record the "
-        f"current term, which `polity who` shows: polity guard --state {path} --term N",
+        f"current term, which `polity who` shows: polity guard {shell_option('--state', path)} --term N",
     )
 
 

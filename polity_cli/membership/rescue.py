@@ -34,6 +34,7 @@ from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Randomness
 from polity_cli.consensus.messages import NO_POLITY, Register
 from polity_cli.consensus.names import composed, forms_of
+from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.tenure import ELECTORATE, check_role
 from polity_cli.errors import BadInput, LedgerError, PolityError, Unfit
 from polity_cli.system import files
@@ -193,8 +194,8 @@ def _open(path: str, node: str) -> Ledger:
         folder, name = os.path.split(path)
         raise Unfit(
             f"{node} has no ledger at {path}",
-            hint=f"list the ledgers with `ls {folder}`; their names start with the namespace, here "
-            f"{name.partition('@')[0]}",
+            hint=f"list the ledgers with `ls {shell_word(folder)}`; their names start with the "
+            f"namespace, here {name.partition('@')[0]}",
         )
     return ledger
 

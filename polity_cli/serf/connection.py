@@ -31,6 +31,7 @@ partly sent request, at end of file, and after any data that is not Serf's RPC.
 import math
 import os
 import select
+import shlex
 import socket
 import threading
 from abc import ABC, abstractmethod
@@ -432,8 +433,8 @@ def _unreachable_hint(addr: str) -> str:
     if addr.endswith(":7946"):
         return "7946 is usually Serf's gossip port; its RPC port is 7373"
     return (
-        f"check that the agent runs: serf info -rpc-addr={addr}. If its RPC address is another one, set "
-        "--rpc-addr or SERF_RPC_ADDR"
+        f"check that the agent runs: serf info -rpc-addr={shlex.quote(addr)}. If its RPC address is another "
+        "one, set --rpc-addr or SERF_RPC_ADDR"
     )
 
 

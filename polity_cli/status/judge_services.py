@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from polity_cli.client.explain import recall_words
 from polity_cli.client.reports import clear_words
-from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.run.reasons import Cause, ended_with, ending_of
 from polity_cli.run.slots.slot_user import split_note
@@ -140,7 +140,7 @@ def _unfit(facts: RoleFacts, node: str) -> Problem:
 
 
 def _output(work: WorkReport) -> str:
-    units = " ".join(f"-u {shell_word(it)}" for it in work.members if "/" not in it)
+    units = " ".join(f"-u {shell_line([it])}" for it in work.members if "/" not in it)
     if work.origin != Origin.TIE:
         return "the output of its program"
     return f"`journalctl {units}`" if units else "`journalctl -u 'polity-service@*'`"

@@ -3,6 +3,7 @@
 import ctypes
 import errno
 import os
+import shlex
 import shutil
 import stat
 from collections.abc import Iterable, Iterator
@@ -174,7 +175,7 @@ def _not_found_hint(name: str) -> str:
     """Return the hint for a program that was not found."""
     interpreter = _missing_interpreter(name)
     if interpreter.endswith("\r"):
-        return f"it has the line ends of Windows: sed -i 's/\\r$//' {name}"
+        return f"it has the line ends of Windows: sed -i 's/\\r$//' {shlex.quote(name)}"
     if interpreter:
         return f"it is a script for {interpreter}, which is not there: see its #! line"
     if " " in name:

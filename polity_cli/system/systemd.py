@@ -2,6 +2,7 @@
 
 import os
 import re
+import shlex
 import socket
 import subprocess
 from collections.abc import Collection, Iterable, Sequence
@@ -171,7 +172,7 @@ def run(*words: str, timeout_s: float | None = _TIMEOUT_S) -> str:
             words, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", timeout=timeout_s
         )
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise Unfit(f"`{' '.join(words)}` failed: {error}") from None
+        raise Unfit(f"`{shlex.join(words)}` failed: {error}") from None
     if done.returncode:
-        raise Unfit(f"`{' '.join(words)}` failed: {' '.join(done.stderr.split())}")
+        raise Unfit(f"`{shlex.join(words)}` failed: {' '.join(done.stderr.split())}")
     return done.stdout

@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.names import known_as
-from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.shell import shell_option
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, Unfit
@@ -197,7 +197,7 @@ def _check_role_kept(before: Definition, after: Definition, *, has_default_role:
     if before.mounts or (has_default_role and not after.is_plain):
         raise BadInput(
             f"{before.text} has the role {before.role}, and under {after.role} it could run on a second node",
-            hint=f"give --role {shell_word(before.role)} on each node",
+            hint=f"give {shell_option('--role', before.role)} on each node",
         )
 
 

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator, Mapping
 from polity_cli.client import uses
 from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
-from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.shell import shell_option, shell_word
 from polity_cli.consensus.uses import Kind
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput
@@ -68,8 +68,8 @@ def _check_old_role_rests(session: Session, role: str, nodes: Collection[str], d
     if others:
         raise BadInput(
             f"the role is still {role} on {', '.join(others)}, so the work could run under both roles",
-            hint=f"give --role {shell_word(role)}. To rename the role, stop its work with `polity pause`, "
-            "and then repeat this command on each node",
+            hint=f"give {shell_option('--role', role)}. To rename the role, stop its work with "
+            "`polity pause`, and then repeat this command on each node",
         )
 
 
@@ -115,7 +115,7 @@ def check_members(
 
 
 def _hint(overlap: Overlap, role: str, works: Mapping[str, WorkReport]) -> str:
-    hint = f"for the same service, give --role {shell_word(role)}"
+    hint = f"for the same service, give {shell_option('--role', role)}"
     if not any(work.is_running for work in works.values()):
         hint += ". If that role was removed from all nodes, retire it with `polity forget`"
     if not is_mount(overlap.member):

@@ -26,6 +26,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
+from polity_cli.consensus.shell import shell_line
 from polity_cli.errors import LedgerError
 from polity_cli.voter.schema import FAULTS, Damaged, as_ledger_error, ledger_error, roll_back, sync_folder
 
@@ -169,7 +170,8 @@ class LedgerDb:
             if not self._has_thread_lock and getattr(error, "sqlite_errorname", "") == "SQLITE_BUSY":
                 raise LedgerError(
                     f"the ledger {self.path} stays locked, and an earlier write of this process still waits",
-                    hint=f"check whether its disk is slow, and who else has it open: fuser -v {self.path}",
+                    hint=f"check whether its disk is slow, and who else has it open: "
+                    f"fuser -v {shell_line([self.path])}",
                 ) from error
             if not self._connection.in_transaction:
                 self._release_thread_lock()

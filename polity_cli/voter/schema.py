@@ -15,7 +15,7 @@ from time import monotonic
 from polity_cli.config.paths import escaped, file_of
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.messages import NO_POLITY
-from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
 from polity_cli.errors import BadInput, LedgerError, Unfit
 from polity_cli.system.clock import sleep
@@ -337,7 +337,7 @@ def ledger_error(error: Exception, path: str) -> LedgerError:
     if name.startswith("SQLITE_BUSY"):
         return LedgerError(
             f"{where} stays locked by another process",
-            hint=f"see which one it is: fuser -v {path} {path}-shm",
+            hint=f"see which one it is: fuser -v {shell_line([path, f'{path}-shm'])}",
         )
     return LedgerError(f"{where} fails: {error}", hint="check the disk (dmesg) and run `polity doctor`")
 

@@ -22,6 +22,7 @@ from typing import NamedTuple
 
 from polity_cli.client.addresses import Contact, no_contact
 from polity_cli.consensus.names import as_seen, composed
+from polity_cli.consensus.shell import shell_line
 from polity_cli.errors import BadConfiguration, Busy
 from polity_cli.system import files, locks
 from polity_cli.system.files import make_private_folder
@@ -368,7 +369,8 @@ def _lock(path: str) -> int:
     if fd is None:
         raise Busy(
             f"another watcher uses {path}",
-            hint=f"stop that watcher, or use another file; fuser -v {path}.lock shows the other watcher",
+            hint=f"stop that watcher, or use another file; "
+            f"fuser -v {shell_line([f'{path}.lock'])} shows the other watcher",
         )
     return fd
 

@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping
 from time import monotonic, sleep
 from typing import Protocol
 
+from polity_cli.consensus.shell import shell_line
 from polity_cli.system import locks, precedence, processes
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
@@ -147,7 +148,7 @@ class CommandSink:
             if monotonic() - started_s >= log_after_s:
                 logger.warning(
                     "waiting for the command of a watcher that was killed: fuser -v %s shows its processes",
-                    self._lock_path,
+                    shell_line([str(self._lock_path)]),
                 )
                 log_after_s *= 4
             return self._stop_requested.is_set()

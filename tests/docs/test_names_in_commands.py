@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from polity_cli.consensus.shell import shell_option, shell_word
+from polity_cli.consensus.shell import shell_line, shell_option, shell_word
 from tests.docs.command_lines import ROOT
 
 SOURCES = sorted((ROOT / "polity_cli").rglob("*.py"))
@@ -18,9 +18,12 @@ NAME = re.compile(r"\$\{?POLITY_(ROLE|HOLDER|NODE)|(?!(?<==)\$\(polity who --jso
 """A variable that receives JSON gets no bare name."""
 QUOTED_OPERAND = re.compile(r"""( -- |printf "[^"$]*" )("[^"]*" )*"[^"]*$""")
 COMMAND = re.compile(
-    r"(?:`|^|: )(polity (?:agent|elect|forget|log|recall|resign|run|slots|transfer|voters|who)\b[^`]*)"
+    r"(?:`|^|[:;] )(polity (?:agent|clear|drain|elect|forget|guard|job|join|log|pause|pin|recall|resign|resume"
+    r"|run|service|slots|transfer|undrain|unpin|voters|who)\b[^`]*|(?:ls|mkdir|sed|fuser) [^`.]*)"
 )
-NOT_A_NAME = re.compile(r"namespace_words\(.*|shell_option\(.*|words|seats|tenure\.term|roll\.n .*")
+NOT_A_NAME = re.compile(
+    r"namespace_words\(.*|(shell_option|shell_line|shlex\.quote)\(.*|words|seats|tenure\.term|roll\.n .*"
+)
 
 
 def unsafe_uses(text):
@@ -78,3 +81,26 @@ def test_a_shell_passes_a_name_on_as_it_is(name):
     done = subprocess.run(["bash", "-c", line], capture_output=True, text=True, env={"LC_ALL": "C.UTF-8"})
     words = [f"--to={name}", "--", "n1", name] if name.startswith("-") else ["--to", name, "n1", name]
     assert done.stdout.splitlines() == words
+
+
+def test_a_shell_splits_a_printed_command_into_its_words():
+    words = [
+        "-s",
+        "",
+        "--",
+        "a b",
+        "~",
+        "a=b",
+        "{a,b}",
+        "#",
+        "it's",
+        "$x\\",
+        "a\nb",
+        "é\t'",
+        "\udcff",
+        "[::1]",
+    ]
+    line = shell_line(["printf", "%s\\0", *words])
+    done = subprocess.run(["bash", "-c", line], capture_output=True, env={"LC_ALL": "C.UTF-8"})
+    assert line.isprintable()
+    assert done.stdout.decode(errors="surrogateescape").split("\0") == [*words, ""]

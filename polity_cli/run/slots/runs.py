@@ -351,10 +351,11 @@ def _error_of(runs: Sequence[SlotRun], job: Job, node: str) -> SlotTaken | None:
             hint=SHARED_ROLE_HINT,
         )
     if why:
+        dashes = "" if role.startswith("-") else " --"  # such a name brings its own
         return SlotTaken(
             f"the slot {slot} of {role} is lost: {why}",
             is_news=True,
-            hint=f"to run it all the same: `polity run {shell_word(role)} -- ...`"
+            hint=f"to run it all the same: `polity run {shell_word(role) + dashes} ...`"
             if runs[0].slot != slot
             else "to run it again, type the line once by hand, with --rerun",
         )
