@@ -23,7 +23,7 @@ from polity_cli.cli.options import (
 from polity_cli.cli.run_options import health_of, health_options, whole_seconds
 from polity_cli.consensus.slot import MAX_SLOT_BYTES, NO_SLOT, check_slot
 from polity_cli.errors import BadInput
-from polity_cli.run.job import Bounds, Job
+from polity_cli.run.job import LINGER_S, Bounds, Job
 from polity_cli.run.process.privileges import renounce
 from polity_cli.run.slots.attempts import attempt_slot
 from polity_cli.run.slots.cron import slot_of
@@ -179,6 +179,15 @@ def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -
     callback=_duration,
     help="Stop CMD after this time, such as 2h, and exit with 124.",
 )
+@click.option(
+    "--linger",
+    type=SecondsRange(0, 86_400),
+    metavar="DURATION",
+    default=int(LINGER_S),
+    show_default=True,
+    help="With a slot: how long processes that CMD leaves behind may work on. If polity then has to end "
+    "them, `polity status` warns. With 0 it ends them at once, and status says nothing.",
+)
 @health_options("CMD", "and exit with 123")
 @click.option(
     "--no-new-privileges",
@@ -213,6 +222,7 @@ def run(
     grace: float,
     kill_grace: float,
     max_runtime: float | None,
+    linger: float,
     health_cmd: str | None,
     health_interval: float,
     health_timeout: float,
@@ -265,6 +275,7 @@ def run(
             ),
             max_runtime_s=max_runtime or inf,
             seats=seats,
+            linger_s=_linger_s(linger, slot),
         )
         job = with_attempts(job, retries, retry_delay, rerun, start_within)
         run_command.check(job, options)
@@ -322,6 +333,15 @@ def _check_attempts(job: Job, option: str) -> None:
             f"the ID {job.slot} does not work with {option}",
             hint=f"give up to {room} characters without +try, and end with a digit: 2026-11-24, build-7",
         )
+
+
+def _linger_s(linger: float, slot: str) -> float:
+    """The time for the processes that the command leaves behind. Raises BadInput."""
+    if slot:
+        return linger
+    if click.get_current_context().get_parameter_source("linger") is not ParameterSource.DEFAULT:
+        raise BadInput("--linger needs --slot or --slot-id", hint="let CMD wait for the processes it starts")
+    return 0.0
 
 
 def _slot(line: str | None, slot_id: str | None, keep: bool) -> str:

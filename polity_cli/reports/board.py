@@ -92,6 +92,7 @@ class Board:
                 scheduled_at=old.scheduled_at if is_same else now,
                 called_at=now,
                 succeeded_at=new.succeeded_at or old.succeeded_at,
+                children_ended_in=new.children_ended_in or old.children_ended_in,
             )
         elif not new.failure and (old.command, old.members) == (new.command, new.members):
             new = new._replace(failure=old.failure)
@@ -163,6 +164,7 @@ class Board:
             yield added._replace(
                 called_at=told.called_at,
                 succeeded_at=told.succeeded_at,
+                children_ended_in=told.children_ended_in,
                 retries=told.retries,
                 retry_delay_s=told.retry_delay_s,
                 failure=added.failure or told.failure,

@@ -13,6 +13,8 @@ from polity_cli.system.clock import DAY_S
 
 QUERY_TIMEOUT_S = 5.0
 """The usual time limit of a query that a run sends to the voters."""
+LINGER_S = 30.0
+"""Ample for a mailer, and short enough that a daemon left by a job of each minute causes no overrun."""
 CLOCKS_DIFFER = 1.1 / 0.9
 """Linux lets a clock run up to a tenth too fast or too slow while it is corrected (adjtimex(2))."""
 
@@ -144,6 +146,8 @@ class Job(NamedTuple):
     """The members of a tie, which are the work in place of a command. A failure counts as unhealthy."""
     prefer: str = ""
     """The home of a service: the node that comes first among its standbys."""
+    linger_s: float = 0.0
+    """How long the processes that the command leaves behind may work on under the role."""
 
     @property
     def plain_slot(self) -> str:

@@ -215,6 +215,8 @@ class Run:
 
     def release(self, held: HeldRole, ended: Ended) -> None:
         """Take step 6, or keep the role if the job asks for that."""
+        if ended.has_cut_children:
+            self._reporter.describe(children_ended_in=self.job.slot)
         self._reporter.on_end(ended.own_failure, has_succeeded=ended.own_code == 0)
         if ended.may_run_on:
             held.note_survivors()
@@ -257,7 +259,7 @@ class Run:
                 with self._as_holder(session, held):
                     self._give_back_if_barred(session, held)
             if self._wait_for_earlier_commands(session, held):
-                self._give_back_if_unfit(settings, held)
+                self._give_back_if_unfit(session, settings, held)
             with self._as_holder(session, held):
                 return self._confirm(session, held)
 
@@ -282,6 +284,7 @@ class Run:
             check_fit(policy, session.node, self._stop)  # first, so that a drained node shows if it is well
             deadline = Deadline(self._waiter.limited(self.job.query_timeout_s))
             self._check_undrained(session, deadline, must_ask=self._waiter.is_asked)
+            self._work.check_fit(session, self.job)
 
         configured = policy.priority if policy else 0
         priority = priority_of(session.node, configured, self.job.prefer, is_unfit=self._reporter.is_unfit)
@@ -434,10 +437,11 @@ class Run:
         self.job = self.job._replace(role=role)
         return role
 
-    def _give_back_if_unfit(self, settings: Settings, held: HeldRole) -> None:
+    def _give_back_if_unfit(self, session: Session, settings: Settings, held: HeldRole) -> None:
         """Run `only_if` once more, because a hand-over may take a minute. Raises NotFit."""
         try:
             check_fit(settings.failover_of(self._role), self.node, self._stop)
+            self._work.check_fit(session, self.job)
         except NotFit:
             self._give_back(held, NOT_STARTED, released=True, spares_slot=True)
             self.held = None

@@ -66,6 +66,7 @@ class SupervisedCommand(Work):
     def __init__(self, cancelled_by: Callable[[], int]) -> None:
         self._cancelled_by = cancelled_by
         self._watchdog = WatchdogLink()
+        self._runner: Runner | None = None
 
     def prepare(self, job: Job, node: str, lock: RunLock) -> None:
         with suppress(OSError):  # the runner tries again, and reports the error
@@ -77,7 +78,13 @@ class SupervisedCommand(Work):
     def run(self, held: HeldRole) -> Ended:
         runner = Runner(held, self._watchdog)
         runner.start(self._cancelled_by)
+        self._runner = runner
         return runner.wait()
+
+    def fail(self, why: str) -> None:
+        """Stop the command as unhealthy, if it has started. Any thread may call this."""
+        if self._runner is not None:
+            self._runner.fail(why)
 
     def close(self) -> None:
         self._watchdog.close()
@@ -98,7 +105,9 @@ class Runner:
         self._ignored: list[int] = []
         self._pid = 0
         self._ended: Ended | None = None
-        self._has_survivors = self._has_detached = False
+        self._has_survivors = self._has_detached = self._has_cut_children = False
+        self._failure = ""
+        """Why another thread wants the command stopped."""
         self._ready = select.poll()
         self._checker: Checker | None = None
         self._is_ending = False
@@ -150,6 +159,11 @@ class Runner:
         assert self._ended is not None
         return self._ended
 
+    def fail(self, why: str) -> None:
+        """Have the command stop as unhealthy. Any thread may call this."""
+        self._failure = why
+        self._wake_up()
+
     def _wait_for_events(self, orphans: Orphans) -> None:
         has_confirmer = self._start_confirmer()
         left_s = (self._latest_end_s() if self._holder.is_stopping else self._holder.wake_s) - boottime_s()
@@ -166,6 +180,8 @@ class Runner:
                 self._end_without_watchdog(orphans)
         if self._checker is not None and self._checker.results in ready:
             self._holder.on_checks(self._checker.read(), boottime_s())
+        if self._failure:
+            self._holder.fail(self._failure, boottime_s())
         if self._ended is None and self._obey() is Order.KILL:
             self._check_watchdog(orphans)
         elif orphans.may_be_unrelated and processes.state_of(self._watchdog.pid) not in ("", "Z"):
@@ -273,6 +289,15 @@ class Runner:
             case "ending":
                 self._is_ending = True
                 self._report_ending()
+            case "left" if self._held.job.slot:
+                self._has_cut_children = self._held.job.linger_s > 0
+                logger.warning(
+                    "the command of %s has ended, and polity stops the processes that it has left behind: "
+                    "%s. They get %.10g s at most, by --linger",
+                    self._held.job.role,
+                    " ".join(rest),
+                    self._held.job.linger_s,
+                )
             case "left":
                 use = use_of(self._held.job)
                 self._has_detached = use is not None and use.kind is Kind.SERVICE
@@ -295,6 +320,7 @@ class Runner:
             may_run_on=self._has_survivors,
             has_detached=self._has_detached,
             stopped_by=self._stopped_by,
+            has_cut_children=self._has_cut_children,
         )
         if self._is_ending and self._holder.unhealthy:
             return ended._replace(unhealthy=self._holder.unhealthy)

@@ -34,6 +34,8 @@ class Ended(NamedTuple):
     """A block that is a service never finishes: its program only stops it."""
     stop_cause: str = ""
     """A supervisor's reason, which says more than `stopped_by`."""
+    has_cut_children: bool = False
+    """The command of a job has left processes behind, and polity had to end them."""
 
     @property
     def reason(self) -> str:
@@ -74,6 +76,9 @@ class Ended(NamedTuple):
 
 class Work:
     """What a run does while it holds the role. A block of Python needs nothing: its program runs it."""
+
+    def check_fit(self, session: Session, job: Job) -> None:
+        """Raise NotFit if the work cannot be done on this node now. Raises PolityError."""
 
     def check_may_stand(self, session: Session, job: Job) -> None:
         """Raise Busy if the run should leave the job's seat alone for now. Raises PolityError."""

@@ -77,6 +77,11 @@ class WorkReport(NamedTuple):
     called_at: int = 0
     """When a run of the job last started on the node, whether or not it won."""
     succeeded_at: int = 0
+    slots: tuple[str, ...] = ()
+    """The due, the latest and the next slot of an added job, for a reader that lacks its time zone."""
+    with_service: str = ""
+    children_ended_in: str = ""
+    """The latest slot, with its attempt, in which polity had to end processes that the job left behind."""
     retries: int = 0
     retry_delay_s: float = 0.0
     phase: str = ""

@@ -20,7 +20,8 @@
                      ◄────      ended STATUS       all is over; the status is that of waitpid(2)
     done             ────►                         the watchdog may exit
 
-Wherever the command would get TERM, it gets the job's stop signal.
+Wherever the command would get TERM, it gets the job's stop signal. The processes that the command of a job
+leaves behind may work on for `linger_s`, under the same deadline and the same orders.
 
 The watchdog enforces the deadline, so the command cannot overrun it even if the runner hangs, is frozen or
 was killed. If the pipe closes without `done`, the runner is dead: the watchdog stops the command at once, and
@@ -73,6 +74,8 @@ class Duty(NamedTuple):
     """The first words of the command line of `give_back`."""
     stop_signal: int = signal.SIGTERM
     lock_name: str = ""
+    linger_s: float = 0.0
+    """How long the processes that the command leaves behind may work on, as long as the role is held."""
 
     def give_back(self, term: str) -> list[str]:
         """The program that gives the role back if the runner is dead."""
@@ -145,7 +148,12 @@ class _Watchdog:
         if (command := self._start()) is None:
             return None
         self._let_run(command)
-        self._end(command)
+        ended_by_itself = command.has_ended() and not command.was_asked_to_end
+        if ended_by_itself and self._duty.linger_s:
+            self._let_children_finish(command)
+            self._end(command, names_rest=False)
+        else:
+            self._end(command, names_rest=ended_by_itself)
         return command.reap()
 
     def _may_start(self) -> bool:
@@ -189,14 +197,36 @@ class _Watchdog:
             pause_s = POLL_S if command.end_fd is None else _CHECK_STOPPED_S
             self._follow_orders(command, min(left_s, pause_s), command.end_fd)
 
-    def _end(self, command: RunningCommand) -> None:
-        """Stop all processes of the command, because the role is given back next."""
+    def _let_children_finish(self, command: RunningCommand) -> None:
+        """Return when the processes that the command has left behind have ended, or must be stopped now."""
+        started_s = boottime_s()
+        until_s = started_s + self._duty.linger_s
+        while running := command.running():
+            names = processes.describe(running[:_MOST_NAMED])  # before a signal ends them
+            now_s = boottime_s()
+            if now_s >= self._deadline_s:
+                self._report("stopping")
+                self._must_stop = True
+            elif now_s >= until_s:
+                self._must_stop = True
+            elif not self._must_stop:
+                pause_s = min(max(EXIT_POLL_S, now_s - started_s), _CHECK_STOPPED_S)
+                self._follow_orders(command, min(pause_s, until_s - now_s, self._deadline_s - now_s))
+            if self._must_stop or self._is_done or command.was_asked_to_end:
+                self._report(f"left {names}")
+                return
+            command.reap_orphans()
+
+    def _end(self, command: RunningCommand, *, names_rest: bool) -> None:
+        """Stop all processes of the command, because the role is given back next.
+
+        With `names_rest`, they get a moment to end by themselves, and the runner hears of those that do not.
+        """
         # The kill grace starts now, or at the deadline if that has passed. So if the machine was suspended
         # until after the kill grace, the command gets KILL at once, with no TERM or CONT before it.
         started_s = boottime_s()
         kill_at_s = min(started_s, self._deadline_s) + self._duty.kill_grace_s
-        ended_by_itself = command.has_ended() and not command.was_asked_to_end
-        linger_until_s = started_s + min(_LINGER_S, self._duty.kill_grace_s / 2) if ended_by_itself else 0.0
+        linger_until_s = started_s + min(_LINGER_S, self._duty.kill_grace_s / 2) if names_rest else 0.0
         is_signalled, killed_at_s = False, 0.0
         while not self._is_done:
             search_started_s = boottime_s()
@@ -220,7 +250,7 @@ class _Watchdog:
             elif now_s < linger_until_s:
                 pause_s = min(pause_s, linger_until_s - now_s)
             elif not is_signalled:
-                if ended_by_itself:
+                if names_rest:
                     self._report(f"left {processes.describe(running[:_MOST_NAMED])}")
                 command.ask_to_end(self._duty.kill_grace_s)
                 is_signalled = True
@@ -234,9 +264,10 @@ class _Watchdog:
         for word, *rest in self._next_orders(limit_s, end_fd):
             if word == "stop":
                 self._must_stop = True
-            elif word == "end" and command is not None and not command.has_ended():
+            elif word == "end" and command is not None:
                 self._must_stop = True
-                self._report("ending")
+                if not command.has_ended():
+                    self._report("ending")
             elif word == "signal" and command is not None and not command.signal(int(rest[0])):
                 self._report(f"refused {rest[0]}")
 

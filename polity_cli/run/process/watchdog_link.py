@@ -102,4 +102,5 @@ def duty_of(job: Job, node: str, lock: RunLock) -> watchdog.Duty:
         resign=[*resign, "--released", "--reason", KILLED, "--timeout", "60", "--wait"],
         stop_signal=job.stop_signal,
         lock_name=lock.name,
+        linger_s=job.linger_s,
     )

@@ -26,7 +26,13 @@ class Runner:
     """Talks to a watchdog as `polity run` does, and hands it a lock."""
 
     def __init__(
-        self, folder: Path, argv: list[str], *, kill_grace_s: float = 5.0, user: Sequence[str] = ()
+        self,
+        folder: Path,
+        argv: list[str],
+        *,
+        kill_grace_s: float = 5.0,
+        user: Sequence[str] = (),
+        linger_s: float = 0.0,
     ) -> None:
         orders, self.orders = os.pipe()
         self.events, events = os.pipe()
@@ -43,6 +49,7 @@ class Runner:
                 "tests.run.process.watchdog_process",
                 f"{orders},{events},{lock}",
                 str(kill_grace_s),
+                str(linger_s),
                 give_back,
                 *argv,
             ],
@@ -99,8 +106,10 @@ class Runner:
 def start(tmp_path: Path) -> Iterator[Start]:
     runners: list[Runner] = []
 
-    def make(*argv: str, kill_grace_s: float = 5.0, user: Sequence[str] = ()) -> Runner:
-        runners.append(Runner(tmp_path, list(argv), kill_grace_s=kill_grace_s, user=user))
+    def make(
+        *argv: str, kill_grace_s: float = 5.0, user: Sequence[str] = (), linger_s: float = 0.0
+    ) -> Runner:
+        runners.append(Runner(tmp_path, list(argv), kill_grace_s=kill_grace_s, user=user, linger_s=linger_s))
         return runners[-1]
 
     yield make
