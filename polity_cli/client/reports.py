@@ -73,6 +73,15 @@ def why_not_take_over(report: NodeReport, roles: Collection[str]) -> str:
     return report.fault or max(causes, default="")
 
 
+def services_in_use(session: Session, node: str, held: Collection[str]) -> dict[str, str]:
+    """Map each service to a job of `--with` that needs it, among the roles that `node` holds.
+
+    Moving such a service would cut the job off. Raises SerfError.
+    """
+    report = read_reports(session, [node], roles=held).get(node, NodeReport())
+    return {work.with_service: work.role for work in report.work if work.with_service}
+
+
 def cluster_time(reports: Mapping[str, NodeReport], voters: Collection[str]) -> float:
     """The Unix time by the middle one of the voters' clocks. Without a report, this node's clock must do."""
     clocks = [report.clock_at for node, report in reports.items() if node in voters]

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from polity_cli.client.drains import is_drained
 from polity_cli.client.explain import shell_word
-from polity_cli.client.reports import read_reports
+from polity_cli.client.reports import read_reports, services_in_use
 from polity_cli.client.seats import seat_name, split_seat
 from polity_cli.client.session import TENURES, Session
 from polity_cli.client.waiters import has_local_queues, queue_of, waiting_nodes
@@ -400,6 +400,8 @@ class Drain:
             self._check_dispensable(session, "is drained, but must stay up")
             return self._lack(session, tenures, "is drained, but must stay up")
         waits, elected = [], []
+        has_job = any(uses[role].kind is Kind.JOB for role in held.keys() & uses.keys())
+        in_use = services_in_use(session, node, held) if has_job and not self._force else {}
         for role, tenure in held.items():
             use = uses.get(role) or uses.get(split_seat(role)[0])
             kind = use and use.kind
@@ -408,6 +410,8 @@ class Drain:
                     waits.append(f"{role} still runs")  # with --keep, or by an earlier version
                 else:
                     elected.append(role)
+            elif job := in_use.get(split_seat(role)[0]):
+                waits.append(f"{role} is needed by the job {job}")
             elif why := self._move(session, role, tenure, kind, drained):
                 waits.append(f"{role} {why}")
             else:

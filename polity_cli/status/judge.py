@@ -53,7 +53,7 @@ def judge(
             found += judge_leases(facts, now_s)
         elif kind is Kind.JOB or (kind is None and facts.seats[0].tenure.slot != NO_SLOT):
             job, found = judge_job(
-                facts._replace(may_be_elsewhere=bool(silent)), now_s, is_time_known=has_time
+                facts._replace(may_be_elsewhere=bool(silent)), now_s, reports or {}, is_time_known=has_time
             )
             jobs.append(job)
             if job.state != "cut_off":  # that has its own words for a holder that is gone

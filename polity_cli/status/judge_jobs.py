@@ -1,6 +1,6 @@
 """The part of `judge.py` for roles with slots. A job is well when it has succeeded, not when it runs."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import takewhile
 
 from polity_cli.client.explain import recall_words
@@ -9,16 +9,20 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.slot import is_after
 from polity_cli.run.reasons import ending_of
 from polity_cli.run.slots.attempts import split_attempt
+from polity_cli.run.slots.cron import time_of
 from polity_cli.run.slots.runs import MAY_TAKE_S, Fate, SlotRun, pause_of, slot_time
-from polity_cli.status.schedules import Schedule, judge_schedules, schedules_of
+from polity_cli.status.jobs_with_services import judge_placement, miss_by_service
+from polity_cli.status.schedules import Schedule, judge_schedules, judge_zones, schedules_of
 from polity_cli.status.work import Level, Problem, RoleFacts, ScheduledJob
 from polity_cli.system.clock import utc
-from polity_cli.wire.report import Origin
+from polity_cli.wire.report import NodeReport, Origin
 
 _FAILURES = "failed", "cut_off"
 
 
-def judge_job(facts: RoleFacts, now_s: float, *, is_time_known: bool) -> tuple[ScheduledJob, list[Problem]]:
+def judge_job(
+    facts: RoleFacts, now_s: float, reports: Mapping[str, NodeReport], *, is_time_known: bool
+) -> tuple[ScheduledJob, list[Problem]]:
     seat, schedules = facts.seats[0], schedules_of(facts, now_s)
     last = seat.runs[0] if seat.runs else None
     ended = (run for run in seat.runs if run.fate is not Fate.RUNNING)
@@ -27,8 +31,12 @@ def judge_job(facts: RoleFacts, now_s: float, *, is_time_known: bool) -> tuple[S
     upcoming = min((it.times.next for it in schedules if it.times), default=None)
     if seat.tenure.is_paused:  # the pause itself may have cut the command off
         state, upcoming, problems = "paused", None, [it for it in problems if it.kind == "failed"]
-    elif is_time_known and (late := next(_late(facts, schedules, now_s), None)):
+    elif is_time_known and (late := next(_late(facts, schedules, now_s, reports), None)):
         state, problems = "overrun" if late.kind == "overrun" else "missed", [late]
+    elif unreadable := list(judge_zones(facts, schedules)):
+        state = "unknown" if state == "done" else state
+        problems += unreadable
+    problems += [*_ended_children(facts), *judge_placement(facts, reports)]
     line, zone = schedules[0][:2] if schedules else ("", "")
     job = ScheduledJob(facts.role, state, line or None, zone or None, last, upcoming)
     job.failures, job.last_success = len(failures), _last_success(facts, now_s)
@@ -69,7 +77,26 @@ def _failed(facts: RoleFacts, failures: Sequence[SlotRun]) -> Problem:
     return Problem(Level.ERROR, _state_of(facts, run), facts.role, text, hint + again * bool(facts.use))
 
 
-def _late(facts: RoleFacts, schedules: Sequence[Schedule], now_s: float) -> Iterator[Problem]:
+def _ended_children(facts: RoleFacts) -> Iterator[Problem]:
+    """Warn if the latest run that has ended counts as a success, although polity has ended a part of it."""
+    run = next((run for run in facts.seats[0].runs if run.fate is not Fate.RUNNING), None)
+    if run is None or run.exit_code != 0:
+        return
+    if not any(found.work.children_ended_in == run.recorded for found in facts.reported):
+        return
+    text = (
+        f"{facts.role}, in the slot {run.slot} on {run.node}, left processes behind that polity had to end, "
+        "so its work may be incomplete"
+    )
+    hint = "raise --linger of the job, or give --linger 0 if those processes do not matter"
+    if facts.origin == Origin.TIMER:
+        hint = f"`polity job logs {shell_word(facts.role)}` names them; {hint}"
+    yield Problem(Level.WARNING, "children_ended", facts.role, text, hint)
+
+
+def _late(
+    facts: RoleFacts, schedules: Sequence[Schedule], now_s: float, reports: Mapping[str, NodeReport]
+) -> Iterator[Problem]:
     role, seat = facts.role, facts.seats[0]
     used = split_attempt(seat.tenure.slot)[0]
     if schedules and (slot_time(used) or 0) > now_s + 2 * MAY_TAKE_S:
@@ -92,7 +119,11 @@ def _late(facts: RoleFacts, schedules: Sequence[Schedule], now_s: float) -> Iter
         elif is_after(due, seat.tenure.slot) and schedule.expects(due) and not pause_of(due, seat.log):
             before = f"; the last was {seat.tenure.slot}" if seat.tenure.slot else ""
             text = f"{role} has missed the slot {due} of '{schedule.line}'{before}"
-            yield Problem(Level.ERROR, "missed", role, text, _why_missed(facts))
+            miss = miss_by_service(facts, reports, now_s - time_of(due).timestamp())
+            if miss is not None and seat.tenure.is_vacant:
+                yield Problem(Level.ERROR, "missed", role, f"{text}; {miss.cause}", miss.hint)
+            else:
+                yield Problem(Level.ERROR, "missed", role, text, _why_missed(facts))
 
 
 def _why_missed(facts: RoleFacts) -> str:

@@ -1,7 +1,7 @@
 """Finds out by which cron lines a job is due: those that nodes have now, or else that of its last run."""
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
 from functools import lru_cache
@@ -10,13 +10,15 @@ from typing import NamedTuple
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput
 from polity_cli.run.slots.cron import next_slot, slot_of, time_of, times_of, zone_named
-from polity_cli.run.slots.runs import MAY_TAKE_S
+from polity_cli.run.slots.runs import MAY_TAKE_S, slot_time
 from polity_cli.status.judge_nodes import grouped
 from polity_cli.status.work import Level, Problem, Reported, RoleFacts
 from polity_cli.wire.report import Origin
 
 _CHANGE_S = 900
 """Time for a person or a playbook to give `polity job add` on the next node."""
+_SKEW_S = 10
+"""How far a node's clock may be ahead before the status warns of that clock."""
 
 
 class Times(NamedTuple):
@@ -53,10 +55,29 @@ def schedules_of(facts: RoleFacts, now_s: float) -> list[Schedule]:
         # An agent learns of a crontab's line by a run, perhaps years after the line was written.
         is_older = (line, zone) == recorded and all(it.work.origin != Origin.TIMER for it in nodes)
         since_at = 0 if is_older or since_at > now_s + MAY_TAKE_S else since_at
-        found.append(Schedule(line, zone, _times_of(line, zone, minute), since_at, tuple(nodes)))
+        times = _times_of(line, zone, minute) or _reported_times(nodes, now_s)
+        found.append(Schedule(line, zone, times, since_at, tuple(nodes)))
     if not found and recorded[0]:
         return [Schedule(*recorded, _times_of(*recorded, minute))]
     return sorted(found, key=lambda it: -max(node.work.scheduled_at for node in it.nodes))
+
+
+def times_at(line: str, zone: str, now_s: float) -> Times | None:
+    """Return the slots of a cron line at a Unix time, or None if this node cannot read line or zone."""
+    return _times_of(line, zone, int(now_s // 60))
+
+
+def _reported_times(nodes: Sequence[Reported], now_s: float) -> Times | None:
+    """Take the slots from a node that knows the job's time zone, unless they are of another time."""
+    for found in nodes:
+        slots = found.work.slots
+        times_s = [at for slot in slots if (at := slot_time(slot)) is not None]
+        if len(times_s) == len(slots) == len(Times._fields):
+            due_at, latest_at, next_at = times_s
+            is_current = latest_at - _SKEW_S <= now_s < next_at + MAY_TAKE_S
+            if is_current and due_at - _SKEW_S <= now_s - MAY_TAKE_S:
+                return Times(*slots)
+    return None
 
 
 def _current(facts: RoleFacts, minute: int) -> list[Reported]:
@@ -84,6 +105,21 @@ def judge_schedules(facts: RoleFacts, schedules: list[Schedule], now_s: float) -
             hint += ". polity learns of a changed crontab when the new line runs, and forgets old lines "
             hint += f"at `polity clear {shell_word(role)}`"
         yield Problem(Level.WARNING, "differs", role, text, hint)
+
+
+def judge_zones(facts: RoleFacts, schedules: Sequence[Schedule]) -> Iterator[Problem]:
+    """Warn of a schedule whose times are not known, because a missed run would go unnoticed."""
+    unreadable = next((schedule for schedule in schedules if schedule.times is None), None)
+    if unreadable is None:
+        return
+    if zone_named(unreadable.zone) is None:
+        cause = f"this node does not know its time zone {unreadable.zone}"
+        hint = "install or upgrade tzdata on this node"
+    else:
+        cause = f"this node cannot read its schedule '{unreadable.line}'"
+        hint = "upgrade polity on this node"
+    text = f"{facts.role} may have missed a run: {cause}"
+    yield Problem(Level.WARNING, "unknown_schedule", facts.role, text, hint)
 
 
 @lru_cache(maxsize=1024)

@@ -32,6 +32,7 @@ ONLY_COMMANDS = {
         ),
         "the status describes the runs of the whole cluster",
     ),
+    "status/jobs_with_services.py": "only a job of `polity job add` runs with a service",
     "system/systemd.py": "the options of systemctl and journalctl",
     "testing/agents.py:_start": "an option of `polity found`, which it runs",
     "voter/identity.py:hint": "the options of `polity join`",

@@ -86,8 +86,6 @@ JOBS = {
         job(slot=YESTERDAY, use=NIGHTLY._replace(line="0 12 * * *", zone="Asia/Tokyo")),
         NOW,
     ),
-    "an unknown zone": ("done", job(slot=YESTERDAY, use=NIGHTLY._replace(zone="Mars/Olympus")), NOW),
-    "an unreadable line": ("done", job(slot=YESTERDAY, use=NIGHTLY._replace(line="often")), NOW),
     "slots that are no times": ("done", job(slot="v7", use=RoleUse(Kind.JOB)), NOW),
     "no record, long ago": ("done", job(slot=YESTERDAY, use=None), NOW),
     "no record, recalled": ("unknown", job(Fate.CUT_OFF, use=None), NOW),

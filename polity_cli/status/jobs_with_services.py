@@ -1,0 +1,75 @@
+"""The part of `judge_jobs.py` for jobs of `--with`, which run only where their service is up."""
+
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from polity_cli.consensus.names import composed
+from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.uses import Kind
+from polity_cli.status.work import Level, Problem, RoleFacts
+from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
+
+
+class Miss(NamedTuple):
+    """Why a job has not started, and what to do about that."""
+
+    cause: str
+    hint: str
+
+
+def miss_by_service(facts: RoleFacts, reports: Mapping[str, NodeReport], late_s: float) -> Miss | None:
+    """Explain a slot that was due `late_s` ago by the state of the job's service, if that explains it."""
+    service = _service_of(facts)
+    if not service:
+        return None
+    make_up = f"If the job has not started then, run `polity job run {shell_word(facts.role)}` on that node"
+    up = [(node, work) for node, work in _runs_of(service, reports) if work.phase == Phase.UP]
+    if not up:
+        return Miss(f"no node reports {service} as up", f"bring {service} up. {make_up}")
+
+    node, work = up[0]
+    own = next((found for found in facts.reported if found.node == node), None)
+    where = f"{service} is up on {node}"
+    if own is None or own.work.origin != Origin.TIMER:
+        hint = f"run the same `polity job add` on {node}, and then `polity job run {shell_word(facts.role)}`"
+        return Miss(f"{where}, which does not have the job", hint)
+    if own.is_drained:
+        return Miss(f"{where}, which is drained", f"move {service}, or undrain {node}. {make_up}")
+    if own.why_unfit:
+        cause = f"{where}, which cannot run the job: {own.work.failure or own.why_unfit}"
+        return Miss(cause, f"see `polity doctor` on {node}. {make_up}")
+    if work.phase_s < late_s:
+        hint = f"unless the job starts now, run `polity job run {shell_word(facts.role)}` on {node}"
+        return Miss(f"{service} was not yet up on {node} at that time", hint)
+    return None
+
+
+def judge_placement(facts: RoleFacts, reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
+    """Warn if the job's service is gone, or can move to a node that lacks the job."""
+    service = _service_of(facts)
+    if not service:
+        return
+    role = facts.role
+    nodes = {node for node, work in _runs_of(service, reports) if work.phase != Phase.ENDED}
+    if not nodes and not facts.may_be_elsewhere:
+        text = f"{role} cannot run, because no node runs {service} or stands by for it"
+        hint = f"start {service} again, or repeat `polity job add` with another --with"
+        yield Problem(Level.WARNING, "apart", role, text, hint)
+    with_job = {found.node for found in facts.reported if found.work.origin == Origin.TIMER}
+    for node in sorted(nodes - with_job):
+        text = f"{node} does not have the job {role}, so it is missed whenever {service} is up there"
+        yield Problem(Level.WARNING, "apart", role, text, f"run the same `polity job add` on {node}", node)
+
+
+def _service_of(facts: RoleFacts) -> str:
+    return max((found.work.with_service for found in facts.reported), default="")
+
+
+def _runs_of(service: str, reports: Mapping[str, NodeReport]) -> list[tuple[str, WorkReport]]:
+    """Return what the nodes report of a service."""
+    return [
+        (node, work)
+        for node, report in reports.items()
+        for work in report.work
+        if work.kind == Kind.SERVICE and composed(work.role) == service
+    ]

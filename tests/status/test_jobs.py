@@ -1,0 +1,99 @@
+"""Jobs that run with a service, that leave processes behind, or whose time zone this node lacks."""
+
+import pytest
+
+from polity_cli.run.slots.runs import Fate
+from polity_cli.status.judge import judge
+from tests.status.facts import NOW, TODAY, YESTERDAY, ended, job, seat
+from tests.status.test_evidence import ADDED, TIE, UP, judged, kinds, node
+
+WITH = ADDED._replace(with_service="web")
+LONG_UP = UP._replace(phase_s=9000)
+TOMORROW = "2026-11-25T03:00Z"
+
+
+def said(work):
+    return " ".join(f"{problem.text}. {problem.hint}" for problem in work.problems)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "cause"),
+    [
+        ([node(WITH, TIE), node(WITH, TIE._replace(phase="blocked"))], "no node reports web as up"),
+        ([node(WITH, TIE), node(LONG_UP)], "web is up on db2, which does not have the job"),
+        ([node(WITH._replace(failure="its timer is stopped"), LONG_UP)], "the job: its timer is stopped"),
+        ([node(WITH, UP._replace(phase_s=60))], "web was not yet up on db1"),
+        ([node(WITH, LONG_UP)], f"the last was {YESTERDAY}"),
+    ],
+)
+def test_a_miss_names_its_cause(nodes, cause):
+    missed = judged([job(slot=YESTERDAY)], *nodes).problems[0]
+    assert missed.kind == "missed"
+    assert cause in missed.text
+    assert missed.text.endswith(YESTERDAY) == cause.endswith(YESTERDAY)
+
+
+def test_a_service_that_stays_on_a_drained_node_explains_a_miss():
+    work = judged([job(slot=YESTERDAY)], node(WITH, LONG_UP), marks={"db1": seat(ended(0, 5))})
+    assert "web is up on db1, which is drained" in said(work)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "expected"),
+    [
+        ([node(WITH, UP), node(WITH, TIE), node()], []),
+        ([node(WITH, UP), node(WITH), node(TIE._replace(phase="ended"))], []),
+        ([node(WITH, UP), node(WITH), node(TIE)], [("apart", "db3")]),
+        ([node(WITH), node(WITH)], [("apart", None)]),
+    ],
+)
+def test_a_job_must_be_wherever_its_service_can_be(nodes, expected):
+    assert [(problem.kind, problem.node) for problem in judged([job()], *nodes).problems] == expected
+
+
+def test_a_silent_node_may_have_the_service():
+    assert kinds(judged([job()], node(WITH), node(WITH), silent=["db3"])) == []
+
+
+@pytest.mark.parametrize(
+    ("facts", "slot", "expected"),
+    [
+        (job(), TODAY, ["children_ended"]),
+        (job(), YESTERDAY, []),
+        (job(code=1), TODAY, ["failed"]),
+        (job(Fate.RUNNING), TODAY, []),
+    ],
+)
+def test_ended_children_show_until_the_next_run_has_ended(facts, slot, expected):
+    assert kinds(judged([facts], node(ADDED), node(ADDED._replace(children_ended_in=slot)))) == expected
+
+
+@pytest.mark.parametrize(
+    ("last", "slots", "state", "expected"),
+    [
+        (TODAY, (TODAY, TODAY, TOMORROW), "done", []),
+        (YESTERDAY, (TODAY, TODAY, TOMORROW), "missed", ["missed"]),
+        (YESTERDAY, (), "unknown", ["unknown_schedule"]),
+        (YESTERDAY, (YESTERDAY, YESTERDAY, TODAY), "unknown", ["unknown_schedule"]),
+        (TODAY, (TOMORROW, TOMORROW, TOMORROW), "unknown", ["unknown_schedule"]),
+        (TODAY, ("a", TODAY, TOMORROW), "unknown", ["unknown_schedule"]),
+    ],
+)
+def test_a_job_in_an_unknown_zone_is_judged_by_the_times_of_its_nodes(last, slots, state, expected):
+    entry = ADDED._replace(zone="Mars/Olympus", slots=slots)
+    work = judged([job(slot=last)], node(entry), node(entry))
+    assert (work.jobs[0].state, kinds(work)) == (state, expected)
+
+
+@pytest.mark.parametrize(
+    ("odd", "cause"),
+    [
+        ({"zone": "Mars/Olympus"}, "does not know its time zone Mars/Olympus"),
+        ({"line": "often"}, "cannot read"),
+    ],
+)
+def test_a_recorded_schedule_that_this_node_cannot_follow_is_not_green(odd, cause):
+    facts = job(slot=YESTERDAY)
+    work = judge([facts._replace(use=facts.use._replace(**odd))], NOW)
+    assert (work.jobs[0].state, kinds(work)) == ("unknown", ["unknown_schedule"])
+    assert cause in said(work)
