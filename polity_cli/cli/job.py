@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from polity_cli.cli import job_add, job_list, job_logs, job_supervise
+from polity_cli.cli import job_add, job_list, job_logs, job_supervise, redirection
 from polity_cli.cli.answer import Answer
 from polity_cli.cli.interruption import stop_timer
 from polity_cli.cli.invocation import open_invocation
@@ -64,18 +64,30 @@ def job() -> None:
 def add(timeout: float, dry_run: bool, as_json: bool, location: Location, **given: Any) -> int:
     """Run CMD once in the cluster at each time of a cron line. Give the same line on each node.
 
-    This writes and starts the systemd timer polity-job@ROLE, and prints the next three times. A second `add`
-    replaces all options, and says if a new schedule causes an extra or a skipped run. A run that is under way
-    goes on as it began.
+    This writes and starts the systemd timer polity-job@ROLE, and prints the line that it has stored and the
+    next three times. A second `add` replaces the options, and says if a new schedule causes an extra or a
+    skipped run. A run that is under way goes on as it began.
 
-    CMD starts without a shell, in the home folder of its user. If it cannot start on time, because the last
-    run still works or there is no quorum, it starts as soon as it can, until its next time or --start-within.
-    Every user of this machine can read CMD, so keep secrets in a file.
+    \b
+    Your own shell takes any |, > or && after CMD. Quote a crontab's command:
+      polity job add dump --at @daily --shell 'dump | gzip >dump.gz'
+
+    If CMD cannot start on time, because the last run still works, there is no quorum, or the service of
+    --with is not up, it starts as soon as it can, until its next time or --start-within. Every user of this
+    machine can read CMD and --env, so keep secrets in a file.
     """
     with open_invocation("job add", Options(timeout, as_json=as_json, location=location)) as invocation:
-        definition = definition_of(given, location)
-        run_of(definition, given).bounds.check()
-        return invocation.report(job_add.carry_out(invocation, definition, dry_run=dry_run))
+        try:
+            definition = definition_of(given, location)
+            run_of(definition, given).bounds.check()
+            if given["cron_environment"] is None:
+                definition = install.with_default_environment(definition)
+            return invocation.report(job_add.carry_out(invocation, definition, dry_run=dry_run))
+        except PolityError as error:
+            if not as_json:
+                redirection.say_past_stderr(f"polity: {error}")
+                redirection.say_past_stderr(f"  {error.hint}")
+            raise
 
 
 @job.command(
@@ -126,8 +138,12 @@ def logs(role: str, count: int | None, options: Options) -> int:
 @job.command(
     cls=Command,
     short_help="Start a job now, on this node.",
-    exits=(2, 3, 5, 6, 7, 8, 122, 124, 125, 126, 127, 130),
-    meanings={3: "nothing was started: the job runs already, is paused, or this node is drained or unfit"},
+    exits=(2, 3, 5, 6, 7, 8, 122, 123, 124, 125, 126, 127, 130),
+    meanings={
+        3: "nothing was started: the job runs already or is paused, this node is drained or unfit, or the "
+        "service of --with is not up here",
+        123: "the service of --with has left this node during the run",
+    },
     example="polity job run backup",
 )
 @click.argument("role")

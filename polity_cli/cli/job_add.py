@@ -1,22 +1,21 @@
 """What `polity job add` does with a job: checks it, writes its units, and says when and where it runs."""
 
 import os
-import shutil
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 
-from polity_cli.cli import terminal
+from polity_cli.cli import redirection
 from polity_cli.cli.answer import Answer
 from polity_cli.cli.invocation import Invocation
 from polity_cli.cli.service_add import own_program, preview
 from polity_cli.client import uses
 from polity_cli.client.reports import read_reports
-from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.consensus.uses import Kind
-from polity_cli.errors import BadInput, NoQuorum, NotFounded, PolityError, SerfError, Unfit
-from polity_cli.jobs import install, program
+from polity_cli.errors import BadInput, NoQuorum, NotFounded, SerfError, Unfit
+from polity_cli.jobs import admission, install
 from polity_cli.jobs.crontab import crontab_line
 from polity_cli.jobs.definition import Definition
 from polity_cli.jobs.inventory import belongs_to, report_of
@@ -24,7 +23,7 @@ from polity_cli.jobs.on_calendar import on_calendar
 from polity_cli.jobs.schedule import Effect, Schedule, effect_of_change
 from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.run.slots.cron import slot_at
-from polity_cli.system import processes, systemd
+from polity_cli.system import systemd
 from polity_cli.system.clock import utc
 from polity_cli.units.tie import tie_of_role
 from polity_cli.wire.report import Origin, WorkReport
@@ -40,13 +39,13 @@ _EFFECTS = {
 def carry_out(invocation: Invocation, job: Definition, *, dry_run: bool) -> Answer:
     units, schedule = JobUnits.of(job.role), job.schedule
     calendar, old = on_calendar(schedule, datetime.now(UTC)), units.definition()
-    _check_program(job)
+    admission.check_command(job, _warn)
     if not systemd.is_running():
         return _for_cron(job, dry_run=dry_run)
     if not dry_run:
         install.check_root()
     _check_node(invocation, job, old, calendar)
-    others = _ask_cluster(invocation, job)
+    others = _ask_cluster(invocation, job, old)
     now = datetime.now(UTC)
     data, lines, since = _facts(job, now), [], int(now.timestamp())
     with suppress(BadInput):  # this node may have lost the old time zone
@@ -62,9 +61,13 @@ def carry_out(invocation: Invocation, job: Definition, *, dry_run: bool) -> Answ
     changes = install.plan(units, units.files(job._replace(since=since), own_program()))
     data["files"] = changes.paths
     if dry_run:
-        return preview(data, changes, [f"would enable and start {units.timer}", *lines])
+        heading = f"would enable and start {units.timer}, for:"
+        _warn_if_redirected(invocation, job, heading)
+        return preview(data, changes, [heading, _stored(job), *lines])
     outcome = "unchanged" if not install.add(units, changes) else "changed" if old else "added"
-    return Answer({"outcome": outcome, **data}, "\n".join([f"{job.role} is {outcome} on this node", *lines]))
+    heading = f"{job.role} is {outcome} on this node, as:"
+    _warn_if_redirected(invocation, job, heading)
+    return Answer({"outcome": outcome, **data}, "\n".join([heading, _stored(job), *lines]))
 
 
 def _facts(job: Definition, now: datetime) -> dict[str, object]:
@@ -73,6 +76,8 @@ def _facts(job: Definition, now: datetime) -> dict[str, object]:
         "schedule": job.schedule.line,
         "time_zone": job.schedule.zone,
         "next": [utc(int(time.timestamp())) for time in job.schedule.upcoming(now, 3)],
+        "argv": list(job.argv),
+        "line": _stored(job).strip(),
         "change": None,
         "files": [],
         "crontab": None,
@@ -89,18 +94,25 @@ def _for_cron(job: Definition, *, dry_run: bool) -> Answer:
     return Answer(data, line, note=error.hint) if dry_run else Answer(data, line, error)
 
 
-def _check_program(job: Definition) -> None:
-    name, in_shell = job.argv[0], shutil.which(job.argv[0])
-    os.environ["PATH"] = program.PATH
-    try:
-        processes.find_program(name)
-    except PolityError as error:
-        if in_shell and not shutil.which(name):
-            error.hint = f"a job does not get your PATH: write {shell_word(in_shell)}"
-        raise
-    if in_shell and (in_job := shutil.which(name)) and not os.path.samefile(in_shell, in_job):
-        terminal.say(f"warning: the job runs {in_job}, while your shell runs {in_shell}")
-    program.check_permission(job.user, name)
+def _warn(text: str) -> None:
+    redirection.say(f"warning: {text}")
+
+
+def _stored(job: Definition) -> str:
+    return f"  {shell_line(['polity', *job.add_words()])}"
+
+
+def _warn_if_redirected(invocation: Invocation, job: Definition, heading: str) -> None:
+    """Show the stored line where the user sees it. Whoever asks for JSON redirects it on purpose."""
+    if invocation.options.as_json or not redirection.is_redirected():
+        return
+    if not os.isatty(1):
+        redirection.say(heading)
+        redirection.say(_stored(job))
+    _warn(
+        "your shell has applied a |, > or < to `polity job add` itself, and the job has only the line shown. "
+        "If that part belongs to the job, add it again with the whole command in single quotes after --shell"
+    )
 
 
 def _check_node(invocation: Invocation, job: Definition, old: Definition | None, calendar: list[str]) -> None:
@@ -119,7 +131,7 @@ def _check_node(invocation: Invocation, job: Definition, old: Definition | None,
             hint="choose another name, or first use `polity job remove`",
         )
     if os.environ.get("SERF_RPC_AUTH") and not invocation.settings.rpc_auth_file:
-        terminal.say("warning: the job does not get SERF_RPC_AUTH. Set rpc_auth_file in polity.toml")
+        _warn("the job does not get SERF_RPC_AUTH. Set rpc_auth_file in polity.toml")
 
 
 def _is_a_service(role: str) -> BadInput:
@@ -129,7 +141,9 @@ def _is_a_service(role: str) -> BadInput:
     )
 
 
-def _ask_cluster(invocation: Invocation, job: Definition) -> dict[str, WorkReport] | None:
+def _ask_cluster(
+    invocation: Invocation, job: Definition, old: Definition | None
+) -> dict[str, WorkReport] | None:
     """The job on the other nodes, if known. Machines are also set up before their cluster works."""
     role, others = job.role, None
     try:
@@ -138,18 +152,22 @@ def _ask_cluster(invocation: Invocation, job: Definition) -> dict[str, WorkRepor
         if use is not None and use.kind is Kind.SERVICE:
             raise _is_a_service(role)
         if tenure.has_had(slot_at(int(job.schedule.next(datetime.now(UTC)).timestamp()))):
-            terminal.say(
-                f"warning: {role} has used the slot {tenure.slot}, and skips all times that sort before it. "
+            _warn(
+                f"{role} has used the slot {tenure.slot}, and skips all times that sort before it. "
                 "Check the clocks, or choose another name"
             )
         if tenure.is_paused:
-            terminal.say(f"warning: {role} is paused until `polity resume {shell_word(role)}`")
+            _warn(f"{role} is paused until `polity resume {shell_word(role)}`")
         reports = read_reports(session, roles=[role])
         if ties_by_role(reports):  # a tie that has never had a holder has no record
             raise _is_a_service(role)
+        is_service_new = job.with_service not in ("", old and old.with_service)
+        if is_service_new and tie_of_role(job.with_service) is None:
+            service = session.name_of(job.with_service, deadline=deadline)
+            admission.check_service(job, uses.read(session, service, deadline), read_reports(session))
         others = {node: it.work[0] for node, it in reports.items() if it.work and node != session.node}
     except (NoQuorum, NotFounded, SerfError) as error:
-        terminal.say(f"warning: the job cannot run yet: {error}. See `polity doctor`")
+        _warn(f"the job cannot run yet: {error}. See `polity doctor`")
     invocation.close()
     if invocation.interruption.signal:
         raise NoQuorum("nothing was changed")
@@ -176,3 +194,5 @@ def _about_others(job: Definition, others: Mapping[str, WorkReport], now: dateti
     own = report_of(job).command
     if nodes := [node for node, it in others.items() if it.origin == Origin.TIMER and it.command != own]:
         yield f"the job has another command on {', '.join(nodes)}"
+    if nodes := [node for node, work in others.items() if work.with_service != job.with_service]:
+        yield f"the job differs in --with on {', '.join(nodes)}, and each node follows its own line"

@@ -8,7 +8,7 @@ from polity_cli.cli.answer import Answer
 from polity_cli.cli.invocation import Invocation
 from polity_cli.cli.terminal import printable
 from polity_cli.client.reports import read_reports
-from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.shell import shell_line
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import BadInput
 from polity_cli.jobs.inventory import added_jobs
@@ -30,6 +30,7 @@ def carry_out(invocation: Invocation) -> Answer:
             if it.kind == Kind.JOB and it.line:
                 key = it.role, Schedule(it.line, it.zone), it.origin == Origin.TIMER, it.command
                 variants[key][node] = it.failure
+    services = {it.role: it.with_service for listed in work.values() for it in listed if it.with_service}
     jobs, rows, notes = [], [("JOB", "SCHEDULE", "NEXT", "NODES", "COMMAND")], []
     for (role, schedule, is_added, _), nodes in sorted(variants.items()):
         own = JobUnits.of(role).definition() if is_added and session.node in nodes else None
@@ -43,13 +44,15 @@ def carry_out(invocation: Invocation) -> Answer:
                 "nodes": list(nodes),
                 "added": is_added,
                 "argv": own and list(own.argv),
+                "with": services.get(role),
                 "problems": problems,
             }
         )
         elsewhere = "(not on this node)" if is_added else "(by `polity run`)"
-        command = " ".join(map(shell_word, own.argv)) if own else elsewhere
+        command = shell_line(own.argv) if own else elsewhere
         rows.append((role, schedule.line, schedule.shown(due) if due else "?", ", ".join(nodes), command))
         notes += [f"{role} on {node}: {text}" for node, text in problems.items()]
+    notes += [f"{role} runs where {service} is up" for role, service in sorted(services.items())]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     table = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
     lines = [*table, *notes] if jobs else ["no node reports a job; `polity job add` sets one up"]

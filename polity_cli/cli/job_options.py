@@ -17,8 +17,10 @@ from polity_cli.cli.service_add import lasting_location
 from polity_cli.client.drains import check_unreserved
 from polity_cli.client.seats import check_seats
 from polity_cli.consensus.names import composed
+from polity_cli.consensus.shell import shell_line
 from polity_cli.errors import BadInput
-from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.definition import Definition, shell_command
+from polity_cli.jobs.environment import check_assignment
 from polity_cli.jobs.schedule import Schedule
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.slots.cron import slot_of, zone_name
@@ -34,6 +36,7 @@ _OF_RUN = (
     "grace",
     "kill_grace",
     "reason",
+    "linger",
 )
 
 
@@ -43,7 +46,8 @@ class JobCommand(RunCommand):
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self.params[:0] = [
-            *map(_param_of_run, ("role", "argv")),
+            _param_of_run("role"),
+            click.Argument(["argv"], metavar="[CMD...]", nargs=-1, type=click.UNPROCESSED),
             click.Option(
                 ["--at"], metavar="'CRON LINE'", required=True, help="When to run: '0 3 * * *', or @daily."
             ),
@@ -52,7 +56,27 @@ class JobCommand(RunCommand):
                 metavar="ZONE",
                 help="The zone of --at, such as Europe/Berlin [the zone that this machine has now].",
             ),
+            click.Option(
+                ["--shell"],
+                metavar="'COMMAND'",
+                help="In place of CMD: a line for /bin/sh, as in a crontab, with pipes, redirections and &&.",
+            ),
             click.Option(["--user"], metavar="USER", default="root", help="Run CMD as this user [root]."),
+            click.Option(
+                ["--env"], metavar="NAME=VALUE", multiple=True, help="Set a variable. May be repeated."
+            ),
+            click.Option(["--chdir"], metavar="FOLDER", help="Start CMD in this folder [its user's home]."),
+            click.Option(
+                ["--with", "with_service"],
+                metavar="ROLE",
+                help="Run CMD only on the node where this service is up, and stop it if the service leaves.",
+            ),
+            click.Option(
+                ["--cron-environment/--no-cron-environment"],
+                default=None,
+                help="Give CMD /etc/environment and its user's limits.conf, as cron does "
+                "[on for a new job; an existing job keeps its setting].",
+            ),
             click.Option(
                 ["--private-output"],
                 is_flag=True,
@@ -77,16 +101,62 @@ def definition_of(given: Mapping[str, Any], location: Location) -> Definition:
         for name in _OF_RUN
         if source_of(name) is not ParameterSource.DEFAULT
     }
-    program, *arguments = given["argv"]
+    role = composed(check_unreserved(given["role"]))
+    folder = _folder_of(given["chdir"])
+    for assignment in given["env"]:
+        check_assignment(assignment)
     zone = given["time_zone"] or zone_name()
     return Definition(
-        composed(check_unreserved(given["role"])),
-        (os.path.abspath(program) if "/" in program else program, *arguments),
+        role,
+        _argv_of(given, folder),
         Schedule(" ".join(given["at"].split()), "UTC" if zone == "Etc/UTC" else zone),
         options | lasting_location(location),
         given["user"],
         given["private_output"],
+        env=given["env"],
+        chdir=folder,
+        with_service=_service_of(given["with_service"], role),
+        has_cron_environment=bool(given["cron_environment"]),
     )
+
+
+def _argv_of(given: Mapping[str, Any], folder: str) -> tuple[str, ...]:
+    """Return the job's command. A relative path counts from `folder`, or else from the current folder."""
+    argv, script = given["argv"], given["shell"]
+    if script is not None and argv:
+        raise BadInput(
+            f"--shell and the command {shell_line(argv)} exclude each other",
+            hint="put the whole command in single quotes after --shell",
+        )
+    if script is not None and script.strip():
+        argv = shell_command(script, given["env"])
+    if not argv:
+        raise BadInput("the job has no command", hint="give it after --, or in single quotes after --shell")
+    program, *arguments = argv
+    is_assignment = re.match(r"\w+=", program)  # as in a crontab; the check of the program explains that
+    if "/" in program and not is_assignment:
+        program = os.path.abspath(os.path.join(folder, program))
+    return program, *arguments
+
+
+def _folder_of(chdir: str | None) -> str:
+    if chdir is None:
+        return ""
+    if not chdir or chdir.startswith("~"):
+        raise BadInput(f"--chdir {chdir!r} is not a folder", hint="give its whole path, such as /srv/app")
+    return os.path.abspath(chdir)
+
+
+def _service_of(with_service: str | None, role: str) -> str:
+    if with_service is None:
+        return ""
+    service = composed(check_unreserved(with_service))
+    if service == role:
+        raise BadInput(
+            f"the job {role} cannot run with itself",
+            hint="give --with the role of a service, and the job a name of its own",
+        )
+    return service
 
 
 def run_of(definition: Definition, given: Mapping[str, Any]) -> Job:
@@ -111,5 +181,6 @@ def run_of(definition: Definition, given: Mapping[str, Any]) -> Job:
         takes_over=True,
         stop_signal=given["stop_signal"],
         max_runtime_s=given["max_runtime"] or inf,
+        linger_s=given["linger"],
     )
     return with_attempts(job, given["retries"], given["retry_delay"], False, given["start_within"])

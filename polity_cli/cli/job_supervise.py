@@ -1,7 +1,6 @@
 """What the units of a job do: a `polity run` for a slot, whose output is captured."""
 
 import os
-from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
 from math import inf
@@ -11,14 +10,12 @@ from polity_cli.cli import run_command, run_report, terminal
 from polity_cli.cli.options import Location, Options
 from polity_cli.client.client import Client
 from polity_cli.errors import NotFounded, PolityError, SlotTaken
-from polity_cli.jobs import manual, output, program
+from polity_cli.jobs import manual, program
 from polity_cli.jobs.capture import Capture
+from polity_cli.jobs.command import CapturedCommand
 from polity_cli.jobs.definition import Definition
-from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
-from polity_cli.run.runner import SupervisedCommand
 from polity_cli.run.slots.cron import time_of
-from polity_cli.run.work import Ended
 from polity_cli.system.clock import Deadline
 
 
@@ -47,21 +44,22 @@ def _run(definition: Definition, job: Job, options: Options, capture: Capture, *
     report = manual.report_path(job.role) if is_manual else None
     terminal.log_to_terminal()
     with run_report.of_failure(report, job.role):
+        if not definition.with_service:
+            program.check_startable(definition)
+        job = job._replace(argv=program.command_of(definition))
         run_command.check(job._replace(line=""), options)  # without the warnings about cron
-        program.check_permission(definition.user, job.argv[0])
         # Scripts write to /dev/stderr, which only the owner of a pipe can open.
         os.fchown(capture.input, program.account_of(definition.user).pw_uid, -1)
-        job = job._replace(argv=program.as_user(definition.user, job.argv))
         if is_manual:
             job = _by_hand(job, options)
-    save = partial(output.save, definition, options.location.settings().state_dir)
+    state_dir = options.location.settings().state_dir
     terminal.never_wait_for_stderr()
     return run_command.execute(
         job,
         options,
         conflict_exit_code=SlotTaken.exit_code if is_manual else 0,
         report=report,
-        new_command=partial(_CapturedCommand, capture, save),
+        new_command=partial(CapturedCommand, definition, capture, state_dir),
     )
 
 
@@ -75,16 +73,3 @@ def _by_hand(job: Job, options: Options) -> Job:
     return job._replace(
         wait=False, wait_for_s=inf, retries=0, start_within_s=inf, reason=job.reason or "started by hand"
     )
-
-
-class _CapturedCommand(SupervisedCommand):
-    def __init__(
-        self, capture: Capture, save: Callable[[str, bytes, int], None], cancelled_by: Callable[[], int]
-    ) -> None:
-        super().__init__(cancelled_by)
-        self._capture = capture
-        self._save = save
-
-    def run(self, held: HeldRole) -> Ended:
-        with self._capture.attempt(partial(self._save, held.job.slot)):
-            return super().run(held)

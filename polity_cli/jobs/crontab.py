@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from polity_cli.errors import BadInput
 from polity_cli.jobs.definition import Definition, option_words
-from polity_cli.jobs.program import PATH, account_of
+from polity_cli.jobs.program import PATH, account_of, with_environment
 from polity_cli.run.slots.cron import schedule_of, zone_name
 
 
@@ -16,9 +16,15 @@ def crontab_line(job: Definition, polity: Sequence[str]) -> str:
             "this machine has no systemd, and cron fires only in the machine's time zone",
             hint="leave out --time-zone",
         )
+    if job.with_service:
+        raise BadInput(
+            "this machine has no systemd, and a line in a crontab cannot follow a service",
+            hint="leave out --with, and give the job's role an only_if that tests the service",
+        )
+    argv = with_environment(job.argv, job.variables, job.chdir) if job.env or job.chdir else job.argv
     fields = schedule_of(job.schedule.line)
     options = ["--slot", fields, "--wait", "--conflict-exit-code=0", *option_words(job.options)]
-    command = shlex.join([*polity, "run", *options, "--", job.role, *job.argv])
+    command = shlex.join([*polity, "run", *options, "--", job.role, *argv])
     if not command.isprintable():
         raise BadInput(
             "this machine has no systemd, and a crontab cannot hold a line break or a control character",

@@ -1,15 +1,16 @@
 """A job as it was added. Its one record is the command line in its unit, which outlives upgrades."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from polity_cli.jobs.schedule import Schedule
 
 LOCATION = "rpc_addr", "rpc_auth_file", "state_dir", "namespace", "config"
+_ENV = "--env="
 
 
 class Definition(NamedTuple):
-    """`options` are those that `polity run` has too, by names such as retry_delay."""
+    """A job. `options` are those that `polity run` has too, by names such as retry_delay."""
 
     role: str
     argv: tuple[str, ...]
@@ -20,37 +21,119 @@ class Definition(NamedTuple):
     """Whether the output stays on its node."""
     since: int = 0
     """The Unix time at which this node got the schedule."""
+    env: tuple[str, ...] = ()
+    """Each is NAME=VALUE."""
+    chdir: str = ""
+    with_service: str = ""
+    """The role of the service on whose node the job runs."""
+    has_cron_environment: bool = False
+    """Whether the command gets /etc/environment and its user's limits. Units before 0.2.0 lack the flag."""
 
     @property
     def location(self) -> dict[str, str]:
         return {name: value for name, value in self.options.items() if name in LOCATION}
 
+    @property
+    def variables(self) -> dict[str, str]:
+        return variables_in(self.env)
+
+    @property
+    def script(self) -> str | None:
+        """The text for --shell that gives this job's command, if there is one."""
+        text = self.argv[-1]
+        if text.strip() and self.argv == shell_command(text, self.env):
+            return text
+        return None
+
     def words(self) -> list[str]:
-        """The arguments of `polity job supervise`."""
-        own = {"at": self.schedule.line, "time_zone": self.schedule.zone, "user": self.user}
-        options = option_words({**own, **self.options, "since": str(self.since)})
-        return [*options, *(["--private-output"] if self.is_private else []), "--", self.role, *self.argv]
+        """Return the arguments of `polity job supervise`."""
+        schedule = {"at": self.schedule.line, "time_zone": self.schedule.zone}
+        words = option_words({**schedule, "user": self.user, **self.options, "since": str(self.since)})
+        words += [f"{option}={value}" for option, value in self._surroundings()]
+        if self.has_cron_environment:
+            words.append("--cron-environment")
+        if self.is_private:
+            words.append("--private-output")
+        return [*words, "--", self.role, *self.argv]
+
+    def add_words(self) -> list[str]:
+        """Return the words after `polity` that add this job on any node, and change nothing on this node."""
+        options = [("--at", self.schedule.line), ("--time-zone", self.schedule.zone)]
+        if self.user != "root":
+            options.append(("--user", self.user))
+        options += self._surroundings()
+        options += [(_option_named(name), value) for name, value in self.options.items()]
+        command = list(self.argv)
+        if self.script is not None:
+            options.append(("--shell", self.script))
+            command = []
+
+        words = ["job", "add"]
+        if self.role.startswith("-"):
+            command.insert(0, self.role)
+        else:
+            words.append(self.role)
+        if not self.has_cron_environment:
+            words.append("--no-cron-environment")
+        if self.is_private:
+            words.append("--private-output")
+        for option, value in options:
+            words += [f"{option}={value}"] if value.startswith("-") else [option, value]
+        return [*words, "--", *command] if command else words
+
+    def _surroundings(self) -> list[tuple[str, str]]:
+        """Return the options that say where the command runs, and with which variables."""
+        options = [("--with", self.with_service), ("--chdir", self.chdir)]
+        options += [("--env", assignment) for assignment in self.env]
+        return [(option, value) for option, value in options if value]
 
     @staticmethod
     def of(words: Sequence[str]) -> "Definition | None":
-        """The job in a command line that ends with its `words`, or None."""
+        """Read the job from a command line that ends with its `words`. Returns None for any other line."""
         try:
             dashes = words.index("--")
             role, program, *arguments = words[dashes + 1 :]
             given = options_in(words[:dashes])
             schedule = Schedule(given.pop("at"), given.pop("time_zone"))
-            user, since = given.pop("user"), int(given.pop("since"))
+            user = given.pop("user")
+            since = int(given.pop("since"))
         except (KeyError, ValueError):
             return None
-        is_private = given.pop("private_output", None) is not None
-        return Definition(role, (program, *arguments), schedule, given, user, is_private, since)
+        given.pop("env", None)  # it may be repeated
+        return Definition(
+            role,
+            (program, *arguments),
+            schedule,
+            user=user,
+            since=since,
+            env=tuple(word.removeprefix(_ENV) for word in words[:dashes] if word.startswith(_ENV)),
+            chdir=given.pop("chdir", ""),
+            with_service=given.pop("with", ""),
+            is_private=given.pop("private_output", None) is not None,
+            has_cron_environment=given.pop("cron_environment", None) is not None,
+            options=given,
+        )
+
+
+def shell_command(script: str, env: Iterable[str]) -> tuple[str, ...]:
+    """Return the command for --shell. As in a crontab, the variable SHELL chooses another shell."""
+    return variables_in(env).get("SHELL") or "/bin/sh", "-c", script
+
+
+def variables_in(assignments: Iterable[str]) -> dict[str, str]:
+    parts = (assignment.partition("=") for assignment in assignments)
+    return {name: value for name, _, value in parts}
 
 
 def option_words(options: Mapping[str, str]) -> list[str]:
-    return [f"--{name.replace('_', '-')}={value}" for name, value in options.items()]
+    return [f"{_option_named(name)}={value}" for name, value in options.items()]
 
 
 def options_in(words: Sequence[str]) -> dict[str, str]:
-    """The reverse of `option_words`."""
+    """Undo `option_words`."""
     parts = (word.removeprefix("--").partition("=") for word in words if word.startswith("--"))
     return {name.replace("-", "_"): value for name, _, value in parts}
+
+
+def _option_named(name: str) -> str:
+    return "--" + name.replace("_", "-")

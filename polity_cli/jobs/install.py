@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from polity_cli.errors import Unfit
+from polity_cli.jobs.definition import Definition
 from polity_cli.jobs.unit_files import JobUnits, path_of
 from polity_cli.system import needrestart, systemd
 from polity_cli.system.unit_files import DROP_IN, Changes, apply, read
@@ -17,6 +18,12 @@ def check_root() -> None:
         raise Unfit("systemd does not run this machine's services", hint="use `polity run --slot` with cron")
     if os.geteuid():
         raise Unfit("only root can change or start a job", hint="run it with sudo")
+
+
+def with_default_environment(job: Definition) -> Definition:
+    """Give a new job the environment of cron. A job that this node has already keeps running as it did."""
+    old = JobUnits.of(job.role).definition()
+    return job._replace(has_cron_environment=old is None or old.has_cron_environment)
 
 
 def plan(units: JobUnits, wanted: Mapping[str, str]) -> Changes:

@@ -1,6 +1,7 @@
 """The jobs that were added on this node, for its report. This only reads files, and raises nothing."""
 
 from collections.abc import Iterator
+from time import time
 
 from polity_cli.config.settings import Settings, load
 from polity_cli.consensus.uses import Kind
@@ -9,7 +10,9 @@ from polity_cli.jobs import program
 from polity_cli.jobs.definition import Definition
 from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.run.job import Job
+from polity_cli.run.slots.cron import zone_named
 from polity_cli.run.slots.slot_user import user_of
+from polity_cli.status.schedules import times_at
 from polity_cli.wire.report import Origin, WorkReport
 
 
@@ -27,6 +30,8 @@ def report_of(job: Definition) -> WorkReport:
         line=job.schedule.line,
         zone=job.schedule.zone,
         scheduled_at=job.since,
+        slots=tuple(times_at(job.schedule.line, job.schedule.zone, time()) or ()),
+        with_service=job.with_service,
         failure=next((problem for problem, _ in problems_of(job)), ""),
     )
 
@@ -49,10 +54,20 @@ def problems_of(job: Definition) -> Iterator[tuple[str, str]]:
         yield "its timer is stopped", enable
     elif not units.is_enabled():
         yield "its timer is disabled, and will not start after a boot", enable
-    may_have_own_path = "/" not in job.argv[0] and units.has_drop_ins()
-    if not may_have_own_path and program.is_missing(job.argv[0]):
-        yield "its program is missing or not executable", f"install {job.argv[0]}"
+    if not job.with_service:  # otherwise the files may come with the service's disk
+        yield from _missing_files(job, units)
+    if zone_named(job.schedule.zone) is None:
+        yield "its time zone is not known there", f"install tzdata, with {job.schedule.zone}"
     try:
         program.account_of(job.user)
     except BadInput:
         yield "its user does not exist", f"create the user {job.user}"
+
+
+def _missing_files(job: Definition, units: JobUnits) -> Iterator[tuple[str, str]]:
+    name = job.argv[0]
+    may_have_own_path = "/" not in name and units.has_drop_ins()
+    if not may_have_own_path and program.is_missing(name, job.variables.get("PATH", program.PATH)):
+        yield "its program is missing or not executable", f"install {name}"
+    if job.chdir and program.is_missing(job.chdir):
+        yield "its folder is missing", f"create {job.chdir}"

@@ -1,18 +1,25 @@
-"""Finds the program of a job, and starts it as the job's user."""
+"""Finds the program of a job, and starts it as cron would: as its user, with that user's limits."""
 
 import os
 import pwd
 import shutil
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 
+from polity_cli.consensus.shell import shell_line
 from polity_cli.errors import BadInput
+from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.environment import system_variables
+from polity_cli.jobs.limits import Limit, limits_of, own_limit
+from polity_cli.system import processes
+from polity_cli.system.log import logger
 
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 def account_of(user: str) -> pwd.struct_passwd:
-    """Raises BadInput."""
+    """Look a user up by name or number. Raises BadInput."""
     try:
         return pwd.getpwuid(int(user)) if user.isdecimal() else pwd.getpwnam(user)
     except (KeyError, ValueError):
@@ -21,33 +28,121 @@ def account_of(user: str) -> pwd.struct_passwd:
         ) from None
 
 
+def command_of(job: Definition) -> tuple[str, ...]:
+    """Return the command by which root runs the job. Each tool in it replaces itself by the next.
+
+    Only root can raise limits, so they come first. The variables come last, so that no LD_PRELOAD reaches a
+    process of root. Raises BadInput.
+    """
+    variables = job.variables
+    limiting: list[str] = []
+    if job.has_cron_environment:
+        variables = system_variables(os.environ) | variables
+        limiting = _limiting(account_of(job.user))
+    argv = job.argv
+    # The program may be on the disk of the job's service. Then only env(1) can be found for now.
+    if variables or job.chdir or job.with_service:
+        argv = with_environment(argv, variables, job.chdir)
+    return *limiting, *as_user(job.user, argv)
+
+
+def with_environment(argv: Sequence[str], variables: Mapping[str, str], folder: str) -> tuple[str, ...]:
+    """Return the command that runs `argv` with further variables, and in `folder` unless that is empty."""
+    words = [_tool("env")]
+    if folder:
+        words.append(f"--chdir={folder}")
+    words += ["--", *(f"{name}={value}" for name, value in variables.items())]
+    if "=" in argv[0] or argv[0] == "-":  # env(1) would not take that for a program
+        words += [_tool("setpriv"), "--"]
+    return *words, *argv
+
+
 def as_user(user: str, argv: Sequence[str]) -> tuple[str, ...]:
-    """The command by which root runs `argv` as cron would. su(1) would start a shell. Raises BadInput."""
-    name, _, uid, gid, _, home, _ = account_of(user)
-    if not uid:
+    """Return the command by which root runs `argv` as `user`. su(1) would start a shell. Raises BadInput."""
+    account = account_of(user)
+    if account.pw_uid == 0:
         return tuple(argv)
+    name = account.pw_name
+    home = account.pw_dir
     folder = home if os.path.isdir(home) and os.access(home, os.X_OK) else "/"
-    # Root runs these two, and a drop-in may have put a folder of the user into PATH.
-    env_path, setpriv = (shutil.which(it, path=PATH) or f"/usr/bin/{it}" for it in ("env", "setpriv"))
-    env = env_path, f"--chdir={folder}", f"HOME={home}", f"USER={name}", f"LOGNAME={name}", "SHELL=/bin/sh"
-    return *env, setpriv, f"--reuid={uid}", f"--regid={gid}", "--init-groups", "--", *argv
+    variables = f"HOME={home}", f"USER={name}", f"LOGNAME={name}", "SHELL=/bin/sh"
+    identity = f"--reuid={account.pw_uid}", f"--regid={account.pw_gid}", "--init-groups"
+    return _tool("env"), f"--chdir={folder}", *variables, _tool("setpriv"), *identity, "--", *argv
 
 
-def check_permission(user: str, program: str) -> None:
-    """Raise BadInput if root finds that `user` cannot start the program. A failed start uses up a slot."""
-    if account_of(user).pw_uid and not os.geteuid():
-        path = shutil.which(program) or program
-        done = subprocess.run(as_user(user, ["test", "-x", path]), capture_output=True, errors="replace")
-        if done.returncode:
-            raise BadInput(
-                f"the user {user} cannot start {path}: {done.stderr.strip() or 'permission denied'}",
-                hint="check the permissions of the file and of its folders",
-            )
+def _limiting(account: pwd.struct_passwd) -> list[str]:
+    """Return the words before a command that give it the limits and the priority of this user."""
+    limits, priority = limits_of(account)
+    words = []
+    if limits:
+        words += [_tool("prlimit"), *(_allowed(limit).option for limit in limits), "--"]
+    if priority is not None:
+        words += [_tool("nice"), f"--adjustment={priority - os.nice(0)}", "--"]
+    return words
 
 
-def is_missing(program: str) -> bool:
-    """Whether the program is certainly gone. The agent may have fewer rights than the job."""
-    for folder in PATH.split(":"):
+def _allowed(limit: Limit) -> Limit:
+    """Lower a limit that even root may not set, as in a container. Otherwise the job could not start."""
+    own_hard = own_limit(limit.item).hard
+    if limit.hard <= own_hard:
+        return limit
+    trial = subprocess.run([_tool("prlimit"), limit.option, "--", _tool("true")], capture_output=True)
+    if trial.returncode == 0:
+        return limit
+    logger.warning("this machine does not allow the %s of limits.conf: the job gets %d", limit.item, own_hard)
+    return limit.within(own_hard)
+
+
+def _tool(name: str) -> str:
+    """Find a program that root runs. A drop-in may have put a folder of the job's user into PATH."""
+    return shutil.which(name, path=PATH) or f"/usr/bin/{name}"
+
+
+def check_startable(job: Definition) -> None:
+    """Raise PolityError if the job's command cannot start, because a failed start uses up a slot.
+
+    The program is sought in the PATH of --env, or else in that of this process.
+    """
+    with _searching(job.variables.get("PATH")):
+        processes.find_program(job.argv[0])
+        path = shutil.which(job.argv[0]) or job.argv[0]
+    if job.chdir and not os.path.isdir(job.chdir):
+        raise BadInput(
+            f"this node has no folder {job.chdir}",
+            hint=f"create it with `{shell_line(['mkdir', '-p', job.chdir])}`, or give another --chdir",
+        )
+    _check_permission(job.user, path, "start")
+    if job.chdir:
+        _check_permission(job.user, job.chdir, "enter")
+
+
+@contextmanager
+def _searching(path: str | None) -> Iterator[None]:
+    """Let the block seek programs in `path`, unless that is None."""
+    before = os.environ.get("PATH", PATH)
+    os.environ["PATH"] = before if path is None else path
+    try:
+        yield
+    finally:
+        os.environ["PATH"] = before
+
+
+def _check_permission(user: str, path: str, verb: str) -> None:
+    """Raise BadInput if `user` may not execute a file or enter a folder. Only root can find out."""
+    if account_of(user).pw_uid == 0 or os.geteuid() != 0:
+        return
+    test = as_user(user, [_tool("test"), "-x", path])
+    done = subprocess.run(test, capture_output=True, errors="replace")
+    if done.returncode:
+        raise BadInput(
+            f"the user {user} cannot {verb} {path}: {done.stderr.strip() or 'permission denied'}",
+            hint="check its permissions, and those of the folders above it",
+        )
+
+
+def is_missing(program: str, path: str = PATH) -> bool:
+    """Say whether a program or folder is certainly gone. The agent may have fewer rights than the job."""
+    for folder in path.split(":"):
         try:
             if os.stat(os.path.join(folder, program)).st_mode & 0o111:
                 return False

@@ -153,6 +153,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("nodes", "[text]", "those with this schedule and command"),
         Key("added", "yes/no", "by `polity job add`"),
         Key("argv", "[text]?", "only on a node that has the job"),
+        Key("with", "text?", "the service on whose node it runs"),
         Key("problems", "texts by name", "by node"),
     ),
     "job output": (
@@ -521,6 +522,8 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("schedule", "text"),
         Key("time_zone", "text"),
         Key("next", "[text]", "three times"),
+        Key("argv", "[text]", "the command as it is stored"),
+        Key("line", "text", "the whole `polity job add` line, for a shell"),
         Key("change", "none|extra_run|skipped_run?", "what a new schedule causes"),
         Key("files", "[text]", "the files that change"),
         Key("crontab", "text?", "the line for /etc/cron.d, without systemd"),

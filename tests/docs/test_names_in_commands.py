@@ -18,8 +18,8 @@ NAME = re.compile(r"\$\{?POLITY_(ROLE|HOLDER|NODE)|(?!(?<==)\$\(polity who --jso
 """A variable that receives JSON gets no bare name."""
 QUOTED_OPERAND = re.compile(r"""( -- |printf "[^"$]*" )("[^"]*" )*"[^"]*$""")
 COMMAND = re.compile(
-    r"(?:`|^|[:;] )(polity (?:agent|clear|drain|elect|forget|guard|job|join|log|pause|pin|recall|resign|resume"
-    r"|run|service|slots|transfer|undrain|unpin|voters|who)\b[^`]*|(?:ls|mkdir|sed|fuser) [^`.]*)"
+    r"(?:`|^|[:;] )(polity (?:agent|clear|drain|elect|forget|guard|job|join|log|pause|pin|recall|resign"
+    r"|resume|run|service|slots|transfer|undrain|unpin|voters|who)\b[^`]*|(?:ls|mkdir|sed|fuser) [^`.]*)"
 )
 NOT_A_NAME = re.compile(
     r"namespace_words\(.*|(shell_option|shell_line|shlex\.quote)\(.*|words|seats|tenure\.term|roll\.n .*"

@@ -19,6 +19,7 @@ _FENCE = re.compile(r"^```.*?^```$", re.MULTILINE | re.DOTALL)
 _LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 _NESTED = re.compile(r"\$\(([^)]*)\)")
 _SHELL = re.compile(r"[|;&]|\d?[<>]")
+_SCRIPT = re.compile(r"--shell '[^']*'")
 _NAMES = [str(page.relative_to(ROOT)) for page in PAGES]
 
 
@@ -79,7 +80,7 @@ def _polity_lines(lines: list[str]) -> Iterator[str]:
     """The calls of polity in lines of shell, each without what the shell makes of its output."""
     for line in lines:
         for whole in (_NESTED.sub("nested", line), *_NESTED.findall(line)):
-            for part in _SHELL.split(whole.split(" # ")[0]):
+            for part in _SHELL.split(_SCRIPT.sub("--shell script", whole).split(" # ")[0]):
                 if part.split()[:1] == ["polity"] and "..." not in part:
                     yield part.strip()
 

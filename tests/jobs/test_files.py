@@ -4,11 +4,14 @@ import json
 import os
 import re
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 
+from polity_cli.cli import job_add
+from polity_cli.cli.answer import Answer
 from polity_cli.cli.group import cli
 from polity_cli.config.settings import load
 from polity_cli.errors import BadInput
@@ -21,6 +24,7 @@ from polity_cli.jobs.schedule import Schedule
 from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.run.slots.cron import zone_name
 from polity_cli.system import systemd
+from tests.support import releases
 from tests.support.shapes import mismatches
 
 SETTINGS = load(environ={})
@@ -49,10 +53,58 @@ def ask(slot: object = SLOT, role: object = "backup") -> Output:
 
 def test_a_job_is_read_as_it_was_written() -> None:
     argv = "echo", *ODD, "\nExecStart=x", "\udcff"
-    jobs = [JOB._replace(role=role, argv=argv) for role in ("a b", "a_b", "a/b", "..", "--", "%n", "日" * 40)]
+    odd = JOB._replace(argv=argv, env=("A=--", "B=%n\n"), chdir="/a b", with_service="--")
+    jobs = [
+        odd._replace(role=role, has_cron_environment=role < "a")
+        for role in ("a b", "a_b", "a/b", "..", "--", "%n", "日" * 40)
+    ]
     for job in jobs:
         write(job)
     assert [JobUnits.of(job.role).definition() for job in jobs] == jobs
+
+
+@pytest.mark.parametrize(
+    "job",
+    [
+        JOB,
+        JOB._replace(role="-n", argv=("/bin/sh", "-c", "-a | b"), has_cron_environment=True),
+        JOB._replace(argv=("/bin/sh", "-c", "a"), env=("SHELL=/bin/bash", "A=--"), is_private=True),
+        JOB._replace(argv=("/bin/sh", "-c", ""), options={"stop_signal": "2", "reason": "--", "linger": "0"}),
+        JOB._replace(argv=("echo", *ODD), user="1", chdir="/a b", with_service="-db", options={"reason": ""}),
+    ],
+)
+def test_the_printed_line_adds_the_same_job(job: Definition, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert added_by(job.add_words(), monkeypatch) == job._replace(since=0)
+
+
+def added_by(words: list[str], monkeypatch: pytest.MonkeyPatch) -> Definition:
+    added = []
+    monkeypatch.setattr(job_add, "carry_out", lambda _, job, **__: added.append(job) or Answer({}))
+    for name in [name for name in os.environ if name.startswith(("POLITY_", "SERF_"))]:
+        monkeypatch.delenv(name)
+    done = CliRunner().invoke(cli, words, catch_exceptions=False)
+    assert added, done.output
+    return added[0]
+
+
+def test_a_job_of_the_last_release_keeps_its_units(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    job = JOB._replace(argv=("/bin/sh", "-c", "a | b"), is_private=True)
+    script = f"""
+import json
+from polity_cli.jobs.unit_files import Definition, JobUnits
+from polity_cli.jobs.schedule import Schedule
+print(json.dumps(JobUnits.of("backup").files(Definition{job[:7]!r}, ["/usr/bin/polity"])))
+"""
+    source = releases.exported(releases.LATEST, tmp_path)
+    old = json.loads(subprocess.check_output([sys.executable, "-c", script], cwd=source))
+    for path, text in old.items():
+        (tmp_path / os.path.basename(path)).write_text(text)
+    units = JobUnits.of("backup")
+    printed = units.definition().add_words()
+    for words in (printed, [word for word in printed if word != "--no-cron-environment"]):
+        again = added_by(words, monkeypatch)._replace(since=job.since)
+        assert list(units.files(again, ["/usr/bin/polity"]).values()) == list(old.values())
+    assert added_by([*words, "--cron-environment"], monkeypatch).has_cron_environment
 
 
 def test_the_report_has_the_jobs_of_its_own_polity_without_their_commands(tmp_path: Path) -> None:
@@ -62,6 +114,7 @@ def test_the_report_has_the_jobs_of_its_own_polity_without_their_commands(tmp_pa
     (report,) = added_jobs(SETTINGS)
     assert (report.role, report.line, report.scheduled_at) == ("backup", "0 3 * * *", JOB.since)
     assert "secret" not in repr(report)
+    assert [slot[-7:] for slot in report.slots] == ["T03:00Z"] * 3
 
 
 def test_only_the_latest_attempts_are_kept(tmp_path: Path) -> None:
@@ -107,6 +160,21 @@ def test_arguments_stay_text_in_a_crontab() -> None:
         ("--retry-delay 5 true", 2, "without --retries"),
         ("--lease 5 --grace 9 true", 2, "exclude each other"),
         ("no-such-program", 127, "no-such-program"),
+        ("--shell 'a | b' --env A=1 --chdir /", 8, "--chdir=/ -- A=1 /bin/sh -c 'a | b'"),
+        ("--env SHELL=/bin/bash --shell a", 8, '"argv": ["/bin/bash", "-c", "a"]'),
+        ("--chdir /bin ./sh", 8, '"argv": ["/bin/sh"]'),
+        ("", 2, "has no command"),
+        ("--shell ' '", 2, "has no command"),
+        ("--shell dump all", 2, "exclude each other"),
+        ("cd /srv", 127, "--shell"),
+        ("A=/b true", 127, "give --env 'A=/b'"),
+        ("--env A true", 2, "NAME=VALUE"),
+        ("--env POLITY_ROLE=a true", 2, "polity itself sets"),
+        ("--env PATH=/nowhere true", 127, "'true' cannot be started"),
+        ("--chdir '/no such' true", 2, "mkdir -p '/no such'"),
+        ("--with backup true", 2, "with itself"),
+        ("--with db --chdir /on/its/disk true", 2, "cannot follow a service"),
+        ("--with db no-such-program", 127, "no-such-program"),
     ],
 )
 def test_add_without_systemd(words: str, code: int, said: str) -> None:

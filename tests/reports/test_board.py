@@ -134,3 +134,10 @@ def test_a_probe_writes_but_changes_nothing_and_keeps_the_log_short(tmp_path):
     assert max(sizes) < 70 * 4096
     with closing(Ledger.open(str(tmp_path / "l"), "n1")) as ledger:
         assert (ledger.me(), ledger.check()) == (before, [])
+
+
+def test_ended_children_outlast_a_later_start_that_runs_nothing(board):
+    run(board, NIGHTLY._replace(children_ended_in="2026-11-24T03:00Z"))
+    run(board, NIGHTLY)
+    board.inspect(lambda: NodeReport(work=(NIGHTLY._replace(origin="timer"),)))
+    assert [work.children_ended_in for work in report(board).work] == ["2026-11-24T03:00Z"]

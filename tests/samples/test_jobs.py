@@ -31,6 +31,9 @@ test -e /tmp/repaired || exit 2
 def site(new_site: Sites) -> Site:
     made = new_site()
     on_all(made, f"install -D -t {UNITS}/polity.service.d -m 644 docs/samples/strict.conf")
+    for host in made.hosts:  # the strict agent gets a new /proc, with the boot ID of the real machine
+        own_id = "[Service]\nBindReadOnlyPaths=/run/boot_id:/proc/sys/kernel/random/boot_id\n"
+        host.install(f"{UNITS}/polity.service.d/boot-id.conf", own_id)
     set_up(made)
     return made
 
@@ -44,6 +47,10 @@ def answer(host: Host, command: str, words: str = "") -> dict[str, Any]:
 def errors(host: Host, role: str) -> list[str]:
     problems = answer(host, "status")["work"]["problems"]
     return [it["text"] for it in problems if (it["role"], it["level"]) == (role, "error")]
+
+
+def problems(host: Host) -> list[tuple[str, str]]:
+    return [(it["role"], it["kind"]) for it in answer(host, "status")["work"]["problems"]]
 
 
 def restart_agent(site: Site, host: Host) -> None:
@@ -82,6 +89,81 @@ def test_a_job_from_add_to_remove(site: Site) -> None:
     assert "backup" not in db3.run("polity status").stdout
     left = db1.do(f"find {UNITS} /var/log/polity-jobs -name '*backup*'")
     assert left.split() == [f"{UNITS}/polity-job@backup.service.d"]
+
+
+def test_a_line_of_a_crontab(site: Site) -> None:
+    db1, _, db3 = site.hosts
+    db1.do("echo PROXY=on >>/etc/environment; echo 'nobody - nofile 99' >>/etc/security/limits.conf")
+    pasted = f"polity job add dump {NEVER} -- du -s /etc | gzip >/tmp/dump.gz 2>&1"
+    shown = db1.do(f"script -qec {shlex.quote(pasted)} /dev/null")
+    assert "--time-zone UTC -- du -s /etc\nwarning: your shell" in shown
+
+    db1.do("install -d -o nobody /opt/mail")
+    script = "(sleep 1; echo $PROXY $OWN $(ulimit -n) >sent) & sleep 600 &"
+    options = f"{NEVER} --user nobody --env OWN=1 --chdir /opt/mail --linger 3"
+    quoted = f"polity job add dump {options} --shell '{script}'"
+    assert "warning" not in db1.do(f"script -qec {shlex.quote(quoted)} /dev/null")
+    assert "sleep (process" in db1.do("polity job run dump")
+    assert db1.read("/opt/mail/sent") == "on 1 99\n"
+    assert ("dump", "children_ended") in problems(db3)
+    assert answer(db1, "job remove", "dump")["retired"]
+
+
+def add_service(hosts: list[Host]) -> None:
+    for host in hosts:
+        host.install(f"{UNITS}/db.service", "[Service]\nExecStart=sleep 600\n")
+        host.do("polity service add db")
+
+
+def test_a_job_runs_where_its_service_is_up_and_stops_when_that_leaves(site: Site) -> None:
+    db1, db2, db3 = site.hosts
+    line = f"copy {NEVER} --with db --shell 'echo on $POLITY_NODE; test -e /tmp/quick || sleep 600'"
+    assert "not the role of a service" in answer(db1, "job add", line)["error"]
+    add_service([db1, db2])
+    for host in (db1, db2):
+        host.do(f"polity job add {line}")
+    refused = db2.run("touch /tmp/quick; polity job run copy")
+    assert (refused.returncode, "run this command on db1" in refused.stdout) == (3, True)
+
+    db1.do("(polity job run copy || echo exit $?) >/tmp/copy 2>&1 &")
+    wait_for(lambda: "on db1" in db1.read("/tmp/copy"), 30, "the job to start")
+    db3.do("polity transfer db --to db2")
+    wait_for(lambda: "exit 123" in db1.read("/tmp/copy"), 30, "the job to be stopped")
+    assert "db is no longer up on db1" in errors(db3, "copy")[0]
+    wait_for(lambda: "on db2" in db2.run("polity job run copy").stdout, 30, "the job to run on db2")
+    for host in (db1, db2):
+        host.do("polity job remove copy; polity service remove db")
+
+
+@pytest.mark.release
+@pytest.mark.timeout(600)
+def test_a_timer_waits_for_its_service_a_retry_follows_it_and_a_drain_waits(site: Site) -> None:
+    db1, db2, db3 = site.hosts
+    (record := site.shared / "copies").touch()
+    add_service([db1, db2])
+    db3.do("polity pause db")
+    wait_for(lambda: time.gmtime().tm_sec < 45, 30, "enough time before the next minute")
+    script = "echo $POLITY_NODE >>/run/shared/copies; until test -e /run/shared/go; do sleep 0.2; done"
+    at = f"--at '{(time.gmtime().tm_min + 1) % 60} * * * *' --retries 1 --retry-delay 1"
+    on_all(site, f"polity job add follow {at} --with db --shell '{script}'")
+    wait_for(lambda: all("follow does not start here" in it.log() for it in site.hosts), 120, "the timers")
+    assert record.read_text() == ""
+
+    db3.do("polity resume db")
+    wait_for(lambda: record.read_text().endswith("\n"), 60, "the first attempt")
+    first = site[record.read_text().strip()]
+    second = db2 if first is db1 else db1
+    first.do("systemctl is-active db; systemctl restart db; sleep 3")
+    assert "is running" in db3.do("polity slots follow"), "a restart in place does not stop the job"
+    first.do(f"polity transfer db --to {second.name}")
+    wait_for(lambda: record.read_text().split() == [first.name, second.name], 60, "the second attempt")
+
+    assert "db is needed by the job follow" in second.run("sleep 6; polity drain --timeout 10").stderr
+    second.do("systemctl is-active db; touch /run/shared/go; polity drain; polity undrain")
+    assert not errors(db3, "follow")
+    on_all(site, "polity job remove follow")
+    for host in (db1, db2):
+        host.do("polity service remove db")
 
 
 @pytest.mark.release

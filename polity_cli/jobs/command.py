@@ -1,0 +1,60 @@
+"""The work of a job's run: a supervised command whose output is saved, and which may follow a service."""
+
+from collections.abc import Callable
+from functools import partial
+
+from polity_cli.client.session import Session
+from polity_cli.errors import BadInput, NotStarted
+from polity_cli.jobs import output, program
+from polity_cli.jobs.capture import Capture
+from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.with_service import OwnService, unfit
+from polity_cli.run.held_role import HeldRole
+from polity_cli.run.job import Job
+from polity_cli.run.only_if import CheckFailed
+from polity_cli.run.runner import SupervisedCommand
+from polity_cli.run.work import Ended
+from polity_cli.system.log import logger
+
+
+class CapturedCommand(SupervisedCommand):
+    """One attempt of a job that `polity job add` has set up."""
+
+    def __init__(
+        self, definition: Definition, capture: Capture, state_dir: str, cancelled_by: Callable[[], int]
+    ) -> None:
+        super().__init__(cancelled_by)
+        self._definition = definition
+        self._capture = capture
+        self._state_dir = state_dir
+        self._service = OwnService(definition.with_service) if definition.with_service else None
+        self._why_waiting = ""
+
+    def check_fit(self, session: Session, job: Job) -> None:
+        """Raise NotFit unless the job's service is up here, with any files that the job needs of it."""
+        if self._service is None:
+            return
+        try:
+            self._service.check_up(session, names_other_nodes=not job.wait)
+            program.check_startable(self._definition)
+        except (CheckFailed, BadInput, NotStarted) as error:
+            if job.wait and str(error) != self._why_waiting:
+                logger.info("%s does not start here for now: %s", job.role, error)
+            self._why_waiting = str(error)
+            raise unfit(str(error), error.hint) from None
+
+    def run(self, held: HeldRole) -> Ended:
+        save = partial(output.save, self._definition, self._state_dir, held.job.slot)
+        with self._capture.attempt(save):
+            if self._service is None:
+                return super().run(held)
+            return self._run_with(self._service, held)
+
+    def _run_with(self, service: OwnService, held: HeldRole) -> Ended:
+        """Run the command until it ends, or its service leaves this node."""
+        with service.watched(held.client, self.fail):
+            ended = super().run(held)
+        if ended.own_code is None:
+            return ended
+        # `dump | gzip` ends with 0 as soon as the database is gone, which is before the next look.
+        return ended._replace(unhealthy=service.why_gone(held.client))

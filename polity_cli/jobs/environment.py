@@ -1,0 +1,57 @@
+"""The variables of a job: those that its user gives, and those that cron would take from the system."""
+
+import re
+from collections.abc import Container
+
+from polity_cli.errors import BadInput
+from polity_cli.system.unit_files import read
+
+FILES = "/etc/environment", "/etc/default/locale"
+"""What Debian's /etc/pam.d/cron has pam_env read. The later file wins."""
+_NAME = r"[A-Za-z_][A-Za-z0-9_]*"
+_LINE = re.compile(rf"\s*(?:export )?({_NAME})=([^#\0]*)")
+"""pam_env ends a value at #, even within quotes."""
+_OF_RUN = "POLITY_ROLE", "POLITY_NODE", "POLITY_TERM", "POLITY_SEAT", "POLITY_SLOT", "POLITY_ATTEMPT"
+"""A run finds the processes of an earlier command by these (`run/left_over.py`)."""
+
+
+def check_assignment(assignment: str) -> None:
+    """Raise BadInput unless this is a value for --env."""
+    name, equals, _ = assignment.partition("=")
+    if not equals or not re.fullmatch(_NAME, name):
+        raise BadInput(
+            f"--env {assignment!r} does not set a variable",
+            hint="write NAME=VALUE, with letters, digits and _ in the name, and one --env for each variable",
+        )
+    if name in _OF_RUN:
+        raise BadInput(f"polity itself sets {name} for each run", hint="choose another name")
+
+
+def system_variables(inherited: Container[str]) -> dict[str, str]:
+    """Read the variables that cron would add to those that the job has `inherited` from its unit.
+
+    The unit and its drop-ins win, except for LANG, which systemd sets in every unit.
+    """
+    found: dict[str, str] = {}
+    for path in FILES:
+        found |= _variables_in(read(path))
+    return {
+        name: value
+        for name, value in found.items()
+        if name == "LANG" or not (name in inherited or name in _OF_RUN)
+    }
+
+
+def _variables_in(text: str) -> dict[str, str]:
+    """Parse a file as pam_env(8) does, which expands nothing."""
+    variables = {}
+    for line in text.replace("\\\n", "").split("\n"):
+        if found := _LINE.match(line):
+            variables[found[1]] = _unquoted(found[2].rstrip())
+    return variables
+
+
+def _unquoted(value: str) -> str:
+    if value.startswith(("'", '"')):
+        return value[1:].removesuffix(value[0])
+    return value

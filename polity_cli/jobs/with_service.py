@@ -1,0 +1,93 @@
+"""Keeps a job of `--with` on the node where its service is up.
+
+Each node asks its own agent, whose report says what the service does there. That decides only which node
+stands for the job. As for any job, the voters allow each attempt once.
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+
+from polity_cli.client.client import Client
+from polity_cli.client.reports import read_reports
+from polity_cli.client.session import Session
+from polity_cli.consensus.uses import Kind
+from polity_cli.errors import PolityError
+from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.only_if import CheckFailed
+from polity_cli.system.clock import Deadline
+from polity_cli.system.log import logger
+from polity_cli.system.stop import Stop
+from polity_cli.system.threads import start_thread
+from polity_cli.wire.report import NodeReport, Phase
+
+_LOOK_S = 0.5
+"""A job that works on the service's disk delays the take-over until it is stopped."""
+_STILL_HERE = {Phase.UP, Phase.STARTING}
+"""A member that restarts on its node is starting. The job itself may have restarted it."""
+
+
+class OwnService:
+    """The service of a job, as this node sees it."""
+
+    def __init__(self, role: str) -> None:
+        self._role = role
+
+    def check_up(self, session: Session, *, names_other_nodes: bool) -> None:
+        """Raise NotFit unless this node's agent reports the service as up. Raises PolityError."""
+        self._role = session.name_of(self._role, deadline=Deadline(QUERY_TIMEOUT_S))
+        phases = self._phases_here(session)
+        if Phase.UP in phases:
+            return
+        why = f"{self._role} is not up on {session.node}"
+        if not session.has_agent:
+            why = f"no agent on {session.node} says whether {self._role} is up"
+        logger.debug("%s: its job does not stand here, because its phases are %s", self._role, phases)
+        hint = f"the job runs only where {self._role} is up; see `polity status`"
+        if names_other_nodes and (nodes := self._nodes_where_up(session)):
+            hint = f"run this command on {' or '.join(nodes)}, where {self._role} is up"
+        raise unfit(why, hint)
+
+    def why_gone(self, client: Client) -> str:
+        """Say that the service has left this node, or return "". A silent agent proves nothing."""
+        with suppress(PolityError), client.session() as session:
+            phases = self._phases_here(session)
+            if phases and not phases & _STILL_HERE:
+                return f"{self._role} is no longer up on {session.node}"
+        return ""
+
+    @contextmanager
+    def watched(self, client: Client, on_gone: Callable[[str], object]) -> Iterator[None]:
+        """Call `on_gone` from another thread whenever the service is found gone during the block."""
+        ended = Stop()
+
+        def watch() -> None:
+            while not ended.wait(_LOOK_S):
+                why = self.why_gone(client)
+                if why and not ended.is_set():
+                    on_gone(why)
+
+        start_thread("watch the service", watch)
+        try:
+            yield
+        finally:
+            ended.set()
+
+    def _phases_here(self, session: Session) -> set[str]:
+        reports = read_reports(session, [session.node], roles=[self._role], fresh_s=None)
+        return _phases_in(reports.get(session.node, NodeReport()))
+
+    def _nodes_where_up(self, session: Session) -> list[str]:
+        reports = read_reports(session, roles=[self._role], fresh_s=None)
+        return [node for node, report in reports.items() if Phase.UP in _phases_in(report)]
+
+
+def unfit(why: str, hint: str) -> CheckFailed:
+    """Return the error with which a run leaves the queue and looks again later, as after a failed only_if."""
+    error = CheckFailed(why, hint=hint)
+    error.why = why
+    return error
+
+
+def _phases_in(report: NodeReport) -> set[str]:
+    """Return the known phases of the services in a report. A node may have several runs of one role."""
+    return {work.phase for work in report.work if work.kind == Kind.SERVICE and work.phase}

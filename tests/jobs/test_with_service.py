@@ -1,0 +1,57 @@
+"""What a job of --with makes of its node's report."""
+
+from contextlib import nullcontext
+from unittest.mock import Mock
+
+import pytest
+
+from polity_cli.errors import NotFit
+from polity_cli.jobs import with_service
+from polity_cli.jobs.command import CapturedCommand
+from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.schedule import Schedule
+from polity_cli.run.job import Job
+from polity_cli.run.reasons import ending_of
+from polity_cli.run.runner import SupervisedCommand
+from polity_cli.run.work import Ended
+from polity_cli.wire.report import NodeReport, WorkReport
+
+DUMP = Definition("dump", ("true",), Schedule("@daily", "UTC"), with_service="db")
+RUN = Job("dump", ("true",), wait=True)
+SESSION = Mock(node="db1", name_of=lambda role, deadline: role)
+
+
+def command_with(
+    phase: str | None, monkeypatch: pytest.MonkeyPatch, job: Definition = DUMP
+) -> CapturedCommand:
+    """The service has this phase on the node. With None, the agent does not answer."""
+    reports = {} if phase is None else {"db1": NodeReport(work=(WorkReport("db", "service", phase=phase),))}
+    monkeypatch.setattr(with_service, "read_reports", lambda *_, **__: reports)
+    return CapturedCommand(job, Mock(attempt=nullcontext), "", cancelled_by=int)
+
+
+@pytest.mark.parametrize("phase", [None, "", "standby", "starting", "stopping", "blocked"])
+def test_a_job_stands_only_where_its_service_is_up(
+    phase: str | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    command_with("up", monkeypatch).check_fit(SESSION, RUN)
+    with pytest.raises(NotFit, match="db is not up on db1"):
+        command_with(phase, monkeypatch).check_fit(SESSION, RUN)
+
+
+def test_a_folder_that_the_service_has_not_brought_uses_up_no_slot(monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(NotFit, match="has no folder"):
+        command_with("up", monkeypatch, DUMP._replace(chdir="/no/such")).check_fit(SESSION, RUN)
+
+
+@pytest.mark.parametrize(
+    ("phase", "is_retried"),
+    [("up", False), ("starting", False), ("", False), (None, False), ("stopping", True), ("ended", True)],
+)
+def test_an_end_with_0_is_no_success_if_the_service_has_left(
+    phase: str | None, is_retried: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(SupervisedCommand, "run", lambda *_: Ended(0))
+    held = Mock(job=RUN, client=Mock(session=lambda: nullcontext(SESSION)))
+    ended = command_with(phase, monkeypatch).run(held)
+    assert (ended.has_failed, ending_of(ended.reason).calls_for_retry) == (is_retried, is_retried)
