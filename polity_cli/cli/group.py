@@ -11,7 +11,7 @@ from polity_cli.version import __version__
 
 SECTIONS = {
     "Everyday commands": ("service", "job", "run", "status", "drain", "undrain", "rebalance", "pin", "unpin"),
-    "Setting up": ("demo", "init", "join", "notify", "doctor", "upgrade"),
+    "Setting up": ("demo", "init", "join", "export", "notify", "doctor", "upgrade"),
     "Looking at roles": ("who", "roles", "log", "slots", "watch", "metrics"),
     "Changing roles": ("elect", "resign", "transfer", "recall", "pause", "resume", "clear", "forget"),
     "Advanced commands": ("voters", "guard", "agent", "serf-config", "found", "succeed", "dissolve"),

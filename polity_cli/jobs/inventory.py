@@ -7,13 +7,14 @@ from polity_cli.config.settings import Settings, load
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import BadInput, PolityError
 from polity_cli.jobs import program
+from polity_cli.jobs.comparison import shared_options
 from polity_cli.jobs.definition import Definition
 from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.run.job import Job
 from polity_cli.run.slots.cron import zone_named
 from polity_cli.run.slots.slot_user import user_of
 from polity_cli.status.schedules import times_at
-from polity_cli.wire.report import Origin, WorkReport
+from polity_cli.wire.report import Origin, WorkReport, described
 
 
 def added_jobs(settings: Settings) -> list[WorkReport]:
@@ -27,6 +28,7 @@ def report_of(job: Definition) -> WorkReport:
         Kind.JOB,
         Origin.TIMER,
         command=user_of(Job(job.role, job.argv)).command,
+        options=described(shared_options(job)),
         line=job.schedule.line,
         zone=job.schedule.zone,
         scheduled_at=job.since,

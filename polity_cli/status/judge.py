@@ -12,6 +12,7 @@ from polity_cli.consensus.slot import NO_SLOT
 from polity_cli.consensus.uses import Kind
 from polity_cli.status.evidence import with_reports
 from polity_cli.status.judge_care import judge_care, with_pins
+from polity_cli.status.judge_definitions import with_differences
 from polity_cli.status.judge_jobs import judge_job
 from polity_cli.status.judge_leases import judge_leases
 from polity_cli.status.judge_nodes import Voters, is_time_known, judge_nodes, judge_voters
@@ -66,7 +67,7 @@ def judge(
         else:
             found = []
             vacant.append(facts.role)
-        problems += found
+        problems += with_differences(facts, found)
     problems += [*judge_nodes(reports or {}, now_s), *(judge_voters(voters) if voters else ())]
     problems += judge_ties(reports or {})
     names = {seat.name for seat in pauses}

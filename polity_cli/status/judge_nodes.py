@@ -1,11 +1,11 @@
-"""The part of `judge.py` for the nodes themselves, and for services in which nodes differ."""
+"""The part of `judge.py` for the nodes themselves."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from polity_cli.status.work import Level, Problem, RoleFacts, few
-from polity_cli.wire.report import NodeReport, Origin
+from polity_cli.status.work import Level, Problem, few
+from polity_cli.wire.report import NodeReport
 
 CLOCK_OFF_S = 10
 """More than the way of a report takes, and far more than clocks with NTP differ."""
@@ -75,24 +75,6 @@ def _wrong_clocks(reports: Mapping[str, NodeReport], now_s: float) -> Iterator[P
             text = f"the clock of {node} is {duration(abs(off_s))} {side} the voters' clocks"
             hint = f"jobs start at wrong times there. See `timedatectl` on {node}"
             yield Problem(Level.WARNING, "clock", None, text, hint, node)
-
-
-def differences(facts: RoleFacts) -> Iterator[Problem]:
-    """Compare the definitions of a service. Commands may differ on purpose, as by a host's name."""
-    found = [it for it in facts.reported if it.work.is_running]
-    ties = [it for it in found if it.work.origin == Origin.TIE]
-    values = {
-        "members": [(it.node, " ".join(it.work.members)) for it in ties],
-        "--fence": [(it.node, it.work.fence or "none") for it in found],
-        "lease": [(it.node, f"{it.work.lease_s} s") for it in found],
-        "--max": [(it.node, str(it.work.seats)) for it in found],
-    }
-    parts = [f"{name} {grouped(it)}" for name, it in values.items() if len({value for _, value in it}) > 1]
-    if parts:
-        hint = f"use the same {facts.command} on all nodes"
-        yield Problem(
-            Level.WARNING, "differs", facts.role, f"nodes differ in {facts.role}: {'; '.join(parts)}", hint
-        )
 
 
 def grouped(values: Iterable[tuple[str, str]]) -> str:

@@ -9,7 +9,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.run.reasons import Cause, ended_with, ending_of
 from polity_cli.run.slots.slot_user import split_note
 from polity_cli.status.idle import LEASE_OVER
-from polity_cli.status.judge_nodes import differences, duration
+from polity_cli.status.judge_nodes import duration
 from polity_cli.status.work import (
     HAND_OVER_S,
     Level,
@@ -83,7 +83,7 @@ def judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Problem
         problems += _slow_starts(facts)
     service = row_of(facts, state)
     service.is_up = Phase.UP in phases or (None if "" in phases else False)
-    return service, [*problems, *differences(facts)]
+    return service, problems
 
 
 def _is_blocked(facts: RoleFacts, seat: SeatFacts, now_s: float) -> bool:

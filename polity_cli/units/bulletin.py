@@ -37,7 +37,7 @@ class Bulletin:
     def __init__(self, node: Node, frontend: Frontend) -> None:
         definition = node.definition
         self.reporter = Reporter(node.client, node.job, definition.members, definition.fence or Fence.NONE)
-        self.reporter.describe(can_reload=True, version=__version__)
+        self.reporter.describe(can_reload=True, version=__version__, options=node.options)
         self._node = node
         self._unfit = UnfitStandby(frontend)
         self._status = ""

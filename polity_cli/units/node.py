@@ -41,6 +41,8 @@ class Node(NamedTuple):
     notify: Callable[[str], None]
     ending: Stop
     """Asks the supervisor to end."""
+    options: tuple[str, ...] = ()
+    """The line in force, as the node's report has it."""
 
     def in_background(self, name: str, work: Callable[[], T]) -> Future[T]:
         """Call `work` in a new thread: voters may be slow, and the main thread has deadlines to keep."""

@@ -23,6 +23,7 @@ from polity_cli.units.tie import Line, Tie
 from polity_cli.units.upkeep import Upkeep
 from polity_cli.units.waker import Waker
 from polity_cli.units.watchdog import Watchdog
+from polity_cli.wire.report import described
 
 
 def supervise(job: Job, definition: Definition, load_settings: Callable[[], Settings]) -> None:
@@ -42,6 +43,7 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
     for address in map(Address, package.addresses if package else ()):
         if address.ip not in kept:
             address.remove()
+    line = Line.of(sys.argv)
     with closing(Client(load_settings())) as client:
         node = Node(
             job=job,
@@ -50,10 +52,11 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
             group=Group(tie, definition),
             upkeep=Upkeep(tie, definition),
             watchdog=Watchdog(tie.stem),
-            control=Control(tie, Line.of(sys.argv), notify_socket, package),
+            control=Control(tie, line, notify_socket, package),
             waker=Waker(),
             notify=partial(systemd.notify, notify_socket),
             ending=ending,
+            options=described(line.shared_options()),
         )
         Supervisor(node, load_settings).serve(package.inheritance if package else None, adopts=adopts)
 

@@ -16,6 +16,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from polity_cli.errors import BadInput
+from polity_cli.run.job import HealthCheck
 from polity_cli.system.systemd import FOLDER
 from polity_cli.system.unit_files import read, words_of
 from polity_cli.units import watchdog
@@ -25,6 +26,17 @@ OWNER_FILE = f"{FOLDER}/{watchdog.UNIT}"
 _SUPERVISOR = "polity-service@"
 _LONGEST_NAME = 255 - len(f"{_SUPERVISOR}.d")
 _OTHER_TYPES = ("socket", "target", "device", "automount", "swap", "timer", "path", "slice", "scope")
+_HEALTH = HealthCheck("")
+_DEFAULTS = (
+    "--max=1",
+    f"--health-interval={_HEALTH.interval_s}",
+    f"--health-timeout={_HEALTH.timeout_s}",
+    f"--health-retries={_HEALTH.retries}",
+    f"--health-start-period={_HEALTH.start_period_s}",
+)
+"""`add` stores these options although they were not given."""
+_OF_THE_NODE = ("--interface", "--rpc-addr", "--rpc-auth-file", "--state-dir", "--namespace", "--config")
+_REPORTED_APART = ("--role", "--ip", "--fence", "--lease", "--max")
 
 
 def _mount_hint(path: str) -> str:
@@ -79,6 +91,20 @@ class Line(NamedTuple):
     def value(self, name: str) -> str | None:
         values = self.values(name)
         return values[-1] if values else None
+
+    def add_words(self) -> list[str]:
+        """Return the arguments of the `polity` command that stores this line."""
+        words = ["service", "add", *(option for option in self.options if option not in _DEFAULTS)]
+        return [*words, "--", *self.units] if self.units else words
+
+    def shared_options(self) -> dict[str, list[str]]:
+        """Return the members, and the values of each further option that all nodes must agree on."""
+        options = {"members": [*sorted(self.values("ip")), *self.units]}
+        for option in self.options:
+            name, _, value = option.partition("=")
+            if option not in _DEFAULTS and name not in (*_OF_THE_NODE, *_REPORTED_APART):
+                options.setdefault(name, []).append(value)
+        return options
 
     def definition(self, *, default_role: str) -> Definition:
         stop_timeout = self.value("stop-timeout")

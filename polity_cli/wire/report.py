@@ -6,7 +6,8 @@ A report is a map with named keys, so a new key needs no new version. A reader i
 not know, and takes the default for a value of the wrong type or size.
 """
 
-from collections.abc import Mapping
+import hashlib
+from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import Any, NamedTuple
 
@@ -24,6 +25,13 @@ _MOST_MEMBERS = 64
 _LARGEST = 2**63
 _LAST_TIME = 2e11
 """`datetime` ends soon after."""
+_LONGEST_NAME = 100
+_PUBLIC_OPTIONS = (
+    *("--user", "--with", "--prefer", "--restarts", "--stop-timeout", "--retries", "--retry-delay"),
+    *("--health-interval", "--health-timeout", "--health-retries", "--health-start-period", "--lease"),
+    *("--start-within", "--max-runtime", "--stop-signal", "--check", "--grace", "--kill-grace", "--linger"),
+)
+"""Their values are no secret. Of any other option, only a hash leaves the node."""
 
 
 class Origin(StrEnum):
@@ -70,6 +78,8 @@ class WorkReport(NamedTuple):
     disk_sources: tuple[str, ...] = ()
     disk_uuids: tuple[str, ...] = ()
     """`ties.py` writes and reads these four."""
+    options: tuple[str, ...] = ()
+    """What `add` has stored, by `described`. Empty on a node of an earlier version."""
     line: str = ""
     zone: str = ""
     scheduled_at: int = 0
@@ -162,6 +172,36 @@ class NodeReport(NamedTuple):
         work = map(WorkReport.of, listed[:MOST_WORK] if isinstance(listed, list) else ())
         fields = _checked(data, NodeReport._field_defaults)
         return NodeReport(**fields)._replace(work=tuple(it for it in work if it.role))
+
+
+class OptionValue(NamedTuple):
+    """Nodes are compared by `digest`. `text` is empty if the value may be a secret."""
+
+    digest: str
+    text: str
+
+
+def described(options: Mapping[str, Sequence[str]]) -> tuple[str, ...]:
+    """Turn the values of each option into `WorkReport.options`. All versions must compute the same hash."""
+    entries = []
+    for name, values in options.items():
+        digest = hashlib.sha256("\0".join([name, *values]).encode(errors="surrogateescape")).hexdigest()
+        text = " ".join(values) if name in _PUBLIC_OPTIONS else ""
+        if not any(values):
+            text = "set"
+        entry = f"{name[:_LONGEST_NAME]}={digest[:8]} {text}"
+        entries.append(entry.encode(errors="replace").decode()[:_LONGEST_TEXT])
+    return tuple(entries)
+
+
+def options_of(work: WorkReport) -> dict[str, OptionValue]:
+    """Undo `described`, as far as that is possible."""
+    options = {}
+    for entry in work.options:
+        name, _, value = entry.partition("=")
+        digest, _, text = value.partition(" ")
+        options[name] = OptionValue(digest, text)
+    return options
 
 
 def _without_defaults(report: WorkReport | NodeReport) -> dict[str, object]:

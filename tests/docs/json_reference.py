@@ -543,6 +543,11 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("files", "[text]", "the files that change"),
         _RETIRED,
     ),
+    "export": (
+        Key("roles", "[text]", "the roles that the script sets up"),
+        Key("script", "text"),
+        Key("not_carried", "[text]", "a sentence for each thing that the script leaves out"),
+    ),
     "init": _SETUP,
     "join": _SETUP,
     "found": (

@@ -1,0 +1,86 @@
+"""Turns this machine's ties and jobs into a shell script of `add` lines. This only reads."""
+
+import os
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import groupby
+from typing import NamedTuple
+
+from polity_cli.jobs.definition import options_in
+from polity_cli.jobs.unit_files import JobUnits
+from polity_cli.units.tie import Line, Tie
+
+_START = """\
+#!/bin/sh
+(
+# From `polity export`. Within parentheses, a script that is cut short does nothing."""
+_PREPARATION = """\
+exec </dev/null
+trap 'exit 130' INT
+# `add` would store these variables.
+unset SERF_RPC_ADDR POLITY_RPC_AUTH_FILE POLITY_STATE_DIR POLITY_NAMESPACE POLITY_CONFIG
+failures=
+failed() { failures="${failures:+$failures, }$1"; }"""
+_END = """\
+if [ -n "$failures" ]; then
+    printf 'polity: `add` has failed for: %s\\n' "$failures" >&2
+    echo '  correct what it has said above, and run this script again' >&2
+    exit 1
+fi
+)"""
+
+
+class AddLine(NamedTuple):
+    """The command that sets a role up as it is here. `options` are the stored ones, by name."""
+
+    role: str
+    words: list[str]
+    options: Mapping[str, str] = {}
+
+
+def add_lines() -> Iterator[AddLine]:
+    """Yield the services first, because a job may run with a service."""
+    for tie in Tie.all():
+        line = Line.of(tie.command())
+        if line.program:
+            yield AddLine(tie.definition().role, ["polity", *line.add_words()], options_in(line.options))
+    for units in JobUnits.all():
+        if job := units.definition():
+            yield AddLine(job.role, ["polity", *job.add_words()], job.options)
+
+
+def script(lines: Sequence[AddLine], not_carried: Sequence[str]) -> str:
+    """Return a script for any POSIX shell, which may read it from stdin. It goes on if a line fails."""
+    comments = [_START]
+    if not_carried:
+        comments.append("# Not carried:")
+        comments += [_comment(f"  {note}") for note in not_carried]
+    commands = [f"{' '.join(map(_word, line.words))} || failed {_quoted(line.role)}" for line in lines]
+    parts = ["\n".join(comments), _PREPARATION, "\n".join(commands) or "# No service and no job.", _END]
+    return "\n\n".join(parts)
+
+
+def _comment(text: str) -> str:
+    """A newline in a file's name would otherwise start a command."""
+    return "# " + "".join(char if char.isprintable() else repr(char)[1:-1] for char in text)
+
+
+def _word(word: str) -> str:
+    """Quote a word, but of an option only the value."""
+    option = re.fullmatch(r"(--[a-z-]+=)(.*)", word, re.DOTALL)
+    return option[1] + _quoted(option[2]) if option else _quoted(word)
+
+
+def _quoted(text: str) -> str:
+    """Quote any text, by characters that a terminal shows. Not each `sh` knows $'...'."""
+    if re.fullmatch(r"[\w@%+=:,./-]+", text, re.ASCII):
+        return text
+    parts = []
+    for is_plain, chars in groupby(text, lambda char: char.isprintable() or char == "\n"):
+        part = "".join(chars)
+        if is_plain:
+            parts.append("'" + part.replace("'", "'\\''") + "'")
+        else:
+            octal = "".join(f"\\{byte:03o}" for byte in os.fsencode(part))
+            parts.append(f"\"$(printf '{octal}')\"")
+    return "".join(parts) or "''"

@@ -1,0 +1,160 @@
+"""Finds what this machine's work relies on, and no `add` line sets up. It names files, and quotes none."""
+
+import os
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from glob import glob
+
+from polity_cli.config.environment import config_path
+from polity_cli.config.file import read_config
+from polity_cli.config.settings import DEFAULT_RPC_ADDR
+from polity_cli.errors import BadConfiguration, BadInput
+from polity_cli.jobs.definition import LOCATION, Definition
+from polity_cli.jobs.unit_files import JobUnits, path_of
+from polity_cli.serf.config import read_serf_config
+from polity_cli.setup.export import AddLine
+from polity_cli.system import systemd
+from polity_cli.system.systemd import State
+from polity_cli.system.unit_files import read
+from polity_cli.units.tie import Line, Tie
+
+_OF_THE_NODE = (*LOCATION, "interface")
+_OF_PACKAGES = ("/lib/", "/usr/lib/")
+_OF_POLITY = re.compile(r"zz-polity(-.*)?\.conf|10-polity-precedence\.conf")
+_CRONTABS = ("/etc/crontab", "/etc/cron.d/*", "/var/spool/cron/crontabs/*")
+_READ_BY_JOBS = ("/etc/environment", "/etc/security/limits.conf", "/etc/security/limits.d/*.conf")
+_USE_OF_POLITY = re.compile(r"^[^#;\n]*\bpolity(_cli)?\s+(run|elect|guard|watch)\s", re.MULTILINE)
+_SETTING = re.compile(r"^[ \t]*[^#;\s].*", re.MULTILINE)
+
+
+def not_carried(lines: Sequence[AddLine]) -> list[str]:
+    """Return one sentence for each such thing. Raises Unfit."""
+    return [
+        *_without_line(),
+        *_files_of_units(),
+        *_changes_to_jobs(),
+        *_files_for_jobs(),
+        *_values_of_this_node(lines),
+        *_configuration(lines),
+        *_serf_handlers(),
+        *_other_uses(),
+    ]
+
+
+def _without_line() -> Iterator[str]:
+    for tie in Tie.all():
+        if not Line.of(tie.command()).program:
+            yield f"{tie.supervisor_file}: `polity service add` did not write it, or it cannot be read"
+    for units in JobUnits.all():
+        if units.definition() is None:
+            yield f"{path_of(units.service)}: `polity job add` did not write it, or it cannot be read"
+
+
+def _jobs() -> Iterator[tuple[JobUnits, Definition]]:
+    for units in JobUnits.all():
+        if job := units.definition():
+            yield units, job
+
+
+def _files_of_units() -> Iterator[str]:
+    roles: dict[str, str] = {}
+    members: set[str] = set()
+    for tie in Tie.all():
+        if Line.of(tie.command()).program:
+            definition = tie.definition()
+            members.update(definition.units)
+            roles |= dict.fromkeys([*definition.units, tie.supervisor], definition.role)
+    for units, job in _jobs():
+        roles |= dict.fromkeys([units.service, units.manual, units.timer], job.role)
+
+    users = defaultdict[str, set[str]](set)
+    states = systemd.show(list(roles), ["FragmentPath", "SourcePath", "DropInPaths", "EnvironmentFiles"])
+    for (unit, role), state in zip(roles.items(), states, strict=True):
+        files = [f"{path}: a drop-in" for path in _drop_ins(unit, state)]
+        files += [f"{path}: variables" for path in _environment_files(state)]
+        source = state["SourcePath"] or state["FragmentPath"]
+        if unit in members and source and not source.startswith(_OF_PACKAGES):
+            files.insert(0, f"{source}: the unit {unit}")
+        for file in files:
+            users[file].add(role)
+    for file, names in users.items():
+        yield f"{file}, for {', '.join(sorted(names))}"
+
+
+def _drop_ins(unit: str, state: State) -> Iterator[str]:
+    """Yield the administrator's drop-ins, also those that systemd has not read yet."""
+    folder = f"{systemd.FOLDER}/{unit}.d"
+    written = [f"{folder}/{name}" for name in glob("*.conf", root_dir=folder)]
+    for path in sorted({*systemd.names_in(state["DropInPaths"]), *written}):
+        if not path.startswith(_OF_PACKAGES) and not _OF_POLITY.fullmatch(os.path.basename(path)):
+            yield path
+
+
+def _environment_files(state: State) -> Iterator[str]:
+    for path in re.findall(r"(/.*?) \(ignore_errors=\w+\)", state["EnvironmentFiles"]):
+        if os.path.exists(path) and not path.startswith("/run/polity"):
+            yield path
+
+
+def _changes_to_jobs() -> Iterator[str]:
+    for units, job in _jobs():
+        if not (units.is_active() and units.is_enabled()):
+            yield f"the timer of {job.role} is stopped or disabled here, but its line starts it"
+        with suppress(BadInput):  # this node has lost the time zone, and `add` will say so
+            for path, text in units.files(job, ["polity"]).items():
+                if _settings_in(read(path)) - _settings_in(text):
+                    yield f"{path}: changes by hand, for {job.role}"
+
+
+def _settings_in(unit_text: str) -> set[str]:
+    """Return a unit's lines, except those that depend on polity's path."""
+    lines = _SETTING.findall(unit_text)
+    return {line for line in lines if not line.startswith(("ExecStart=", "ConditionFileIsExecutable="))}
+
+
+def _files_for_jobs() -> Iterator[str]:
+    if JobUnits.all():
+        for path in _matches(_READ_BY_JOBS):
+            if _SETTING.search(read(path)):
+                yield f"{path}: settings that jobs get"
+
+
+def _values_of_this_node(lines: Sequence[AddLine]) -> Iterator[str]:
+    for line in lines:
+        names = [f"--{name.replace('_', '-')}" for name in line.options if name in _OF_THE_NODE]
+        if names:
+            yield f"what {line.role} names by {', '.join(names)}: another node may need other values"
+
+
+def _configuration(lines: Sequence[AddLine]) -> Iterator[str]:
+    paths = {config_path(None, os.environ), *(line.options.get("config", "") for line in lines)}
+    for path in sorted(paths - {""}):
+        try:
+            values, tables = read_config(path)
+        except BadConfiguration:  # its text may quote a secret
+            yield f"{path}: settings that cannot be read"
+            continue
+        names = [*values, *(f"[{name}]" for name in tables if name != "roles")]
+        names += [f"[roles.{role}]" for role in tables.get("roles", {})]
+        if names:
+            yield f"{path}: {', '.join(names)}"
+
+
+def _serf_handlers() -> Iterator[str]:
+    for source, settings in read_serf_config(DEFAULT_RPC_ADDR).sources.items():
+        if any("polity-hook" not in str(handler) for handler in settings.get("event_handlers", [])):
+            yield f"{source}: event handlers of Serf"
+
+
+def _other_uses() -> Iterator[str]:
+    units = [f"{systemd.FOLDER}/*.service", f"{systemd.FOLDER}/*.service.d/*.conf"]
+    for path in _matches([*units, *_CRONTABS]):
+        is_added = os.path.basename(path).startswith(("polity-job", "polity-service@"))
+        if not is_added and (use := _USE_OF_POLITY.search(read(path))):
+            yield f"{path}: a line with `polity {use[2]}`"
+
+
+def _matches(patterns: Sequence[str]) -> list[str]:
+    return [path for pattern in patterns for path in sorted(glob(pattern))]

@@ -1,0 +1,83 @@
+"""The part of `judge.py` that compares what the nodes were given for one role.
+
+A node is compared only in what it reports, so an earlier version causes no warning. The commands of
+`polity run` are not compared: they may differ on purpose, as by a host's name.
+"""
+
+from collections.abc import Mapping, Sequence
+
+from polity_cli.consensus.uses import Kind
+from polity_cli.status.judge_nodes import grouped
+from polity_cli.status.work import Level, Problem, Reported, RoleFacts
+from polity_cli.wire.report import OptionValue, Origin, WorkReport, options_of
+
+_UNSET = "unset"
+
+
+def with_differences(facts: RoleFacts, problems: Sequence[Problem]) -> list[Problem]:
+    """Return a role's problems, and a warning if its nodes differ.
+
+    That warning includes one about the schedule, because kind, role and node identify a problem.
+    """
+    differences = _differences(facts)
+    if not differences:
+        return list(problems)
+    texts = [f"nodes differ in {facts.role}: {'; '.join(differences)}"]
+    texts += [problem.text for problem in problems if problem.kind == "differs"]
+    hint = f"use the same {facts.command} on all nodes"
+    if facts.origin in (Origin.TIE, Origin.TIMER):
+        hint += ". `polity export` shows the line that a node has"
+    others = [problem for problem in problems if problem.kind != "differs"]
+    return [*others, Problem(Level.WARNING, "differs", facts.role, "; ".join(texts), hint)]
+
+
+def _differences(facts: RoleFacts) -> list[str]:
+    services = [found for found in facts.reported if found.work.kind == Kind.SERVICE]
+    running = [found for found in services if found.work.is_running]
+    jobs = [found for found in facts.reported if found.work.origin == Origin.TIMER]
+    values = _basics(running, jobs)
+    for name, by_node in _options([*running, *jobs]).items():
+        if not _differ(values.get(name, {})):
+            values[name] = by_node
+    return [f"{name} {grouped(by_node.items())}" for name, by_node in values.items() if _differ(by_node)]
+
+
+def _differ(by_node: Mapping[str, str]) -> bool:
+    return len(set(by_node.values())) > 1
+
+
+def _basics(services: Sequence[Reported], jobs: Sequence[Reported]) -> dict[str, dict[str, str]]:
+    """Return what is known of each version, by name and node. An earlier one has no --prefer or --with."""
+    ties = [found for found in services if found.work.origin == Origin.TIE]
+    return {
+        "members": {found.node: _members(found.work) for found in ties},
+        "--fence": {found.node: found.work.fence or "none" for found in services},
+        "lease": {found.node: f"{found.work.lease_s} s" for found in services},
+        "--max": {found.node: str(found.work.seats) for found in services},
+        "--prefer": {found.node: found.work.prefer or _UNSET for found in ties},
+        "--with": {found.node: found.work.with_service or _UNSET for found in jobs},
+    }
+
+
+def _members(work: WorkReport) -> str:
+    """Name the members. Only the units have an order."""
+    addresses = sorted(member for member in work.members if "/" in member)
+    units = [member for member in work.members if "/" not in member]
+    return " ".join([*addresses, *units])
+
+
+def _options(reported: Sequence[Reported]) -> dict[str, dict[str, str]]:
+    """Return the words for each option, by name and node."""
+    options = {found.node: options_of(found.work) for found in reported if found.work.options}
+    names = dict.fromkeys(name for own in options.values() for name in own)
+    return {name: _in_words({node: own.get(name) for node, own in options.items()}) for name in names}
+
+
+def _in_words(values: Mapping[str, OptionValue | None]) -> dict[str, str]:
+    """Give each hash its own words. The hash itself is not shown, because messages leave the cluster."""
+    words: dict[str, str] = {}
+    for value in values.values():
+        if value is not None and value.digest not in words:
+            is_telling = value.text and value.text not in (_UNSET, *words.values())
+            words[value.digest] = value.text if is_telling else f"variant {len(words) + 1}"
+    return {node: _UNSET if value is None else words[value.digest] for node, value in values.items()}
