@@ -118,6 +118,8 @@ class Layout:
             return "that node is drained, and `polity drain` moves its work"
         if self._is_blocked(role, lock.holder):
             return "it is blocked"
+        if job := self._job_that_needs(role, node):
+            return f"the job {job} runs with it"
         if not self.tenures[seat].is_leased:
             return "that node holds it without a run"
         if node in self._reports and not (
@@ -132,6 +134,13 @@ class Layout:
         return any(
             work.phase == Phase.BLOCKED for node in self._reports for work in self._work_on(role, node)
         )
+
+    def _job_that_needs(self, role: str, node: str) -> str:
+        """Return a running job of `--with`, which a move would cut off; or ""."""
+        for work in self._reports.get(node, NodeReport()).work:
+            if work.with_service == role and self.tenures.get(work.role, VACANT).holder == node:
+                return work.role
+        return ""
 
     def _is_up(self, role: str, seat: str, node: str) -> bool:
         return any(work.seat == seat and work.phase == Phase.UP for work in self._work_on(role, node))

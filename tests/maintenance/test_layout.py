@@ -29,6 +29,7 @@ class World:
         self.work = {node: WorkReport("web", phase=Phase.STANDBY) for node in self.priorities}
         self.work["n1"] = WorkReport("web", phase=Phase.UP, phase_s=60.0, seat="web")
         self.nodes = dict.fromkeys(self.status, NodeReport())
+        self.job = WorkReport("dump", with_service="web")
 
     def report(self, *nodes, **fields):
         for node in nodes:
@@ -41,7 +42,7 @@ class World:
         members = [Node(node, status, True) for node, status in self.status.items()]
         session = SimpleNamespace(holders=lambda deadline: self.tenures, members=lambda: members)
         places = tuple(Place(node, priority, 2, 0) for node, priority in self.priorities.items())
-        reports = {node: self.nodes[node]._replace(work=(work,)) for node, work in self.work.items()}
+        reports = {node: self.nodes[node]._replace(work=(work, self.job)) for node, work in self.work.items()}
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(layout, "queue_of", lambda *_, **__: RoleQueue(places=places))
             patch.setattr(layout, "read_reports", lambda *_, **__: reports)
@@ -58,6 +59,7 @@ STUCK = {
     "that node is drained": lambda world: world.hold(mark_of("n1"), "n1"),
     "it is blocked": lambda world: world.report("n3", phase=Phase.BLOCKED),
     "it is blocked ": lambda world: world.hold(lock_of("web"), "gone"),
+    "the job dump runs with it": lambda world: world.hold("dump", "n1", LEASED),
     "that node holds it without a run": lambda world: world.hold("web", "n1"),
     "it is not up": lambda world: world.report("n1", phase=Phase.STARTING, phase_s=LONGEST_START_S),
     "it is not up ": lambda world: world.report("n1", phase=Phase.ENDED),
