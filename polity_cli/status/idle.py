@@ -6,6 +6,7 @@ a role idle whose new holder still waits for the earlier command.
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from enum import StrEnum
 from itertools import zip_longest
 from time import sleep
 from typing import NamedTuple
@@ -20,15 +21,17 @@ from polity_cli.run.handover import wait_for_runs
 from polity_cli.run.takeover import lease_is_over
 from polity_cli.system.clock import Deadline
 
-LEASE_OVER = "lease_over"
-"""The holder's run has stopped renewing its lease."""
-NO_RUN = "no_run"
-"""No run has taken a lease since the node got the role."""
-
 _START_S = 10.0
 """How long a new holder's run may take to record a lease. Earlier versions ask for the role every 5 s."""
 _SETTLE_S = 2.0
 """How long a role must stay idle, so that a take-over or hand-over that is just happening does not count."""
+
+
+class IdleCause(StrEnum):
+    LEASE_OVER = "lease_over"
+    """The holder's run has stopped renewing its lease."""
+    NO_RUN = "no_run"
+    """No run has taken a lease since the node got the role."""
 
 
 class _Origin(NamedTuple):
@@ -38,16 +41,21 @@ class _Origin(NamedTuple):
     is_from_run: bool
 
 
+class _Holding(NamedTuple):
+    role: str
+    tenure: Tenure
+
+
 class IdleRoles:
     """Keeps track of the idle roles. A role whose lease runs in this node's ledger costs no query."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
-        self._idle: dict[tuple[str, Tenure], str] = {}
+        self._idle: dict[_Holding, IdleCause] = {}
         self._services: Collection[str] = ()
         self._running: Collection[str] = ()
-        self._origins: dict[tuple[str, Tenure], _Origin] = {}
-        self._queue: dict[tuple[str, Tenure], None] = {}
+        self._origins: dict[_Holding, _Origin] = {}
+        self._queue: dict[_Holding, None] = {}
         """The tenures to check, the one that has waited longest first."""
 
     def find(
@@ -59,92 +67,118 @@ class IdleRoles:
         services: Collection[str] = (),
         running: Collection[str] = (),
         unattended: Collection[str] = (),
-    ) -> dict[str, str]:
-        """Return the idle roles, each with LEASE_OVER or NO_RUN.
+    ) -> dict[str, IdleCause]:
+        """Return the idle roles, and why each is idle.
 
         The leases of the `running` roles are known to run, and no run stands by for the `unattended` ones.
 
         A role that seems newly idle is checked twice, with a pause if a run may just be taking it. Each pass
         may take `timeout_s`. The roles that a pass does not reach keep their state, and come first next time.
         """
-        self._services, self._running = services, running
-        current = dict.fromkeys(item for item in tenures.items() if self._may_be_idle(*item))
-        self._queue = {key: None for key in self._queue if key in current} | current
-        self._origins = {key: origin for key, origin in self._origins.items() if key in current}
-        self._idle = {key: why for key, why in self._idle.items() if key in current}
-        if suspects := self._first_pass(session, Deadline(timeout_s)):
-            # A run that has marked its tenure but has no lease yet has left the queue.
-            if any(
-                role not in unattended or (tenure.is_leased and why == NO_RUN)
-                for (role, tenure), why in suspects.items()
-            ):
-                sleep(_SETTLE_S)
-            self._second_pass(session, suspects, Deadline(timeout_s))
-        return {role: why for (role, _), why in self._idle.items()}
+        self._services = services
+        self._running = running
+        self._follow(tenures)
+        suspects = self._first_pass(session, Deadline(timeout_s))
+        if any(_may_be_starting(holding, cause, unattended) for holding, cause in suspects.items()):
+            sleep(_SETTLE_S)
+        self._second_pass(session, suspects, Deadline(timeout_s))
+        return {holding.role: cause for holding, cause in self._idle.items()}
 
-    def _may_be_idle(self, role: str, tenure: Tenure) -> bool:
-        needs_run = role in self._services or tenure.is_of_a_run or _entry(tenure).is_transfer
-        return needs_run and not (tenure.is_vacant or tenure.is_paused)
+    def _follow(self, tenures: Mapping[str, Tenure]) -> None:
+        """Forget the tenures that are over, and put the new ones at the end of the queue."""
+        holdings = (_Holding(role, tenure) for role, tenure in tenures.items())
+        current = dict.fromkeys(holding for holding in holdings if self._may_be_idle(holding))
+        self._queue = {holding: None for holding in self._queue if holding in current} | current
+        self._origins = {holding: origin for holding, origin in self._origins.items() if holding in current}
+        self._idle = {holding: cause for holding, cause in self._idle.items() if holding in current}
 
-    def _first_pass(self, session: Session, deadline: Deadline) -> dict[tuple[str, Tenure], str]:
+    def _may_be_idle(self, holding: _Holding) -> bool:
+        role, tenure = holding
+        if tenure.is_vacant or tenure.is_paused:
+            return False
+        return role in self._services or tenure.is_of_a_run or _entry(tenure).is_transfer
+
+    def _first_pass(self, session: Session, deadline: Deadline) -> dict[_Holding, IdleCause]:
         """Drop the roles that work again, and return the roles that seem newly idle."""
         suspects = {}
         with suppress(NoQuorum):
-            for key in list(self._queue):
+            for holding in list(self._queue):
                 if not deadline.left_s():
                     break
-                self._queue[key] = self._queue.pop(key)
-                if (why := self._why_idle(session, *key, deadline)) is None:
-                    self._idle.pop(key, None)
-                elif key not in self._idle:
-                    suspects[key] = why
+                self._queue[holding] = self._queue.pop(holding)  # moves it to the end
+                cause = self._why_idle(session, holding, deadline)
+                if cause is None:
+                    self._idle.pop(holding, None)
+                elif holding not in self._idle:
+                    suspects[holding] = cause
         return suspects
 
-    def _second_pass(
-        self, session: Session, suspects: Collection[tuple[str, Tenure]], deadline: Deadline
-    ) -> None:
+    def _second_pass(self, session: Session, suspects: Collection[_Holding], deadline: Deadline) -> None:
+        """Record the suspects that are still idle, and still in the same term."""
         with suppress(NoQuorum):
-            for role, tenure in suspects:
-                why = self._why_idle(session, role, tenure, deadline)
-                if why and session.tenure_of(role, deadline=deadline).term == tenure.term:
-                    self._idle[role, tenure] = why
+            for holding in suspects:
+                cause = self._why_idle(session, holding, deadline)
+                if cause and session.tenure_of(holding.role, deadline=deadline).term == holding.tenure.term:
+                    self._idle[holding] = cause
 
-    def _why_idle(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> str | None:
+    def _why_idle(self, session: Session, holding: _Holding, deadline: Deadline) -> IdleCause | None:
+        role, tenure = holding
         if role in self._running:
             return None
-        own = own_voter.running_lease(session, role)
-        if own and own.term == tenure.term:
+        own_lease = own_voter.running_lease(session, role)
+        if own_lease and own_lease.term == tenure.term:
             return None
-        if not tenure.is_of_a_run and not self._origin(session, role, tenure, deadline).is_from_run:
+        if not tenure.is_of_a_run and not self._origin(session, holding, deadline).is_from_run:
             return None
         leases = session.leases(role, deadline=deadline)
         may_run = any(lease.left_s or lease.older_s for lease in leases)
-        if any(lease.term >= tenure.term for lease in leases):
+        has_had_a_lease = any(lease.term >= tenure.term for lease in leases)
+        if has_had_a_lease:
             # Neither --keep nor a run of an earlier version marks its tenure, but a service needs a run.
             is_over = lease_is_over(tenure, leases) or (role in self._services and not may_run)
-            return LEASE_OVER if is_over else None
-        origin = self._origin(session, role, tenure, deadline)
-        if abs(self._now() - origin.at) < _START_S:
-            return None
-        if tenure.is_leased:
-            return None if may_run else NO_RUN
-        if not origin.is_from_run:  # the library's `elect(slot=)` takes no lease
-            return None
-        return (
-            None if wait_for_runs(session, role, tenure, ended_up_to=0, deadline=deadline).left_s else NO_RUN
-        )
+            return IdleCause.LEASE_OVER if is_over else None
+        if self._is_run_overdue(session, holding, deadline, may_run=may_run):
+            return IdleCause.NO_RUN
+        return None
 
-    def _origin(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> _Origin:
-        if (role, tenure) not in self._origins:
-            log = merged([own_voter.history(session, role, TENURES)], tenure)
-            if not log or log[0].term != tenure.term or _leads_to_run(log) is None:
-                log = session.tenures(role, current=tenure, deadline=deadline)
-            # New voters have no log of the tenures that were decided before they were enrolled.
-            log = [entry for entry in log if entry.term <= tenure.term] or [_entry(tenure)]
-            self._origins[role, tenure] = _Origin(
-                log[0].at, role in self._services or bool(_leads_to_run(log))
-            )
-        return self._origins[role, tenure]
+    def _is_run_overdue(
+        self, session: Session, holding: _Holding, deadline: Deadline, *, may_run: bool
+    ) -> bool:
+        """Whether a run should have taken a lease by now. With `may_run`, an earlier lease still runs."""
+        origin = self._origin(session, holding, deadline)
+        if abs(self._now() - origin.at) < _START_S:
+            return False
+        if holding.tenure.is_leased:
+            return not may_run
+        if not origin.is_from_run:  # the library's `elect(slot=)` takes no lease
+            return False
+        earlier_runs = wait_for_runs(session, holding.role, holding.tenure, ended_up_to=0, deadline=deadline)
+        return not earlier_runs.left_s
+
+    def _origin(self, session: Session, holding: _Holding, deadline: Deadline) -> _Origin:
+        if holding not in self._origins:
+            log = _read_log(session, holding, deadline)
+            is_from_run = holding.role in self._services or bool(_leads_to_run(log))
+            self._origins[holding] = _Origin(log[0].at, is_from_run)
+        return self._origins[holding]
+
+
+def _may_be_starting(holding: _Holding, cause: IdleCause, unattended: Collection[str]) -> bool:
+    """Whether a run may just be taking a role that seems idle."""
+    if holding.role not in unattended:
+        return True
+    # A run that has marked its tenure but has no lease yet has left the queue.
+    return holding.tenure.is_leased and cause is IdleCause.NO_RUN
+
+
+def _read_log(session: Session, holding: _Holding, deadline: Deadline) -> list[HistoryEntry]:
+    """Return the log from this tenure back: from this node's ledger, or from a quorum if that has a gap."""
+    role, tenure = holding
+    log = merged([own_voter.history(session, role, TENURES)], tenure)
+    if not log or log[0].term != tenure.term or _leads_to_run(log) is None:
+        log = session.tenures(role, current=tenure, deadline=deadline)
+    # New voters have no log of the tenures that were decided before they were enrolled.
+    return [entry for entry in log if entry.term <= tenure.term] or [_entry(tenure)]
 
 
 def _entry(tenure: Tenure) -> HistoryEntry:

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Mapping
 
 from polity_cli.consensus.shell import shell_word
+from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import FORGOTTEN_H, Level, Problem, RoleFacts, SeatFacts
 from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
 
@@ -20,11 +21,13 @@ def _as_pinned(facts: RoleFacts, seat: SeatFacts) -> SeatFacts:
         if found.node == node and found.work.is_pinned and found.work.is_running:
             tenure = seat.tenure._replace(holder=node, term=found.work.term)
             return seat._replace(tenure=tenure, gone="", idle=None, left_on=None)
-    is_renewed = seat.tenure.holder == node and not seat.idle
-    return seat if is_renewed else seat._replace(left_on=node, idle=None)
+    if seat.tenure.holder == node and not seat.idle:  # it sends no report, but it renews its lease
+        return seat
+    return seat._replace(left_on=node, idle=None)
 
 
 def judge_care(facts: RoleFacts, now_s: float, reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
+    """Yield the warnings about the pins of a service, and about its supervisor on each node."""
     for seat in facts.seats:
         yield from _long_pin(facts.role, seat, now_s)
     for node, work, *_ in facts.reported:
@@ -37,20 +40,23 @@ def judge_care(facts: RoleFacts, now_s: float, reports: Mapping[str, NodeReport]
 def _long_pin(role: str, seat: SeatFacts, now_s: float) -> Iterator[Problem]:
     if seat.pin is None:
         return
-    node, reason, since = seat.pin
-    hours = abs(now_s - since) // 3600
-    if hours >= FORGOTTEN_H:
-        age = f"for {hours:.0f} h" if since else "since an unknown time"
-        text = f"{seat.name} has been pinned to {node} {age}{reason and f': {reason}'}"
-        hint = f"no node can take it over. Only if the maintenance is over: `polity unpin {shell_word(role)}`"
-        yield Problem(Level.WARNING, "long_pin", role, text, hint, node)
+    pin = seat.pin
+    hours = abs(now_s - pin.since) // 3600
+    if hours < FORGOTTEN_H:
+        return
+    age = f"for {hours:.0f} h" if pin.since else "since an unknown time"
+    text = f"{seat.name} has been pinned to {pin.node} {age}"
+    if pin.reason:
+        text += f": {pin.reason}"
+    hint = f"no node can take it over. Only if the maintenance is over: `polity unpin {shell_word(role)}`"
+    yield Problem(Level.WARNING, ProblemKind.LONG_PIN, role, text, hint, pin.node)
 
 
 def _down_under_pin(node: str, work: WorkReport) -> Iterator[Problem]:
     if work.is_pinned and work.phase != Phase.UP:
         text = f"{work.role} is not up on {node}, and polity starts nothing while it is pinned"
         hint = f"when the maintenance is over, `polity unpin {shell_word(work.role)}` starts it"
-        yield Problem(Level.WARNING, "pinned_down", work.role, text, hint, node)
+        yield Problem(Level.WARNING, ProblemKind.PINNED_DOWN, work.role, text, hint, node)
 
 
 def _restarts(node: str, work: WorkReport) -> Iterator[Problem]:
@@ -58,7 +64,7 @@ def _restarts(node: str, work: WorkReport) -> Iterator[Problem]:
         times = "once" if work.restarts == 1 else f"{work.restarts} times"
         text = f"{work.role} has crashed and was restarted on {node}, {times} in the last ten minutes"
         hint = f"`journalctl -u 'polity-service@*'` on {node} names the member"
-        yield Problem(Level.WARNING, "restarted", work.role, text, hint, node)
+        yield Problem(Level.WARNING, ProblemKind.RESTARTED, work.role, text, hint, node)
 
 
 def _old_code(node: str, work: WorkReport, report: NodeReport) -> Iterator[Problem]:
@@ -75,4 +81,4 @@ def _old_code(node: str, work: WorkReport, report: NodeReport) -> Iterator[Probl
     else:
         return
     text = f"the supervisor of {work.role} on {node} {why}"
-    yield Problem(Level.WARNING, "old_supervisor", work.role, text, hint, node)
+    yield Problem(Level.WARNING, ProblemKind.OLD_SUPERVISOR, work.role, text, hint, node)

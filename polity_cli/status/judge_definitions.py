@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 
 from polity_cli.consensus.uses import Kind
 from polity_cli.status.judge_nodes import grouped
+from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import Level, Problem, Reported, RoleFacts
 from polity_cli.wire.report import OptionValue, Origin, WorkReport, options_of
 
@@ -23,12 +24,12 @@ def with_differences(facts: RoleFacts, problems: Sequence[Problem]) -> list[Prob
     if not differences:
         return list(problems)
     texts = [f"nodes differ in {facts.role}: {'; '.join(differences)}"]
-    texts += [problem.text for problem in problems if problem.kind == "differs"]
+    texts += [problem.text for problem in problems if problem.kind == ProblemKind.DIFFERS]
     hint = f"use the same {facts.command} on all nodes"
     if facts.origin in (Origin.TIE, Origin.TIMER):
         hint += ". `polity export` shows the line that a node has"
-    others = [problem for problem in problems if problem.kind != "differs"]
-    return [*others, Problem(Level.WARNING, "differs", facts.role, "; ".join(texts), hint)]
+    others = [problem for problem in problems if problem.kind != ProblemKind.DIFFERS]
+    return [*others, Problem(Level.WARNING, ProblemKind.DIFFERS, facts.role, "; ".join(texts), hint)]
 
 
 def _differences(facts: RoleFacts) -> list[str]:

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from polity_cli.consensus.shell import shell_word
 from polity_cli.run.reasons import Cause
 from polity_cli.status.interruptions import Interruption, interruptions
+from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import Level, Problem, RoleFacts, SeatFacts, few
 
 _SEEN_BY_OTHERS = Cause.LEASE_OVER, Cause.HOLDER_GONE
@@ -24,7 +25,7 @@ def judge_leases(facts: RoleFacts, now_s: float) -> Iterator[Problem]:
     where = f", on {few(nodes)}" if nodes else ""
     text = f"{seat.name} has lost its lease {len(losses)} times within an hour{where}"
     hint = f"{_likely_cause(losses, nodes)}. `polity log {shell_word(seat.name)}` has the times"
-    yield Problem(Level.WARNING, "flapping", facts.role, text, hint)
+    yield Problem(Level.WARNING, ProblemKind.FLAPPING, facts.role, text, hint)
 
 
 def _recent_losses(seat: SeatFacts, now_s: float) -> list[Interruption]:

@@ -5,6 +5,7 @@ from itertools import combinations
 
 from polity_cli.consensus.shell import shell_word
 from polity_cli.status.judge_nodes import grouped
+from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import Level, Problem
 from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
 from polity_cli.wire.ties import Effect, Holdings, Match, flaws_in, ties_by_role
@@ -29,10 +30,14 @@ def _flaws(node: str, work: WorkReport) -> Iterator[Problem]:
     warnings = [flaw for flaw in flaws if flaw.effect != Effect.UNGUARDED]
     if errors:
         text = f"{work.role} is not guarded on {node}: {'; '.join(flaw.text for flaw in errors)}"
-        yield Problem(Level.ERROR, "unguarded", work.role, text, f"on {node}: {errors[0].hint}", node)
+        yield Problem(
+            Level.ERROR, ProblemKind.UNGUARDED, work.role, text, f"on {node}: {errors[0].hint}", node
+        )
     if warnings:
         text = f"the set-up of {work.role} on {node} has a flaw: {'; '.join(flaw.text for flaw in warnings)}"
-        yield Problem(Level.WARNING, "flawed_tie", work.role, text, f"on {node}: {warnings[0].hint}", node)
+        yield Problem(
+            Level.WARNING, ProblemKind.FLAWED_TIE, work.role, text, f"on {node}: {warnings[0].hint}", node
+        )
 
 
 def _shared_members(ties: Mapping[str, Mapping[str, WorkReport]]) -> Iterator[Problem]:
@@ -49,14 +54,14 @@ def _shared_members(ties: Mapping[str, Mapping[str, WorkReport]]) -> Iterator[Pr
         if proven:
             text = f"two roles have {' and '.join(proven)}, which two nodes can thus use at once: {places}"
             hint = "run `polity service remove` on each node with the wrong role, and add it with --role"
-            yield Problem(Level.ERROR, "two_roles", role, text, hint)
+            yield Problem(Level.ERROR, ProblemKind.TWO_ROLES, role, text, hint)
         else:
             text = f"{names[0]} is tied to several roles, so it can be on several nodes: {places}"
             hint = (
                 "`polity service list` shows the role on each node. If this is one service, give "
                 "all nodes the same --role"
             )
-            yield Problem(Level.WARNING, "two_roles", role, text, hint)
+            yield Problem(Level.WARNING, ProblemKind.TWO_ROLES, role, text, hint)
 
 
 def _services(works: Mapping[str, WorkReport]) -> set[str]:
@@ -71,4 +76,4 @@ def _hidden_jobs(
     for role in sorted(jobs & ties.keys()):
         text = f"the job {role} cannot run, because a service on {', '.join(ties[role])} has its role"
         hint = f"on each node, add the job under another name, and `polity job remove {shell_word(role)}`"
-        yield Problem(Level.ERROR, "hidden_job", role, text, hint)
+        yield Problem(Level.ERROR, ProblemKind.HIDDEN_JOB, role, text, hint)

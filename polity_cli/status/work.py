@@ -1,6 +1,6 @@
 """What is known about the work of the roles, and what `judge.py` makes of it. docs/json.md has the keys."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import NamedTuple, Self
 
@@ -8,7 +8,9 @@ from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import RoleUse
 from polity_cli.run.pins import Pin
+from polity_cli.run.reasons import ended_with
 from polity_cli.run.slots.runs import SlotRun
+from polity_cli.run.slots.slot_user import split_note
 from polity_cli.wire.report import Origin, WorkReport
 
 HAND_OVER_S = 10
@@ -54,11 +56,37 @@ class SeatFacts(NamedTuple):
         """Whether a node holds the seat."""
         return not (self.tenure.is_vacant or self.tenure.is_paused)
 
+    def age_s(self, now_s: float) -> float:
+        """Return how long the tenure has lasted.
+
+        A tenure without a log was decided before the present voters were enrolled, so it counts as old. So
+        does one that a clock far ahead has logged.
+        """
+        began_at = self.log[0].at if self.log else 0
+        return abs(now_s - began_at)
+
+    def reason_at(self, index: int) -> str:
+        """Return the reason of an entry of the log, or "". The current tenure has the index 0.
+
+        The voters that were asked may lack the reason of a vacancy, but not its exit code.
+        """
+        if index < len(self.log):
+            entry = self.log[index]
+            reason, _ = split_note(entry.reason)
+            code = Tenure(entry.term, entry.holder, entry.claim).exit_code
+        else:
+            reason = ""
+            code = self.tenure.exit_code
+        if reason or code is None:
+            return reason
+        return ended_with(code)
+
 
 class RoleFacts(NamedTuple):
-    """`waiting` is None if the voters cannot tell. `unfit` says what speaks against each node.
+    """All that the judge knows of one role.
 
-    `drained` are the drained nodes on which a fit run would stand by.
+    `waiting` are the nodes that stand by, or None if the voters cannot tell. `unfit` says what speaks against
+    each node. `drained` are the drained nodes on which a fit run would stand by.
     """
 
     role: str
@@ -76,7 +104,7 @@ class RoleFacts(NamedTuple):
     @property
     def origin(self) -> str:
         """How the role was set up, as far as a node reports that."""
-        origins = {it.work.origin for it in self.reported}
+        origins = {found.work.origin for found in self.reported}
         return next((origin for origin in _COMMANDS if origin in origins), Origin.RUN)
 
     @property
@@ -89,6 +117,34 @@ class Level(StrEnum):
     ERROR = "error"
     """Work is not being done."""
     WARNING = "warning"
+    """Work is at risk."""
+
+
+class ServiceState(StrEnum):
+    RUNNING = "running"
+    STARTING = "starting"
+    """The work is not up yet, or the role is just changing hands."""
+    FINISHED = "finished"
+    """The command has ended by itself with 0."""
+    PAUSED = "paused"
+    DOWN = "down"
+    IDLE = "idle"
+    """A node holds the role, but no run works there."""
+    CRASHING = "crashing"
+    HELD = "held"
+    """A node holds a role that is neither a service nor a job."""
+
+
+class JobState(StrEnum):
+    DONE = "done"
+    RUNNING = "running"
+    PAUSED = "paused"
+    UNKNOWN = "unknown"
+    """The job has not run yet, or no voter knows how it has ended."""
+    FAILED = "failed"
+    CUT_OFF = "cut_off"
+    MISSED = "missed"
+    OVERRUN = "overrun"
 
 
 # Programs may unpack the next three tuples, so further facts are attributes, as in `os.stat_result`.
@@ -103,7 +159,10 @@ class _Problem(NamedTuple):
 
 
 class Problem(_Problem):
-    """`role` is None for a problem of the cluster. `hint` does no harm if it is typed as it stands."""
+    """An error or a warning. `kind` is a value of `ProblemKind`, which says how to add one.
+
+    `role` is None for a problem of the cluster. `hint` does no harm if it is typed as it stands.
+    """
 
     node: str | None = None
     """The node that has the problem. Kind, role and node tell one problem from another."""
@@ -116,7 +175,7 @@ class Problem(_Problem):
         return problem
 
     def data(self) -> dict[str, object]:
-        return self._asdict() | {"level": str(self.level), "node": self.node}
+        return self._asdict() | {"level": str(self.level), "kind": str(self.kind), "node": self.node}
 
 
 class _Service(NamedTuple):
@@ -131,7 +190,7 @@ class _Service(NamedTuple):
 
 
 class Service(_Service):
-    """`state` is running, starting, finished, paused, down, idle or crashing; held if there is no record."""
+    """The row of a service, or of another role that a node holds. `state` is a value of `ServiceState`."""
 
     is_up: bool | None = None
     """Whether a holder has seen the service up. None if a holder reports nothing."""
@@ -141,6 +200,7 @@ class Service(_Service):
 
     def data(self) -> dict[str, object]:
         return self._asdict() | {
+            "state": str(self.state),
             "is_up": self.is_up,
             "members": list(self.members),
             "restarts": self.restarts,
@@ -157,7 +217,7 @@ class _ScheduledJob(NamedTuple):
 
 
 class ScheduledJob(_ScheduledJob):
-    """`state` is done, running, paused, unknown, failed, cut_off, missed or overrun."""
+    """The row of a job. `state` is a value of `JobState`."""
 
     last_success: str | None = None
     failures: int = 0
@@ -166,8 +226,13 @@ class ScheduledJob(_ScheduledJob):
     """The nodes that report a schedule."""
 
     def data(self) -> dict[str, object]:
-        more = {"last_success": self.last_success, "failures": self.failures, "nodes": list(self.nodes)}
-        return self._asdict() | {"last": self.last and self.last.data(), **more}
+        return self._asdict() | {
+            "state": str(self.state),
+            "last": self.last and self.last.data(),
+            "last_success": self.last_success,
+            "failures": self.failures,
+            "nodes": list(self.nodes),
+        }
 
 
 class Maintenance(NamedTuple):
@@ -201,32 +266,48 @@ class Work(NamedTuple):
     def headline(self) -> str:
         """One sentence about the work."""
         errors = [problem for problem in self.problems if problem.level is Level.ERROR]
-        roles = list(dict.fromkeys(problem.role or "no quorum can write" for problem in errors))
-        if roles:
-            return f"Work is not being done: {few(roles)}"
-        services = sum(service.state not in ("finished", "paused", "starting") for service in self.services)
-        counts = (services, "service"), (sum(job.state != "paused" for job in self.jobs), "job")
-        what = " and ".join(f"{count} {noun}{'s' * (count > 1)}" for count, noun in counts if count)
-        warnings = len(self.problems)
-        subjects = list(dict.fromkeys(it.role or it.node or "the cluster" for it in self.problems))
-        but = f"; {warnings} warning{'s' * (warnings > 1)} about {few(subjects)}" if warnings else ""
-        states = {
-            "starting": [it.role for it in self.services if it.state == "starting"],
-            "paused": [it.name for it in self.paused],
+        if errors:
+            roles = dict.fromkeys(problem.role or "no quorum can write" for problem in errors)
+            return f"Work is not being done: {few(list(roles))}"
+        return "; ".join([*self._what_is_done(), *self._exceptions(), *self._warnings()])
+
+    def _what_is_done(self) -> Iterator[str]:
+        not_at_work = ServiceState.FINISHED, ServiceState.PAUSED, ServiceState.STARTING
+        services = sum(service.state not in not_at_work for service in self.services)
+        jobs = sum(job.state != JobState.PAUSED for job in self.jobs)
+        counts = [_counted(count, noun) for count, noun in ((services, "service"), (jobs, "job")) if count]
+        has_exceptions = self.paused or self._starting()
+        if counts and has_exceptions:
+            yield f"All other work is being done: {' and '.join(counts)}"
+        elif counts:
+            yield f"All work is being done: {' and '.join(counts)}"
+        elif not has_exceptions:
+            yield "No service or job is known"
+
+    def _starting(self) -> list[str]:
+        return [service.role for service in self.services if service.state == ServiceState.STARTING]
+
+    def _exceptions(self) -> Iterator[str]:
+        names_by_state = {
+            "starting": self._starting(),
+            "paused": [pause.name for pause in self.paused],
             "pinned": [pin.name for pin in self.pinned],
-            "drained": [it.name for it in self.drained],
+            "drained": [drain.name for drain in self.drained],
         }
-        other = " other" if self.paused or states["starting"] else ""
-        parts = [f"All{other} work is being done: {what}" if what else "No service or job is known"]
-        if other and not what:
-            parts = []
-        for state, found in states.items():
-            if found:
-                parts.append(f"{few(found)} {'are' if found[1:] else 'is'} {state}")
-        return "; ".join(parts) + but
+        for state, names in names_by_state.items():
+            if names:
+                verb = "is" if len(names) == 1 else "are"
+                yield f"{few(names)} {verb} {state}"
+
+    def _warnings(self) -> Iterator[str]:
+        if self.problems:
+            subjects = dict.fromkeys(
+                problem.role or problem.node or "the cluster" for problem in self.problems
+            )
+            yield f"{_counted(len(self.problems), 'warning')} about {few(list(subjects))}"
 
     def data(self) -> dict[str, object]:
-        """For JSON."""
+        """Return the verdict as a JSON object."""
         return {
             "level": str(self.level or "ok"),
             "headline": self.headline,
@@ -235,8 +316,8 @@ class Work(NamedTuple):
             "jobs": [job.data() for job in self.jobs],
             "held": [held.data() for held in self.held],
             "vacant": list(self.vacant),
-            "drained": [it._asdict() for it in self.drained],
-            "paused": [it._asdict() for it in self.paused],
+            "drained": [drain._asdict() for drain in self.drained],
+            "paused": [pause._asdict() for pause in self.paused],
             "pinned": [pin._asdict() for pin in self.pinned],
         }
 
@@ -245,5 +326,10 @@ _MOST_NAMED = 3
 
 
 def few(names: Sequence[str]) -> str:
+    """Name the first few, and count the rest."""
     more = f" and {len(names) - _MOST_NAMED} more" if len(names) > _MOST_NAMED else ""
     return ", ".join(names[:_MOST_NAMED]) + more
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"

@@ -12,7 +12,7 @@ from polity_cli.cli.interruption import Interruption
 from polity_cli.cli.status_text import screen
 from polity_cli.errors import NoQuorum
 from polity_cli.run.slots.runs import Fate
-from polity_cli.status.idle import LEASE_OVER
+from polity_cli.status.idle import IdleCause
 from polity_cli.status.judge import Voters, judge
 from polity_cli.status.status import View
 from tests.status.facts import NOW, YESTERDAY, crashes, ended, held, job, service
@@ -23,7 +23,7 @@ WELL = [service(held("db1")), service(held("db1"), role="address"), job()]
 ALONE = [service(held("db1"), waiting=[])]
 DOWN = [service(held("db1"), ended(1, 99), role=role, waiting=[]) for role in ("web", "address")]
 DEAD = [
-    service(held("db1"), role=role, idle=LEASE_OVER, gone=", and is failed in Serf")
+    service(held("db1"), role=role, idle=IdleCause.LEASE_OVER, gone=", and is failed in Serf")
     for role in ("web", "address")
 ]
 
@@ -79,7 +79,7 @@ def test_hostile_names_stay_text():
     roles = [
         service(held(name), role=name, waiting=[name], unfit={name: name}),
         service(held(name), ended(1, 99, name), role=f"{name}1"),
-        service(held(name), role=f"{name}2", use=None, idle=LEASE_OVER),
+        service(held(name), role=f"{name}2", use=None, idle=IdleCause.LEASE_OVER),
         service(held(name), ended(0, 1), role=f"{name}3", use=None),
         job(Fate.CUT_OFF, role=f"{name}4", reason=name),
     ]

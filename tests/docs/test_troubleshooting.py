@@ -10,44 +10,30 @@ import pytest
 
 from polity_cli.notify.journal import OUTAGE, TAKE_OVER
 from polity_cli.notify.tracker import NO_QUORUM, NO_STATUS
+from polity_cli.status.kinds import ProblemKind
 from tests.docs.command_lines import ROOT
 from tests.support.needs import demand
 from tests.support.pages import anchors
 
 PAGE = ROOT / "docs/troubleshooting.md"
 RULES = ROOT / "docs/samples/prometheus-rules.yml"
-# The functions that pass `Problem` no literal, with their kinds or the function whose tuples start with them.
-_COMPUTED = {
-    "judge_service": {"crashing"},
-    "_failed": {"failed", "cut_off"},
-    "_slow_starts": {"slow_start", "not_up"},
-}
-_IN_TUPLES = {"judge_nodes": "_warnings", "_forgotten": "_forgotten"}
 
 
-def _nodes(tree, kind):
-    return [node for node in ast.walk(tree) if isinstance(node, kind)]
-
-
-def kinds():
+def test_each_kind_has_a_rule_and_no_rule_invents_a_kind():
+    used = {"failed", "cut_off"}  # the rule passes the state of the job
     for path in (ROOT / "polity_cli/status").glob("*.py"):
-        functions = {it.name: it for it in _nodes(ast.parse(path.read_text()), ast.FunctionDef)}
-        for name, function in functions.items():
-            for call in _nodes(function, ast.Call):
-                if ast.unparse(call.func) != "Problem" or len(call.args) < 2:
-                    continue
-                if isinstance(call.args[1], ast.Constant):
-                    yield call.args[1].value
-                elif name in _IN_TUPLES:
-                    tuples = _nodes(functions[_IN_TUPLES[name]], ast.Tuple)
-                    yield from (it.elts[0].value for it in tuples if isinstance(it.elts[0], ast.Constant))
-                else:
-                    yield from _COMPUTED[name]
+        source = path.read_text()
+        used |= {ProblemKind[name] for name in re.findall(r"ProblemKind\.([A-Z_]+)", source)}
+        for call in ast.walk(ast.parse(source)):
+            match call:
+                case ast.Call(func=ast.Name("Problem"), args=[_, ast.Constant(kind), *_]):
+                    used.add(kind)
+    assert used == set(ProblemKind)
 
 
 def test_each_kind_of_problem_has_one_section():
     sections = re.findall(r"^### ([a-z_]+)$", PAGE.read_text(), re.MULTILINE)
-    assert sorted(sections) == sorted({*kinds(), NO_QUORUM, NO_STATUS, OUTAGE, TAKE_OVER})
+    assert sorted(sections) == sorted({*ProblemKind, NO_QUORUM, NO_STATUS, OUTAGE, TAKE_OVER})
 
 
 def test_each_alert_points_to_a_section():
@@ -76,4 +62,6 @@ def test_an_alert_names_the_runbook_of_its_problem(tmp_path):
 
 
 def test_the_page_on_status_links_each_kind():
-    assert set(kinds()) <= set(re.findall(r"troubleshooting.md#(\w+)", (ROOT / "docs/status.md").read_text()))
+    assert set(ProblemKind) <= set(
+        re.findall(r"troubleshooting.md#(\w+)", (ROOT / "docs/status.md").read_text())
+    )

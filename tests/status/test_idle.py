@@ -5,7 +5,7 @@ import pytest
 from polity_cli.client.session import Session
 from polity_cli.doctor.holders import check_holders
 from polity_cli.status import idle
-from polity_cli.status.idle import LEASE_OVER, NO_RUN, IdleRoles
+from polity_cli.status.idle import IdleCause, IdleRoles
 from polity_cli.system.clock import Deadline
 
 
@@ -39,7 +39,7 @@ def after(cluster, seconds, node="n2", roles=None):
 def test_a_run_is_idle_while_its_lease_is_over(cluster, node, how):
     run(cluster, **how)
     roles = IdleRoles(cluster.clock)
-    assert [after(cluster, seconds, node, roles) for seconds in (1, 5)] == [None, LEASE_OVER]
+    assert [after(cluster, seconds, node, roles) for seconds in (1, 5)] == [None, IdleCause.LEASE_OVER]
     renew(cluster, "n1", 1)
     assert after(cluster, 0, node, roles) is None
 
@@ -64,9 +64,9 @@ def test_a_role_that_needs_no_run_is_never_idle(cluster, how):
 def test_a_role_is_idle_after_transfers_from_a_run_until_a_run_starts(cluster, node):
     run(cluster, 1)
     cluster.session("n1").transfer("web", "n3")
-    assert [after(cluster, seconds, node) for seconds in (3, 10)] == [None, NO_RUN]
+    assert [after(cluster, seconds, node) for seconds in (3, 10)] == [None, IdleCause.NO_RUN]
     cluster.session("n1").transfer("web", "n2")
-    assert after(cluster, 0, node) == NO_RUN
+    assert after(cluster, 0, node) == IdleCause.NO_RUN
     cluster.session("n2").transfer("web", "n2", anew=True)  # a run with --keep
     assert after(cluster, 60, node) is None
 
@@ -75,14 +75,14 @@ def test_a_role_is_idle_after_transfers_from_a_run_until_a_run_starts(cluster, n
 def test_a_role_is_not_idle_while_the_earlier_command_may_run(cluster, leased):
     run(cluster, 50)
     cluster.session("n3").transfer("web", "n3", leased=leased)
-    assert [after(cluster, seconds) for seconds in (40, 20)] == [None, NO_RUN]
+    assert [after(cluster, seconds) for seconds in (40, 20)] == [None, IdleCause.NO_RUN]
 
 
 def test_the_end_of_the_earlier_command_ends_the_hand_over(cluster):
     run(cluster, 50)
     cluster.session("n1").transfer("web", "n3")
     cluster.ledger("n1").save_end("web", 1, cluster.ledger("n1").me().polity)
-    assert after(cluster, 15) == NO_RUN
+    assert after(cluster, 15) == IdleCause.NO_RUN
 
 
 def test_a_take_over_that_is_just_happening_does_not_count(cluster, monkeypatch):
@@ -97,7 +97,7 @@ def test_a_service_is_idle_once_a_command_with_keep_has_ended(cluster):
     assert IdleRoles(cluster.clock).find(session, session.holders(), 5, services={"web"}) == {}
     cluster.sleep(6)
     assert IdleRoles(cluster.clock).find(session, session.holders(), 5, services={"web"}) == {
-        "web": LEASE_OVER
+        "web": IdleCause.LEASE_OVER
     }
 
 
@@ -107,7 +107,7 @@ def test_no_take_over_is_awaited_if_nobody_stands_by(cluster, monkeypatch):
     monkeypatch.delattr(idle, "sleep")
     session = cluster.session("n2")
     assert IdleRoles(cluster.clock).find(session, session.holders(), 5, unattended={"web"}) == {
-        "web": LEASE_OVER
+        "web": IdleCause.LEASE_OVER
     }
 
 
@@ -115,9 +115,9 @@ def test_a_role_stays_idle_while_no_quorum_answers(cluster):
     run(cluster)
     roles, session = IdleRoles(cluster.clock), cluster.session("n2")
     tenures = session.holders()
-    assert after(cluster, 6, roles=roles) == LEASE_OVER
+    assert after(cluster, 6, roles=roles) == IdleCause.LEASE_OVER
     cluster.kill("n1", "n3")
-    assert roles.find(session, tenures, 5) == {"web": LEASE_OVER}
+    assert roles.find(session, tenures, 5) == {"web": IdleCause.LEASE_OVER}
 
 
 @pytest.mark.parametrize("node", ["n2", "n4"], ids=["a voter", "no voter"])

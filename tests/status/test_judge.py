@@ -6,7 +6,7 @@ from polity_cli.consensus.tenure import leased_claim
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.run import reasons
 from polity_cli.run.slots.runs import Fate
-from polity_cli.status.idle import LEASE_OVER, NO_RUN
+from polity_cli.status.idle import IdleCause
 from polity_cli.status.judge import Voters, judge
 from polity_cli.status.work import Level, RoleFacts
 from tests.status.facts import (
@@ -38,8 +38,8 @@ SERVICES = {
     "vacant without a log": ("down", service(held("db1"), ended(1, 1), log=[])),
     "ended with 0": ("finished", service(held("db1"), ended(0, 500), waiting=[])),
     "a command by hand ended with 0": ("down", service(held("db1"), vacated(reasons.ended_with(0), 500))),
-    "lease over": ("idle", service(held("db1"), idle=LEASE_OVER)),
-    "elected": ("idle", service(held("db1"), idle=NO_RUN)),
+    "lease over": ("idle", service(held("db1"), idle=IdleCause.LEASE_OVER)),
+    "elected": ("idle", service(held("db1"), idle=IdleCause.NO_RUN)),
     "two crashes": ("running", service(*crashes(2), held("db1", 5))),
     "three crashes": ("crashing", service(*crashes(3), held("db1", 5))),
     "between crashes": ("crashing", service(*crashes(3), waiting=[])),
@@ -108,7 +108,7 @@ WARNINGS = {
     "an unfit standby": (["unfit"], service(held("db1"), unfit={"db2": "it lags"})),
     "a holder that Serf lost": (["holder_gone"], service(held("db1"), gone=", and is failed in Serf")),
     "a job's holder that Serf lost": (["holder_gone"], job(Fate.RUNNING, gone=", and is failed in Serf")),
-    "an idle lock": (["idle"], service(held("db1"), use=None, idle=LEASE_OVER)),
+    "an idle lock": (["idle"], service(held("db1"), use=None, idle=IdleCause.LEASE_OVER)),
     "a held lock": ([], service(held("db1"), use=None, waiting=[])),
     "a lock that failed": ([], service(*crashes(3), use=None, waiting=[])),
 }
@@ -150,7 +150,7 @@ def test_a_service_works_while_one_of_its_seats_does():
             "log web",
         ),
         (
-            service(held("db1"), idle=NO_RUN),
+            service(held("db1"), idle=IdleCause.NO_RUN),
             "db1 holds web (term 1), but no command runs",
             "--holder db1 --term 1",
         ),
@@ -185,7 +185,7 @@ def test_a_seat_that_stays_vacant_beside_a_standby_is_a_warning(ago_s, warnings)
     assert kinds(judge([facts], NOW), Level.WARNING) == warnings
 
 
-@pytest.mark.parametrize(("idle", "recalls"), [(None, False), (LEASE_OVER, True)])
+@pytest.mark.parametrize(("idle", "recalls"), [(None, False), (IdleCause.LEASE_OVER, True)])
 def test_a_missed_slot_advises_no_recall_of_a_command_that_works(idle, recalls):
     facts = job(slot=YESTERDAY)
     tenure = facts.seats[0].tenure.filled_by("db1", leased_claim(bytes(8)))

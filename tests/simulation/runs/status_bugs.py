@@ -6,7 +6,7 @@ from typing import NamedTuple
 import pytest
 
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.status import changes, idle, judge_jobs, judge_services
+from polity_cli.status import changes, crashes, idle, judge_jobs
 from tests.simulation.runs.status import Fault, Script, failure_of
 
 
@@ -25,8 +25,8 @@ BUGS = {
     "an elected node may start for ever": Bug("W1", Fault.ELECTED, idle, "_START_S", inf),
     "a stopped service has finished": Bug("W1", Fault.STOPPED, Tenure, "exit_code", 0),
     "a finished service is down": Bug("W2", Fault.FINISHED, Tenure, "exit_code", None),
-    "crashes are not counted": Bug("W1", Fault.CRASHING, judge_services, "_CRASHES", inf),
-    "a service never recovers": Bug("W2", Fault.CRASHING, judge_services, "_STEADY_S", inf),
+    "crashes are not counted": Bug("W1", Fault.CRASHING, crashes, "_CRASHES", inf),
+    "a service never recovers": Bug("W2", Fault.CRASHING, crashes, "_STEADY_S", inf),
     "a job that has ended is done": Bug(
         "W1", Fault.JOB_FAILS, judge_jobs, "_state_of", lambda *_, **__: "done"
     ),

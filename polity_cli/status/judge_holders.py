@@ -1,0 +1,67 @@
+"""The part of `judge.py` for the holders of any role: who they are, and whether they do the work."""
+
+from collections.abc import Iterator, Sequence
+
+from polity_cli.client.explain import recall_words
+from polity_cli.status.idle import IdleCause
+from polity_cli.status.kinds import ProblemKind
+from polity_cli.status.work import Level, Maintenance, Problem, RoleFacts, SeatFacts, Service, ServiceState
+from polity_cli.system.clock import utc
+
+
+def stuck_holders(facts: RoleFacts, level_if_idle: Level = Level.WARNING) -> Iterator[Problem]:
+    """Yield a problem for each holder on which no run works, or that Serf does not show alive."""
+    for seat in facts.seats:
+        if seat.idle:
+            yield _idle(facts.role, seat, level_if_idle)
+        elif seat.gone:
+            yield _gone(facts.role, seat)
+
+
+def _idle(role: str, seat: SeatFacts, level: Level) -> Problem:
+    why = "the lease of its run is over" if seat.idle == IdleCause.LEASE_OVER else "no run has started there"
+    hint = f"let another node have the role: `{recall_words(seat.name, seat.tenure)}`"
+    if not seat.gone:
+        hint = f"start `polity run` on {seat.tenure.holder}, or {hint}"
+    return Problem(level, ProblemKind.IDLE, role, f"{_who_holds(seat)}, but no command runs: {why}", hint)
+
+
+def _gone(role: str, seat: SeatFacts) -> Problem:
+    hint = f"if it is gone for good, `{recall_words(seat.name, seat.tenure)}` makes the role vacant"
+    return Problem(Level.WARNING, ProblemKind.HOLDER_GONE, role, _who_holds(seat), hint)
+
+
+def _who_holds(seat: SeatFacts) -> str:
+    return f"{seat.tenure.holder} holds {seat.name} (term {seat.tenure.term}){seat.gone}"
+
+
+def row_of(facts: RoleFacts, state: ServiceState) -> Service:
+    """Return the row of a service, or of another role that a node holds."""
+    holders = [seat.tenure.holder for seat in facts.seats if seat.tenure.holder and seat.is_held]
+    since = max((seat.log[0].at for seat in facts.seats if seat.log), default=None)
+    row = Service(
+        role=facts.role,
+        state=state,
+        holders=holders,
+        seats=facts.use.seats if facts.use else max(1, len(holders)),
+        since=utc(since) if since else None,
+        standbys=facts.waiting,
+        unfit=facts.unfit,
+        drained_standbys=list(facts.drained),
+    )
+    row.members = _members(facts, holders)
+    row.restarts = sum(found.work.restarts for found in facts.reported if found.work.is_running)
+    for seat in facts.seats:
+        if seat.pin is not None:
+            pinned_since = utc(seat.pin.since) if seat.pin.since else None
+            row.pin = Maintenance(facts.role, seat.pin.reason, pinned_since)
+    return row
+
+
+def _members(facts: RoleFacts, holders: Sequence[str]) -> Sequence[str]:
+    """Return the members that a holder reports, or else those of any node."""
+    holders_first = sorted(facts.reported, key=lambda found: found.node not in holders)
+    for found in holders_first:
+        if found.work.members:
+            return found.work.members
+    return ()

@@ -1,0 +1,56 @@
+"""The part of `judge.py` for drained nodes and paused roles. Each is a seat, by its name."""
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from polity_cli.client.seats import split_seat
+from polity_cli.consensus.shell import shell_word
+from polity_cli.status.kinds import ProblemKind
+from polity_cli.status.work import FORGOTTEN_H, Level, Maintenance, Problem, RoleFacts, SeatFacts
+from polity_cli.system.clock import utc
+
+
+def pauses_of(roles: Iterable[RoleFacts]) -> dict[str, SeatFacts]:
+    """Return the paused seats. The first seat of a role stands for its further seats."""
+    paused = {seat.name: seat for facts in roles for seat in facts.seats if seat.tenure.is_paused}
+    for name in list(paused):
+        role, _ = split_seat(name)
+        if role != name and role in paused:
+            del paused[name]
+    return paused
+
+
+def maintenance_rows(seats: Mapping[str, SeatFacts]) -> list[Maintenance]:
+    rows = []
+    for name, seat in seats.items():
+        if seat.log:
+            rows.append(Maintenance(name, seat.log[0].reason, utc(seat.log[0].at)))
+        else:
+            rows.append(Maintenance(name, "", None))
+    return rows
+
+
+def long_drains(drains: Mapping[str, SeatFacts], now_s: float) -> Iterator[Problem]:
+    for node, mark in drains.items():
+        if _seems_forgotten(mark, now_s):
+            text = f"{node} has been drained {_how_long_and_why(mark, now_s)}"
+            hint = f"only if the maintenance is over, run `polity undrain {shell_word(node)}`"
+            yield Problem(Level.WARNING, ProblemKind.LONG_DRAIN, None, text, hint, node)
+
+
+def long_pauses(pauses: Mapping[str, SeatFacts], now_s: float) -> Iterator[Problem]:
+    for role, seat in pauses.items():
+        if _seems_forgotten(seat, now_s):
+            text = f"{role} has been paused {_how_long_and_why(seat, now_s)}"
+            hint = f"only if the maintenance is over, run `polity resume {shell_word(role)}`"
+            yield Problem(Level.WARNING, ProblemKind.LONG_PAUSE, role, text, hint)
+
+
+def _seems_forgotten(seat: SeatFacts, now_s: float) -> bool:
+    return seat.age_s(now_s) >= FORGOTTEN_H * 3600
+
+
+def _how_long_and_why(seat: SeatFacts, now_s: float) -> str:
+    hours = seat.age_s(now_s) // 3600
+    how_long = f"for {hours:.0f} h" if seat.log else "since an unknown time"
+    reason = seat.reason_at(0)
+    return f"{how_long}: {reason}" if reason else how_long

@@ -1,0 +1,67 @@
+"""The kinds of problem that `polity status` can show. Programs match these values, so none may change.
+
+To add a kind:
+
+1. Name it here.
+2. Write a rule that yields it, in the `judge_*.py` for its subject, and add the rule to that file's row.
+3. List it in docs/status.md, and give it a section in docs/troubleshooting.md.
+
+The page, the metrics, `polity doctor` and the notifications then show it too.
+"""
+
+from enum import StrEnum
+
+
+class ProblemKind(StrEnum):
+    # Services: `judge_services.py`, `judge_leases.py` and `judge_care.py`
+    BLOCKED = "blocked"
+    CRASHING = "crashing"
+    DOWN = "down"
+    NO_STANDBY = "no_standby"
+    VACANT_SEAT = "vacant_seat"
+    STRAY = "stray"
+    NOT_UP = "not_up"
+    SLOW_START = "slow_start"
+    FLAPPING = "flapping"
+    LONG_PIN = "long_pin"
+    PINNED_DOWN = "pinned_down"
+    RESTARTED = "restarted"
+    OLD_SUPERVISOR = "old_supervisor"
+
+    # Jobs: `judge_jobs.py`, `schedules.py` and `jobs_with_services.py`
+    FAILED = "failed"
+    CUT_OFF = "cut_off"
+    MISSED = "missed"
+    OVERRUN = "overrun"
+    FUTURE_SLOT = "future_slot"
+    ONE_NODE = "one_node"
+    CHILDREN_ENDED = "children_ended"
+    UNKNOWN_SCHEDULE = "unknown_schedule"
+    APART = "apart"
+
+    # Services and jobs alike: their files above, and `judge_definitions.py`
+    UNFIT = "unfit"
+    DIFFERS = "differs"
+
+    # The holders of all roles: `judge_holders.py`
+    IDLE = "idle"
+    HOLDER_GONE = "holder_gone"
+
+    # What `polity service add` has set up: `judge_ties.py`
+    UNGUARDED = "unguarded"
+    FLAWED_TIE = "flawed_tie"
+    TWO_ROLES = "two_roles"
+    HIDDEN_JOB = "hidden_job"
+
+    # Nodes and voters: `judge_nodes.py`
+    CANNOT_WRITE = "cannot_write"
+    LOW_DISK = "low_disk"
+    BAD_CONFIG = "bad_config"
+    CANNOT_NOTIFY = "cannot_notify"
+    CLOCK = "clock"
+    NO_SPARE = "no_spare"
+    NO_WRITES = "no_writes"
+
+    # Drains and pauses: `judge_maintenance.py`
+    LONG_DRAIN = "long_drain"
+    LONG_PAUSE = "long_pause"

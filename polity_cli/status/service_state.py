@@ -1,0 +1,93 @@
+"""Decides which state a service is in. `judge_services.py` finds the problems that follow from it."""
+
+from polity_cli.status.crashes import is_between_tries, recent_crashes
+from polity_cli.status.work import HAND_OVER_S, RoleFacts, SeatFacts, ServiceState
+from polity_cli.wire.report import LONGEST_START_S, Phase
+
+
+class ServiceCase:
+    """The facts about a service at the time `now_s`, with its seats sorted by what happens on them."""
+
+    def __init__(self, facts: RoleFacts, now_s: float) -> None:
+        self.facts = facts
+        self.now_s = now_s
+        self.working = [seat for seat in facts.seats if seat.is_held and not (seat.idle or seat.left_on)]
+        self.stopping = [seat for seat in facts.seats if seat.left_on]
+        """The seats whose work may still be on an earlier holder."""
+        self.blocked = [seat for seat in self.stopping if self._is_blocked(seat)]
+        self.vacant = [seat for seat in facts.seats if seat.tenure.is_vacant]
+        self.unfinished = [seat for seat in self.vacant if seat.tenure.exit_code != 0]
+        crashes_by_seat = [recent_crashes(seat, facts.waiting or (), now_s) for seat in facts.seats]
+        self.crashes = max(crashes_by_seat, key=len)
+        self._phases = {self._phase(seat) for seat in self.working}
+        self.state = self._state()
+
+    @property
+    def seat_count(self) -> int:
+        """How many nodes should run the service at once."""
+        return self.facts.use.seats if self.facts.use else 1
+
+    @property
+    def is_up(self) -> bool | None:
+        """Whether a holder has seen the service up. None if a holder reports nothing."""
+        if Phase.UP in self._phases:
+            return True
+        if "" in self._phases:
+            return None
+        return False
+
+    def _state(self) -> ServiceState:
+        seats = self.facts.seats
+        if self.blocked:
+            return ServiceState.DOWN
+        if any(seat.idle for seat in seats):
+            return ServiceState.IDLE
+        if not self.working and any(seat.tenure.is_paused for seat in seats):
+            return ServiceState.PAUSED
+        if self._is_crashing():
+            return ServiceState.CRASHING
+        if self._phases == {Phase.STARTING}:
+            return ServiceState.STARTING
+        if self.working:
+            return ServiceState.RUNNING
+        if self._is_changing_hands():
+            return ServiceState.STARTING
+        if self.unfinished:
+            return ServiceState.DOWN
+        return ServiceState.FINISHED
+
+    def _is_crashing(self) -> bool:
+        """Whether the service keeps failing, and keeps being tried. Otherwise it is simply down."""
+        if not self.crashes:
+            return False
+        return bool(self.working) or any(is_between_tries(seat, self.now_s) for seat in self.vacant)
+
+    def _is_changing_hands(self) -> bool:
+        """Whether a new holder waits for the old work to stop, or a standby is about to take over."""
+        if any(seat.is_held for seat in self.stopping):
+            return True
+        if not self.facts.waiting:
+            return False
+        return any(seat.left_on or seat.age_s(self.now_s) < HAND_OVER_S for seat in self.unfinished)
+
+    def _is_blocked(self, seat: SeatFacts) -> bool:
+        """Whether a stop takes too long. A supervisor that reports a stop will itself say when that is so."""
+        if seat.pin or seat.left_on in self.facts.unfit:
+            return True
+        phases = [found.work.phase for found in self.facts.reported if found.node == seat.left_on]
+        limit_s = LONGEST_START_S if Phase.STOPPING in phases else HAND_OVER_S
+        return seat.age_s(self.now_s) >= limit_s
+
+    def _phase(self, seat: SeatFacts) -> str:
+        """Return the phase that the holder reports for this term, or "" if that is unknown."""
+        on_holder = [found.work for found in self.facts.reported if found.node == seat.tenure.holder]
+        runs = [work for work in on_holder if work.is_running]
+        for work in runs:
+            if work.seat == seat.name and work.term == seat.tenure.term:
+                return work.phase
+        if not runs:
+            return ""
+        # A run that reports may stand by beside a holder of an earlier version, which does not report.
+        if seat.tenure.is_leased and seat.age_s(self.now_s) >= HAND_OVER_S:
+            return ""
+        return Phase.STARTING
