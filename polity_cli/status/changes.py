@@ -124,12 +124,13 @@ class RecentChanges:
 
         The leases of the `running` roles are known to run.
         """
-        before, self._services = self._services, services
+        former_services = self._services
+        self._services = services
         self._clocks_agree = clocks_agree
         for role in self._tenures.keys() - tenures.keys():
             self._forget(role)
         for role, tenure in tenures.items():
-            if self._tenures.get(role) != tenure or (role in services and role not in before):
+            if self._tenures.get(role) != tenure or (role in services and role not in former_services):
                 self._read_ledger(session, role, tenure)
         if may_ask:
             self._ask_voters(session)
@@ -145,13 +146,16 @@ class RecentChanges:
         had_slot = any(run.recorded == tenure.slot for run in self._slots.get(role, ()))
         if not self._store(role, tenure, known):
             self._store_slots(role, [*slot_runs([], tenure), *self._earlier_runs(role, tenure)])
-            is_needed = role in self._services or (tenure.slot and tenure.exit_code != 0)
-            if is_needed or _is_maintenance(role, tenure) or not self._is_once:
+            if not self._is_once or self._verdict_needs_log(role, tenure):
                 self._to_ask[role] = tenure
         elif tenure.slot and not had_slot and _is_end_in_doubt(self._slots[role]):
             self._to_ask[role] = tenure
         elif not known[0].reason:
             self._doubt(role, tenure, known[0].at)
+
+    def _verdict_needs_log(self, role: str, tenure: Tenure) -> bool:
+        is_unfinished_job = bool(tenure.slot) and tenure.exit_code != 0
+        return role in self._services or is_unfinished_job or _is_maintenance(role, tenure)
 
     def _doubt(self, role: str, tenure: Tenure, at: int) -> None:
         """Note how urgently the voters must confirm the time and the reason of a tenure without a reason."""
@@ -231,18 +235,20 @@ class RecentChanges:
         # What an earlier log showed as a change may be a brief vacancy or a slot by now.
         for entry in log:
             self._changes.pop((role, entry.term), None)
-        found = islice(_changes(role, log), 0 if is_mark(role) else CHANGES_OF_ROLE)
-        self._changes |= {(role, change.term): change for change in found}
+        if not is_mark(role):
+            for change in islice(_changes(role, log), CHANGES_OF_ROLE):
+                self._changes[role, change.term] = change
         return True
 
     def _store_slots(self, role: str, runs: Sequence[SlotRun]) -> None:
         """Store the latest runs of a role. An earlier log may have known better how a command ended."""
         earlier = {run.recorded: run for run in self._slots.pop(role, ()) if run.ended_at is not None}
-        if runs:
-            success = next((at for at, run in enumerate(runs) if _is_success(run)), len(runs))
-            latest = runs[: max(SLOTS_OF_ROLE, success + 1)]
-            known = (earlier.get(run.recorded, run) if run.is_in_doubt else run for run in latest)
-            self._slots[role] = [run.settled_by(self._tenures[role]) for run in known]
+        if not runs:
+            return
+        last_success = next((index for index, run in enumerate(runs) if _is_success(run)), len(runs))
+        latest = runs[: max(SLOTS_OF_ROLE, last_success + 1)]
+        known = (earlier.get(run.recorded, run) if run.is_in_doubt else run for run in latest)
+        self._slots[role] = [run.settled_by(self._tenures[role]) for run in known]
 
     def _earlier_runs(self, role: str, tenure: Tenure) -> list[SlotRun]:
         return [run for run in self.runs(role) if run.recorded != tenure.slot and run.ended_at is not None]
@@ -254,7 +260,7 @@ class RecentChanges:
 
 
 def _up_to(tenure: Tenure, log: Sequence[HistoryEntry]) -> list[HistoryEntry]:
-    """A service that crashes moves on while its log is read."""
+    """Drop the entries after `tenure`. A service that crashes moves on while its log is read."""
     return [entry for entry in log if entry.term <= tenure.term]
 
 
@@ -266,17 +272,16 @@ def _own_log(session: Session, role: str, tenure: Tenure) -> list[HistoryEntry]:
     """Return the log of a role from this node's ledger, back to the latest slots if the role has any."""
     rows = own_voter.history(session, role, _ROWS)
     log = merged([rows], tenure)
-    if (
-        tenure.slot
-        and len(rows) == _ROWS
-        and (sum(bool(row.slot) for row in rows) < SLOTS_OF_ROLE or _only_fails(slot_runs(log)))
-    ):
+    if not tenure.slot or len(rows) < _ROWS:
+        return log
+    has_few_slots = sum(bool(row.slot) for row in rows) < SLOTS_OF_ROLE
+    if has_few_slots or _only_fails(slot_runs(log)):
         return merged([own_voter.history(session, role, _ALL_ROWS)], tenure)
     return log
 
 
 def _is_end_in_doubt(runs: Sequence[SlotRun]) -> bool:
-    """While an attempt runs, the verdict rests on the attempt before."""
+    """Whether it is unclear how the last attempt has ended. The verdict does not rest on one that runs."""
     return next((run.is_in_doubt for run in runs if run.fate is not Fate.RUNNING), False)
 
 
@@ -295,19 +300,27 @@ def _start_time(role_and_run: tuple[str, SlotRun]) -> int:
 def _changes(role: str, log: Sequence[HistoryEntry]) -> Iterator[HolderChange]:
     """Yield the changes of holder in a log, without slots, brief vacancies and starts on the holder."""
     for index, entry in enumerate(log):
-        served = log[index + 1] if entry.holder is None and index + 1 < len(log) else entry
-        if not served.slot and not (index and _is_brief(log, index)) and not _is_start(log, index):
-            yield _change(role, log, index)
+        # A vacancy belongs to the tenure that it ends.
+        held = log[index + 1] if entry.holder is None and index + 1 < len(log) else entry
+        if held.slot or _is_start(log, index):
+            continue
+        if index > 0 and _is_brief(log, index):
+            continue
+        yield _change(role, log, index)
 
 
 def _is_start(log: Sequence[HistoryEntry], index: int) -> bool:
-    """A run that is given a role transfers the role to its own node, to get a term of its own."""
-    entry, *before = log[index : index + 2]
-    stays = before[0].holder == entry.holder if before else _reason(entry) == RUN_STARTS
-    return entry.is_transfer and stays and ending_of(_reason(entry)).cause is not Cause.LEASE_OVER
+    """Whether this entry only marks that a run has started on the holder, with a term of its own."""
+    entry = log[index]
+    if not entry.is_transfer or ending_of(_reason(entry)).cause is Cause.LEASE_OVER:
+        return False
+    if index + 1 < len(log):
+        return log[index + 1].holder == entry.holder
+    return _reason(entry) == RUN_STARTS
 
 
 def _change(role: str, log: Sequence[HistoryEntry], index: int) -> HolderChange:
+    """Describe the entry at this index. A brief vacancy before it adds its reason, and is skipped."""
     entry = log[index]
     before = list(log[index + 1 : index + 3])
     reasons = [_reason(entry)]

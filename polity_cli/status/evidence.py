@@ -1,7 +1,7 @@
-"""Sets the nodes' reports beside the registers. Where a node has no report, the registers' word stands."""
+"""Adds the nodes' reports to what the voters know. Where a node has no report, the voters' word stands."""
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from polity_cli.client.reports import why_unfit
 from polity_cli.consensus.tenure import VACANT
@@ -13,46 +13,86 @@ from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
 def with_reports(
     roles: Iterable[RoleFacts], reports: Mapping[str, NodeReport], drained: Collection[str]
 ) -> Iterator[RoleFacts]:
-    """These roles, and those that are set up on a node but have never had a holder."""
+    """Yield these roles with their reports, and then those that are set up but have never had a holder."""
     by_role: dict[str, list[Reported]] = defaultdict(list)
     for node, report in reports.items():
         for work in report.work:
             by_role[work.role].append(Reported(node, work, why_unfit(report, work), node in drained))
     for facts in roles:
-        yield _compared(facts, by_role.pop(facts.role, []), reports)
-    for role, found in sorted(by_role.items()):
-        if any(_is_expected(it.work) for it in found):
-            yield _compared(RoleFacts(role, None, [SeatFacts(role, VACANT)], []), found, reports)
+        yield _add_reports(facts, by_role.pop(facts.role, []), reports)
+    for role, reported in sorted(by_role.items()):
+        if any(_should_run(found.work) for found in reported):
+            never_held = RoleFacts(role, None, [SeatFacts(role, VACANT)], [])
+            yield _add_reports(never_held, reported, reports)
 
 
-def _is_expected(work: WorkReport) -> bool:
-    """An agent also remembers runs of long ago, whose role may be retired."""
-    is_waiting = work.phase in (Phase.STANDBY, Phase.UNFIT, Phase.BLOCKED) and work.phase_s >= HAND_OVER_S
-    return work.origin == Origin.TIMER if work.kind == Kind.JOB else work.kind == Kind.SERVICE and is_waiting
+def _should_run(work: WorkReport) -> bool:
+    """Whether a report proves that the role is in use. An agent also remembers roles that were retired."""
+    if work.kind == Kind.JOB:
+        return work.origin == Origin.TIMER
+    is_waiting = work.phase in (Phase.STANDBY, Phase.UNFIT, Phase.BLOCKED)
+    return work.kind == Kind.SERVICE and is_waiting and work.phase_s >= HAND_OVER_S
 
 
-def _compared(facts: RoleFacts, found: list[Reported], reports: Mapping[str, NodeReport]) -> RoleFacts:
-    use = facts.use
-    if use is None or use.kind is Kind.LOCK:
-        use = next((RoleUse(Kind(it.work.kind), it.work.seats) for it in found if _is_expected(it.work)), use)
-    found = [it for it in found if use and it.work.kind == use.kind]
-    facts = facts._replace(use=use, reported=found)
-    if use is None or use.kind is not Kind.SERVICE:
-        return facts
-    # A run of an earlier version tells its agent nothing, but it needs the same disk.
-    silent = (node for node in (*(facts.waiting or ()), *facts.drained) if node in reports)
-    seen = {node: reports[node].fault for node in silent if reports[node].fault}
-    holders = {seat.tenure.holder for seat in facts.seats}
-    seen |= {it.node: it.why_unfit for it in found if it.why_unfit and it.node not in holders}
-    out = seen.keys() | {it.node for it in found if it.work.phase in (Phase.ENDED, Phase.STOPPED)}
-    # A voter may have missed that the holder has left the queue.
-    out |= {it.node for it in found if it.node in holders} - {
-        it.node for it in found if it.work.phase == Phase.STANDBY
-    }
+def _add_reports(
+    facts: RoleFacts, reported: Sequence[Reported], reports: Mapping[str, NodeReport]
+) -> RoleFacts:
+    use = _use_of(facts, reported)
+    if use is None:
+        return facts._replace(reported=[])
+    facts = facts._replace(use=use, reported=[found for found in reported if found.work.kind == use.kind])
+    if use.kind is Kind.SERVICE:
+        return _correct_standbys(facts, reports)
+    return facts
+
+
+def _use_of(facts: RoleFacts, reported: Sequence[Reported]) -> RoleUse | None:
+    """Return what a role is for. The voters record that only once a run has won the role."""
+    if facts.use is not None and facts.use.kind is not Kind.LOCK:
+        return facts.use
+    for found in reported:
+        if _should_run(found.work):
+            return RoleUse(Kind(found.work.kind), found.work.seats)
+    return facts.use
+
+
+def _correct_standbys(facts: RoleFacts, reports: Mapping[str, NodeReport]) -> RoleFacts:
+    """Remove from the queue of a service the nodes whose reports show that they would not take it over."""
+    newly_unfit = _unfit_by_reports(facts, reports)
+    no_standbys = newly_unfit.keys() | _not_standing_by(facts)
+    unfit = {**facts.unfit, **newly_unfit}
+    blocked = {found.node for found in facts.reported if found.work.phase == Phase.BLOCKED}
+    waiting = facts.waiting
+    if waiting is not None:
+        waiting = [node for node in waiting if node not in no_standbys]
     return facts._replace(
-        waiting=None if facts.waiting is None else [node for node in facts.waiting if node not in out],
-        drained=[node for node in facts.drained if node not in out],
-        unfit={**facts.unfit, **seen},
-        strays={*facts.strays, *(it.node for it in found if it.work.phase == Phase.BLOCKED)}
-        & {*facts.unfit, *seen},
+        waiting=waiting,
+        drained=[node for node in facts.drained if node not in no_standbys],
+        unfit=unfit,
+        strays={*facts.strays, *blocked} & unfit.keys(),
     )
+
+
+def _unfit_by_reports(facts: RoleFacts, reports: Mapping[str, NodeReport]) -> dict[str, str]:
+    unfit = {}
+    # A run of an earlier version tells its agent nothing, but it needs the same disk.
+    for node in (*(facts.waiting or ()), *facts.drained):
+        if node in reports and reports[node].fault:
+            unfit[node] = reports[node].fault
+    holders = {seat.tenure.holder for seat in facts.seats}
+    for found in facts.reported:
+        if found.why_unfit and found.node not in holders:
+            unfit[found.node] = found.why_unfit
+    return unfit
+
+
+def _not_standing_by(facts: RoleFacts) -> set[str]:
+    """Return the nodes whose runs are gone, and the holders without a further run that stands by.
+
+    A voter may have missed that they have left the queue.
+    """
+    gone = {found.node for found in facts.reported if found.work.phase in (Phase.ENDED, Phase.STOPPED)}
+    holders = {seat.tenure.holder for seat in facts.seats}
+    reporting_holders = {found.node for found in facts.reported if found.node in holders}
+    standbys = {found.node for found in facts.reported if found.work.phase == Phase.STANDBY}
+    return gone | (reporting_holders - standbys)

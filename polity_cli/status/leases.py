@@ -32,7 +32,10 @@ class Leases(NamedTuple):
 
 
 def read_leases(session: Session, tenures: Mapping[str, Tenure]) -> Leases:
-    """Asks only through an agent, because an answer by Serf has room for few leases."""
+    """Return what one list of all leases shows, or nothing if other ways are as quick.
+
+    Asks only through an agent, because an answer by Serf has room for few leases.
+    """
     deadline = Deadline(_LIST_S)
     is_few = sum(not tenure.is_vacant for tenure in tenures.values()) <= _FEW_ROLES
     if is_few or not session.has_agent or has_voting_ledger(session, deadline):

@@ -21,8 +21,9 @@ from polity_cli.membership.voters import VoterList, answering_voters
 from polity_cli.status.changes import HolderChange
 from polity_cli.status.judge_nodes import Voters
 from polity_cli.status.survey import Survey
-from polity_cli.status.work import RoleFacts, Work
+from polity_cli.status.work import RoleFacts, SeatFacts, Work
 from polity_cli.system.clock import Deadline, utc
+from polity_cli.transport.port import Node
 from polity_cli.wire.report import NodeReport
 
 _MIN_CACHE_S = 2.0
@@ -79,7 +80,8 @@ class Status:
         self._is_constant = is_constant
         self._client = client or Client(settings)
         self._view = View({}, b"")
-        self._expires_s = self._cpu_s = 0.0
+        self._expires_s = 0.0
+        self._previous_cpu_s = 0.0
         self._node: str | None = None
         self._polity: bytes | None = None
         self._survey = Survey(is_once=is_once, is_constant=is_constant)
@@ -91,75 +93,77 @@ class Status:
 
     def read(self) -> View:
         """Return the state of the cluster. Blocks while it asks the voters, if the cache has expired."""
-        if monotonic() >= self._expires_s:
-            cpu_before_s = thread_time()
-            self._view = self._ask()
-            previous_cpu_s, self._cpu_s = self._cpu_s, thread_time() - cpu_before_s
-            cost_s = min(previous_cpu_s, self._cpu_s)  # a single read may have a backlog to work off
-            cache_s = max(_MIN_CACHE_S, min(cost_s / _TARGET_CPU_SHARE, _MAX_CACHE_S))
-            self._expires_s = monotonic() + max(0 if self._is_constant else cache_s, cost_s / _MAX_CPU_SHARE)
+        if monotonic() < self._expires_s:
+            return self._view
+        cpu_before_s = thread_time()
+        self._view = self._ask()
+        cpu_s = thread_time() - cpu_before_s
+        cost_s = min(cpu_s, self._previous_cpu_s)  # a single read may have a backlog to work off
+        self._previous_cpu_s = cpu_s
+        self._expires_s = monotonic() + self._cache_s(cost_s)
         return self._view
+
+    def _cache_s(self, cost_s: float) -> float:
+        """Return how long to keep the result of a read that takes `cost_s` of processor time."""
+        least_s = cost_s / _MAX_CPU_SHARE
+        if self._is_constant:
+            return least_s
+        wanted_s = min(cost_s / _TARGET_CPU_SHARE, _MAX_CACHE_S)
+        return max(wanted_s, least_s, _MIN_CACHE_S)
 
     def _ask(self) -> View:
         """Ask the voters. Without a quorum, report the roles that a quorum last confirmed."""
         error: PolityError | None = None
-        found = work = None
+        voters: VoterList | None = None
+        work: Work | None = None
         try:
             with self._client.session(limit_s=_SERF_S) as session:
                 self._node = session.node
                 try:
-                    found = answering_voters(session, deadline=Deadline(_VOTERS_S))
+                    voters = answering_voters(session, deadline=Deadline(_VOTERS_S))
                 except TwoPolities as failure:  # this node's own polity may still report its roles
                     error = failure
                 self._survey.reports = {}
                 try:
-                    self._read_roles(session, found)
-                finally:
-                    found = found and found.with_reports(self._survey.reports)
-                    self._nodes = _nodes(session, found, self._survey.reports)
-                work = self._survey.judge(self._facts, _voters(found) if found else None)
+                    self._read_roles(session, voters)
+                finally:  # the nodes are known without a quorum too
+                    if voters is not None:
+                        voters = voters.with_reports(self._survey.reports)
+                    self._nodes = _nodes(session, voters, self._survey.reports)
+                work = self._survey.judge(self._facts, _voters(voters) if voters else None)
         except PolityError as failure:
             error = error or failure
+        return self._view_of(voters, work, error)
+
+    def _view_of(self, voters: VoterList | None, work: Work | None, error: PolityError | None) -> View:
         changes = self._survey.changes
         data = {
             "node": self._node,
-            "outcome": "told" if error is None else "no_quorum" if isinstance(error, NoQuorum) else "error",
+            "outcome": _outcome(error),
             "error": "" if error is None else str(error),
             "hint": "" if error is None else error.hint,
             "is_unfounded": isinstance(error, NotFounded),
             "asked": utc(int(time())),
             "confirmed": None if self._confirmed_at is None else utc(self._confirmed_at),
-            "electorate": found and summary(found),
-            "work": work and work.data(),
+            "electorate": None if voters is None else summary(voters),
+            "work": None if work is None else work.data(),
             "nodes": self._nodes,
             "addresses": self._addresses,
             "roles": self._roles,
             "changes": [change.data() for change in changes.newest()],
             "slots": [{"role": role, **run.data()} for role, run in changes.slots()],
         }
-        return View(
-            data,
-            json.dumps(data, separators=(",", ":")).encode(),
-            work,
-            error,
-            self._facts,
-            changes.newest(),
-            self._survey.reports,
-        )
+        body = json.dumps(data, separators=(",", ":")).encode()
+        return View(data, body, work, error, self._facts, changes.newest(), self._survey.reports)
 
-    def _read_roles(self, session: Session, found: VoterList | None) -> None:
+    def _read_roles(self, session: Session, voters: VoterList | None) -> None:
         """Ask a quorum who holds what. Raises NoQuorum.
 
         If no quorum has answered since this process started, fall back on the tenures in this node's ledger.
         """
-        polity = session.electorate(deadline=Deadline(_ROLES_S)).polity
-        if polity != self._polity:  # the terms of different polities are unrelated
-            self._polity, self._confirmed_at = polity, None
-            self._roles, self._survey = [], Survey(is_once=self._is_once, is_constant=self._is_constant)
-        long_timeout_s = _ONCE_ROLES_S if self._is_once else _MANY_ROLES_S
-        has_quorum = found is not None and found.spare >= 0
+        self._follow_polity(session.electorate(deadline=Deadline(_ROLES_S)).polity)
         try:
-            tenures = session.holders(deadline=Deadline(long_timeout_s if has_quorum else _ROLES_S))
+            tenures = session.holders(deadline=Deadline(self._list_timeout_s(voters)))
         except NoQuorum:
             self._survey.ask_nodes(session)
             if self._confirmed_at is None:
@@ -167,41 +171,62 @@ class Status:
             raise
         self._confirmed_at = int(time())
         self._survey.ask_nodes(session)
-        if found and any(row.node == session.node and not row.answers for row in found.voters):
+        if voters and any(row.node == session.node and not row.answers for row in voters.voters):
             session.ignore_ledger()
         self._update_roles(session, tenures)
+
+    def _follow_polity(self, polity: bytes) -> None:
+        """Forget all roles if the polity is another one, whose terms are unrelated."""
+        if polity == self._polity:
+            return
+        self._polity = polity
+        self._confirmed_at = None
+        self._roles = []
+        self._survey = Survey(is_once=self._is_once, is_constant=self._is_constant)
+
+    def _list_timeout_s(self, voters: VoterList | None) -> float:
+        if voters is None or voters.spare < 0:
+            return _ROLES_S
+        return _ONCE_ROLES_S if self._is_once else _MANY_ROLES_S
 
     def _update_roles(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
         self._facts = self._survey.update(session, tenures, may_ask=self._confirmed_at is not None)
         members = {node.name: node for node in session.last_members}
-        named = {tenure.holder for tenure in tenures.values()} | {
-            voter.node for voter in session.electorate().voters
-        }
+        holders = {tenure.holder for tenure in tenures.values()}
+        voters = {voter.node for voter in session.electorate().voters}
         self._addresses = {
             name: node.address.rpartition(":")[0]
             for name, node in members.items()
-            if name in named and node.address
+            if node.address and (name in holders or name in voters)
         }
-        self._roles = []
-        seats = (seat for facts in self._facts for seat in facts.seats)
-        for role, tenure, _, idle, *_ in sorted(seats, key=lambda seat: seat.name.encode()):
-            change, member = self._survey.changes.latest(role), members.get(tenure.holder or "")
-            is_held = not (tenure.is_vacant or tenure.is_paused)
-            is_gone = is_held and (member is None or member.status not in ("alive", "leaving"))
-            is_stuck = self._confirmed_at is not None and (is_gone or idle is not None)
-            self._roles.append(
-                {
-                    "role": role,
-                    "holder": tenure.holder,
-                    "term": tenure.term,
-                    "holder_status": None if member is None else member.status,
-                    "since": None if change is None else utc(change.at),
-                    "reason": "" if change is None else change.reason,
-                    "waiting": self._survey.waiting.get(role),
-                    "idle": idle,
-                    "recall": recall_words(role, tenure) if is_stuck else None,
-                }
-            )
+        seats = [seat for facts in self._facts for seat in facts.seats]
+        seats.sort(key=lambda seat: seat.name.encode())
+        self._roles = [self._role_data(seat, members.get(seat.tenure.holder or "")) for seat in seats]
+
+    def _role_data(self, seat: SeatFacts, holder: Node | None) -> dict[str, object]:
+        """Return a seat as a JSON object. `holder` is its holder, as far as Serf knows that node."""
+        change = self._survey.changes.latest(seat.name)
+        is_gone = seat.is_held and (holder is None or holder.status not in ("alive", "leaving"))
+        is_stuck = self._confirmed_at is not None and (is_gone or seat.idle is not None)
+        return {
+            "role": seat.name,
+            "holder": seat.tenure.holder,
+            "term": seat.tenure.term,
+            "holder_status": None if holder is None else holder.status,
+            "since": None if change is None else utc(change.at),
+            "reason": "" if change is None else change.reason,
+            "waiting": self._survey.waiting.get(seat.name),
+            "idle": None if seat.idle is None else str(seat.idle),
+            "recall": recall_words(seat.name, seat.tenure) if is_stuck else None,
+        }
+
+
+def _outcome(error: PolityError | None) -> str:
+    if error is None:
+        return "told"
+    if isinstance(error, NoQuorum):
+        return "no_quorum"
+    return "error"
 
 
 def _voters(found: VoterList) -> Voters:
@@ -212,7 +237,7 @@ def _voters(found: VoterList) -> Voters:
 def _nodes(
     session: Session, found: VoterList | None, reports: Mapping[str, NodeReport]
 ) -> list[dict[str, object]]:
-    """Serf's members, and the voters that Serf does not know. A node that has left counts only as a voter."""
+    """List Serf's members, and the voters that Serf does not know. Of those that have left, only voters."""
     voters = {row.node for row in found.voters if row.enrolled} if found else set()
     known = {
         node.name: node.status for node in session.members() if node.status != "left" or node.name in voters
