@@ -36,7 +36,10 @@ class _MayBeTooLong(DeliveryFailed):
 
 
 class Channel:
-    """Files are read for each request, so a URL can be rotated. Raises DeliveryFailed and DeliveryStopped."""
+    """Sends messages and heartbeats. Both raise DeliveryFailed and DeliveryStopped.
+
+    Files are read for each request, so a URL can be rotated.
+    """
 
     def __init__(self, settings: NotifySettings, node: str, stop: Stop) -> None:
         self.has_heartbeat = bool(settings.heartbeat_url or settings.heartbeat_url_file)
@@ -70,7 +73,9 @@ class Channel:
             self._post(url, message.text, _TEXT)
 
     def beat(self) -> None:
-        url, path = self._settings.heartbeat_url, self._settings.heartbeat_url_file
+        """Call the heartbeat's URL."""
+        url = self._settings.heartbeat_url
+        path = self._settings.heartbeat_url_file
         self._heartbeats.call(lambda: self._post(url or read_url(path), "", _TEXT))
 
     def _run(self, command: str, message: Message) -> None:
@@ -99,7 +104,8 @@ class Channel:
         try:
             request = Request(parts._replace(netloc=server).geturl(), body.encode(), headers)
             with opener.open(request, timeout=self._settings.timeout_s) as response:
-                code, pause = response.status, response.headers.get("Retry-After", "")
+                code = response.status
+                pause = response.headers.get("Retry-After", "")
         except (OSError, HTTPException, ValueError) as error:
             raise DeliveryFailed(f"cannot reach the receiver: {_reason(error)}") from None
         if 200 <= code < 300:
@@ -128,7 +134,7 @@ def _pipe_with(text: str) -> Iterator[int]:
 
 
 def read_url(path: str | None) -> str:
-    """Raises DeliveryFailed."""
+    """Return the URL in a file. Raises DeliveryFailed."""
     try:
         url = unquoted(read_text(path or ""))
     except OSError as error:
@@ -141,6 +147,7 @@ def read_url(path: str | None) -> str:
 
 
 def _reason(error: object) -> str:
+    """Say why a request has failed, in words that have no part of the URL."""
     match error:
         case URLError():
             return _reason(error.reason)

@@ -5,20 +5,35 @@ any order, without a quorum. A copy that is out of date causes a duplicate at wo
 """
 
 import hashlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
+from enum import IntEnum, StrEnum
 from typing import Any, NamedTuple
 
-TAKE_OVER = "take_over"
-OUTAGE = "outage"
-"""The cluster is back, or a service on the same node, as after a power cut that no voter could report."""
-NOTHING, BEGINNING, ALL = range(3)
-"""The values of `Incident.told`."""
 _MOST_ENDED = 500
 """An incident that is over is remembered, so that an older copy of the journal cannot bring it back."""
 _MOST_READ = 10_000
 _LONGEST_TEXT = 600
 _LARGEST = 2**37
 """As a Unix time, this still has a date."""
+
+
+class IncidentKind(StrEnum):
+    """The kinds of incident that are no `ProblemKind`, because `polity status` cannot show them."""
+
+    TAKE_OVER = "take_over"
+    OUTAGE = "outage"
+    """The cluster is back, or a service on the same node, as after a power cut that no voter could report."""
+    NO_QUORUM = "no_quorum"
+    NO_STATUS = "no_status"
+    """A voter cannot read the status, for another reason than a lost quorum."""
+
+
+class Told(IntEnum):
+    """How much of an incident the receiver knows."""
+
+    NOTHING = 0
+    BEGINNING = 1
+    ALL = 2
 
 
 class Incident(NamedTuple):
@@ -40,66 +55,96 @@ class Incident(NamedTuple):
     began_at: int = 0
     ended_at: int = 0
     outcome: str = ""
-    told: int = NOTHING
+    told: Told = Told.NOTHING
     serial: int = 0
     """A Lamport time of the last change, so that no wrong clock decides what is forgotten."""
 
     @property
-    def to_tell(self) -> int:
-        return ALL if self.ended_at else BEGINNING
+    def to_tell(self) -> Told:
+        return Told.ALL if self.ended_at else Told.BEGINNING
 
 
 class Journal:
-    """Immutable, so threads may share it. Copies with the same `digest` have nothing new for each other."""
+    """A set of incidents. Copies with the same `digest` have nothing new for each other.
+
+    It is immutable, so threads may share it.
+    """
 
     def __init__(self, incidents: Iterable[Incident] = ()) -> None:
         by_id: dict[str, Incident] = {}
-        for new in incidents:
-            old = by_id.get(new.id, new)
-            by_id[new.id] = max(old, new, key=lambda it: (it.to_tell, it.serial, it))._replace(
-                told=max(old.told, new.told), serial=max(old.serial, new.serial)
-            )
-        self.open = [it for it in by_id.values() if not it.ended_at]
-        ended = [it for it in by_id.values() if it.ended_at]
-        told, untold = [it for it in ended if it.told == ALL], [it for it in ended if it.told < ALL]
+        for incident in incidents:
+            by_id[incident.id] = _combined(by_id.get(incident.id, incident), incident)
+        self.open = [incident for incident in by_id.values() if not incident.ended_at]
+        ended = [incident for incident in by_id.values() if incident.ended_at]
+        told = [incident for incident in ended if incident.told == Told.ALL]
+        untold = [incident for incident in ended if incident.told < Told.ALL]
         self._incidents = sorted([*self.open, *_newest(told), *_newest(untold)])
-        self.untold = [it for it in self if it.told < it.to_tell]
-        progress = [(it.id, it.to_tell, it.told, it.serial) for it in self]
-        self.digest = hashlib.sha256(ascii(progress).encode()).hexdigest()[:16]
+        self.untold = [incident for incident in self if incident.told < incident.to_tell]
+        self.digest = _digest(self._incidents)
 
     def __iter__(self) -> Iterator[Incident]:
         return iter(self._incidents)
 
     def merged(self, incidents: Iterable[Incident]) -> "Journal":
-        """With the incidents of another copy."""
-        return Journal([*self, *others]) if (others := list(incidents)) else self
+        """Return this journal with the incidents of another copy."""
+        others = list(incidents)
+        return Journal([*self, *others]) if others else self
 
     def changed(self, incidents: Iterable[Incident]) -> "Journal":
-        """With the incidents that this node has begun, ended or told."""
-        serial = min(max((it.serial for it in self), default=0) + 1, _LARGEST)
-        return self.merged(it._replace(serial=serial) for it in incidents)
+        """Return this journal with the incidents that this node has begun, ended or told."""
+        latest = max((incident.serial for incident in self), default=0)
+        serial = min(latest + 1, _LARGEST)
+        return self.merged(incident._replace(serial=serial) for incident in incidents)
 
     def data(self) -> list[dict[str, object]]:
-        """Nobody needs the words of what is told and over, and the journal shares a link with the beats."""
-        short = (it._replace(text="", hint="", outcome="") if it.told == ALL else it for it in self)
-        return [{key: value for key, value in it._asdict().items() if value} for it in short]
+        """Return the incidents for the file and for other voters. `incidents_in` reads them."""
+        return [_data_of(incident) for incident in self]
+
+
+def _combined(one: Incident, other: Incident) -> Incident:
+    """Return what two copies of an incident know together. Their order does not matter."""
+    furthest = max(one, other, key=lambda copy: (copy.to_tell, copy.serial, copy))
+    return furthest._replace(told=max(one.told, other.told), serial=max(one.serial, other.serial))
 
 
 def _newest(incidents: list[Incident]) -> list[Incident]:
-    """Incidents that have changed together stay together, however many they are."""
-    serials = sorted(it.serial for it in incidents)[-_MOST_ENDED:]
-    return [it for it in incidents if it.serial >= serials[0]]
+    """Return the newest `_MOST_ENDED`. Incidents that have changed together stay together, however many."""
+    serials = sorted(incident.serial for incident in incidents)[-_MOST_ENDED:]
+    return [incident for incident in incidents if incident.serial >= serials[0]]
+
+
+def _digest(incidents: Iterable[Incident]) -> str:
+    """Hash how far each incident has come. Voters of all versions must get the same result."""
+    progress = [(one.id, int(one.to_tell), int(one.told), one.serial) for one in incidents]
+    return hashlib.sha256(ascii(progress).encode()).hexdigest()[:16]
+
+
+def _data_of(incident: Incident) -> dict[str, object]:
+    # Nobody needs the words of what is told and over, and the journal shares a link with the beats.
+    if incident.told == Told.ALL:
+        incident = incident._replace(text="", hint="", outcome="")
+    fields = incident._asdict() | {"told": int(incident.told)}
+    return {key: value for key, value in fields.items() if value}
 
 
 def incidents_in(data: object) -> Iterator[Incident]:
     """Read `Journal.data` of another process. Unknown keys and values of a wrong type are ignored."""
-    for fields in data[:_MOST_READ] if isinstance(data, list) else ():
-        known: dict[str, Any] = {}
-        for key, value in fields.items() if isinstance(fields, dict) else ():
-            match Incident._field_defaults.get(key), value:
-                case str(), str():
-                    known[key] = value[:_LONGEST_TEXT]
-                case int(), int() if 0 <= value <= _LARGEST:
-                    known[key] = int(value)
-        if (incident := Incident(**known)).id:
-            yield incident._replace(told=min(incident.told, incident.to_tell))
+    if not isinstance(data, list):
+        return
+    for fields in data[:_MOST_READ]:
+        if not isinstance(fields, dict):
+            continue
+        incident = Incident(**_valid_fields(fields))
+        if incident.id:
+            yield incident._replace(told=Told(min(incident.told, incident.to_tell)))
+
+
+def _valid_fields(fields: Mapping[str, object]) -> dict[str, Any]:
+    valid: dict[str, Any] = {}
+    for key, value in fields.items():
+        default = Incident._field_defaults.get(key)
+        if isinstance(default, str) and isinstance(value, str):
+            valid[key] = value[:_LONGEST_TEXT]
+        elif isinstance(default, int) and isinstance(value, int) and 0 <= value <= _LARGEST:
+            valid[key] = int(value)
+    return valid

@@ -3,16 +3,15 @@
 import re
 from collections import Counter
 from collections.abc import Collection, Sequence
+from enum import StrEnum
 from html import escape
 from time import gmtime, strftime
 from typing import NamedTuple
 
 from polity_cli.config.notify import NotifySettings
-from polity_cli.notify.journal import OUTAGE, TAKE_OVER, Incident
+from polity_cli.notify.journal import Incident, IncidentKind, Told
 from polity_cli.status.work import Level
 
-_LEVELS = {"FAIL": "error", "WARN": "warning", "MOVED": "info", "OVER": "info", "OK": "ok"}
-"""The labels of entries, the most urgent first, and the level of a message that starts with each."""
 _FULL_BYTES = 3500
 """The room for entries. With the last lines, ntfy still takes the message as text: up to 4,096 bytes."""
 _MEDIUM_BYTES = 1700
@@ -21,6 +20,32 @@ SHORT_BYTES = 700
 """Fits the 1,024 characters of Pushover."""
 _LINE_BYTES = 700
 _SUBJECT_BYTES = 150
+
+
+class _Label(StrEnum):
+    """The word in front of an entry. The most urgent comes first."""
+
+    FAIL = "FAIL"
+    WARN = "WARN"
+    MOVED = "MOVED"
+    OVER = "OVER"
+    """A problem has ended, but this is no all-clear: its beginning was never told, or it is back."""
+    OK = "OK"
+
+
+_LEVELS = {
+    _Label.FAIL: "error",
+    _Label.WARN: "warning",
+    _Label.MOVED: "info",
+    _Label.OVER: "info",
+    _Label.OK: "ok",
+}
+"""The level of a message, by its first entry."""
+
+
+class _Entry(NamedTuple):
+    label: _Label
+    incident: Incident
 
 
 class Message(NamedTuple):
@@ -50,57 +75,87 @@ def compose(
     most_bytes: int = _FULL_BYTES,
 ) -> Message:
     """Return one message for all that has not been told yet. Entries beyond `most_bytes` are only counted."""
-    subjects = {it.subject for it in still_open}
-    # Both sides of a partition may have begun an incident, and a problem may have come and gone twice.
-    unique = {
-        (_label(it, subjects), it.id if it.kind == TAKE_OVER else it.subject): it
-        for it in sorted(batch, key=lambda it: it.began_at)
-    }
-    entries = [(label, it) for wanted in _LEVELS for (label, _), it in unique.items() if label == wanted]
-    blocks = [_lines(label, it, settings) for label, it in entries]
-    shown: list[str] = []
-    for block in blocks:
-        text = "\n    ".join(_line(line, _LINE_BYTES) for line in block if line)
-        if not shown:
-            text = _cut(text, most_bytes)
-        elif len("\n".join([*shown, text]).encode()) > most_bytes:
-            rest = Counter(label for label, _ in entries[len(shown) :])
-            counts = ", ".join(f"{count} {label}" for label, count in rest.items())
-            shown.append(f"And {counts}: `polity status --all` lists the problems.")
-            break
-        shown.append(text)
-    count = f" Open problems: {len(subjects)}." if subjects else ""
-    footer = f"Sent by {_line(node, _SUBJECT_BYTES)}.{count}"
-    more = f" (and {len(entries) - 1} more)" if entries[1:] else ""
-    subject = _line(blocks[0][0], _SUBJECT_BYTES) + more
-    return Message(subject, "\n".join([*shown, footer]), _LEVELS[entries[0][0]])
+    open_subjects = {incident.subject for incident in still_open}
+    entries = _entries(batch, open_subjects)
+    texts = _texts_that_fit(entries, settings, most_bytes)
+    if rest := entries[len(texts) :]:
+        texts.append(_summary(rest))
+    footer = f"Sent by {_line(node, _SUBJECT_BYTES)}."
+    if open_subjects:
+        footer += f" Open problems: {len(open_subjects)}."
+    subject = _line(_lines(entries[0], settings)[0], _SUBJECT_BYTES)
+    if len(entries) > 1:
+        subject += f" (and {len(entries) - 1} more)"
+    return Message(subject, "\n".join([*texts, footer]), _LEVELS[entries[0].label])
 
 
 def trial(settings: NotifySettings, node: str) -> Message:
-    """The message of `polity notify test`."""
+    """Return the message of `polity notify test`."""
     text = _line(f"[{settings.name}] TEST {node} can send notifications", _SUBJECT_BYTES)
     return Message(text, text, "info")
 
 
-def _label(incident: Incident, open_subjects: Collection[str]) -> str:
-    if incident.kind == TAKE_OVER:
-        return "MOVED"
+def _entries(batch: Sequence[Incident], open_subjects: Collection[str]) -> list[_Entry]:
+    """Return the entries of a message, the most urgent first, and each only once.
+
+    Both sides of a partition may have begun an incident, and a problem may have come and gone twice.
+    """
+    latest: dict[tuple[_Label, str], _Entry] = {}
+    for incident in sorted(batch, key=lambda incident: incident.began_at):
+        label = _label(incident, open_subjects)
+        name = incident.id if label is _Label.MOVED else incident.subject
+        latest[label, name] = _Entry(label, incident)
+    urgency = list(_Label)
+    return sorted(latest.values(), key=lambda entry: urgency.index(entry.label))
+
+
+def _label(incident: Incident, open_subjects: Collection[str]) -> _Label:
+    if incident.kind == IncidentKind.TAKE_OVER:
+        return _Label.MOVED
     if not incident.ended_at:
-        return "FAIL" if incident.level == Level.ERROR else "WARN"
-    return "OK" if incident.told and incident.subject not in open_subjects else "OVER"
+        return _Label.FAIL if incident.level == Level.ERROR else _Label.WARN
+    if incident.told == Told.NOTHING or incident.subject in open_subjects:
+        return _Label.OVER
+    return _Label.OK
 
 
-def _lines(label: str, incident: Incident, settings: NotifySettings) -> list[str]:
-    head, began = f"[{settings.name}] {label}", _time(incident.began_at)
+def _texts_that_fit(entries: Sequence[_Entry], settings: NotifySettings, most_bytes: int) -> list[str]:
+    """Return the texts of the first entries. The very first is cut if it is too long by itself."""
+    texts = [_cut(_text(entries[0], settings), most_bytes)]
+    for entry in entries[1:]:
+        text = _text(entry, settings)
+        if len("\n".join([*texts, text]).encode()) > most_bytes:
+            break
+        texts.append(text)
+    return texts
+
+
+def _summary(entries: Sequence[_Entry]) -> str:
+    counts = Counter(entry.label for entry in entries)
+    words = ", ".join(f"{count} {label}" for label, count in counts.items())
+    return f"And {words}: `polity status --all` lists the problems."
+
+
+def _text(entry: _Entry, settings: NotifySettings) -> str:
+    return "\n    ".join(_line(line, _LINE_BYTES) for line in _lines(entry, settings) if line)
+
+
+def _lines(entry: _Entry, settings: NotifySettings) -> list[str]:
+    """Return the lines of an entry. Some may be empty."""
+    label, incident = entry
+    head = f"[{settings.name}] {label}"
+    began = _time(incident.began_at)
     runbook = f"Runbook: {settings.runbook}#{incident.kind}"
-    if incident.kind == OUTAGE:  # no voter has seen it begin
+    if incident.kind == IncidentKind.OUTAGE:  # no voter has seen it begin
         return [f"{head} {incident.text}", incident.hint, f"Until {began}. {runbook}"]
-    if label not in ("OK", "OVER"):
-        when = "At" if label == "MOVED" else "Since"
-        return [f"{head} {incident.text}", incident.hint, f"{when} {began}. {runbook}"]
+    if label is _Label.MOVED:
+        return [f"{head} {incident.text}", incident.hint, f"At {began}. {runbook}"]
+    if label in (_Label.FAIL, _Label.WARN):
+        return [f"{head} {incident.text}", incident.hint, f"Since {began}. {runbook}"]
     span = f"From {began} to {_time(incident.ended_at)}. {runbook}"
-    if label == "OVER":
-        return [f"{head} {incident.text}", incident.outcome and f"After that: {incident.outcome}", span]
+    if label is _Label.OVER:
+        aftermath = f"After that: {incident.outcome}" if incident.outcome else ""
+        return [f"{head} {incident.text}", aftermath, span]
     if incident.outcome:
         return [f"{head} {incident.outcome}", f"The problem was: {incident.text}", span]
     return [f"{head} this has ended: {incident.text}", span]
@@ -111,6 +166,7 @@ def _time(at: int) -> str:
 
 
 def _line(text: str, most_bytes: int) -> str:
+    """Make a text one line of limited length, with escapes for all that is not printable."""
     printable = "".join(c if c.isprintable() else repr(c)[1:-1] for c in text)
     return _cut(printable, most_bytes)
 

@@ -8,9 +8,9 @@ meets the others at once. If most voters are fresh together, all of them were do
 from collections.abc import Collection
 from math import inf
 
-from polity_cli.notify.journal import ALL, OUTAGE, Incident, Journal
-from polity_cli.notify.tracker import Moment, Sight
-from polity_cli.status.work import few
+from polity_cli.notify.journal import Incident, IncidentKind, Journal, Told
+from polity_cli.notify.snapshot import Moment, StatusSnapshot
+from polity_cli.status.work import ServiceState, few
 
 _MARK = "boot"
 """The kind of a mark: an incident that is over and told, which every version keeps and none sends."""
@@ -25,24 +25,27 @@ class OutageDetector:
         self._node = node
         self._boot = boot
         self._has_quorum_since_s = inf
-        self.mark = Incident(id=f"{_MARK} {node} {boot}", kind=_MARK, ended_at=1, told=ALL)
+        self.mark = Incident(id=f"{_MARK} {node} {boot}", kind=_MARK, ended_at=1, told=Told.ALL)
 
     def is_fresh(self, journal: Journal) -> bool:
         return bool(self._boot) and all(incident.id != self.mark.id for incident in journal)
 
-    def changes(self, journal: Journal, sight: Sight, others: Collection[str], now: Moment) -> list[Incident]:
+    def changes(
+        self, journal: Journal, snapshot: StatusSnapshot, others: Collection[str], now: Moment
+    ) -> list[Incident]:
         """Return the mark and the outage, once a fresh leader knows enough. The `others` are fresh too."""
-        if sight.work is None:
+        if snapshot.work is None:
             self._has_quorum_since_s = inf
             return []
         self._has_quorum_since_s = min(self._has_quorum_since_s, now.s)
         has_run_before = any(incident.kind == _MARK for incident in journal)
         # A service tells of the outage itself, and says where it runs now.
-        has_service = any(service.state not in ("paused", "finished") for service in sight.work.services)
+        at_rest = ServiceState.PAUSED, ServiceState.FINISHED
+        has_service = any(service.state not in at_rest for service in snapshot.work.services)
         if has_service or not has_run_before:
             return [self.mark]
         fresh = sorted([self._node, *others])
-        if 2 * len(fresh) > sight.voters:
+        if 2 * len(fresh) > snapshot.voters:
             return [self.mark, self._outage(fresh, now)]
         if now.s >= self._has_quorum_since_s + _SEARCH_S:
             return [self.mark]
@@ -50,9 +53,9 @@ class OutageDetector:
 
     def _outage(self, fresh: list[str], now: Moment) -> Incident:
         return Incident(
-            id=f"{OUTAGE} {self._node} {self._boot}",
-            subject=OUTAGE,
-            kind=OUTAGE,
+            id=f"{IncidentKind.OUTAGE} {self._node} {self._boot}",
+            subject=str(IncidentKind.OUTAGE),
+            kind=str(IncidentKind.OUTAGE),
             text=f"the whole cluster was down, and is back after the boot of {few(fresh)}",
             hint="`journalctl --list-boots` there shows for how long, and `polity status` how the jobs stand",
             began_at=now.at,

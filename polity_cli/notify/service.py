@@ -1,7 +1,7 @@
 """The agent's thread for the table [notify], which drives a `Notifier`.
 
 The status, the receiver and the journal's file each get a thread of their own, because each may hang. If this
-thread hangs or dies nevertheless, the node shows no card, and another voter leads.
+thread hangs or dies nevertheless, the node answers no other voter, and one of them leads.
 """
 
 from collections.abc import Callable
@@ -11,6 +11,7 @@ from math import inf
 from pathlib import Path
 from random import Random
 from time import monotonic, time
+from typing import NamedTuple
 
 from polity_cli.client.client import Client
 from polity_cli.config.paths import file_of
@@ -19,10 +20,10 @@ from polity_cli.errors import PolityError
 from polity_cli.notify import peers
 from polity_cli.notify.channel import Channel, read_url
 from polity_cli.notify.journal import Incident, Journal, incidents_in
-from polity_cli.notify.lookout import Lookout
 from polity_cli.notify.message import SHORT_BYTES, Message, compose, compose_versions
-from polity_cli.notify.notifier import ROUND_S, Card, Notifier
-from polity_cli.notify.tracker import Moment
+from polity_cli.notify.notifier import ROUND_S, Notifier, PeerState
+from polity_cli.notify.snapshot import Moment, StatusSnapshot
+from polity_cli.notify.status_reader import StatusReader
 from polity_cli.system import files
 from polity_cli.system.clock import backoff_s, boot_id
 from polity_cli.system.log import logger, occurrence
@@ -42,8 +43,19 @@ _NON_VOTER_S = 20.0
 """The agent itself finds out only this often that its node has become a voter."""
 
 
+class _Delivery(NamedTuple):
+    """A message that a thread is sending."""
+
+    result: Future[None]
+    batch: list[Incident]
+    began_s: float
+
+
 class NotifyService:
-    """`votes` says whether this node is a voter now. A non-voter asks nobody, and sends nothing."""
+    """Call `run` in a thread of its own. `votes` says whether this node is a voter now.
+
+    A non-voter asks nobody, and sends nothing.
+    """
 
     def __init__(self, settings: Settings, node: str, votes: Callable[[], bool], stop: Stop) -> None:
         assert settings.notify is not None
@@ -53,101 +65,148 @@ class NotifyService:
         self._stop = stop
         self._path = file_of(settings.state_dir, settings.namespace, node, "notify")
         self._client = Client(settings, uses_ledger=False)
-        self._lookout = Lookout(settings, node, stop)
+        self._status_reader = StatusReader(settings, node, stop)
         self._channel = Channel(self._settings, node, stop)
         self._notifier = Notifier(node, self._settings.warn_after_s, Random(), boot_id())
-        self._round_s, self._sending_since_s, self._beat_s = monotonic(), inf, -inf
-        self._sending: tuple[Future[None], list[Incident]] | None = None
-        self._saving: Future[None] | None = None
-        self._saved = self._notifier.journal.digest
-        self._failures = self._failed_beats = self._failed_saves = self._bugs = 0
-        self._is_resting = False
         self._is_restored = False
+        self._is_resting = False
+        """Whether the node is no voter."""
+        self._last_round_s = monotonic()
+        self._next_heartbeat_s = -inf
+        self._delivery: _Delivery | None = None
+        self._saving: Future[None] | None = None
+        self._saved_digest = self._notifier.journal.digest
+        self._failures = 0
+        """How many deliveries in a row have failed."""
+        self._failed_heartbeats = 0
+        self._failed_saves = 0
+        self._bugs = 0
+
+    # For the agent's other threads
 
     @property
     def topics(self) -> dict[str, Topic]:
         return {peers.TOPIC: Topic(self._answer)}
 
     def error(self) -> str:
-        """Why this node cannot notify, or "". For its report, so it does not block."""
+        """Return why this node cannot notify, or "". This is for its report, so it does not block."""
         if self._is_resting:
             return ""
-        return "that part of its agent hangs or fails" if self._is_stuck() else self._notifier.error
+        if self._is_stuck():
+            return "that part of its agent hangs or fails"
+        return self._notifier.error
 
     def _is_stuck(self) -> bool:
-        sent_by_s = self._sending_since_s + self._settings.timeout_s + _ENDING_S
-        return monotonic() > min(self._round_s + _STUCK_S, sent_by_s)
+        if monotonic() > self._last_round_s + _STUCK_S:
+            return True
+        delivery = self._delivery
+        return delivery is not None and monotonic() > delivery.began_s + self._settings.timeout_s + _ENDING_S
 
     def _answer(self, question: Body) -> Body:
         if self._is_resting or not self._is_restored or self._is_stuck():
             return {}
-        # The card is read first: once it shows that a delivery is over, the journal has the result.
-        return peers.answer(self._notifier.card, self._notifier.journal, question)
+        # The state is read first: once it shows that a delivery is over, the journal has the result.
+        return peers.answer(self._notifier.state, self._notifier.journal, question)
+
+    # The thread itself
 
     def run(self) -> None:
+        """Work in rounds until the stop."""
         self._restore()
         due_s = monotonic() + ROUND_S  # lets the agent connect to the other agents
         while not self._stop.wait(due_s - monotonic()):
             due_s = monotonic() + ROUND_S
-            if not self._votes() and self._sending is None:
-                self._is_resting, self._notifier.card = True, Card()
+            if self._votes() or self._delivery is not None:
+                self._try_round()
+                self._is_resting = False
+            else:
+                self._is_resting = True
+                self._notifier.state = PeerState()
                 due_s += _NON_VOTER_S
-                continue
-            try:
-                self._round()
-                self._round_s = monotonic()
-            except Exception:  # noqa: BLE001 - if the next rounds fail too, `error` shows that
-                self._bugs += 1
-                logger.exception("notify: a round has failed", extra=occurrence(self._bugs))
-            self._is_resting = False
-        if self._sending is not None:
-            wait([self._sending[0]], ROUND_S)  # its thread ends the command
+        self._finish()
+
+    def _try_round(self) -> None:
+        try:
+            self._round()
+            self._last_round_s = monotonic()
+        except Exception:  # noqa: BLE001 - if the next rounds fail too, `error` shows that
+            self._bugs += 1
+            logger.exception("notify: a round has failed", extra=occurrence(self._bugs))
+
+    def _finish(self) -> None:
+        """Wait for the threads, and save the journal with the result of the last delivery."""
+        if self._delivery is not None:
+            wait([self._delivery.result], ROUND_S)  # its thread ends the command
             self._collect()
         if self._saving is not None:
             wait([self._saving])
         self._save(self._notifier.journal)
 
     def _round(self) -> None:
-        notifier = self._notifier
         self._collect()
         self._ask_voters()
-        sight = self._lookout.look(is_wanted=notifier.looks)
+        snapshot = self._status_reader.poll(is_wanted=self._notifier.reads_status)
         if self._stop.is_set():
             return
-        if sight is not None:
-            notifier.see(sight, Moment(monotonic(), int(time())))
-            if notifier.vouches and self._channel.has_heartbeat and monotonic() >= self._beat_s:
-                self._beat_s = monotonic() + _HEARTBEAT_S
-                start_thread("notify heartbeat", self._beat)
-        if notifier.claim(monotonic()):
+        if snapshot is not None:
+            self._see(snapshot)
+            self._start_heartbeat_if_due()
+        if self._notifier.claim(monotonic()):
             self._send()
-        if notifier.journal.digest != self._saved and (self._saving is None or self._saving.done()):
-            self._saving = run_in_thread("notify save", lambda: self._save(notifier.journal))
+        self._start_saving_if_changed()
 
     def _ask_voters(self) -> None:
-        notifier, led = self._notifier, self._notifier.card.leads
+        notifier = self._notifier
+        has_led = notifier.state.leads
         try:
             with self._client.session(self._stop, ANSWER_S) as session:
                 others = set(peers.living_voters(session)) - {self._node}
                 asked = notifier.whom_to_ask(others)
-                cards, incidents = peers.ask(session, asked, notifier.journal.digest)
-            notifier.hear(cards, incidents, asked_all=len(asked) == len(others))
-        except (PolityError, OSError):  # without Serf this node is on its own, and the look will say why
+                states, incidents = peers.ask(session, asked, notifier.journal.digest)
+            notifier.hear(states, incidents, asked_all=len(asked) == len(others))
+        except (PolityError, OSError):  # without Serf this node is on its own, and the status will say why
             notifier.hear({}, (), asked_all=True)
-        if notifier.card.leads != led:
-            logger.info("notify: %s node sends the notifications", "another" if led else "this")
+        if notifier.state.leads != has_led:
+            logger.info("notify: %s node sends the notifications", "another" if has_led else "this")
+
+    def _see(self, snapshot: StatusSnapshot) -> None:
+        """Pass a snapshot to the rules, and log each incident that they begin or end."""
+        before = self._notifier.journal
+        self._notifier.see(snapshot, Moment(monotonic(), int(time())))
+        if self._notifier.journal is before:
+            return
+        for incident in sorted(set(self._notifier.journal.untold) - set(before)):
+            event = "is over" if incident.ended_at else "has lasted long enough"
+            where = incident.role or incident.node or "the cluster"
+            logger.debug("notify: a message is due, because %s of %s %s", incident.kind, where, event)
+
+    def _start_heartbeat_if_due(self) -> None:
+        if not self._channel.has_heartbeat or monotonic() < self._next_heartbeat_s:
+            return
+        if self._notifier.may_send_heartbeat:
+            self._next_heartbeat_s = monotonic() + _HEARTBEAT_S
+            start_thread("notify heartbeat", self._send_heartbeat)
+
+    def _start_saving_if_changed(self) -> None:
+        journal = self._notifier.journal
+        is_saving = self._saving is not None and not self._saving.done()
+        if journal.digest != self._saved_digest and not is_saving:
+            self._saving = run_in_thread("notify save", lambda: self._save(journal))
 
     def _send(self) -> None:
+        """Start a delivery, unless another voter sends, and wait a round for its result."""
         try:
             self._ask_voters()
             if batch := self._notifier.batch(monotonic()):
                 versions = self._compose(batch)
-                sending = run_in_thread("notify send", lambda: self._channel.send(*versions))
-                self._sending, self._sending_since_s = (sending, batch), monotonic()
-        except Exception as error:  # noqa: BLE001 - a card that keeps saying "sending" would silence all nodes
+                result = run_in_thread("notify send", lambda: self._channel.send(*versions))
+                self._delivery = _Delivery(result, batch, monotonic())
+            else:
+                logger.debug("notify: sends nothing, because another voter sends or has sent the message")
+        except Exception as error:  # noqa: BLE001 - a state that keeps saying "sending" would silence all nodes
             self._fail(error)
-        if self._sending is not None:
-            self._stop.wait(ROUND_S, until=self._sending[0])
+        if self._delivery is not None:
+            self._stop.wait(ROUND_S, until=self._delivery.result)
             self._collect()
 
     def _compose(self, batch: list[Incident]) -> list[Message]:
@@ -162,13 +221,16 @@ class NotifyService:
 
     def _collect(self) -> None:
         """Take the result of a delivery that has ended."""
-        if self._sending is None or not self._sending[0].done():
+        delivery = self._delivery
+        if delivery is None or not delivery.result.done():
             return
-        (sending, batch), self._sending, self._sending_since_s = self._sending, None, inf
-        if (error := sending.exception()) is None:
+        self._delivery = None
+        error = delivery.result.exception()
+        if error is None:
             self._failures = 0
-            self._notifier.delivered(batch)
-            logger.info("notify: sent a message about %s", ", ".join(sorted({it.kind for it in batch})))
+            self._notifier.delivered(delivery.batch)
+            kinds = sorted({incident.kind for incident in delivery.batch})
+            logger.info("notify: sent a message about %s", ", ".join(kinds))
         elif not isinstance(error, DeliveryStopped):
             self._fail(error)
 
@@ -185,23 +247,24 @@ class NotifyService:
             extra=occurrence(self._failures),
         )
 
-    def _beat(self) -> None:
+    def _send_heartbeat(self) -> None:
         try:
             with suppress(DeliveryStopped):
                 self._channel.beat()
-            self._failed_beats = 0
+            self._failed_heartbeats = 0
         except DeliveryFailed as error:
-            self._failed_beats += 1
+            self._failed_heartbeats += 1
             logger.warning(
-                "notify: the heartbeat has failed: %s", error, extra=occurrence(self._failed_beats)
+                "notify: the heartbeat has failed: %s", error, extra=occurrence(self._failed_heartbeats)
             )
 
     def _restore(self) -> None:
+        """Read the saved journal, and check the file of the URL before any message is due."""
         saved: Body = {}
         with suppress(OSError):  # the other voters have copies
             saved = decode(Path(self._path).read_bytes()) or {}
         self._notifier.restore(Journal(incidents_in(saved.get("incidents"))))
-        self._saved = self._notifier.journal.digest
+        self._saved_digest = self._notifier.journal.digest
         self._is_restored = True
         try:
             if self._settings.url_file and self._votes():
@@ -212,9 +275,10 @@ class NotifyService:
 
     def _save(self, journal: Journal) -> None:
         try:
-            if journal.digest != self._saved:
+            if journal.digest != self._saved_digest:
                 files.replace(self._path, encode({"incidents": journal.data()}), 0o600)
-            self._saved, self._failed_saves = journal.digest, 0
+            self._saved_digest = journal.digest
+            self._failed_saves = 0
         except OSError as error:
             self._failed_saves += 1
             logger.warning(

@@ -3,9 +3,8 @@
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from polity_cli.consensus.history import HOLDER_GONE
 from polity_cli.consensus.uses import Kind
-from polity_cli.run.reasons import Cause
+from polity_cli.run.reasons import Cause, ending_of
 from polity_cli.status.changes import HolderChange
 from polity_cli.status.interruptions import interruptions
 from polity_cli.status.work import RoleFacts, SeatFacts
@@ -32,9 +31,14 @@ def take_overs(roles: Iterable[RoleFacts], changes: Iterable[HolderChange]) -> I
             for seat in facts.seats:
                 if seat.is_held:
                     yield from _of_seat(facts.role, seat)
-    for role, term, holder, previous, at, reason, *_ in changes:
-        if role not in services and holder and holder != previous and reason.startswith(HOLDER_GONE):
-            yield TakeOver(role, role, term, holder, previous or "another node", at, reason)
+    for change in changes:
+        if change.role in services or change.holder is None or change.holder == change.previous_holder:
+            continue
+        if ending_of(change.reason).cause is Cause.HOLDER_GONE:
+            previous = change.previous_holder or "another node"
+            yield TakeOver(
+                change.role, change.role, change.term, change.holder, previous, change.at, change.reason
+            )
 
 
 def _of_seat(role: str, seat: SeatFacts) -> Iterator[TakeOver]:

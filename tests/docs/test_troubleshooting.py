@@ -8,8 +8,7 @@ import subprocess
 
 import pytest
 
-from polity_cli.notify.journal import OUTAGE, TAKE_OVER
-from polity_cli.notify.tracker import NO_QUORUM, NO_STATUS
+from polity_cli.notify.journal import IncidentKind
 from polity_cli.status.kinds import ProblemKind
 from tests.docs.command_lines import ROOT
 from tests.support.needs import demand
@@ -33,7 +32,7 @@ def test_each_kind_has_a_rule_and_no_rule_invents_a_kind():
 
 def test_each_kind_of_problem_has_one_section():
     sections = re.findall(r"^### ([a-z_]+)$", PAGE.read_text(), re.MULTILINE)
-    assert sorted(sections) == sorted({*ProblemKind, NO_QUORUM, NO_STATUS, OUTAGE, TAKE_OVER})
+    assert sorted(sections) == sorted({*ProblemKind, *IncidentKind})
 
 
 def test_each_alert_points_to_a_section():

@@ -6,11 +6,12 @@ from itertools import product
 
 import pytest
 
-from polity_cli.notify import tracker
+from polity_cli.notify import all_clear, snapshot, subjects, tracker
 from polity_cli.notify.notifier import Notifier
 from polity_cli.notify.outage import OutageDetector
+from polity_cli.notify.snapshot import Retries
 from polity_cli.notify.takeovers import TakeOver
-from polity_cli.notify.tracker import Retries, Tracker
+from polity_cli.notify.tracker import Tracker
 from polity_cli.run.slots.runs import Fate, SlotRun
 from polity_cli.status.work import ScheduledJob, Service
 from tests.notify.world import EPOCH, World, error, warning
@@ -186,12 +187,12 @@ def test_a_receiver_that_was_down_hears_once_what_it_has_missed():
         world.mute = set(world.names)
         world.show(30, error())
         world.show(200, FAILED)
-        assert not any(it.vouches for it in world.up.values())
+        assert not any(it.may_send_heartbeat for it in world.up.values())
         world.kill(world.leader)
         world.mute = set()
         assert world.run(90) == ["FAIL OVER"]
         assert not any(it.error for it in world.up.values())
-        assert sum(it.vouches for it in world.up.values()) == 1
+        assert sum(it.may_send_heartbeat for it in world.up.values()) == 1
 
 
 def test_a_receiver_gets_the_pause_that_it_asks_for():
@@ -243,7 +244,7 @@ def test_the_reboot_of_the_only_voter_that_notifies_is_no_outage():
     world.hooks = {"n2", "n3"}
     world.boot("n1")
     assert world.run(200) == []
-    assert not world.up["n1"].card.is_fresh
+    assert not world.up["n1"].state.is_fresh
 
 
 def test_one_voter_reads_the_status_and_the_others_ask_only_that_voter():
@@ -280,30 +281,30 @@ def test_after_any_faults_each_problem_was_told_and_its_last_word_is_the_end(see
 
 
 BUGS = [
-    (tracker._subject, "_SAME_AS.get(problem.kind, problem.kind)", "problem.kind", "whatever_its_kind"),
-    (tracker._is_unsettled, '"starting"', '""', "whatever_its_kind"),
-    (tracker._is_unsettled, "has_error or ", "", "becomes_a_block"),
-    (tracker._may_be_hidden, "incident.needs_report", "False", "silent_node"),
-    (tracker._moves, "is_outage or ", "", "whatever_its_kind"),
-    (tracker._moves, " or abs(now.at - move.at) > _RECENT_S", "", "take_over"),
-    (Tracker._time, "subject.startswith(Level.ERROR)", "True", "rolling_reboot"),
-    (Tracker._time, "subject.startswith(Level.ERROR)", "False", "flicker"),
-    (Tracker._patience_s, " and self.has_had_quorum", "", "rolling_reboot"),
-    (Tracker._patience_s, "return inf", "pass", "retry_mends"),
-    (Tracker._ended, "if returns", "if False", "flapping"),
-    (Tracker.changes, "self._gone_since = {}\n        return begun", "sight = Sight(Work())", "lost_quorum"),
+    (subjects.subject_of, "_SAME_AS.get(problem.kind, problem.kind)", "problem.kind", "whatever_its_kind"),
+    (snapshot.is_unsettled, "ServiceState.STARTING", '""', "whatever_its_kind"),
+    (snapshot.is_unsettled, "return True", "pass", "becomes_a_block"),
+    (all_clear.may_be_hidden, "incident.needs_report", "False", "silent_node"),
+    (Tracker._moves, "self._ends_an_error(move, journal) or ", "", "whatever_its_kind"),
+    (Tracker._moves, "abs(now.at - move.at) > _RECENT_S", "False", "take_over"),
+    (Tracker._stays_suspect, "subject.startswith(Level.ERROR)", "True", "rolling_reboot"),
+    (Tracker._stays_suspect, "subject.startswith(Level.ERROR)", "False", "flicker"),
+    (Tracker._delay_s, " and self.has_had_quorum", "", "rolling_reboot"),
+    (tracker._delay_for_retries_s, "return inf", "pass", "retry_mends"),
+    (tracker._calm_s, "if returns == 0", "if True", "flapping"),
+    (Tracker.changes, "self._gone_since = {}\n        return begun", "work = Work()", "lost_quorum"),
     (Notifier.hear, "merged(incidents)", "merged(())", "may_die"),
-    (Notifier.hear, "everyone[it].is_blind, ", "", "is_replaced"),
+    (Notifier._leader, "states[node].is_blind, ", "", "is_replaced"),
     (Notifier.hear, "if has_recovered and", "if", "delivers_for"),
     (Notifier.hear, "|= self._is_current", "|= False", "lost_quorum"),
-    (Notifier.hear, "self.card.is_fresh and", "False and", "rolling_reboot"),
+    (Notifier.hear, "self.state.is_fresh and", "False and", "rolling_reboot"),
     (OutageDetector.changes, "has_service or ", "", "alone_tells"),
     (OutageDetector.changes, " or not has_run_before", "", "power_cut"),
-    (OutageDetector.changes, "2 * len(fresh) > sight.voters", "True", "only_voter"),
+    (OutageDetector.changes, "2 * len(fresh) > snapshot.voters", "True", "only_voter"),
     (OutageDetector.changes, "[self.mark, ", "[", "power_cut"),
     (Notifier.claim, " + gather_s", "", "arrive_together"),
-    (Notifier.claim, "it.leads and it.is_failing", "False", "delivers_for"),
-    (Notifier.batch, "it.is_sending for", "False for", "was_down"),
+    (Notifier.claim, "other.leads and other.is_failing", "False", "delivers_for"),
+    (Notifier.batch, "other.is_sending for", "False for", "was_down"),
 ]
 
 

@@ -13,7 +13,7 @@ from polity_cli.config.notify import NotifySettings
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.errors import SerfUnreachable
-from polity_cli.notify import lookout, peers, service
+from polity_cli.notify import peers, service, status_reader
 from polity_cli.notify.journal import Incident, Journal
 from polity_cli.status.status import Status
 from polity_cli.system.stop import Stop
@@ -25,7 +25,7 @@ from tests.support.watching import receiver, until
 @pytest.fixture(autouse=True)
 def sessions(monkeypatch):
     """Serf is down, and time passes 200 times as fast."""
-    for module in (service, lookout):
+    for module in (service, status_reader):
         monkeypatch.setattr(module, "monotonic", lambda: 200 * time.monotonic())
     monkeypatch.setattr(Client, "session", Mock(side_effect=SerfUnreachable("serf is away")))
     return Client.session
@@ -61,7 +61,7 @@ def running(folder, *, votes=True, **table):
 @pytest.mark.parametrize("cause", ["serf is away", "the read hangs", "log has the error"])
 def test_a_node_without_status_and_disk_says_so_and_sends_no_heartbeat(tmp_path, monkeypatch, hang, cause):
     monkeypatch.setattr(service.files, "replace", hang)
-    monkeypatch.setattr(lookout, "_HUNG_S", 30 if "hangs" in cause else float("inf"))
+    monkeypatch.setattr(status_reader, "_HUNG_S", 30 if "hangs" in cause else float("inf"))
     if "serf" not in cause:
         monkeypatch.setattr(Status, "read", hang if "hangs" in cause else Mock(side_effect=KeyError))
     with receiver() as server, running(tmp_path, url=server.url, heartbeat_url=server.url):
@@ -101,7 +101,7 @@ def test_a_thread_that_hangs_leaves_the_lead_to_others_and_shows_in_the_report(t
         answer = made.topics[peers.TOPIC].answer
         until(lambda: answer({}).get("card", {}).get("leads"), "the node to lead")
         sessions.side_effect = hang
-        until(lambda: answer({}) == {} and "hangs" in made.error(), "the card to expire")
+        until(lambda: answer({}) == {} and "hangs" in made.error(), "the node to fall silent")
 
 
 def test_a_missing_file_shows_before_any_message_is_due(tmp_path):

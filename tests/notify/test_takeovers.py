@@ -56,5 +56,6 @@ def test_an_outage_of_all_nodes_is_told_once_it_is_over(reason):
 
 
 def test_the_failover_of_a_role_without_a_run_is_a_take_over():
-    changes = [HolderChange("db", 3, "n2", "n1", 0, reason, True) for reason in (HOLDER_GONE, "by hand")]
-    assert [it.reason for it in take_overs([], changes)] == [HOLDER_GONE]
+    gone = f"{HOLDER_GONE} for 10 s"
+    changes = [HolderChange("db", 3, "n2", "n1", 0, reason, True) for reason in (gone, "by hand")]
+    assert [it.reason for it in take_overs([], changes)] == [gone]

@@ -4,10 +4,10 @@ from collections import Counter
 from random import Random
 
 from polity_cli.config.notify import NotifySettings
-from polity_cli.notify.journal import Journal, incidents_in
+from polity_cli.notify.journal import IncidentKind, Journal, incidents_in
 from polity_cli.notify.message import compose
 from polity_cli.notify.notifier import ROUND_S, Notifier
-from polity_cli.notify.tracker import NO_QUORUM, Moment, Sight
+from polity_cli.notify.snapshot import Moment, StatusSnapshot
 from polity_cli.status.work import Level, Problem, Work
 
 SETTINGS = NotifySettings()
@@ -33,7 +33,7 @@ class World:
         self.rng = Random(seed)
         self.names = [f"n{number + 1}" for number in range(size)]
         self.now_s, self.questions, self.looks, self.tries = 0.0, 0, 0, 0
-        self.sight = Sight(Work(), voters=size)
+        self.snapshot = StatusSnapshot(Work(), voters=size)
         self.mute, self.cut, self.hung = set(), set(), set()
         self.hooks = set()
         self.skew_s = dict.fromkeys(self.names, 0)
@@ -45,7 +45,7 @@ class World:
 
     @property
     def leader(self):
-        (name,) = (name for name, it in self.up.items() if it.card.leads)
+        (name,) = (name for name, it in self.up.items() if it.state.leads)
         return name
 
     @property
@@ -70,7 +70,7 @@ class World:
             self._sending.pop(name, None)
 
     def show(self, seconds, *problems, services=(), jobs=(), **more):
-        self.sight = Sight(Work(problems, services, jobs), voters=len(self.names), **more)
+        self.snapshot = StatusSnapshot(Work(problems, services, jobs), voters=len(self.names), **more)
         return self.run(seconds)
 
     def run(self, seconds):
@@ -92,11 +92,15 @@ class World:
                 self.messages.append(message)
                 notifier.delivered(batch)
         yield from self._ask(name, notifier)
-        if notifier.looks:
+        if notifier.reads_status:
             self.looks += 1
             is_blind = name in self.hung or 2 * len(self._reached(name) | self.hooks) <= len(self.names)
-            sight = Sight(obstacle=error(NO_QUORUM, None, name)) if is_blind else self.sight
-            notifier.see(sight, Moment(self.now_s, EPOCH + int(self.now_s) + self.skew_s[name]))
+            snapshot = (
+                StatusSnapshot(obstacle=error(IncidentKind.NO_QUORUM, None, name))
+                if is_blind
+                else self.snapshot
+            )
+            notifier.see(snapshot, Moment(self.now_s, EPOCH + int(self.now_s) + self.skew_s[name]))
         if notifier.claim(self.now_s):
             yield from self._ask(name, notifier)
             if batch := notifier.batch(self.now_s):
@@ -111,8 +115,8 @@ class World:
         asked = notifier.whom_to_ask(self.names)
         self.questions += len(asked)
         others = {it: self.up[it] for it in asked if it in self._reached(name)}
-        cards = {node: it.card for node, it in others.items()}
+        states = {node: it.state for node, it in others.items()}
         journals = [it.journal for it in others.values() if it.journal.digest != notifier.journal.digest]
         yield
         incidents = [it for journal in journals for it in journal]
-        notifier.hear(cards, incidents, asked_all=len(asked) == len(self.names) - 1)
+        notifier.hear(states, incidents, asked_all=len(asked) == len(self.names) - 1)

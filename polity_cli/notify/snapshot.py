@@ -1,0 +1,57 @@
+"""What one read of the status has shown, and when."""
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from polity_cli.notify.takeovers import TakeOver
+from polity_cli.status.work import Level, Problem, ScheduledJob, Service, ServiceState, Work
+
+
+class Retries(NamedTuple):
+    """The options --retries and --retry-delay of a job."""
+
+    most: int
+    delay_s: float
+
+
+class StatusSnapshot(NamedTuple):
+    """One read of the status. Without `work` it has failed, and `obstacle` says why if that is a problem.
+
+    `reports` says for each node whether it has given a report. `retries` is by job. `voters` is the number
+    of enrolled voters.
+    """
+
+    work: Work | None = None
+    obstacle: Problem | None = None
+    take_overs: Sequence[TakeOver] = ()
+    reports: Mapping[str, bool] = {}
+    retries: Mapping[str, Retries] = {}
+    voters: int = 0
+
+    @property
+    def problems(self) -> Sequence[Problem]:
+        if self.work is not None:
+            return self.work.problems
+        if self.obstacle is not None:
+            return [self.obstacle]
+        return []
+
+
+class Moment(NamedTuple):
+    """`s` is on a monotonic clock, and `at` is a Unix time."""
+
+    s: float
+    at: int
+
+
+def find_row(work: Work, role: str | None) -> Service | ScheduledJob | None:
+    rows: list[Service | ScheduledJob] = [*work.services, *work.jobs, *work.held]
+    return next((row for row in rows if row.role == role), None)
+
+
+def is_unsettled(work: Work, role: str) -> bool:
+    """Whether a role has an error or is starting, so that it is too early for good news."""
+    if any(problem.role == role and problem.level is Level.ERROR for problem in work.problems):
+        return True
+    row = find_row(work, role)
+    return row is not None and row.state == ServiceState.STARTING

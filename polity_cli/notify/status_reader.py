@@ -1,0 +1,123 @@
+"""Reads the status for the notifications, in a thread, because a read may hang with the disk."""
+
+from concurrent.futures import Future
+from math import inf
+from time import monotonic
+
+from polity_cli.config.settings import Settings
+from polity_cli.errors import NoQuorum, NotFounded
+from polity_cli.notify.journal import IncidentKind
+from polity_cli.notify.notifier import ROUND_S
+from polity_cli.notify.snapshot import Retries, StatusSnapshot
+from polity_cli.notify.takeovers import take_overs
+from polity_cli.status.status import Status, View
+from polity_cli.status.work import Level, Problem
+from polity_cli.system.log import logger, occurrence
+from polity_cli.system.stop import Stop
+from polity_cli.system.threads import run_in_thread
+
+_HUNG_S = 30.0
+"""More than the time limits of all steps of a read together."""
+_BY_SERF_S = 10.0
+"""The pause between reads that need Serf's queries, each of which starts a process on a node with a hook."""
+
+
+class StatusReader:
+    def __init__(self, settings: Settings, node: str, stop: Stop) -> None:
+        self._node = node
+        self._stop = stop
+        self._status = Status(settings, is_constant=True)
+        self._view: View | None = None
+        self._reading: Future[StatusSnapshot | None] | None = None
+        self._began_s = -inf
+        self._due_s = -inf
+        self._bugs = 0
+
+    def poll(self, *, is_wanted: bool) -> StatusSnapshot | None:
+        """Return a new snapshot, or None. Starts a read if one `is_wanted`, and waits a round for it.
+
+        Call this in each round, so that no result grows old.
+        """
+        if self._reading is None:
+            if not is_wanted or monotonic() < self._due_s:
+                return None
+            self._reading = run_in_thread("notify status", self._read)
+            self._began_s = monotonic()
+            self._stop.wait(ROUND_S, until=self._reading)
+        reading = self._reading
+        if not reading.done():
+            is_hung = monotonic() >= self._began_s + _HUNG_S
+            return self._no_status("the read hangs, perhaps with the disk") if is_hung else None
+        self._reading = None
+        if (bug := reading.exception()) is not None:
+            self._bugs += 1
+            logger.error("notify: cannot read the status", exc_info=bug, extra=occurrence(self._bugs))
+            return self._no_status("the agent's log has the error")
+        return reading.result()
+
+    def _read(self) -> StatusSnapshot | None:
+        view = self._status.read()
+        if view is self._view:
+            return None  # from the cache, so it confirms nothing
+        self._view = view
+        if isinstance(view.error, NotFounded) or _has_hooks(view):
+            self._due_s = monotonic() + _BY_SERF_S
+        return self._snapshot_of(view)
+
+    def _snapshot_of(self, view: View) -> StatusSnapshot:
+        if isinstance(view.error, NotFounded):
+            return StatusSnapshot()
+        if isinstance(view.error, NoQuorum):
+            return self._no_quorum(view.error)
+        work = view.work
+        if work is None:
+            return self._no_status(str(view.error))
+        if view.error is not None:  # two polities: this node's own still shows its work
+            split = Problem(Level.ERROR, IncidentKind.NO_STATUS, None, str(view.error), view.error.hint)
+            work = work._replace(problems=[split, *work.problems])
+        return StatusSnapshot(
+            work,
+            take_overs=list(take_overs(view.facts, view.changes)),
+            reports={row["node"]: row["has_report"] for row in view.data["nodes"]},
+            retries=_retries(view),
+            voters=_count_voters(view),
+        )
+
+    def _no_quorum(self, error: NoQuorum) -> StatusSnapshot:
+        text = f"{self._node} reaches no quorum: {error.lack or error}"
+        hint = "work stops without a quorum. `polity voters` shows which voters to bring back"
+        return StatusSnapshot(
+            obstacle=Problem(Level.ERROR, IncidentKind.NO_QUORUM, None, text, hint, self._node)
+        )
+
+    def _no_status(self, why: str) -> StatusSnapshot:
+        text = f"{self._node} cannot tell whether the work is being done: {why}"
+        hint = f"run `polity doctor` on {self._node}"
+        return StatusSnapshot(
+            obstacle=Problem(Level.ERROR, IncidentKind.NO_STATUS, None, text, hint, self._node)
+        )
+
+
+def _retries(view: View) -> dict[str, Retries]:
+    """Return the retries of each job. If nodes differ, the most count: any node may make the next attempt."""
+    by_job: dict[str, Retries] = {}
+    for report in view.reports.values():
+        for work in report.work:
+            if work.retries:
+                retries = Retries(work.retries, work.retry_delay_s)
+                by_job[work.role] = max(retries, by_job.get(work.role, retries))
+    return by_job
+
+
+def _count_voters(view: View) -> int:
+    """Return the number of voters. If two polities meet, that is unknown, and all nodes count."""
+    electorate = view.data["electorate"]
+    return int(electorate["population"]) if electorate else len(view.data["nodes"])
+
+
+def _has_hooks(view: View) -> bool:
+    """Whether a voter answers, but sends no report."""
+    electorate = view.data["electorate"]
+    if view.work is None or electorate is None:
+        return False
+    return any(voter["answers"] and voter["can_write"] is None for voter in electorate["voters"])
