@@ -234,7 +234,7 @@ class Agent:
         self._http = None
         self._http_part.end(_PART_ENDS_S)
         if self._settings.http is not None:
-            http = self._http = HttpService(self._settings)
+            http = self._http = HttpService(self._settings, self._board)
             self._http_part.start(http.run)
             if self._node is not None and self._voters_serf is not None and self._ledger is not None:
                 http.start_answering(self._node, self._ledger.path)

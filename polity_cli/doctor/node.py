@@ -16,6 +16,7 @@ from polity_cli.consensus.messages import NO_POLITY, ROLLED_BACK, Fetch, Page, R
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
 from polity_cli.errors import LedgerError
 from polity_cli.membership.rescue import reports_on
+from polity_cli.reports.inspector import report_on_space
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Done, Response
 from polity_cli.transport.direct import AgentLink
@@ -29,7 +30,6 @@ _BUSY_TIMEOUT_S = 8.0
 _SLOW_MS = 500
 # How long to wait after the first answer, in case a second program with the same node name answers too.
 _MORE_ANSWERS_S = 0.1
-_LITTLE_SPACE_MB = 50
 _VOLATILE = ("tmpfs", "ramfs")
 
 
@@ -47,8 +47,8 @@ def check_state_dir(settings: Settings) -> Iterator[Finding]:
         )
         return
     kind = _file_system(existing)
-    space = os.statvfs(existing)
-    free_mb = space.f_bavail * space.f_frsize // 2**20
+    space = report_on_space(existing)
+    free_mb = space.free_bytes >> 20
     if kind in _VOLATILE:
         yield Finding(
             "state directory",
@@ -56,7 +56,7 @@ def check_state_dir(settings: Settings) -> Iterator[Finding]:
             f"{path} is on {kind}, which loses its content at a reboot",
             "move it to a disk: a voter that loses its ledger must be enrolled again",
         )
-    elif free_mb < _LITTLE_SPACE_MB:
+    elif space.disk_fault or space.is_disk_low:
         yield Finding(
             "state directory",
             WARN,

@@ -20,6 +20,7 @@ from polity_cli.http.role_reader import RoleReader, Urgency
 from polity_cli.http.roles import RoleRoute
 from polity_cli.http.server import Server
 from polity_cli.http.unknown_names import UnknownNames
+from polity_cli.reports.board import Board
 from polity_cli.serf.types import Event, UserEvent
 from polity_cli.system.log import logger
 from polity_cli.system.loop import EventLoop, Worker, contain_errors
@@ -36,7 +37,7 @@ class HttpService:
     The state of the routes belongs to the event loop of `run`, and no other thread writes it.
     """
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, board: Board) -> None:
         assert settings.http is not None
         self._namespace = settings.namespace
         self._state_dir = settings.state_dir
@@ -51,7 +52,7 @@ class HttpService:
         self._reader = RoleReader(Quorum(self._client, self._view, self._stopping), self._view)
         self._unknown = UnknownNames(Quorum(self._client, self._view, self._stopping))
         self._roles = RoleRoute(self._reader, self._unknown, self._view)
-        self._health = Health()
+        self._health = Health(board)
         routes = web.routes(settings, self._durations) | {
             "/role/": self._roles.answer,
             "/health": self._health.answer,
@@ -82,7 +83,7 @@ class HttpService:
             await self._has_ledger.wait()
             node, path = self._ledger
             self._hosts.add(node)
-            self._health.set_ledger(path, node)
+            self._health.is_voting = True
             start_thread("http-count", self._count_operations, node)
             with contain_errors():  # `/health` and the page must outlive a bug in the reads
                 await self._follow_roles(node, path)

@@ -129,6 +129,10 @@ class Board:
 
     # For any node
 
+    def node_report(self, fresh_s: float) -> NodeReport:
+        """Return the report without its work. While it `is_stale`, an inspection is under way."""
+        return NodeReport.of(self._report({"fresh_s": fresh_s, "roles": []}))
+
     def _report(self, question: Body) -> Body:
         """`fresh_s` is how old the inspection may be. `roles` are those to list, by default all."""
         fresh_s, roles, now_s = question.get("fresh_s"), question.get("roles"), monotonic()

@@ -56,24 +56,23 @@ class Inspector:
             while not stop.is_set():
                 woken = Stop(stop)
                 self._board.wake = woken.set
-                if self._board.is_inspection_due or space_of(self._folder)[0] < _FULL_BYTES:
+                if self._board.is_inspection_due or report_on_space(self._folder).write_error:
                     self._board.inspect(self._look)
                 self._save()
                 woken.wait(_LOOK_S)
             self._save()
 
     def _look(self) -> NodeReport:
-        free, size = space_of(self._folder)
-        return NodeReport(
+        space = report_on_space(self._folder)
+        return space._replace(
             zone=zone_name(),
-            write_error=f"the disk of {self._folder} is full" if free < _FULL_BYTES else self._write(),
-            free_bytes=free,
-            size_bytes=size,
+            write_error=space.write_error or self._write(),
             config_error=self._config_error(),
             work=tuple(self._added()),
         )
 
     def _write(self) -> str:
+        """Write to the ledger as a vote does. Returns why that has failed, or ""."""
         try:
             if (ledger := self._ledger.current()) is None:
                 return f"its ledger in {self._folder} is missing or read-only"
@@ -83,7 +82,7 @@ class Inspector:
         return ""
 
     def _config_error(self) -> str:
-        """The error itself may quote a secret of the file, so it stays on this node."""
+        """Say whether the configuration has an error, but not which: that may quote a secret of the file."""
         try:
             check_reload(self._settings, self._load_settings(), "the agent", _SERF_LIMIT_S)
         except PolityError:
@@ -97,8 +96,15 @@ class Inspector:
                 self._saved = remembered
 
 
+def report_on_space(folder: str) -> NodeReport:
+    """Return what a report says about the space on the folder's disk. This needs no agent, and no write."""
+    free, size = space_of(folder)
+    error = f"the disk of {folder} is full" if free < _FULL_BYTES else ""
+    return NodeReport(write_error=error, free_bytes=free, size_bytes=size)
+
+
 def space_of(folder: str) -> tuple[int, int]:
-    """The bytes that this user may still write, and the size of the disk: 0 if it does not tell."""
+    """Return the bytes that this user may still write, and the disk's size: 0 if it does not tell."""
     with suppress(OSError):
         if (disk := os.statvfs(folder)).f_blocks:
             blocks = disk.f_bfree if os.geteuid() == 0 else disk.f_bavail

@@ -10,8 +10,6 @@ from polity_cli.wire.report import NodeReport
 
 CLOCK_OFF_S = 10
 """More than the way of a report takes, and far more than clocks with NTP differ."""
-_LOW_SHARE, _LOW_BYTES = 0.05, 1 << 30
-"""A disk is nearly full below both, so that neither a small nor a huge disk causes a needless warning."""
 
 
 class Voters(NamedTuple):
@@ -55,7 +53,7 @@ def _cannot_write(node: str, report: NodeReport) -> Iterator[Problem]:
 
 
 def _low_disk(node: str, report: NodeReport) -> Iterator[Problem]:
-    if report.disk_fault or report.free_bytes >= min(_LOW_SHARE * report.size_bytes, _LOW_BYTES):
+    if report.disk_fault or not report.is_disk_low:
         return
     text = f"the disk of the ledger on {node} is nearly full: {report.free_bytes >> 20} MB are free"
     hint = f"free some space on {node}, and never delete the ledger"

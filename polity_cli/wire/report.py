@@ -20,6 +20,9 @@ STEADY_S = 5.0
 LONGEST_START_S = 600
 """A service that is not up after this time hangs. A database may need minutes to recover."""
 MOST_WORK = 2000
+_LOW_SHARE = 0.05
+_LOW_BYTES = 1 << 30
+"""A disk is nearly full below both, so that neither a small nor a huge disk causes a needless warning."""
 _LONGEST_TEXT = 400
 _MOST_MEMBERS = 64
 _LARGEST = 2**63
@@ -157,6 +160,11 @@ class NodeReport(NamedTuple):
         if self.pending_s >= HUNG_S:
             return f"its disk hangs: a write has waited for over {HUNG_S:g} s"
         return self.write_error
+
+    @property
+    def is_disk_low(self) -> bool:
+        """Whether the disk of the ledger is nearly full."""
+        return self.free_bytes < min(_LOW_SHARE * self.size_bytes, _LOW_BYTES)
 
     @property
     def fault(self) -> str:

@@ -3,11 +3,17 @@
 import asyncio
 import json
 import threading
+from contextlib import closing, contextmanager
 
 import pytest
 
+from polity_cli.config.settings import Settings
 from polity_cli.http import health
 from polity_cli.http.health import Health
+from polity_cli.reports import board
+from polity_cli.reports.inspector import Inspector
+from polity_cli.system.stop import Stop
+from polity_cli.system.threads import start_thread
 from polity_cli.voter.ledger import Ledger, ledger_path
 from tests.support.disks import SMALL, fill, make_room, mounted
 
@@ -21,48 +27,63 @@ async def error_of(check):
 
 @pytest.fixture
 def place(tmp_path, monkeypatch):
-    """A folder with the ledger of n1."""
-    monkeypatch.setattr(health, "_CHECK_EVERY_S", 0.0)
+    """A folder for the ledger of n1."""
+    monkeypatch.setattr(health, "_FRESH_S", 0.0)
     return tmp_path / "state"
 
 
+@contextmanager
 def healthy(folder):
-    path = ledger_path(str(folder), "polity", "n1")
-    check = Health()
-    check.agents = Ledger.open(path, "n1")  # stays open, as in an agent
+    """Yield the route, beside an open ledger and an inspector, as in an agent."""
+    settings = Settings("", None, str(folder), "polity", None)
+    reports = board.Board()
+    check = Health(reports)
     assert asyncio.run(error_of(check)) == "the voter has not begun to answer: the agent waits for Serf"
-    check.set_ledger(path, "n1")
-    assert asyncio.run(error_of(check)) == ""
-    return check, path
+    with closing(Ledger.open(ledger_path(str(folder), "polity", "n1"), "n1")):
+        thread = start_thread(
+            "inspector", Inspector(reports, settings, "n1", lambda: settings).run, stop := Stop()
+        )
+        check.is_voting = True
+        try:
+            assert asyncio.run(error_of(check)) == ""
+            yield check
+        finally:
+            stop.set()
+            thread.join()
 
 
 def test_a_missing_ledger(place):
-    check, path = healthy(place)
-    for file in place.iterdir():
-        file.unlink()
-    assert asyncio.run(error_of(check)) == f"the ledger {path} is missing"
+    with healthy(place) as check:
+        for file in place.iterdir():
+            file.unlink()
+        assert asyncio.run(error_of(check)) == f"its ledger in {place} is missing or read-only"
 
 
 def test_a_full_disk(place):
-    with mounted(place, *SMALL) as folder:
-        check, _ = healthy(folder)
+    with mounted(place, *SMALL) as folder, healthy(folder) as check:
         fill(folder)
-        assert "No space left on device" in asyncio.run(error_of(check))
+        assert asyncio.run(error_of(check)) == f"the disk of {folder} is full"
         make_room(folder)
         assert asyncio.run(error_of(check)) == ""
 
 
 def test_a_disk_that_hangs(place, monkeypatch):
-    check, _ = healthy(place)
-    monkeypatch.setattr(health, "_CHECK_TIMEOUT_S", 0.0)
     release = threading.Event()
-    monkeypatch.setattr(health, "_check_disk_space", lambda path: release.wait(5))
-
-    async def two_clients():
-        first = asyncio.create_task(error_of(check))
-        await asyncio.sleep(0)
-        assert "has not answered" in await error_of(check)
+    with healthy(place) as check:
+        with monkeypatch.context() as patch:
+            patch.setattr(Ledger, "write_probe", lambda _: release.wait(60))
+            for module in ("polity_cli.reports.board", "polity_cli.wire.report"):
+                patch.setattr(f"{module}.HUNG_S", 0.05)
+            error = asyncio.run(error_of(check))
         release.set()
-        assert await first == ""
+        assert "its disk hangs" in error
+        assert asyncio.run(error_of(check)) == ""
 
-    asyncio.run(two_clients())
+
+def test_clients_cause_no_write_while_the_report_is_fresh(place, monkeypatch):
+    with healthy(place) as check:
+        writes = []
+        monkeypatch.setattr(Ledger, "write_probe", writes.append)
+        monkeypatch.setattr(health, "_FRESH_S", 600.0)
+        assert [asyncio.run(error_of(check)) for _ in range(5)] == [""] * 5
+        assert writes == []
