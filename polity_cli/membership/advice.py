@@ -67,12 +67,15 @@ def advice_on_voters(voter_list: VoterList) -> str:
     if silent:
         parts.append(f"{', '.join(silent)}: alive, but the voter does not answer. Run `polity doctor` there.")
     if gone and spare <= 0:
-        parts.append(
-            f"{', '.join(gone)}: bring the node back with its ledger, which still has its votes. "
-            + (
-                "If a node is gone for good, use `polity voters remove`."
-                if spare == 0
-                else "If too many are gone for good, see `polity voters rescue --help`."
-            )
-        )
+        parts.append(_advice_on_gone(gone, has_quorum=spare == 0))
     return " ".join(parts) or advice(voter_list.electorate)
+
+
+def _advice_on_gone(nodes: list[str], *, has_quorum: bool) -> str:
+    if len(nodes) == 1:
+        start = f"{nodes[0]} does not answer. Start it again, or if it is gone for good,"
+    else:
+        start = f"{', '.join(nodes)} do not answer. Start them again, or if they are gone for good,"
+    if has_quorum:
+        return f"{start} use `polity voters remove`."
+    return f"{start} see `polity voters rescue --help`."

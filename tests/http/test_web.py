@@ -7,6 +7,7 @@ import pytest
 
 from polity_cli.http.server import HttpResponse
 from polity_cli.http.web import file_routes
+from polity_cli.status.judge_nodes import Voters, judge_voters
 from polity_cli.status.work import Level, Problem, ScheduledJob, Service, Work
 from tests.docs.json_reference import HTTP
 from tests.http.servers import blocking_route, serving
@@ -140,15 +141,25 @@ def test_a_voter_that_cannot_write_does_not_count_and_a_missing_report_shows(sho
         {"node": node, "status": "alive", "is_voter": True, "has_report": bool(version), "version": version}
         for node, version in (("n1", "1.0"), ("n2", "1.1"), ("n4", None))
     ]
-    browser = show(electorate=STATUS["electorate"] | {"voters": voters, "has_quorum": False}, nodes=nodes)
+    electorate = STATUS["electorate"] | {"voters": voters, "has_quorum": False}
+    browser = show(electorate=electorate, nodes=nodes, work=Work().data())
     assert texts(browser, "#detail") == [
-        "n3 does not answer. n1 cannot write, and does not count. No role can change hands."
+        "n3 does not answer. n1 cannot write, and does not count. Without a quorum, all work stops."
     ]
     assert texts(browser, "#voters .accent")[0] == "n1 10.0.0.1 cannot write"
     assert texts(browser, "#nodes li") == [
         "No report from n4: disk, clock and starts are not known there.",
         "Versions differ: 1.0 on n1; 1.1 on n2.",
     ]
+
+
+@pytest.mark.slow
+def test_the_page_says_once_that_the_next_failure_stops_all_work(show):
+    work = Work(list(judge_voters(Voters(3, 0, "start n3")))).data()
+    browser = show(work=work, electorate=STATUS["electorate"] | {"may_fail": 0})
+    assert texts(browser, "#detail") == ["n3 does not answer."]
+    assert texts(browser, "#state")[0].count("all work stops") == 1
+    assert "all work stops" in texts(browser, "#problems .warning")[0]
 
 
 @pytest.mark.slow

@@ -31,7 +31,7 @@ def five(*others, silent="", failed=""):
         (five(("n5", 9), silent="n5"), "`polity voters sync` enrols the node again", "does not answer"),
         (five(("n5", 9), silent="n5", failed="n3 n4"), "so many are lost that there is no quorum", "sync"),
         (five(("n6", 6)), "n6: not enrolled", "copy"),
-        (five(("n6", 6), failed="n3 n4 n5"), "bring the node back", "sync"),
+        (five(("n6", 6), failed="n3 n4 n5"), "n3, n4, n5 do not answer. Start them again", "sync"),
         (five(("n6", 1)), "n6: the ledger is a copy", "not enrolled"),
     ],
 )

@@ -137,15 +137,19 @@ function verdict() {
     silent.length && `${listed(silent)} ${doNot(silent)} answer.`,
     unwritable.length && `${listed(unwritable)} cannot write, and ${doNot(unwritable)} count.`,
   ].filter(Boolean).join(" ");
-  const spare = electorate.may_fail;
-  const more = faults ? " more" : "";
-  const rest = spare > 0
-    ? `Even if ${spare}${more} ${spare === 1 ? "voter fails" : "voters fail"}, roles can change hands.`
-    : electorate.has_quorum ? `If 1${more} voter fails, no role can change hands.` : "No role can change hands.";
+  const rest = outlook(electorate, faults ? " more" : "");
   const voters = faults || (enrolled.length === 1 ? "The only voter answers." : `All ${enrolled.length} voters answer.`);
   const advice = state.work?.problems.slice(0, FIRST_PROBLEMS).some((one) => one.hint === electorate.hint) ? "" : electorate.hint;
   // A page that stays open may meet an agent of an earlier version, which judges no work.
   return state.work ? [`${state.work.headline}.`, `${voters} ${rest}`, advice] : [voters, rest, advice];
+}
+
+// What the next failure of a voter would mean, unless a problem in the list says that already.
+function outlook({ may_fail: spare, has_quorum: hasQuorum }, more) {
+  if (spare > 0) return `Even if ${spare}${more} ${spare === 1 ? "voter fails" : "voters fail"}, roles can change hands.`;
+  const listedProblems = state.work?.problems.slice(0, FIRST_PROBLEMS) ?? [];
+  if (listedProblems.some(({ kind }) => kind === "no_spare" || kind === "no_writes")) return "";
+  return hasQuorum ? `If 1${more} voter fails, all work stops.` : "Without a quorum, all work stops.";
 }
 
 // A backtick in a role's name must not end the code in a hint.
