@@ -14,7 +14,7 @@ from polity_cli.cli.status_text import screen
 from polity_cli.cli.terminal import printable, write_answer
 from polity_cli.errors import WorkNotDone
 from polity_cli.status.status import Status, View
-from polity_cli.status.work import Level
+from polity_cli.status.work import Level, Work
 
 _INTERVAL_S = 1.0
 """`Status` itself decides how often it asks the voters."""
@@ -56,12 +56,18 @@ def status(strict: bool, shows_all: bool, watch: bool, as_json: bool, location: 
                     return 1
             sleep(_INTERVAL_S)
         view = reader.read()
-        error, work = view.error, view.work
-        if error is None and work is not None and work.level in (Level.ERROR, *[Level.WARNING] * strict):
-            error = WorkNotDone(work.headline[0].lower() + work.headline[1:])
+        error = view.error or _work_not_done(view.work, strict=strict)
         data = {"outcome": "error"} if view.data["outcome"] == "error" else _data(view)
         answer = Answer(data, "\n".join(screen(view, shows_all=shows_all)), error)
         return invocation.report(answer, is_error_shown=isinstance(error, WorkNotDone))
+
+
+def _work_not_done(work: Work | None, *, strict: bool) -> WorkNotDone | None:
+    if work is None or work.level is None:
+        return None
+    if work.level is Level.WARNING and not strict:
+        return None
+    return WorkNotDone(work.headline[0].lower() + work.headline[1:])
 
 
 def _data(view: View) -> dict[str, Any]:

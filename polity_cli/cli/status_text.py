@@ -10,35 +10,42 @@ from polity_cli.cli.terminal import columns, printable
 from polity_cli.run.slots.cron import time_of
 from polity_cli.status.judge_nodes import grouped
 from polity_cli.status.status import View
-from polity_cli.status.work import Level, ScheduledJob, Service, Work
+from polity_cli.status.work import JobState, Level, ScheduledJob, Service, ServiceState, Work
 from polity_cli.wire.report import Phase
 
 _MOST_ROWS = 8
 _MOST_NAMES = 5
-_WELL = ("running", "finished", "done", "held", "unknown")
+_WELL = (ServiceState.RUNNING, ServiceState.FINISHED, ServiceState.HELD, JobState.DONE, JobState.UNKNOWN)
 _Row = Sequence[str]
 
 
 def screen(view: View, *, shows_all: bool) -> list[str]:
-    """The lines. Without a quorum, only the nodes are known."""
-    work, most = view.work, None if shows_all else _MOST_ROWS
-    parts = [_reported_pins(view)]
-    if work is not None:
-        services = [_service_row(service) for service in work.services]
-        parts = [
-            _problems(work, most),
-            _table(("MAINTENANCE", "STATE", "SINCE", "REASON"), _maintenance_rows(work), most),
-            _table(("SERVICE", "STATE", "HOLDER", "SINCE", "STANDBYS"), services, most),
-            _table(
-                ("JOB", "STATE", "LAST", "NEXT", "LAST SUCCESS"), [_job_row(job) for job in work.jobs], most
-            ),
-            _table(
-                ("OTHER ROLE", "STATE", "HOLDER", "SINCE", "WAITING"), [*map(_service_row, work.held)], most
-            ),
-            [f"Vacant locks and other roles: {_names(work.vacant, shows_all)}"] * bool(work.vacant),
-        ]
+    """Return the lines. Without a quorum, only the nodes and their pins are known."""
+    most = None if shows_all else _MOST_ROWS
+    parts = [_reported_pins(view)] if view.work is None else _parts_on_work(view.work, most)
     parts.append(_nodes(view.data, most))
-    return [line for part in parts if part for line in ("", *part)][1:]
+    lines: list[str] = []
+    for part in parts:
+        if part and lines:
+            lines.append("")
+        lines += part
+    return lines
+
+
+def _parts_on_work(work: Work, most: int | None) -> list[list[str]]:
+    services = [_service_row(service) for service in work.services]
+    jobs = [_job_row(job) for job in work.jobs]
+    others = [_service_row(role) for role in work.held]
+    parts = [
+        _problems(work, most),
+        _table(("MAINTENANCE", "STATE", "SINCE", "REASON"), _maintenance_rows(work), most),
+        _table(("SERVICE", "STATE", "HOLDER", "SINCE", "STANDBYS"), services, most),
+        _table(("JOB", "STATE", "LAST", "NEXT", "LAST SUCCESS"), jobs, most),
+        _table(("OTHER ROLE", "STATE", "HOLDER", "SINCE", "WAITING"), others, most),
+    ]
+    if work.vacant:
+        parts.append([f"Vacant locks and other roles: {_names(work.vacant, most is None)}"])
+    return parts
 
 
 def _reported_pins(view: View) -> list[str]:
@@ -59,11 +66,10 @@ def _problems(work: Work, most: int | None) -> list[str]:
         mark = "FAIL" if problem.level is Level.ERROR else "warn"
         lines += [f"{mark}  {printable(problem.text)}", f"      {printable(problem.hint)}"]
     kinds = ", ".join(dict.fromkeys(problem.kind for problem in work.problems[:most]))
-    return (
-        lines
-        + _rest(len(work.problems), most)
-        + [f"The manual's troubleshooting.md explains: {kinds}"] * bool(kinds)
-    )
+    lines += _rest(len(work.problems), most)
+    if kinds:
+        lines.append(f"The manual's troubleshooting.md explains: {kinds}")
+    return lines
 
 
 def _maintenance_rows(work: Work) -> list[_Row]:
@@ -75,13 +81,17 @@ def _maintenance_rows(work: Work) -> list[_Row]:
 
 
 def _service_row(service: Service) -> _Row:
-    seats = f" ({len(service.holders)} of {service.seats})" if service.seats > 1 else ""
+    holders = _names(service.holders)
+    if service.seats > 1:
+        holders += f" ({len(service.holders)} of {service.seats})"
+    if service.state == ServiceState.DOWN and service.holders:
+        holders += " (next)"
     standbys = [*(service.standbys or ()), *(f"{node} (unfit)" for node in service.unfit)]
     standbys += [f"{node} (drained)" for node in service.drained_standbys]
     return (
         service.role,
         service.state,
-        _names(service.holders) + seats + " (next)" * (service.state == "down" and bool(service.holders)),
+        holders,
         _local(datetime.fromisoformat(service.since)) if service.since else "-",
         "?" if service.standbys is None else _names(standbys),
     )
@@ -106,29 +116,42 @@ def _job_row(job: ScheduledJob) -> _Row:
 
 
 def _nodes(data: dict[str, Any], most: int | None) -> list[str]:
-    if (electorate := data["electorate"]) is None:
+    electorate = data["electorate"]
+    if electorate is None:
         return []
-    voters = {row["node"]: row["answers"] for row in electorate["voters"] if row["enrolled"]}
-    faults = {row["node"]: row["disk_fault"] for row in electorate["voters"] if row["disk_fault"]}
-    groups = defaultdict(list)
-    for node in data["nodes"]:
-        name, status = node["node"], node["status"]
-        silent = ", but does not answer" if status == "alive" and not voters.get(name, True) else ""
-        groups[name not in voters, status + (", but cannot write" if name in faults else silent)].append(name)
+    answering = sum(voter["enrolled"] and voter["answers"] for voter in electorate["voters"])
     spare = f"{electorate['may_fail']} may fail" if electorate["has_quorum"] else "there is no quorum"
-    lines = [f"{sum(voters.values())} of {counted(electorate['population'], 'voter')} answer; {spare}"]
-    for (is_other, state), names in sorted(groups.items()):
+    lines = [f"{answering} of {counted(electorate['population'], 'voter')} answer; {spare}"]
+    for (is_other, state), names in sorted(_nodes_by_state(data).items()):
         lines.append(f"  {'other nodes' if is_other else 'voters'}, {state}: {_names(names, most is None)}")
     versions = [(node["node"], node["version"]) for node in data["nodes"] if node["has_report"]]
     if len({version for _, version in versions}) > 1:
         lines.append(printable(f"  versions differ: {grouped(versions)}"))
-    if unseen := [it["node"] for it in data["nodes"] if it["status"] == "alive" and not it["has_report"]]:
+    unseen = [node["node"] for node in data["nodes"] if node["status"] == "alive" and not node["has_report"]]
+    if unseen:
         lines.append(f"  no report, so disk, clock and starts are not known: {_names(unseen, most is None)}")
     return lines
 
 
+def _nodes_by_state(data: dict[str, Any]) -> dict[tuple[bool, str], list[str]]:
+    """Group the nodes by whether they are no voters, and by the words for their state."""
+    voters = data["electorate"]["voters"]
+    answers = {voter["node"]: voter["answers"] for voter in voters if voter["enrolled"]}
+    cannot_write = {voter["node"] for voter in voters if voter["disk_fault"]}
+    groups = defaultdict(list)
+    for node in data["nodes"]:
+        name = node["node"]
+        state = node["status"]
+        if name in cannot_write:
+            state += ", but cannot write"
+        elif state == "alive" and name in answers and not answers[name]:
+            state += ", but does not answer"
+        groups[name not in answers, state].append(name)
+    return groups
+
+
 def _table(head: _Row, rows: Sequence[_Row], most: int | None) -> list[str]:
-    """Rows that are not well come first, so that they are never cut off."""
+    """Return the lines of a table. Rows that are not well come first, so that they are never cut off."""
     if not rows:
         return []
     lines = columns([head, *sorted(rows, key=lambda row: row[1] in _WELL)[:most]])
