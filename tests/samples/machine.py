@@ -298,6 +298,13 @@ class Host:
         folder = shlex.quote(os.path.dirname(path))
         self.do(f"mkdir -p {folder}; printf %s {shlex.quote(text)} >{path}; chmod {mode:o} {path}")
 
+    def confine_agent(self) -> None:
+        """Installs strict.conf. That gives the agent a new /proc, which would have this machine's boot ID."""
+        folder = "/etc/systemd/system/polity.service.d"
+        self.install(f"{folder}/strict.conf", (SAMPLES / "strict.conf").read_text())
+        own_id = "[Service]\nBindReadOnlyPaths=/run/boot_id:/proc/sys/kernel/random/boot_id\n"
+        self.install(f"{folder}/boot-id.conf", own_id)
+
     def read(self, path: str) -> str:
         """The content of a file on the host, or an empty string if the file is missing or the host is off."""
         with contextlib.suppress(FileNotFoundError):

@@ -71,9 +71,11 @@ def test_the_unit_is_confined_and_commands_and_other_users_still_work(new_site):
     check(host, 8.3)
 
     host.install("/etc/polity/polity.toml", CONFIG.partition("[roles")[0])
-    host.do("install -D -m 644 docs/samples/strict.conf /etc/systemd/system/polity.service.d/strict.conf")
+    host.confine_agent()
     host.do("systemctl daemon-reload; systemctl restart polity")
     check(host, 3.5)
+    boot_id = "/proc/sys/kernel/random/boot_id"
+    assert host.do(f"cat /proc/{host.property('polity', 'MainPID')}/root{boot_id}") == host.read(boot_id)
     host.do("polity elect strict --wait --timeout 50; polity doctor")
     host.do("systemd-run --quiet polity run beaten --lease 3 -- sleep 600")
     wait_for(lambda: lives_by_beats(host, "beaten"), 60, "the confined agent to keep beats")

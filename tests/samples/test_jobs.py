@@ -30,10 +30,8 @@ test -e /tmp/repaired || exit 2
 @pytest.fixture(scope="module")
 def site(new_site: Sites) -> Site:
     made = new_site()
-    on_all(made, f"install -D -t {UNITS}/polity.service.d -m 644 docs/samples/strict.conf")
-    for host in made.hosts:  # the strict agent gets a new /proc, with the boot ID of the real machine
-        own_id = "[Service]\nBindReadOnlyPaths=/run/boot_id:/proc/sys/kernel/random/boot_id\n"
-        host.install(f"{UNITS}/polity.service.d/boot-id.conf", own_id)
+    for host in made.hosts:
+        host.confine_agent()
     set_up(made)
     return made
 
