@@ -2,15 +2,28 @@
 
 import os
 import shutil
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container
+from datetime import UTC, datetime
 
+from polity_cli.client import uses
+from polity_cli.client.reports import read_reports
+from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
 from polity_cli.consensus.names import composed
-from polity_cli.consensus.shell import shell_line
-from polity_cli.consensus.uses import Kind, RoleUse
-from polity_cli.errors import BadInput, NotStarted, PolityError
+from polity_cli.consensus.shell import shell_line, shell_word
+from polity_cli.consensus.uses import Kind
+from polity_cli.errors import BadInput, NotStarted, PolityError, Unfit
 from polity_cli.jobs import program
 from polity_cli.jobs.definition import Definition
-from polity_cli.wire.report import NodeReport
+from polity_cli.jobs.inventory import belongs_to
+from polity_cli.jobs.on_calendar import on_calendar
+from polity_cli.jobs.schedule import Schedule
+from polity_cli.jobs.unit_files import JobUnits
+from polity_cli.run.slots.cron import slot_at
+from polity_cli.system import systemd
+from polity_cli.system.clock import Deadline
+from polity_cli.wire.report import WorkReport
+from polity_cli.wire.ties import ties_by_role
 
 Warn = Callable[[str], object]
 _SHELL_WORDS = "cd", ".", "source", "export", "umask", "ulimit", "exec", "command", "set", "if", "for"
@@ -49,11 +62,67 @@ def _not_found_hint(name: str, in_shell: str | None) -> str:
     return ""
 
 
-def check_service(job: Definition, use: RoleUse | None, reports: Mapping[str, NodeReport]) -> None:
-    """Raise BadInput unless the voters' record `use`, or a report, shows the role of --with as a service."""
-    if use is not None and use.kind is Kind.SERVICE:
+def check_node(job: Definition, settings: Settings, tied: Container[str], warn: Warn) -> None:
+    """Raise BadInput if this machine cannot have the job. `tied` are the roles of its services."""
+    _check_timer(job.schedule)
+    if job.role in tied:
+        raise _is_a_service(job.role)
+    old = JobUnits.of(job.role).definition()
+    if old is not None and not belongs_to(old, settings):
+        raise BadInput(
+            f"this machine has a job {job.role} for another namespace or another Serf",
+            hint="choose another name, or first use `polity job remove`",
+        )
+    if os.environ.get("SERF_RPC_AUTH") and not settings.rpc_auth_file:
+        warn("the job does not get SERF_RPC_AUTH. Set rpc_auth_file in polity.toml")
+
+
+def _check_timer(schedule: Schedule) -> None:
+    """Raise BadInput unless systemd understands the schedule. A timer would just skip a wrong line."""
+    hint = "give --time-zone with a name of `timedatectl list-timezones`, such as Europe/Berlin"
+    if schedule.zone in ("", "localtime"):
+        raise BadInput("the time zone of this machine has no name that other nodes would know", hint=hint)
+    try:
+        systemd.run("systemd-analyze", "calendar", "--", *on_calendar(schedule, datetime.now(UTC)))
+    except Unfit as error:
+        raise BadInput(f"systemd cannot follow {schedule}: {error}", hint=hint) from None
+
+
+def check_cluster(
+    session: Session, job: Definition, tied: Container[str], warn: Warn, deadline: Deadline
+) -> dict[str, WorkReport]:
+    """Check the job's role with the cluster, and return what other nodes report of it. Raises PolityError."""
+    role = job.role
+    tenure = session.tenure_of(role, deadline=deadline)
+    if _is_recorded_as_service(session, role, deadline):
+        raise _is_a_service(role)
+    next_time = job.schedule.next(datetime.now(UTC))
+    if tenure.has_had(slot_at(int(next_time.timestamp()))):
+        warn(
+            f"{role} has used the slot {tenure.slot}, and skips all times that sort before it. "
+            "Check the clocks, or choose another name"
+        )
+    if tenure.is_paused:
+        warn(f"{role} is paused until `polity resume {shell_word(role)}`")
+    reports = read_reports(session, roles=[role])
+    if ties_by_role(reports):  # a tie that has never had a holder has no record
+        raise _is_a_service(role)
+    if _names_new_service(job) and job.with_service not in tied:
+        _check_service(session, job, deadline)
+    return {node: report.work[0] for node, report in reports.items() if report.work and node != session.node}
+
+
+def _names_new_service(job: Definition) -> bool:
+    """Say whether --with is new on this node. Repeating a stored line must not fail."""
+    old = JobUnits.of(job.role).definition()
+    return bool(job.with_service) and (old is None or old.with_service != job.with_service)
+
+
+def _check_service(session: Session, job: Definition, deadline: Deadline) -> None:
+    """Raise BadInput unless the voters or a node know the role of --with as a service."""
+    if _is_recorded_as_service(session, session.name_of(job.with_service, deadline=deadline), deadline):
         return
-    all_work = [work for report in reports.values() for work in report.work]
+    all_work = [work for report in read_reports(session).values() for work in report.work]
     services = sorted({composed(work.role) for work in all_work if work.kind == Kind.SERVICE})
     if job.with_service in services:
         return
@@ -61,4 +130,16 @@ def check_service(job: Definition, use: RoleUse | None, reports: Mapping[str, No
     raise BadInput(
         f"{job.role} cannot run with {job.with_service}, which is not the role of a service",
         hint=f"add that service first, or correct --with. {known}",
+    )
+
+
+def _is_recorded_as_service(session: Session, role: str, deadline: Deadline) -> bool:
+    use = uses.read(session, role, deadline)
+    return use is not None and use.kind is Kind.SERVICE
+
+
+def _is_a_service(role: str) -> BadInput:
+    return BadInput(
+        f"{role} is the role of a service, so the job would never get it",
+        hint=f"choose another name. If that service is gone: `polity forget {shell_word(role)}`",
     )

@@ -1,0 +1,75 @@
+"""What adding a job does to its times, on this node and beside the nodes that have the job already."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from datetime import datetime
+from typing import NamedTuple
+
+from polity_cli.errors import BadInput
+from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.inventory import report_of
+from polity_cli.jobs.schedule import Effect, Schedule, effect_of_change
+from polity_cli.wire.report import Origin, WorkReport
+
+_EFFECTS = {
+    Effect.NONE: "the change causes no extra run, and skips none",
+    Effect.EXTRA: "the change causes an extra run",
+    Effect.SKIPPED: "the change skips a run, which `polity job run` can make up for",
+}
+
+
+class Rescheduling(NamedTuple):
+    """What `add` does to a job's times on this node. `since` is the Unix time from which they count."""
+
+    since: int
+    effect: Effect | None = None
+    """None unless the schedule changes."""
+    lines: tuple[str, ...] = ()
+
+
+def rescheduling(old: Definition | None, new: Schedule, now: datetime) -> Rescheduling:
+    """Compare a schedule with that of the job which this node has, if any."""
+    now_at = int(now.timestamp())
+    if old is None:
+        return Rescheduling(now_at)
+    try:
+        if old.schedule.has_times_of(new):
+            return Rescheduling(min(now_at, old.since))
+        effect = effect_of_change(old.schedule, new, now)
+        last = new.shown(old.schedule.latest(now))
+        dropped = new.shown(old.schedule.next(now))
+    except BadInput:  # this node may have lost the old time zone
+        return Rescheduling(now_at)
+    old_times = f"  {old.schedule} was last due {last}, and next {dropped}"
+    return Rescheduling(now_at, effect, (_EFFECTS[effect], old_times))
+
+
+def about_other_nodes(job: Definition, others: Mapping[str, WorkReport], now: datetime) -> Iterator[str]:
+    """Yield lines that say which other nodes have the job, and how theirs differs."""
+    if not others:
+        yield "no other node reports this job: run the same `polity job add` on each node"
+        return
+    yield f"it is also set up on {', '.join(others)}"
+
+    nodes_by_schedule = defaultdict[Schedule, list[str]](list)
+    for node, work in others.items():
+        nodes_by_schedule[Schedule(work.line, work.zone)].append(node)
+    for schedule, nodes in nodes_by_schedule.items():
+        with suppress(BadInput):  # this node may not know that time zone
+            yield from _about_schedule(job.schedule, schedule, nodes, now)
+
+    command = report_of(job).command
+    added = {node: work for node, work in others.items() if work.origin == Origin.TIMER}
+    if nodes := [node for node, work in added.items() if work.command != command]:
+        yield f"the job has another command on {', '.join(nodes)}"
+    if nodes := [node for node, work in others.items() if work.with_service != job.with_service]:
+        yield f"the job differs in --with on {', '.join(nodes)}, and each node follows its own line"
+
+
+def _about_schedule(own: Schedule, theirs: Schedule, nodes: list[str], now: datetime) -> Iterator[str]:
+    if theirs.has_times_of(own):
+        return
+    yield f"the schedule on {', '.join(nodes)} is {theirs}, and the job runs on both schedules"
+    if extra := own.first_extra_of(theirs, now):
+        yield f"  to avoid an extra run, run the same `polity job add` there before {own.shown(extra)}"
