@@ -1,4 +1,4 @@
-"""`polity job logs`: the voters say which node made each attempt, and that node has its output."""
+"""`polity job logs`: the end of the output of a job's latest attempts."""
 
 import re
 
@@ -6,69 +6,49 @@ from polity_cli.cli.answer import Answer
 from polity_cli.cli.invocation import Invocation
 from polity_cli.cli.results import local_time
 from polity_cli.cli.terminal import printable
-from polity_cli.client.reports import alive_nodes
 from polity_cli.errors import RoleUnfilled, Unfit
-from polity_cli.jobs.output import KEPT_ATTEMPTS, Output, State, fetch
+from polity_cli.jobs.logs import AttemptLog, latest_attempts, logs_of
 from polity_cli.jobs.unit_files import JobUnits
-from polity_cli.run.job import QUERY_TIMEOUT_S
-from polity_cli.run.slots.runs import SlotRun, read_runs
-from polity_cli.system.clock import Deadline
-
-_WHY = {
-    State.PRIVATE: "the output is private: run this command as root on {node}",
-    State.NOT_KEPT: "{node} has not kept this output: try `{journal}` there",
-    State.NOT_ADDED: "{node} has no such job of `polity job add`: see cron's mail or the journal there",
-    State.UNREADABLE: "the agent on {node} cannot read the output: run this command as root there",
-    State.NO_ANSWER: "no agent answers on {node}, which has the output: run this command as root there",
-}
+from polity_cli.run.slots.runs import SlotRun
 
 
 def carry_out(invocation: Invocation, role: str, count: int | None) -> Answer:
     session = invocation.connect()
-    if not (runs := invocation.with_retries(lambda: _attempts(invocation, role, count))):
+    runs = invocation.with_retries(lambda: latest_attempts(session, role, count, invocation.deadline))
+    if not runs:
         raise RoleUnfilled(f"no job {role} has run yet", hint="`polity job list` shows the next times")
-    alive, silent = alive_nodes(session), set[str]()
-    journal, attempts, blocks, why = JobUnits.of(role).journal_command, [], [], ""
-    for run in runs:
-        node, output = run.node or "", Output(State.NO_ANSWER)
-        if node in alive and node not in silent:
-            output = fetch(session, invocation.settings, node, role, run.recorded, Deadline(QUERY_TIMEOUT_S))
-        if output.state is State.NO_ANSWER:
-            silent.add(node)
-        why = _WHY.get(output.state, "").format(node=node, journal=journal)
-        if node not in alive:
-            why = (
-                f"the output is on {node}, which is down"
-                if node
-                else "the voters no longer know which node ran it"
-            )
-        text = output.tail.decode(errors="backslashreplace")
-        lines = (
-            re.split(r"\r*\n|\r", text.rstrip("\r\n").expandtabs()) if text else [f"({why or 'no output'})"]
-        )
-        if output.size > len(output.tail):
-            lines.insert(0, f"(the end of {output.size:,} bytes; `{journal}` on {node} has more)")
-        blocks.append("\n".join(map(printable, [_heading(run), *lines])))
-        attempts.append(
-            {"run": run.data(), "state": output.state, "output": None if why else text, "bytes": output.size}
-        )
-    error = Unfit("cannot show the output of the last attempt", hint=why) if why else None
-    return Answer({"role": role, "attempts": attempts}, "\n\n".join(blocks), error)
+    logs = list(logs_of(session, invocation.settings, role, runs))
+    error = None
+    if logs[-1].why_missing:
+        error = Unfit("cannot show the output of the last attempt", hint=logs[-1].why_missing)
+    data = {"role": role, "attempts": [_data(log) for log in logs]}
+    return Answer(data, "\n\n".join(_block(role, log) for log in logs), error)
 
 
-def _attempts(invocation: Invocation, role: str, count: int | None) -> list[SlotRun]:
-    """Oldest first."""
-    runs = read_runs(
-        invocation.session,
-        role,
-        count or 1,
-        deadline=invocation.deadline,
-        counts=lambda run: bool(count) or run.attempt == 1,
-    )
-    return [run for run in reversed(runs[: count or KEPT_ATTEMPTS]) if count or run.slot == runs[0].slot]
+def _data(log: AttemptLog) -> dict[str, object]:
+    return {
+        "run": log.run.data(),
+        "state": log.output.state,
+        "output": None if log.why_missing else log.output.text,
+        "bytes": log.output.size,
+    }
+
+
+def _block(role: str, log: AttemptLog) -> str:
+    output = log.output
+    lines = [_heading(log.run)]
+    if output.size > len(output.tail):
+        journal = JobUnits.of(role).journal_command
+        lines.append(f"(the end of {output.size:,} bytes; `{journal}` on {log.run.node} has more)")
+    if output.tail:
+        lines += re.split(r"\r*\n|\r", output.text.rstrip("\r\n").expandtabs())
+    else:
+        lines.append(f"({log.why_missing or 'no output'})")
+    return "\n".join(map(printable, lines))
 
 
 def _heading(run: SlotRun) -> str:
     when = run.slot if run.begun_at is None else local_time(run.begun_at)
+    where = f"{run.node}, " if run.node else ""
     attempt = f"attempt {run.attempt} " if run.attempt > 1 else ""
-    return ", ".join(filter(None, [run.node, when, attempt + run.how_it_ended]))
+    return f"{where}{when}, {attempt}{run.how_it_ended}"

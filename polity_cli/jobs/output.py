@@ -38,14 +38,19 @@ class State(StrEnum):
 
 
 class Output(NamedTuple):
-    """`size` counts all bytes that the attempt has written."""
+    """The end of an attempt's output. `size` counts all bytes that the attempt has written."""
 
     state: State
     tail: bytes = b""
     size: int = 0
 
+    @property
+    def text(self) -> str:
+        return self.tail.decode(errors="backslashreplace")
+
     @staticmethod
     def of(body: Body | None) -> "Output":
+        """Read a saved file or another node's answer, either of which may be damaged."""
         match body:
             case {"state": str(state), "tail": bytes(tail), "size": int(size)} if state in tuple(State):
                 return Output(State(state), tail[-TAIL_BYTES:], max(size, len(tail)))
@@ -53,12 +58,13 @@ class Output(NamedTuple):
 
 
 def save(job: Definition, state_dir: str, slot: str, tail: bytes, size: int) -> None:
-    """`slot` is as the voters record it, so it names the attempt. Raises OSError."""
+    """Save an attempt's output, and delete the oldest. `slot` names the attempt too. Raises OSError."""
     folder = Path(JobUnits.of(job.role).output_folder)
     for each in (folder.parent, folder):
         each.mkdir(exist_ok=True)
         each.chmod(0o755)  # whatever the job's umask
-    others = sorted((it for it in folder.iterdir() if it.name != slot), key=os.path.getmtime, reverse=True)
+    others = [path for path in folder.iterdir() if path.name != slot]
+    others.sort(key=os.path.getmtime, reverse=True)
     for old in others[KEPT_ATTEMPTS - 1 :]:
         old.unlink()
     output = Output(State.PRIVATE if job.is_private else State.SHOWN, tail, size)
@@ -69,9 +75,10 @@ def save(job: Definition, state_dir: str, slot: str, tail: bytes, size: int) -> 
 
 
 def read(settings: Settings, role: str, slot: str, *, with_private: bool = False) -> Output:
-    """What this node has kept of an attempt. Output that was private once stays private."""
+    """Return what this node has kept of an attempt. Output that was private once stays private."""
     units = JobUnits.of(role)
-    if (job := units.definition()) is None or not belongs_to(job, settings):
+    job = units.definition()
+    if job is None or not belongs_to(job, settings):
         return Output(State.NOT_ADDED)
     if job.is_private and not with_private:
         return Output(State.PRIVATE)
@@ -89,6 +96,7 @@ def read(settings: Settings, role: str, slot: str, *, with_private: bool = False
 
 
 def output_topics(settings: Settings) -> dict[str, Topic]:
+    """Return the topic by which this node's agent hands the output out."""
     return {_TOPIC: Topic(partial(_answer, settings), reads_disk=True)}
 
 
@@ -99,7 +107,10 @@ def _answer(settings: Settings, question: Body) -> Body:
 def fetch(
     session: Session, settings: Settings, node: str, role: str, slot: str, deadline: Deadline
 ) -> Output:
-    """On its own node, the file's permissions decide first, and no agent is needed. Raises SerfError."""
+    """Get an attempt's output from its node. Raises SerfError.
+
+    On its own node, the file's permissions decide first, and no agent is needed.
+    """
     found = Output(State.NO_ANSWER)
     if node == session.node:
         found = read(settings, role, slot, with_private=True)

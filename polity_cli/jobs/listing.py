@@ -1,0 +1,96 @@
+"""The jobs of all nodes, from their reports, for `polity job list`."""
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from polity_cli.client.reports import read_reports
+from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
+from polity_cli.consensus.uses import Kind
+from polity_cli.errors import BadInput
+from polity_cli.jobs.inventory import added_jobs
+from polity_cli.jobs.schedule import Schedule
+from polity_cli.jobs.unit_files import JobUnits
+from polity_cli.wire.report import Origin, WorkReport
+
+
+class _Variant(NamedTuple):
+    """What nodes must have in common to share a line of the list."""
+
+    role: str
+    schedule: Schedule
+    is_added: bool
+    command_hash: str
+
+
+class ListedJob(NamedTuple):
+    """A job, as some nodes have it."""
+
+    role: str
+    schedule: Schedule
+    is_added: bool
+    next_time: datetime | None
+    nodes: list[str]
+    argv: tuple[str, ...] | None
+    """Known only if this node is among the `nodes`."""
+    problems: dict[str, str]
+    """By node."""
+
+
+class Listing(NamedTuple):
+    jobs: list[ListedJob]
+    services: dict[str, str]
+    """The service of each job that has --with."""
+    silent: list[str]
+    """The nodes whose jobs are not known."""
+
+
+def list_jobs(session: Session, settings: Settings) -> Listing:
+    """Ask all nodes for their jobs. This node's files stand in for its agent. Raises SerfError."""
+    work_by_node = {node: report.work for node, report in read_reports(session).items()}
+    if session.node not in work_by_node:
+        work_by_node[session.node] = tuple(added_jobs(settings))
+    members = {member.name for member in session.members() if member.status != "left"}
+    all_work = [work for listed in work_by_node.values() for work in listed]
+    variants = sorted(_variants_in(work_by_node).items())
+    return Listing(
+        jobs=[_listed(variant, failures, session.node) for variant, failures in variants],
+        services={work.role: work.with_service for work in all_work if work.with_service},
+        silent=sorted(members - work_by_node.keys()),
+    )
+
+
+def _variants_in(work_by_node: Mapping[str, Sequence[WorkReport]]) -> dict[_Variant, dict[str, str]]:
+    """Map each variant to its nodes, and each of those to its failure or ""."""
+    variants = defaultdict[_Variant, dict[str, str]](dict)
+    for node in sorted(work_by_node):
+        for work in work_by_node[node]:
+            if work.kind == Kind.JOB and work.line:
+                is_added = work.origin == Origin.TIMER
+                variant = _Variant(work.role, Schedule(work.line, work.zone), is_added, work.command)
+                variants[variant][node] = work.failure
+    return variants
+
+
+def _listed(variant: _Variant, failures: Mapping[str, str], own_node: str) -> ListedJob:
+    own = None
+    if variant.is_added and own_node in failures:
+        own = JobUnits.of(variant.role).definition()
+    return ListedJob(
+        variant.role,
+        variant.schedule,
+        variant.is_added,
+        _next_time(variant.schedule),
+        nodes=list(failures),
+        argv=None if own is None else own.argv,
+        problems={node: failure for node, failure in failures.items() if failure},
+    )
+
+
+def _next_time(schedule: Schedule) -> datetime | None:
+    try:
+        return schedule.next(datetime.now(UTC))
+    except BadInput:  # the schedule comes from another node
+        return None
