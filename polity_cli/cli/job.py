@@ -1,16 +1,10 @@
 """`polity job add`, `list`, `logs`, `run` and `remove`, and the command of the units that `add` writes."""
 
-import os
-import signal
-from contextlib import suppress
-from functools import partial
 from typing import Any
 
 import click
 
-from polity_cli.cli import job_add, job_list, job_logs, job_supervise, redirection
-from polity_cli.cli.answer import Answer
-from polity_cli.cli.interruption import stop_timer
+from polity_cli.cli import job_add, job_list, job_logs, job_remove, job_run, job_supervise, redirection
 from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.job_options import JobCommand, definition_of, run_of
 from polity_cli.cli.options import (
@@ -23,17 +17,11 @@ from polity_cli.cli.options import (
     with_location,
     with_options,
 )
-from polity_cli.cli.retirement import retire
-from polity_cli.cli.service_add import preview
-from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.tenure import check_role
-from polity_cli.errors import BadInput, PolityError
-from polity_cli.jobs import install, manual
+from polity_cli.errors import PolityError
+from polity_cli.jobs import install
 from polity_cli.jobs.output import KEPT_ATTEMPTS
-from polity_cli.jobs.unit_files import JobUnits, path_of
 from polity_cli.run.job import QUERY_TIMEOUT_S
-from polity_cli.run.slots.attempts import split_attempt
-from polity_cli.system import systemd
 
 _dry_run_option = click.option("--dry-run", is_flag=True, help="Show the changes, and make none.")
 _EXAMPLE = "polity job add backup --at '0 3 * * *' --retries 2 -- run-backup"
@@ -156,42 +144,7 @@ def run(role: str, as_json: bool) -> int:
     With --json the job's output goes to stderr.
     """
     with open_invocation("job run", Options(as_json=as_json)) as invocation:
-        units, interruption = JobUnits.of(check_role(role)), invocation.interruption
-        if units.definition() is None:
-            raise BadInput(
-                f"the job {role} was not added on this node",
-                hint="`polity job list` shows the jobs and their nodes. For a line in a crontab, type that "
-                "line with --rerun",
-            )
-        install.check_root()
-        interruption.listen(lambda: None)
-        interruption.defer_signals()
-        report = manual.start(role, partial(_write, 2 if as_json else 1), interruption)
-        if report is None:
-            stop_timer()  # the command may take its time to end
-            if interruption.signal != signal.SIGHUP:
-                systemd.run("systemctl", "stop", "--", units.manual, timeout_s=None)
-            hint = f"`polity job logs {shell_word(role)}` shows how far the job has come"
-            raise _error("interrupted", 128 + interruption.signal, hint)
-        data = {key: report[key] for key in ("outcome", "role", "attempt", "exit_code")}
-        data["slot"] = report["slot"] and split_attempt(report["slot"])[0]
-        text = report["reason"] or f"{role} ended with {report['exit_code']}"
-        if not report["exit_code"]:
-            return invocation.report(Answer(data, note=f"polity: {text}"))
-        answer = Answer(data, error=_error(text, report["exit_code"]))
-        return invocation.report(answer, is_error_shown=report["outcome"] == "not_started")
-
-
-def _error(text: str, code: int, hint: str = "") -> PolityError:
-    error = PolityError(text, hint=hint)
-    error.exit_code = code
-    return error
-
-
-def _write(fd: int, data: bytes) -> None:
-    with suppress(OSError):  # the job goes on without a reader
-        while data:
-            data = data[os.write(fd, data) :]
+        return job_run.carry_out(invocation, check_role(role))
 
 
 @job.command(
@@ -210,24 +163,7 @@ def remove(role: str, dry_run: bool, as_json: bool) -> int:
     If all other nodes answer that they do not have the job, its role is retired, as by `polity forget`.
     """
     with open_invocation("job remove", Options(as_json=as_json)) as invocation:
-        units = JobUnits.of(check_role(role))
-        definition, changes = units.definition(), install.plan(units, {})
-        data = {"role": role, "files": changes.paths, "retired": False}
-        if not changes.paths:
-            text = f"the job {role} was not added on this node"
-            return invocation.report(Answer({"outcome": "not_added", **data}, text))
-        if dry_run:
-            then = [f"would stop a run on this node, and delete {units.output_folder}"]
-            return invocation.report(preview(data, changes, then))
-        install.check_root()
-        install.remove(units, changes)
-        lines = [f"{role} is removed from this node."]
-        if definition is not None:
-            data["retired"], sentence = retire(invocation, definition.role, definition.options)
-            lines.append(sentence)
-        if units.has_drop_ins():
-            lines.append(f"Your drop-ins stay in {path_of(units.service)}.d.")
-        return invocation.report(Answer({"outcome": "removed", **data}, " ".join(lines)))
+        return invocation.report(job_remove.carry_out(invocation, check_role(role), dry_run=dry_run))
 
 
 @job.command(cls=JobCommand, hidden=True)

@@ -39,7 +39,7 @@ def carry_out(invocation: Invocation, job: Definition, *, dry_run: bool) -> Answ
     units = JobUnits.of(job.role)
     old = units.definition()
     times = rescheduling(old, job.schedule, now)
-    changes = install.plan(units, units.files(job._replace(since=times.since), own_program()))
+    changes = install.plan(units.files(job._replace(since=times.since), own_program()))
     data = _facts(job, now) | {"change": times.effect, "files": changes.paths}
     lines = [_stored(job), *times.lines, *_next_times(job, now)]
     if others is not None:

@@ -87,30 +87,24 @@ class JobCommand(RunCommand):
 
 
 def _param_of_run(name: str) -> click.Parameter:
-    param = copy(next(it for it in run.params if it.name == name))
-    if isinstance(param, click.Option):  # drops a condition such as "With a slot: "
+    """Copy a parameter of `polity run`. Its help loses a condition such as "With a slot: "."""
+    param = copy(next(param for param in run.params if param.name == name))
+    if isinstance(param, click.Option):
         param.help = re.sub(r"^(?:With|For) [^:.]+: (.)", lambda found: found[1].upper(), param.help or "")
     return param
 
 
 def definition_of(given: Mapping[str, Any], location: Location) -> Definition:
-    """Raises BadInput."""
-    source_of = click.get_current_context().get_parameter_source
-    options = {
-        name: f"{given[name]:.10g}" if isinstance(given[name], float) else str(given[name])
-        for name in _OF_RUN
-        if source_of(name) is not ParameterSource.DEFAULT
-    }
+    """Make a job of the parameters of a `JobCommand`. Raises BadInput."""
     role = composed(check_unreserved(given["role"]))
     folder = _folder_of(given["chdir"])
     for assignment in given["env"]:
         check_assignment(assignment)
-    zone = given["time_zone"] or zone_name()
     return Definition(
         role,
         _argv_of(given, folder),
-        Schedule(" ".join(given["at"].split()), "UTC" if zone == "Etc/UTC" else zone),
-        options | lasting_location(location),
+        _schedule_of(given["at"], given["time_zone"]),
+        _run_options_in(given) | lasting_location(location),
         given["user"],
         given["private_output"],
         env=given["env"],
@@ -120,9 +114,26 @@ def definition_of(given: Mapping[str, Any], location: Location) -> Definition:
     )
 
 
+def _schedule_of(line: str, zone: str | None) -> Schedule:
+    zone = zone or zone_name()
+    return Schedule(" ".join(line.split()), "UTC" if zone == "Etc/UTC" else zone)
+
+
+def _run_options_in(given: Mapping[str, Any]) -> dict[str, str]:
+    """Return the options of `polity run` that the user has typed. The others follow later defaults."""
+    source_of = click.get_current_context().get_parameter_source
+    options = {}
+    for name in _OF_RUN:
+        if source_of(name) is not ParameterSource.DEFAULT:
+            value = given[name]
+            options[name] = f"{value:.10g}" if isinstance(value, float) else str(value)
+    return options
+
+
 def _argv_of(given: Mapping[str, Any], folder: str) -> tuple[str, ...]:
     """Return the job's command. A relative path counts from `folder`, or else from the current folder."""
-    argv, script = given["argv"], given["shell"]
+    argv = given["argv"]
+    script = given["shell"]
     if script is not None and argv:
         raise BadInput(
             f"--shell and the command {shell_line(argv)} exclude each other",
@@ -160,17 +171,21 @@ def _service_of(with_service: str | None, role: str) -> str:
 
 
 def run_of(definition: Definition, given: Mapping[str, Any]) -> Job:
-    """The run for the job's latest slot. Raises BadInput."""
-    schedule, now, lease = definition.schedule, datetime.now(UTC), given["lease"]
+    """Return the run for the job's latest slot. Raises BadInput."""
+    schedule = definition.schedule
+    now = datetime.now(UTC)
     try:
         slot = slot_of(schedule.line, now.astimezone(schedule.tzinfo))
     except BadInput as error:
         raise BadInput(str(error), hint=error.hint.replace("--slot", "--at")) from None
     check_seats(definition.role, 1, slot)
+    bounds = Bounds(given["check"], given["grace"], given["kill_grace"])
+    if given["lease"]:
+        bounds = bounds_of(given["lease"])
     job = Job(
         definition.role,
         definition.argv,
-        bounds_of(lease) if lease else Bounds(given["check"], given["grace"], given["kill_grace"]),
+        bounds,
         slot,
         line=schedule.line,
         reason=given["reason"],

@@ -1,32 +1,28 @@
 """What the units of a job do: a `polity run` for a slot, whose output is captured."""
 
 import os
-from contextlib import closing, suppress
 from functools import partial
-from math import inf
-from time import time
 
 from polity_cli.cli import run_command, run_report, terminal
 from polity_cli.cli.options import Location, Options
-from polity_cli.client.client import Client
-from polity_cli.errors import NotFounded, PolityError, SlotTaken
+from polity_cli.errors import PolityError, SlotTaken
 from polity_cli.jobs import manual, program
 from polity_cli.jobs.capture import Capture
 from polity_cli.jobs.command import CapturedCommand
 from polity_cli.jobs.definition import Definition
 from polity_cli.run.job import Job
-from polity_cli.run.slots.cron import time_of
-from polity_cli.system.clock import Deadline
 
 
 def carry_out(definition: Definition, job: Job, location: Location, *, is_manual: bool) -> int:
-    # A timer with a new schedule fires at once if a time of that schedule has passed since it last fired.
-    # A `since` in the future comes from a wrong clock, and must not keep the job from running.
-    if not is_manual and time_of(job.slot).timestamp() <= definition.since <= time():
+    """Run the job with its output captured, and return the exit code."""
+    if not is_manual and definition.is_newer_than(job.slot):
         return 0
     os.environ["CRON_TZ"] = definition.schedule.zone
     journal = os.dup(1)
-    capture = Capture([journal, *(manual.connect_to_terminal(job.role) if is_manual else ())])
+    destinations = [journal]
+    if is_manual:
+        destinations += manual.connect_to_terminal(job.role)
+    capture = Capture(destinations)
     for fd in (1, 2):
         os.dup2(capture.input, fd)
     try:
@@ -51,7 +47,7 @@ def _run(definition: Definition, job: Job, options: Options, capture: Capture, *
         # Scripts write to /dev/stderr, which only the owner of a pipe can open.
         os.fchown(capture.input, program.account_of(definition.user).pw_uid, -1)
         if is_manual:
-            job = _by_hand(job, options)
+            job = manual.run_by_hand(job, options.location.settings())
     state_dir = options.location.settings().state_dir
     terminal.never_wait_for_stderr()
     return run_command.execute(
@@ -60,16 +56,4 @@ def _run(definition: Definition, job: Job, options: Options, capture: Capture, *
         conflict_exit_code=SlotTaken.exit_code if is_manual else 0,
         report=report,
         new_command=partial(CapturedCommand, definition, capture, state_dir),
-    )
-
-
-def _by_hand(job: Job, options: Options) -> Job:
-    with (
-        suppress(NotFounded),
-        closing(Client(options.location.settings())) as client,
-        client.session(limit_s=job.timeout_s) as session,
-    ):
-        job = job._replace(slot=manual.slot_for(session, job.role, job.slot, Deadline(job.timeout_s)))
-    return job._replace(
-        wait=False, wait_for_s=inf, retries=0, start_within_s=inf, reason=job.reason or "started by hand"
     )

@@ -1,9 +1,11 @@
 """A job as it was added. Its one record is the command line in its unit, which outlives upgrades."""
 
 from collections.abc import Iterable, Mapping, Sequence
+from time import time
 from typing import NamedTuple
 
 from polity_cli.jobs.schedule import Schedule
+from polity_cli.run.slots.cron import time_of
 
 LOCATION = "rpc_addr", "rpc_auth_file", "state_dir", "namespace", "config"
 _ENV = "--env="
@@ -44,6 +46,14 @@ class Definition(NamedTuple):
         if text.strip() and self.argv == shell_command(text, self.env):
             return text
         return None
+
+    def is_newer_than(self, slot: str) -> bool:
+        """Say whether the slot was due before this node got the schedule, and so must not run.
+
+        A timer with a new schedule fires at once if a time of that schedule has passed since it last fired.
+        A `since` in the future comes from a wrong clock, and must not keep the job from running.
+        """
+        return time_of(slot).timestamp() <= self.since <= time()
 
     def words(self) -> list[str]:
         """Return the arguments of `polity job supervise`."""

@@ -26,17 +26,22 @@ def with_default_environment(job: Definition) -> Definition:
     return job._replace(has_cron_environment=old is None or old.has_cron_environment)
 
 
-def plan(units: JobUnits, wanted: Mapping[str, str]) -> Changes:
-    """What differs between this machine's files of the job and the `wanted` ones."""
-    own = [] if wanted else [units.timer, units.marker, _copy_of(units), units.manual, units.service]
-    return Changes(
-        {path: text for path, text in wanted.items() if read(path) != text},
-        [path for path in map(path_of, own) if os.path.lexists(path)],
-    )
+def plan(wanted: Mapping[str, str]) -> Changes:
+    """Return those of the `wanted` texts, by their paths, that differ from this machine's files."""
+    return Changes({path: text for path, text in wanted.items() if read(path) != text}, [])
+
+
+def plan_removal(units: JobUnits) -> Changes:
+    """Return the files of the job that this machine has."""
+    names = units.timer, units.marker, _copy_of(units), units.manual, units.service
+    return Changes({}, [path for path in map(path_of, names) if os.path.lexists(path)])
 
 
 def add(units: JobUnits, changes: Changes) -> bool:
-    """Returns whether anything has changed. A run that is under way goes on. Raises Unfit."""
+    """Write the units and start the timer, and return whether anything has changed. Raises Unfit.
+
+    A run that is under way goes on.
+    """
     needrestart.exempt_units()
     states = systemd.show([units.timer, units.service], ["NeedDaemonReload"])
     is_loaded = all(state["NeedDaemonReload"] == "no" for state in states)
@@ -53,11 +58,12 @@ def copy_drop_ins(units: JobUnits) -> None:
 
     Raises Unfit.
     """
-    (state,) = systemd.show([units.service], ["DropInPaths"])
-    shared = systemd.names_in(systemd.show([units.manual], ["DropInPaths"])[0]["DropInPaths"])
-    sources = [it for it in systemd.names_in(state["DropInPaths"]) if it not in shared]
+    shared = _drop_ins_of(units.manual)
+    text = ""
+    for source in _drop_ins_of(units.service):
+        if source not in shared:
+            text += f"# `polity job run` has copied this from {source}.\n{read(source)}\n\n"
     path = path_of(_copy_of(units))
-    text = "".join(f"# `polity job run` has copied this from {it}.\n{read(it)}\n\n" for it in sources)
     if text != read(path):
         apply(Changes({path: ""}, []))
         os.chmod(path, 0o600)  # the sources may be closed to other users
@@ -65,7 +71,13 @@ def copy_drop_ins(units: JobUnits) -> None:
         systemd.systemctl("daemon-reload")
 
 
+def _drop_ins_of(unit: str) -> list[str]:
+    (state,) = systemd.show([unit], ["DropInPaths"])
+    return list(systemd.names_in(state["DropInPaths"]))
+
+
 def _copy_of(units: JobUnits) -> str:
+    """Name the drop-in that `copy_drop_ins` writes."""
     return f"{units.manual}.d/{DROP_IN}"
 
 

@@ -8,23 +8,26 @@ import json
 import os
 import select
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
+from math import inf
 from pathlib import Path
 from typing import Any
 
+from polity_cli.client.client import Client
 from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
 from polity_cli.consensus.shell import shell_word
-from polity_cli.errors import Busy, SlotTaken, Unfit
+from polity_cli.errors import Busy, NotFounded, SlotTaken, Unfit
 from polity_cli.jobs.install import copy_drop_ins
 from polity_cli.jobs.unit_files import JobUnits
+from polity_cli.run.job import Job
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.run.slots.retries import described
 from polity_cli.run.slots.runs import Fate, read_runs
 from polity_cli.system import files, systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
-from polity_cli.system.systemd import is_down
 from polity_cli.system.threads import run_in_thread
 
 _FOLDER = "/run/polity-job-manual"
@@ -33,16 +36,31 @@ _LOOK_S = 0.1
 
 
 def slot_for(session: Session, role: str, due: str, deadline: Deadline) -> str:
-    """The slot `due` if it is unused, or else one more attempt for the role's latest. Raises PolityError.
+    """Return the slot `due` if it is unused, or else one more attempt for the role's latest slot.
 
-    So the voters record a start by hand like any other, and its success makes up for a failure.
+    So the voters record a start by hand like any other, and its success makes up for a failure. Raises
+    PolityError.
     """
     tenure = session.tenure_of(session.name_of(role, deadline=deadline), deadline=deadline)
     runs = read_runs(session, role, 1, deadline=deadline)
     if runs and runs[0].fate is Fate.RUNNING:
         raise SlotTaken(f"nothing was started: {described(role, runs[0])}", hint=_hint(role))
+    if not tenure.has_had(due):
+        return due
     slot, made = split_attempt(tenure.slot)
-    return attempt_slot(slot, made + 1) if tenure.has_had(due) else due
+    return attempt_slot(slot, made + 1)
+
+
+def run_by_hand(job: Job, settings: Settings) -> Job:
+    """Turn the run of a job's timer into one attempt that starts now or never. Raises PolityError."""
+    with (
+        suppress(NotFounded),
+        closing(Client(settings)) as client,
+        client.session(limit_s=job.timeout_s) as session,
+    ):
+        job = job._replace(slot=slot_for(session, job.role, job.slot, Deadline(job.timeout_s)))
+    reason = job.reason or "started by hand"
+    return job._replace(wait=False, wait_for_s=inf, retries=0, start_within_s=inf, reason=reason)
 
 
 def report_path(role: str) -> str:
@@ -50,7 +68,7 @@ def report_path(role: str) -> str:
 
 
 def connect_to_terminal(role: str) -> list[int]:
-    """For the unit: the descriptor that leads to `polity job run`, if that command waits."""
+    """Open the unit's end of the pipe to `polity job run`. Returns no descriptor if nobody waits there."""
     with suppress(OSError):
         files.make_private_folder(_FOLDER)
         fd = os.open(_path(role, "pipe"), os.O_WRONLY | os.O_NONBLOCK)
@@ -64,7 +82,8 @@ def start(role: str, show: Callable[[bytes], object], stop: Stop) -> dict[str, A
 
     Raises PolityError.
     """
-    units, report = JobUnits.of(role), Path(report_path(role))
+    units = JobUnits.of(role)
+    report = Path(report_path(role))
     busy = Busy(f"nothing was started: `polity job run` already runs {role} on this node", hint=_hint(role))
     try:
         files.make_private_folder(_FOLDER)
@@ -73,7 +92,7 @@ def start(role: str, show: Callable[[bytes], object], stop: Stop) -> dict[str, A
         # Opened for writing too, the pipe does not wait for the unit (fifo(7)).
         with open(_path(role, "pipe"), "r+b", buffering=0) as pipe:
             fcntl.flock(pipe, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            if not is_down(systemd.show([units.manual], ["ActiveState"])[0]):
+            if not _is_down(units.manual):
                 raise busy
             copy_drop_ins(units)
             report.unlink(missing_ok=True)
@@ -88,15 +107,26 @@ def start(role: str, show: Callable[[bytes], object], stop: Stop) -> dict[str, A
         ) from None
 
 
+def stop_unit(role: str) -> None:
+    """Stop a start by hand, and wait for its end. Raises Unfit."""
+    systemd.run("systemctl", "stop", "--", JobUnits.of(role).manual, timeout_s=None)
+
+
 def _follow(unit: str, pipe: int, show: Callable[[bytes], object], stop: Stop) -> None:
+    """Start the unit, and show what it writes until it is down."""
     running = run_in_thread("job", partial(systemd.run, "systemctl", "start", "--", unit, timeout_s=None))
     while not stop.is_set():
         has_ended = running.done()
         if select.select([pipe], [], [], _LOOK_S)[0]:
             show(os.read(pipe, 1 << 16))
         # `systemctl start` returns early if somebody stops the unit.
-        elif has_ended and is_down(systemd.show([unit], ["ActiveState"])[0]):
+        elif has_ended and _is_down(unit):
             return
+
+
+def _is_down(unit: str) -> bool:
+    (state,) = systemd.show([unit], ["ActiveState"])
+    return systemd.is_down(state)
 
 
 def _path(role: str, kind: str) -> str:
