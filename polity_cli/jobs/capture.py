@@ -35,7 +35,7 @@ Save = Callable[[bytes, int], object]
 
 
 class Capture:
-    """`input` is the descriptor to write to. All of the output goes on to the `destinations`."""
+    """Passes all that is written to the descriptor `input` on to the `destinations`."""
 
     def __init__(self, destinations: Iterable[int]) -> None:
         self._pipe, self.input = os.pipe()
@@ -51,8 +51,10 @@ class Capture:
     @contextmanager
     def attempt(self, save: Save) -> Iterator[None]:
         """Save what is written during the block."""
-        tail, ended = self._new_tail(), Stop()
-        self._savers.append(saver := start_thread("save output", tail.keep_saved, save, ended))
+        tail = self._new_tail()
+        ended = Stop()
+        saver = start_thread("save output", tail.keep_saved, save, ended)
+        self._savers.append(saver)
         try:
             yield
         finally:
@@ -61,6 +63,7 @@ class Capture:
             saver.join(_SAVE_S)
 
     def flush(self) -> None:
+        """Wait until all output is saved and passed on, except where a destination has stalled."""
         for saver in self._savers:
             saver.join(_STALLED_S)
         self._read()
@@ -68,17 +71,22 @@ class Capture:
             forwarder.flush()
 
     def _new_tail(self) -> "_Tail":
+        """Give what is still in the pipe to the old tail, and begin another."""
         self._read()
         self._tail = _Tail()
         return self._tail
 
     def _read_all(self) -> None:
-        while select.select([self._pipe], [], []) and (size := self._read()) != 0:
+        while True:
+            select.select([self._pipe], [], [])
+            size = self._read()
+            if size == 0:
+                return
             if size is not None and size < select.PIPE_BUF:
                 sleep(_GATHER_S)
 
     def _read(self) -> int | None:
-        """Returns the size like a raw stream: 0 at the end, and None if the pipe is empty."""
+        """Empty the pipe. Returns the size like a raw stream: 0 at the end, and None if nothing came."""
         with self._lock, suppress(BlockingIOError):
             data = os.read(self._pipe, _PIPE_BYTES)
             self._tail.put(data)
@@ -89,19 +97,26 @@ class Capture:
 
 
 class _Tail:
+    """The end of one attempt's output."""
+
     def __init__(self) -> None:
         self._content = b"", 0
+        """The end and the size of the whole, in one value, so that the saving thread needs no lock."""
 
     def put(self, data: bytes) -> None:
         tail, size = self._content
-        self._content = (tail + data[-TAIL_BYTES:])[-TAIL_BYTES:], size + len(data)
+        tail += data[-TAIL_BYTES:]
+        self._content = tail[-TAIL_BYTES:], size + len(data)
 
     def keep_saved(self, save: Save, ended: Stop) -> None:
-        saved, is_last = None, False
+        """Save each change, and once more after `ended`."""
+        saved = None
+        is_last = False
         while not is_last:
             is_last = ended.is_set()
+            content = self._content
             try:
-                if (content := self._content) != saved:
+                if content != saved:
                     save(*content)
                     saved = content
             except OSError as error:
@@ -131,17 +146,20 @@ class _Forwarder:
 
     def flush(self) -> None:
         with self._changed:
-            while (self._backlog or self._is_writing) and self._changed.wait(_STALLED_S):
-                pass
+            while self._backlog or self._is_writing:
+                if not self._changed.wait(_STALLED_S):
+                    return
 
     def _write_all(self) -> None:
         while True:
             data = self._take()
             with suppress(OSError):
                 while data:
-                    data = data[os.write(self._fd, data) :]
+                    written = os.write(self._fd, data)
+                    data = data[written:]
 
     def _take(self) -> bytes:
+        """Wait for output, and return the next piece to write."""
         with self._changed:
             self._is_writing = False
             self._changed.notify_all()
@@ -149,8 +167,8 @@ class _Forwarder:
             data = bytes(self._backlog[:_WRITE_BYTES])
             del self._backlog[:_WRITE_BYTES]
             if self._dropped:
-                data = (
-                    b"\npolity: %d bytes of output came too fast, and are left out\n" % self._dropped + data
-                )
-            self._is_writing, self._dropped = True, 0
+                notice = b"\npolity: %d bytes of output came too fast, and are left out\n" % self._dropped
+                data = notice + data
+                self._dropped = 0
+            self._is_writing = True
             return data

@@ -10,7 +10,7 @@ from polity_cli.run.slots.cron import schedule_of, zone_name
 
 
 def crontab_line(job: Definition, polity: Sequence[str]) -> str:
-    """Raises BadInput."""
+    """Return the line for a job. `polity` starts this program. Raises BadInput."""
     if job.schedule.zone != zone_name():
         raise BadInput(
             "this machine has no systemd, and cron fires only in the machine's time zone",

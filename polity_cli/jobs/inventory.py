@@ -18,11 +18,13 @@ from polity_cli.wire.report import Origin, WorkReport, described
 
 
 def added_jobs(settings: Settings) -> list[WorkReport]:
+    """Report the jobs of this machine that belong to the agent with these settings."""
     jobs = (units.definition() for units in JobUnits.all())
     return [report_of(job) for job in jobs if job is not None and belongs_to(job, settings)]
 
 
 def report_of(job: Definition) -> WorkReport:
+    problems = [problem for problem, _ in problems_of(job)]
     return WorkReport(
         job.role,
         Kind.JOB,
@@ -34,22 +36,29 @@ def report_of(job: Definition) -> WorkReport:
         scheduled_at=job.since,
         slots=tuple(times_at(job.schedule.line, job.schedule.zone, time()) or ()),
         with_service=job.with_service,
-        failure=next((problem for problem, _ in problems_of(job)), ""),
+        failure=problems[0] if problems else "",
     )
 
 
 def belongs_to(job: Definition, settings: Settings) -> bool:
-    """A machine may have agents of several namespaces, or those of `polity demo`."""
+    """Say whether a job uses the polity of these settings.
+
+    A machine may have agents of several namespaces, or those of `polity demo`.
+    """
     try:
-        its = load(**job.location, environ={})
+        of_job = load(**job.location, environ={})
     except PolityError:  # a broken file must not make the job vanish from the report
         return job.location.get("namespace", settings.namespace) == settings.namespace
-    # One Serf has several names, such as localhost and 127.0.0.1.
-    return len({(it.namespace, it.rpc_addr.rpartition(":")[2]) for it in (its, settings)}) == 1
+    return of_job.namespace == settings.namespace and _serf_port(of_job) == _serf_port(settings)
+
+
+def _serf_port(settings: Settings) -> str:
+    """Tell one Serf from another. Its host has several names, such as localhost and 127.0.0.1."""
+    return settings.rpc_addr.rpartition(":")[2]
 
 
 def problems_of(job: Definition) -> Iterator[tuple[str, str]]:
-    """What speaks against the job here, each with advice. Only the advice may quote the command."""
+    """Yield what speaks against the job here, each with advice. Only the advice may quote the command."""
     units = JobUnits.of(job.role)
     enable = f"run `systemctl enable --now {units.timer}`"
     if not units.is_active():

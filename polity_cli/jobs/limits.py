@@ -61,8 +61,8 @@ class Limit(NamedTuple):
     @property
     def option(self) -> str:
         """The option of prlimit(1) that sets this limit."""
-        soft, hard = ("unlimited" if value == inf else str(value) for value in (self.soft, self.hard))
-        return f"--{self.item}={soft}:{hard}"
+        halves = ["unlimited" if value == inf else str(value) for value in (self.soft, self.hard)]
+        return f"--{self.item}={':'.join(halves)}"
 
     def within(self, hard: float) -> "Limit":
         return Limit(self.item, min(self.soft, hard), min(self.hard, hard))

@@ -13,14 +13,14 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Collection, Iterator
 from datetime import UTC, datetime, timedelta, tzinfo
-from itertools import groupby, pairwise, takewhile
+from itertools import pairwise
 from typing import cast
 
 from cronsim import CronSim
 
 from polity_cli.errors import BadInput
 from polity_cli.jobs.schedule import Schedule
-from polity_cli.run.slots.cron import firing_times, schedule_of
+from polity_cli.run.slots.cron import firing_times, has_fixed_time, schedule_of
 from polity_cli.system.clock import DAY_S
 
 _WEEKDAYS = "Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"
@@ -29,58 +29,89 @@ _YEARS = 28
 
 
 def on_calendar(schedule: Schedule, now: datetime) -> list[str]:
-    """Raises BadInput."""
-    schedule.next(now)
+    """Return the values for OnCalendar= that fire whenever cron would. Raises BadInput."""
+    schedule.next(now)  # raises for a line that never runs
     cron = CronSim(schedule_of(schedule.line), now)
     if min(cron.days) < 0 or not all(isinstance(day, int) for day in cron.weekdays):
         raise BadInput(
             f"{schedule.line!r} has L or #, which cron does not know",
             hint="name the days by numbers: '0 3 1-7 * */7' is the first Sunday of each month",
         )
-    numbers = sorted({(day - 1) % 7 for day in cast(set[int], cron.weekdays)})
-    weekdays = "" if len(numbers) == len(_WEEKDAYS) else ",".join(_WEEKDAYS[it] for it in numbers)
-    months, days = _listed(cron.months, 12), _listed(cron.days, 31)
-    time = f"{_listed(cron.hours, 24)}:{_listed(cron.minutes, 60)}:00 {schedule.zone}"
-    dates = [(weekdays, days)] if cron.day_and else [("", days), (weekdays, "*")]
-    usual = [f"{names} *-{months}-{of_month} {time}".strip() for names, of_month in dates]
-    return [*usual, *_lines_for_clock_changes(schedule, now.year)]
+    return [*_usual_lines(cron, schedule.zone), *_lines_for_clock_changes(schedule, now.year)]
+
+
+def _usual_lines(cron: CronSim, zone: str) -> list[str]:
+    weekdays = _weekday_names(cast(set[int], cron.weekdays))
+    months = _listed(cron.months, 12)
+    days = _listed(cron.days, 31)
+    time = f"{_listed(cron.hours, 24)}:{_listed(cron.minutes, 60)}:00 {zone}"
+    if cron.day_and:
+        dates = [f"{weekdays} *-{months}-{days}"]
+    else:
+        dates = [f"*-{months}-{days}", f"{weekdays} *-{months}-*"]
+    return [f"{date} {time}".strip() for date in dates]
+
+
+def _weekday_names(cron_days: Collection[int]) -> str:
+    """Name cron's days, of which 0 and 7 are Sunday. Returns "" for the whole week."""
+    indexes = sorted({(day - 1) % 7 for day in cron_days})
+    if len(indexes) == len(_WEEKDAYS):
+        return ""
+    return ",".join(_WEEKDAYS[index] for index in indexes)
 
 
 def _lines_for_clock_changes(schedule: Schedule, year: int) -> list[str]:
-    minutes = defaultdict[datetime, set[int]](set)
+    """Return lines without a year, in UTC. Times that differ only in their day of the month share one."""
+    minutes_by_hour = defaultdict[datetime, set[int]](set)
     for time in _times_at_clock_changes(schedule, year):
-        minutes[time.replace(minute=0)].add(time.minute)
-    days = defaultdict[tuple[str, str], set[int]](set)
-    for hour, its in minutes.items():
-        days[f"{_WEEKDAYS[hour.weekday()]} *-{hour:%m}", f"{hour:%H}:{_listed(its, 60)}"].add(hour.day)
-    return sorted(f"{month}-{_listed(its, 31)} {time}:00 UTC" for (month, time), its in days.items())
+        minutes_by_hour[time.replace(minute=0)].add(time.minute)
+
+    days_by_rest = defaultdict[tuple[str, str], set[int]](set)
+    for hour, minutes in minutes_by_hour.items():
+        before_day = f"{_WEEKDAYS[hour.weekday()]} *-{hour:%m}-"
+        after_day = f" {hour:%H}:{_listed(minutes, 60)}:00 UTC"
+        days_by_rest[before_day, after_day].add(hour.day)
+    return sorted(before + _listed(days, 31) + after for (before, after), days in days_by_rest.items())
 
 
 def _times_at_clock_changes(schedule: Schedule, year: int) -> Iterator[datetime]:
-    fields, zone = schedule_of(schedule.line), schedule.tzinfo
-    is_fixed = not any(field.startswith("*") for field in fields.split()[:2])
+    """Yield when cron fires for the local times that the clock skips or repeats, in UTC."""
+    fields = schedule_of(schedule.line)
+    zone = schedule.tzinfo
     for first, end in _odd_times(zone, year):
-        for local in takewhile(end.__gt__, CronSim(fields, first - timedelta(seconds=1))):
-            yield from firing_times(local.replace(tzinfo=zone), is_fixed=is_fixed)
+        for local in CronSim(fields, first - timedelta(seconds=1)):
+            if local >= end:
+                break
+            yield from firing_times(local.replace(tzinfo=zone), is_fixed=has_fixed_time(fields))
 
 
 def _odd_times(zone: tzinfo, year: int) -> Iterator[tuple[datetime, datetime]]:
-    """The ranges of local time that the clock skips or repeats. `zoneinfo` does not list them."""
+    """Yield the ranges of local time that the clock skips or repeats. `zoneinfo` does not list them."""
 
-    def offset(at: int) -> timedelta:
+    def offset_at(at: int) -> timedelta:
         return datetime.fromtimestamp(at, zone).utcoffset() or timedelta()
 
-    start, end = (int(datetime(it, 1, 1, tzinfo=UTC).timestamp()) for it in (year, year + _YEARS))
-    for day, next_day in pairwise(range(start, end, DAY_S)):
-        if (before := offset(day)) != (after := offset(next_day)):
-            change = day + bisect_left(range(day, next_day), True, key=lambda at: offset(at) == after)
-            in_utc = datetime.fromtimestamp(change, UTC).replace(tzinfo=None)
-            yield in_utc + min(before, after), in_utc + max(before, after)
+    for day, next_day in pairwise(range(_start_of(year), _start_of(year + _YEARS), DAY_S)):
+        before = offset_at(day)
+        after = offset_at(next_day)
+        if before != after:
+            second = bisect_left(range(day, next_day), True, key=lambda at: offset_at(at) == after)
+            change = datetime.fromtimestamp(day + second, UTC).replace(tzinfo=None)
+            yield change + min(before, after), change + max(before, after)
+
+
+def _start_of(year: int) -> int:
+    return int(datetime(year, 1, 1, tzinfo=UTC).timestamp())
 
 
 def _listed(numbers: Collection[int], possible: int) -> str:
-    """Such as `01..05,09`."""
+    """Write numbers as systemd reads them: `01..05,09`, or `*` for all that are possible."""
     if len(numbers) == possible:
         return "*"
-    rows = ([n for _, n in row] for _, row in groupby(enumerate(sorted(numbers)), lambda it: it[1] - it[0]))
-    return ",".join(f"{row[0]:02}..{row[-1]:02}" if row[1:] else f"{row[0]:02}" for row in rows)
+    rows: list[list[int]] = []
+    for number in sorted(numbers):
+        if rows and rows[-1][-1] == number - 1:
+            rows[-1].append(number)
+        else:
+            rows.append([number])
+    return ",".join(f"{row[0]:02}..{row[-1]:02}" if len(row) > 1 else f"{row[0]:02}" for row in rows)

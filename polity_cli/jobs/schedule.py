@@ -8,12 +8,20 @@ from polity_cli.errors import BadInput
 from polity_cli.run.slots.cron import next_slot, slot_of, time_of, times_of, zone_named
 
 _COMPARED = 60
-_PERIODS = [(timedelta(days, hours=-1), name) for days, name in ((28, "%Y-%m"), (7, "%G-%V"), (1, "%F"))]
+"""How many of its next times show whether a schedule has a time that another lacks."""
+_PERIODS = (
+    (timedelta(days=28, hours=-1), "%Y-%m"),
+    (timedelta(days=7, hours=-1), "%G-%V"),
+    (timedelta(days=1, hours=-1), "%F"),
+)
 """The shortest month, week and day, each with the format that names one."""
 
 
 class Schedule(NamedTuple):
-    """The methods raise BadInput for a wrong line or zone. They return UTC, in which times subtract well."""
+    """A cron line and the name of its time zone.
+
+    The methods raise BadInput for a wrong line or zone. They return UTC, in which times subtract well.
+    """
 
     line: str
     zone: str
@@ -37,14 +45,20 @@ class Schedule(NamedTuple):
         return time_of(next_slot(self.line, now.astimezone(self.tzinfo)))
 
     def upcoming(self, now: datetime, count: int) -> list[datetime]:
-        return [now := self.next(now) for _ in range(count)]
+        times = [self.next(now)]
+        while len(times) < count:
+            times.append(self.next(times[-1]))
+        return times
 
     def first_extra_of(self, other: "Schedule", now: datetime) -> datetime | None:
-        """The first of the next times of `other` that this schedule lacks."""
-        return next((it for it in other.upcoming(now, _COMPARED) if self.latest(it) != it), None)
+        """Return the first of the next times of `other` that this schedule lacks."""
+        for time in other.upcoming(now, _COMPARED):
+            if self.latest(time) != time:
+                return time
+        return None
 
     def has_times_of(self, other: "Schedule") -> bool:
-        return (times_of(self.line), self.zone) == (times_of(other.line), other.zone)
+        return times_of(self.line) == times_of(other.line) and self.zone == other.zone
 
     def shown(self, time: datetime) -> str:
         return time.astimezone(self.tzinfo).strftime("%a %Y-%m-%d %H:%M %Z")
@@ -58,18 +72,27 @@ class Effect(StrEnum):
 
 def effect_of_change(old: Schedule, new: Schedule, now: datetime) -> Effect:
     """Compare the pause across the change with the pauses that each schedule has by itself."""
-    last, dropped, passed, first = old.latest(now), old.next(now), new.latest(now), new.next(now)
-    if first == dropped or last == passed:
+    last_run = old.latest(now)
+    dropped_run = old.next(now)
+    passed_time = new.latest(now)
+    first_run = new.next(now)
+    if first_run == dropped_run or last_run == passed_time:
         return Effect.NONE
-    shorter, longer = sorted([dropped - last, first - passed])
-
-    def share_a_period(*times: datetime) -> bool:
-        """People count the runs of a daily, weekly or monthly job by the calendar."""
-        period = next((name for length, name in _PERIODS if shorter >= length), "")
-        return bool(period) and len({it.astimezone(new.tzinfo).strftime(period) for it in times}) == 1
-
-    if first - last <= shorter / 2 or share_a_period(last, first):
+    shorter, longer = sorted([dropped_run - last_run, first_run - passed_time])
+    pause = first_run - last_run
+    if pause <= shorter / 2 or _share_a_period(last_run, first_run, shorter, new.tzinfo):
         return Effect.EXTRA
-    if first - last >= longer + shorter / 2 or share_a_period(passed, dropped):
+    if pause >= longer + shorter / 2 or _share_a_period(passed_time, dropped_run, shorter, new.tzinfo):
         return Effect.SKIPPED
     return Effect.NONE
+
+
+def _share_a_period(one: datetime, other: datetime, interval: timedelta, zone: tzinfo) -> bool:
+    """Say whether two times are in the same month, week or day, whichever fits a job with this interval.
+
+    People count the runs of such a job by the calendar.
+    """
+    for length, name_format in _PERIODS:
+        if interval >= length:
+            return one.astimezone(zone).strftime(name_format) == other.astimezone(zone).strftime(name_format)
+    return False

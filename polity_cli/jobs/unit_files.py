@@ -29,13 +29,16 @@ _PREFIX = "polity-job@"
 
 
 class JobUnits(NamedTuple):
-    """`name` follows the @ in the name of each unit."""
+    """The units of one job. `name` follows the @ in the name of each."""
 
     name: str
 
     @staticmethod
     def of(role: str) -> "JobUnits":
-        """A role may have any characters, and systemd's escapes could make its name too long."""
+        """Name the units after a role. An odd character becomes _, and a digest keeps such names apart.
+
+        systemd's own escapes could make the name too long.
+        """
         role = composed(role)
         plain = re.sub(r"^\W|[^\w.-]", "_", role, flags=re.ASCII)
         digest = hashlib.sha256(role.encode(errors="replace")).hexdigest()[:12]
@@ -43,6 +46,7 @@ class JobUnits(NamedTuple):
 
     @staticmethod
     def all() -> list["JobUnits"]:
+        """List the jobs of this machine."""
         names = sorted(glob(f"{_PREFIX}*.service", root_dir=systemd.FOLDER))
         return [JobUnits(name.removeprefix(_PREFIX).removesuffix(".service")) for name in names]
 
@@ -80,13 +84,15 @@ class JobUnits(NamedTuple):
         return os.path.isdir(path_of(f"{self.service}.d"))
 
     def definition(self) -> Definition | None:
-        line = read(path_of(self.service)).partition("\nExecStart=")[2].partition("\n")[0]
-        return Definition.of(words_of(line))
+        """Read the job from its service. Returns None if that is missing, or not as polity wrote it."""
+        found = re.search(r"\nExecStart=(.*)", read(path_of(self.service)))
+        return Definition.of(words_of(found[1])) if found else None
 
     def files(self, job: Definition, polity: Sequence[str]) -> dict[str, str]:
-        """The text of each unit by its path. `polity` starts this program. Raises BadInput."""
+        """Return the text of each unit by its path. `polity` starts this program. Raises BadInput."""
         supervise = [*polity, "job", "supervise"]
-        by_timer, by_hand = (command_line([*supervise, *it, *job.words()]) for it in ([], ["--manual"]))
+        by_timer = command_line([*supervise, *job.words()])
+        by_hand = command_line([*supervise, "--manual", *job.words()])
         return {
             path_of(self.marker): self._marker_text(),
             path_of(self.manual): self._service_text(job, polity[0], f"Type=oneshot\nExecStart=-{by_hand}"),
@@ -95,7 +101,7 @@ class JobUnits(NamedTuple):
         }
 
     def timer_text(self, job: Definition) -> str:
-        """Raises BadInput."""
+        """Return the text of the timer. Raises BadInput."""
         lines = on_calendar(job.schedule, datetime.fromtimestamp(job.since, UTC))
         times = "\n".join(f"OnCalendar={line}" for line in lines)
         return f"""{_HEAD}[Unit]

@@ -61,23 +61,34 @@ def next_slot(line: str, now: datetime) -> str:
 
 
 def _nearest_slot(line: str, now: datetime, *, is_past: bool) -> str:
-    """CronSim gets no time zone, because its search never ends at some clock changes within an hour."""
-    schedule, zone, now = schedule_of(line), now.tzinfo, now.astimezone(UTC)
-    is_fixed = not any(field.startswith("*") for field in schedule.split()[:2])
+    """Return the line's latest slot up to `now`, or its first slot after `now`. Raises BadInput.
+
+    CronSim gets no time zone, because its search never ends at some clock changes within an hour.
+    """
+    fields = schedule_of(line)
+    zone = now.tzinfo
+    now = now.astimezone(UTC)
     # Near a repeated hour, the clock has shown later times already, or will show earlier times again.
     shown = [(now + step).astimezone(zone).replace(tzinfo=None) - step for step in (-_DAY, 0 * _DAY, _DAY)]
     start = max(shown) + _MINUTE if is_past else min(shown)
     found = []
     with suppress(CronSimError):  # each field is valid by itself
-        for local in CronSim(schedule, start, reverse=is_past):
-            times = firing_times(local.replace(tzinfo=zone), is_fixed=is_fixed)
-            fitting = [time for time in times if (time <= now) == is_past]
-            found += fitting
-            if times and fitting == times:
-                return (max if is_past else min)(found).strftime(_SLOT)
+        for local in CronSim(fields, start, reverse=is_past):
+            times = firing_times(local.replace(tzinfo=zone), is_fixed=has_fixed_time(fields))
+            on_wanted_side = [time for time in times if (time <= now) == is_past]
+            found += on_wanted_side
+            if times and on_wanted_side == times:
+                nearest = max(found) if is_past else min(found)
+                return nearest.strftime(_SLOT)
             if abs(local.year - now.year) > _SEARCHED_YEARS:
                 break
     raise _never_runs(line)
+
+
+def has_fixed_time(fields: str) -> bool:
+    """Say whether neither minute nor hour begins with *. Cron makes up for such a time if it is skipped."""
+    minute, hour, *_ = fields.split()
+    return not minute.startswith("*") and not hour.startswith("*")
 
 
 def firing_times(local: datetime, *, is_fixed: bool) -> list[datetime]:
