@@ -13,7 +13,7 @@ from polity_cli.run.slots.cron import time_of
 from polity_cli.run.slots.runs import MAY_TAKE_S, Fate, SlotRun, pause_of, slot_time
 from polity_cli.status.jobs_with_services import judge_placement, miss_by_service
 from polity_cli.status.schedules import Schedule, judge_schedules, judge_zones, schedules_of
-from polity_cli.status.work import Level, Problem, RoleFacts, ScheduledJob
+from polity_cli.status.work import Level, Problem, Reported, RoleFacts, ScheduledJob
 from polity_cli.system.clock import utc
 from polity_cli.wire.report import NodeReport, Origin
 
@@ -23,65 +23,115 @@ _FAILURES = "failed", "cut_off"
 def judge_job(
     facts: RoleFacts, now_s: float, reports: Mapping[str, NodeReport], *, is_time_known: bool
 ) -> tuple[ScheduledJob, list[Problem]]:
-    seat, schedules = facts.seats[0], schedules_of(facts, now_s)
-    last = seat.runs[0] if seat.runs else None
-    ended = (run for run in seat.runs if run.fate is not Fate.RUNNING)
-    failures = list(takewhile(lambda run: _state_of(facts, run) in _FAILURES, ended))
-    state, problems = _state_of(facts, last), [_failed(facts, failures)] if failures else []
-    upcoming = min((it.times.next for it in schedules if it.times), default=None)
+    """Return a job's row of the status, and its problems. Unless `is_time_known`, no job counts as late."""
+    schedules = schedules_of(facts, now_s)
+    late = _lateness(facts, schedules, now_s, reports) if is_time_known else None
+    state, problems = _verdict(facts, schedules, late)
+    job = _row(facts, state, schedules, now_s)
+    problems += _ended_children(facts)
+    problems += judge_placement(facts, reports)
+    problems += judge_schedules(facts, schedules, now_s)
+    with_job = [found for found in facts.reported if found.node in job.nodes]
+    problems += _unfit_nodes(facts.role, with_job)
+    problems += _too_few_nodes(facts, with_job)
+    return job, problems
+
+
+def _verdict(
+    facts: RoleFacts, schedules: Sequence[Schedule], late: Problem | None
+) -> tuple[str, list[Problem]]:
+    """Return the job's state, and the problems that explain it."""
+    seat = facts.seats[0]
+    failed = list(_failed(facts))
     if seat.tenure.is_paused:  # the pause itself may have cut the command off
-        state, upcoming, problems = "paused", None, [it for it in problems if it.kind == "failed"]
-    elif is_time_known and (late := next(_late(facts, schedules, now_s, reports), None)):
-        state, problems = "overrun" if late.kind == "overrun" else "missed", [late]
-    elif unreadable := list(judge_zones(facts, schedules)):
-        state = "unknown" if state == "done" else state
-        problems += unreadable
-    problems += [*_ended_children(facts), *judge_placement(facts, reports)]
-    line, zone = schedules[0][:2] if schedules else ("", "")
-    job = ScheduledJob(facts.role, state, line or None, zone or None, last, upcoming)
-    job.failures, job.last_success = len(failures), _last_success(facts, now_s)
-    job.nodes = sorted({it.node for schedule in schedules for it in schedule.nodes})
-    return job, [*problems, *judge_schedules(facts, schedules, now_s), *_lack_of_nodes(facts, job.nodes)]
+        return "paused", [problem for problem in failed if problem.kind == "failed"]
+    if late is not None:
+        return "overrun" if late.kind == "overrun" else "missed", [late]
+    state = _state_of(facts, seat.runs[0]) if seat.runs else "unknown"
+    unreadable = list(judge_zones(facts, schedules))
+    if unreadable and state == "done":
+        return "unknown", failed + unreadable
+    return state, failed + unreadable
 
 
-def _state_of(facts: RoleFacts, run: SlotRun | None) -> str:
-    """Without a record, a recall may be the usual end: the library's `elect(slot=)` has no other."""
-    if run is None or (run.fate is Fate.CUT_OFF and not facts.use and ending_of(run.reason).is_withdrawn):
-        return "unknown"
+def _row(facts: RoleFacts, state: str, schedules: Sequence[Schedule], now_s: float) -> ScheduledJob:
+    seat = facts.seats[0]
+    newest = schedules[0] if schedules else Schedule("", "", None)
+    last_run = seat.runs[0] if seat.runs else None
+    next_slot = None
+    if not seat.tenure.is_paused:
+        next_slot = min((schedule.times.next for schedule in schedules if schedule.times), default=None)
+    job = ScheduledJob(facts.role, state, newest.line or None, newest.zone or None, last_run, next_slot)
+    job.failures = len(_failures_in_a_row(facts))
+    job.last_success = _last_success(facts, now_s)
+    job.nodes = sorted({found.node for schedule in schedules for found in schedule.nodes})
+    return job
+
+
+# How the runs have ended
+
+
+def _state_of(facts: RoleFacts, run: SlotRun) -> str:
+    """Return the state that a run gives its job."""
     if run.fate is Fate.ENDED:
         return "failed" if run.exit_code else "done"
+    # Without a record, a recall may be the usual end: the library's `elect(slot=)` has no other.
+    if run.fate is Fate.CUT_OFF and not facts.use and ending_of(run.reason).is_withdrawn:
+        return "unknown"
     return str(run.fate.value)
 
 
+def _ended_runs(facts: RoleFacts) -> list[SlotRun]:
+    """Return the runs that are over, newest first."""
+    return [run for run in facts.seats[0].runs if run.fate is not Fate.RUNNING]
+
+
+def _failures_in_a_row(facts: RoleFacts) -> list[SlotRun]:
+    return list(takewhile(lambda run: _state_of(facts, run) in _FAILURES, _ended_runs(facts)))
+
+
 def _last_success(facts: RoleFacts, now_s: float) -> str | None:
-    """The voters' logs are short, but the node that has succeeded still knows."""
-    logged = next((run.ended_at or run.begun_at for run in facts.seats[0].runs if run.exit_code == 0), None)
-    reported = (it.work.succeeded_at for it in facts.reported if it.work.succeeded_at <= now_s + MAY_TAKE_S)
-    return utc(at) if (at := logged or max(reported, default=0)) else None
+    """Return when the job last succeeded. The voters' logs are short, but its node still knows."""
+    successes = [run for run in facts.seats[0].runs if run.exit_code == 0]
+    if successes and (logged_at := successes[0].ended_at or successes[0].begun_at):
+        return utc(logged_at)
+    reported = [found.work.succeeded_at for found in facts.reported]
+    plausible = [at for at in reported if 0 < at <= now_s + MAY_TAKE_S]
+    return utc(max(plausible)) if plausible else None
 
 
-def _failed(facts: RoleFacts, failures: Sequence[SlotRun]) -> Problem:
-    run, word = failures[0], shell_word(facts.role)
-    text = f"{facts.role}, in the slot {run.slot}{f' on {run.node}' if run.node else ''}, {run.how_it_ended}"
-    if failures[1:]:
+def _failed(facts: RoleFacts) -> Iterator[Problem]:
+    """Yield an error if the latest run that has ended did not succeed."""
+    failures = _failures_in_a_row(facts)
+    if not failures:
+        return
+    run = failures[0]
+    where = f" on {run.node}" if run.node else ""
+    text = f"{facts.role}, in the slot {run.slot}{where}, {run.how_it_ended}"
+    if len(failures) > 1:
         text += f"; {len(failures)} attempts in a row have failed"
-    if facts.origin == Origin.TIMER:
-        hint, again = f"`polity job logs {word}` shows its output", ". To repeat it, use `polity job run`"
-    else:
-        hint, again = (
-            f"see `polity slots {word}`",
-            ". To repeat the run, type its line with --rerun",
-        )
-    if run != facts.seats[0].runs[0]:
-        again = ". A new attempt is running, and its success clears this"
-    return Problem(Level.ERROR, _state_of(facts, run), facts.role, text, hint + again * bool(facts.use))
+    yield Problem(Level.ERROR, _state_of(facts, run), facts.role, text, _failure_hint(facts, run))
+
+
+def _failure_hint(facts: RoleFacts, failure: SlotRun) -> str:
+    word = shell_word(facts.role)
+    is_added = facts.origin == Origin.TIMER
+    look = f"`polity job logs {word}` shows its output" if is_added else f"see `polity slots {word}`"
+    if not facts.use:
+        return look
+    if failure != facts.seats[0].runs[0]:
+        return f"{look}. A new attempt is running, and its success clears this"
+    if is_added:
+        return f"{look}. To repeat it, use `polity job run`"
+    return f"{look}. To repeat the run, type its line with --rerun"
 
 
 def _ended_children(facts: RoleFacts) -> Iterator[Problem]:
     """Warn if the latest run that has ended counts as a success, although polity has ended a part of it."""
-    run = next((run for run in facts.seats[0].runs if run.fate is not Fate.RUNNING), None)
-    if run is None or run.exit_code != 0:
+    ended = _ended_runs(facts)
+    if not ended or ended[0].exit_code != 0:
         return
+    run = ended[0]
     if not any(found.work.children_ended_in == run.recorded for found in facts.reported):
         return
     text = (
@@ -94,39 +144,67 @@ def _ended_children(facts: RoleFacts) -> Iterator[Problem]:
     yield Problem(Level.WARNING, "children_ended", facts.role, text, hint)
 
 
-def _late(
+# Whether the job is on time
+
+
+def _lateness(
     facts: RoleFacts, schedules: Sequence[Schedule], now_s: float, reports: Mapping[str, NodeReport]
-) -> Iterator[Problem]:
-    role, seat = facts.role, facts.seats[0]
-    used = split_attempt(seat.tenure.slot)[0]
-    if schedules and (slot_time(used) or 0) > now_s + 2 * MAY_TAKE_S:
-        text = f"{role} cannot run until after {used}, because a node with a wrong clock has used that slot"
-        hint = (
-            "first correct the clocks. A slot is never taken back, so if this stays, give the job a new role "
-            f"on all nodes, and then retire {role} with {_retire(facts)}"
-        )
-        yield Problem(Level.ERROR, "future_slot", role, text, hint)
-    running = next((run for run in seat.runs[:1] if run.fate is Fate.RUNNING), None)
+) -> Problem | None:
+    """Return the first reason why a slot that is due has no run."""
+    if schedules and (problem := _future_slot(facts, now_s)):
+        return problem
     for schedule in schedules:
-        if schedule.times is None:
-            continue
-        due, latest, _ = schedule.times
-        if running and is_after(latest, running.slot) and schedule.expects(latest):
-            text = f"{role} still runs on {running.node} for the slot {running.slot}, and {latest} is due"
-            hint = f"look at the command on {running.node}; if it hangs, stop it there. "
-            hint += "--max-runtime limits a command"
-            yield Problem(Level.ERROR, "overrun", role, text, hint)
-        elif is_after(due, seat.tenure.slot) and schedule.expects(due) and not pause_of(due, seat.log):
-            before = f"; the last was {seat.tenure.slot}" if seat.tenure.slot else ""
-            text = f"{role} has missed the slot {due} of '{schedule.line}'{before}"
-            miss = miss_by_service(facts, reports, now_s - time_of(due).timestamp())
-            if miss is not None and seat.tenure.is_vacant:
-                yield Problem(Level.ERROR, "missed", role, f"{text}; {miss.cause}", miss.hint)
-            else:
-                yield Problem(Level.ERROR, "missed", role, text, _why_missed(facts))
+        if problem := _overrun(facts, schedule) or _missed(facts, schedule, now_s, reports):
+            return problem
+    return None
 
 
-def _why_missed(facts: RoleFacts) -> str:
+def _future_slot(facts: RoleFacts, now_s: float) -> Problem | None:
+    role = facts.role
+    used, _ = split_attempt(facts.seats[0].tenure.slot)
+    used_at = slot_time(used)
+    if used_at is None or used_at <= now_s + 2 * MAY_TAKE_S:
+        return None
+    text = f"{role} cannot run until after {used}, because a node with a wrong clock has used that slot"
+    hint = (
+        "first correct the clocks. A slot is never taken back, so if this stays, give the job a new role "
+        f"on all nodes, and then retire {role} with {_retiring_command(facts)}"
+    )
+    return Problem(Level.ERROR, "future_slot", role, text, hint)
+
+
+def _overrun(facts: RoleFacts, schedule: Schedule) -> Problem | None:
+    runs = facts.seats[0].runs
+    if schedule.times is None or not runs or runs[0].fate is not Fate.RUNNING:
+        return None
+    run = runs[0]
+    latest = schedule.times.latest
+    if not is_after(latest, run.slot) or not schedule.expects(latest):
+        return None
+    text = f"{facts.role} still runs on {run.node} for the slot {run.slot}, and {latest} is due"
+    hint = f"look at the command on {run.node}; if it hangs, stop it there. --max-runtime limits a command"
+    return Problem(Level.ERROR, "overrun", facts.role, text, hint)
+
+
+def _missed(
+    facts: RoleFacts, schedule: Schedule, now_s: float, reports: Mapping[str, NodeReport]
+) -> Problem | None:
+    if schedule.times is None:
+        return None
+    seat = facts.seats[0]
+    due = schedule.times.due
+    if not is_after(due, seat.tenure.slot) or not schedule.expects(due) or pause_of(due, seat.log):
+        return None
+    text = f"{facts.role} has missed the slot {due} of '{schedule.line}'"
+    if seat.tenure.slot:
+        text += f"; the last was {seat.tenure.slot}"
+    miss = miss_by_service(facts, reports, now_s - time_of(due).timestamp())
+    if miss is not None and seat.tenure.is_vacant:
+        return Problem(Level.ERROR, "missed", facts.role, f"{text}; {miss.cause}", miss.hint)
+    return Problem(Level.ERROR, "missed", facts.role, text, _missed_hint(facts))
+
+
+def _missed_hint(facts: RoleFacts) -> str:
     seat = facts.seats[0]
     if seat.tenure.is_of_a_run and not seat.idle:
         return f"the role is in use by another command on {seat.tenure.holder}"
@@ -135,30 +213,37 @@ def _why_missed(facts: RoleFacts) -> str:
         return f"{seat.tenure.holder} holds the role. If no command runs there: `{recall}`"
     is_added = facts.origin == Origin.TIMER
     where = "`journalctl -u 'polity-job*'` on its nodes" if is_added else "the crontabs and cron's mail"
-    return f"check {where}. To retire the job: {_retire(facts)}"
+    return f"check {where}. To retire the job: {_retiring_command(facts)}"
 
 
-def _retire(facts: RoleFacts) -> str:
+def _retiring_command(facts: RoleFacts) -> str:
     return "`polity job remove`" if facts.origin == Origin.TIMER else "`polity forget`"
 
 
-def _lack_of_nodes(facts: RoleFacts, nodes: Sequence[str]) -> Iterator[Problem]:
-    """Only `polity job add` shows that a node lacks a job: a line in a crontab may not have run yet."""
-    role, found = facts.role, [it for it in facts.reported if it.node in nodes]
-    for node, work, *_ in found:
-        if work.failure:
-            text = f"{node} cannot run {role}: {work.failure}"
+# Whether enough nodes can run the job
+
+
+def _unfit_nodes(role: str, with_job: Sequence[Reported]) -> Iterator[Problem]:
+    for found in with_job:
+        if found.work.failure:
+            node = found.node
+            text = f"{node} cannot run {role}: {found.work.failure}"
             hint = (
                 f"see `polity doctor` on {node}. If this warning stays after the repair: "
                 f"`{clear_words(role, node)}`"
             )
             yield Problem(Level.WARNING, "unfit", role, text, hint, node)
-    fit = [it.node for it in found if not (it.why_unfit or it.is_drained)]
-    if facts.origin == Origin.TIMER and len(fit) < 2 and not facts.may_be_elsewhere:
-        text = (
-            f"only {fit[0]} can run {role}, so the job stops if that node fails"
-            if fit
-            else f"no node can run {role}"
-        )
-        hint = "repair or undrain its other nodes, or run the same `polity job add` on another node"
-        yield Problem(Level.WARNING, "one_node", role, text, hint)
+
+
+def _too_few_nodes(facts: RoleFacts, with_job: Sequence[Reported]) -> Iterator[Problem]:
+    """Warn of an added job with fewer than two fit nodes. A line in a crontab may just not have run yet."""
+    if facts.origin != Origin.TIMER or facts.may_be_elsewhere:
+        return
+    fit = [found.node for found in with_job if not found.why_unfit and not found.is_drained]
+    if len(fit) >= 2:
+        return
+    text = f"no node can run {facts.role}"
+    if fit:
+        text = f"only {fit[0]} can run {facts.role}, so the job stops if that node fails"
+    hint = "repair or undrain its other nodes, or run the same `polity job add` on another node"
+    yield Problem(Level.WARNING, "one_node", facts.role, text, hint)

@@ -2,7 +2,6 @@
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from datetime import datetime
 from functools import lru_cache
 from typing import NamedTuple
@@ -30,7 +29,7 @@ class Times(NamedTuple):
 
 
 class Schedule(NamedTuple):
-    """`times` is None if this node cannot read the line, or lacks the zone. `since_at` is a Unix time."""
+    """A cron line that `nodes` have had since the Unix time `since_at`. `times` is None if unknown."""
 
     line: str
     zone: str
@@ -39,27 +38,41 @@ class Schedule(NamedTuple):
     nodes: tuple[Reported, ...] = ()
 
     def expects(self, slot: str) -> bool:
+        """Say whether the nodes had the line at the time of this slot."""
         return time_of(slot).timestamp() > self.since_at
 
 
 def schedules_of(facts: RoleFacts, now_s: float) -> list[Schedule]:
-    """The newest schedule comes first."""
-    minute, groups = int(now_s // 60), defaultdict(list)
-    recorded = (facts.use.line, facts.use.zone) if facts.use else ("", "")
-    for it in _current(facts, minute):
-        groups[_meaning(it.work.line), it.work.zone].append(it)
-    found = []
-    for nodes in groups.values():
-        line, zone = nodes[0].work.line, nodes[0].work.zone
-        since_at = min(it.work.scheduled_at for it in nodes)
-        # An agent learns of a crontab's line by a run, perhaps years after the line was written.
-        is_older = (line, zone) == recorded and all(it.work.origin != Origin.TIMER for it in nodes)
-        since_at = 0 if is_older or since_at > now_s + MAY_TAKE_S else since_at
-        times = _times_of(line, zone, minute) or _reported_times(nodes, now_s)
-        found.append(Schedule(line, zone, times, since_at, tuple(nodes)))
-    if not found and recorded[0]:
-        return [Schedule(*recorded, _times_of(*recorded, minute))]
-    return sorted(found, key=lambda it: -max(node.work.scheduled_at for node in it.nodes))
+    """Return the schedules by which a job is due, the newest first."""
+    nodes_by_times = defaultdict(list)
+    for found in _nodes_with_a_line(facts, now_s):
+        nodes_by_times[_meaning(found.work.line), found.work.zone].append(found)
+    if not nodes_by_times and facts.use and facts.use.line:
+        return [Schedule(facts.use.line, facts.use.zone, times_at(facts.use.line, facts.use.zone, now_s))]
+    schedules = [_shared_schedule(facts, nodes, now_s) for nodes in nodes_by_times.values()]
+    return sorted(schedules, key=_latest_arrival, reverse=True)
+
+
+def _shared_schedule(facts: RoleFacts, nodes: Sequence[Reported], now_s: float) -> Schedule:
+    """Return the schedule of nodes whose lines have the same times."""
+    line = nodes[0].work.line
+    zone = nodes[0].work.zone
+    times = times_at(line, zone, now_s) or _reported_times(nodes, now_s)
+    since_at = min(found.work.scheduled_at for found in nodes)
+    is_recorded = facts.use is not None and facts.use.line == line and facts.use.zone == zone
+    # An agent learns of a crontab's line by a run, perhaps years after the line was written.
+    may_be_older = is_recorded and not any(map(_is_added, nodes))
+    if may_be_older or since_at > now_s + MAY_TAKE_S:
+        since_at = 0
+    return Schedule(line, zone, times, since_at, tuple(nodes))
+
+
+def _latest_arrival(schedule: Schedule) -> int:
+    return max(found.work.scheduled_at for found in schedule.nodes)
+
+
+def _is_added(found: Reported) -> bool:
+    return found.work.origin == Origin.TIMER
 
 
 def times_at(line: str, zone: str, now_s: float) -> Times | None:
@@ -80,31 +93,42 @@ def _reported_times(nodes: Sequence[Reported], now_s: float) -> Times | None:
     return None
 
 
-def _current(facts: RoleFacts, minute: int) -> list[Reported]:
-    """Nobody tells polity when a line leaves a crontab. A node that has skipped a time no longer counts."""
-    found = []
-    for it in (it for it in facts.reported if it.work.line):
-        times = _times_of(it.work.line, it.work.zone, minute)
-        if it.work.origin == Origin.TIMER or not times or it.work.called_at >= time_of(times.due).timestamp():
-            found.append(it)
-    latest = sorted(facts.reported, key=lambda it: it.work.called_at)[-1:]
-    return found or [it for it in latest if it.work.line]
+def _nodes_with_a_line(facts: RoleFacts, now_s: float) -> list[Reported]:
+    """Return the nodes that still have a cron line for the job, or else the node that last had one."""
+    current = [found for found in facts.reported if found.work.line and _still_has_line(found, now_s)]
+    if current or not facts.reported:
+        return current
+    called_last = sorted(facts.reported, key=lambda found: found.work.called_at)[-1]
+    return [called_last] if called_last.work.line else []
+
+
+def _still_has_line(found: Reported, now_s: float) -> bool:
+    """Say False for a crontab that has skipped a time. Nobody tells polity when a line leaves a crontab."""
+    times = times_at(found.work.line, found.work.zone, now_s)
+    if _is_added(found) or times is None:
+        return True
+    return found.work.called_at >= time_of(times.due).timestamp()
 
 
 def judge_schedules(facts: RoleFacts, schedules: list[Schedule], now_s: float) -> Iterator[Problem]:
-    role, nodes = facts.role, [it for schedule in schedules for it in schedule.nodes]
-    is_changing = any(
-        it.work.origin == Origin.TIMER and abs(now_s - it.work.scheduled_at) < _CHANGE_S for it in nodes
-    )
-    has_zones = len({it.zone for it in schedules if it.zone}) > 1  # a zone without a name may be any
-    if (has_zones or len({_meaning(it.line) for it in schedules}) > 1) and not is_changing:
-        lines = ((it.node, f"'{it.work.line}'" + f" in {it.work.zone}" * has_zones) for it in nodes)
-        text = f"nodes differ in the schedule of {role}, so it runs by each: {grouped(lines)}"
-        hint = f"use the same {facts.command} and time zone on all nodes"
-        if any(it.work.origin != Origin.TIMER for it in nodes):
-            hint += ". polity learns of a changed crontab when the new line runs, and forgets old lines "
-            hint += f"at `polity clear {shell_word(role)}`"
-        yield Problem(Level.WARNING, "differs", role, text, hint)
+    """Warn if nodes differ in the job's schedule, unless somebody is changing it just now."""
+    nodes = [found for schedule in schedules for found in schedule.nodes]
+    zones = {schedule.zone for schedule in schedules if schedule.zone}  # a zone without a name may be any
+    meanings = {_meaning(schedule.line) for schedule in schedules}
+    if len(zones) <= 1 and len(meanings) <= 1:
+        return
+    if any(_is_added(found) and abs(now_s - found.work.scheduled_at) < _CHANGE_S for found in nodes):
+        return
+    lines = []
+    for found in nodes:
+        in_zone = f" in {found.work.zone}" if len(zones) > 1 else ""
+        lines.append((found.node, f"'{found.work.line}'{in_zone}"))
+    text = f"nodes differ in the schedule of {facts.role}, so it runs by each: {grouped(lines)}"
+    hint = f"use the same {facts.command} and time zone on all nodes"
+    if not all(map(_is_added, nodes)):
+        hint += ". polity learns of a changed crontab when the new line runs, and forgets old lines "
+        hint += f"at `polity clear {shell_word(facts.role)}`"
+    yield Problem(Level.WARNING, "differs", facts.role, text, hint)
 
 
 def judge_zones(facts: RoleFacts, schedules: Sequence[Schedule]) -> Iterator[Problem]:
@@ -124,6 +148,7 @@ def judge_zones(facts: RoleFacts, schedules: Sequence[Schedule]) -> Iterator[Pro
 
 @lru_cache(maxsize=1024)
 def _meaning(line: str) -> str:
+    """Return a text that is equal for lines with the same times."""
     try:
         return times_of(line)
     except BadInput:
@@ -132,9 +157,13 @@ def _meaning(line: str) -> str:
 
 @lru_cache(maxsize=1024)
 def _times_of(line: str, zone_name: str, minute: int) -> Times | None:
-    """Many jobs share a line."""
-    if (zone := zone_named(zone_name)) is not None:
-        with suppress(BadInput):
-            now, earlier = (datetime.fromtimestamp(60 * minute - ago_s, zone) for ago_s in (0, MAY_TAKE_S))
-            return Times(slot_of(line, earlier), slot_of(line, now), next_slot(line, now))
-    return None
+    """Compute the slots as of a minute since 1970. The cache helps because many jobs share a line."""
+    zone = zone_named(zone_name)
+    if zone is None:
+        return None
+    now = datetime.fromtimestamp(60 * minute, zone)
+    earlier = datetime.fromtimestamp(60 * minute - MAY_TAKE_S, zone)
+    try:
+        return Times(slot_of(line, earlier), slot_of(line, now), next_slot(line, now))
+    except BadInput:
+        return None
