@@ -30,7 +30,7 @@ class AttemptLog(NamedTuple):
 
 
 def latest_attempts(session: Session, role: str, count: int | None, deadline: Deadline) -> list[SlotRun]:
-    """Return the last `count` attempts, or else those of the latest slot, oldest first. Raises PolityError."""
+    """Return the last `count` attempts, or those of the latest slot, oldest first. Raises PolityError."""
     if count:
         return read_runs(session, role, count, deadline=deadline)[:count][::-1]
     runs = read_runs(session, role, 1, deadline=deadline, counts=lambda run: run.attempt == 1)

@@ -13,7 +13,6 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from math import inf
 
-from polity_cli.consensus.uses import Kind
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import TOO_OLD, Order
 from polity_cli.run.job import Job
@@ -22,9 +21,9 @@ from polity_cli.run.process.command import KILL_TAKES_S, exit_code_of
 from polity_cli.run.process.orphans import Orphans
 from polity_cli.run.process.watchdog import POLL_S, cannot_end
 from polity_cli.run.process.watchdog_link import WatchdogLink, environment_of
-from polity_cli.run.reasons import TIMED_OUT_CODE
+from polity_cli.run.reasons import TIMED_OUT_CODE, WATCHDOG_KILLED
 from polity_cli.run.renewals import Renewals, log_notices
-from polity_cli.run.use import use_of
+from polity_cli.run.use import is_service
 from polity_cli.run.work import Ended, Work
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
@@ -100,12 +99,19 @@ class Runner:
         self._holder = held.new_holder(self._bounds.kill_grace_s + _WATCHDOG_READS_S)
         self._renewals = Renewals(held, self._holder, self._wake_up)
         self._orders: dict[str, str] = {}
-        self._wake = self._waker = -1
+        """The latest order of each kind that the watchdog has got, by its first word."""
+        self._wake = -1
         """A pipe that receives the number of each signal, and a byte for each answer of the confirmer."""
+        self._waker = -1
+        """The end of that pipe to write to."""
         self._ignored: list[int] = []
+        """The signals that this runner has begun to ignore."""
         self._pid = 0
+        """The command's first process, or 0 before its start."""
         self._ended: Ended | None = None
-        self._has_survivors = self._has_detached = self._has_cut_children = False
+        self._has_survivors = False
+        self._has_detached = False
+        self._has_cut_children = False
         self._failure = ""
         """Why another thread wants the command stopped."""
         self._ready = select.poll()
@@ -113,8 +119,10 @@ class Runner:
         self._is_ending = False
         """The watchdog has answered `end`."""
         self._stopped_by = 0
-        self._maybe_stopped = 0, -inf
-        """The latest HUP or QUIT, and its time."""
+        """The first signal that has asked the run to stop, or 0."""
+        self._unclear_signal = 0
+        """The latest HUP or QUIT, which may or may not be a request to stop."""
+        self._unclear_signal_s = -inf
 
     def start(self, cancelled_by: Callable[[], int]) -> None:
         """Start the command. From now on signals are passed on to it.
@@ -127,7 +135,8 @@ class Runner:
                 os.set_blocking(fd, False)
             _pass_signals_to(self._waker)
             self._watchdog.prepare(self._held.job, self._held.node, self._held.lock)
-            self._orphans, self._alarm = Orphans(self._watchdog.pid), Alarm()
+            self._orphans = Orphans(self._watchdog.pid)
+            self._alarm = Alarm()
             self._start_checks()
         except OSError as error:  # too little memory, or too many processes or open files
             self._ended = self._unstarted(error.errno or 0)
@@ -154,8 +163,9 @@ class Runner:
         self._stop_checks()
         self._renewals.confirmer.stop()
         signal.set_wakeup_fd(-1)
-        for number in self._ignored if self._held.job.retries else ():
-            signal.signal(number, signal.SIG_DFL)  # or the command of the next attempt would ignore them
+        if self._held.job.retries:  # the command of the next attempt would ignore them too
+            for number in self._ignored:
+                signal.signal(number, signal.SIG_DFL)
         assert self._ended is not None
         return self._ended
 
@@ -165,19 +175,13 @@ class Runner:
         self._wake_up()
 
     def _wait_for_events(self, orphans: Orphans) -> None:
-        has_confirmer = self._start_confirmer()
-        left_s = (self._latest_end_s() if self._holder.is_stopping else self._holder.wake_s) - boottime_s()
-        if not has_confirmer or orphans.may_be_unrelated:
-            left_s = min(left_s, _INSPECT_EVERY_S)
-        self._alarm.set(boottime_s() + (left_s if left_s > 0 else POLL_S))
+        """Sleep until something happens, and act on it."""
+        sleep_s = self._sleep_s(orphans, has_confirmer=self._start_confirmer())
+        self._alarm.set(boottime_s() + sleep_s)
         ready = dict(self._ready.poll())
         self._forward_signals()  # first, because the same signal may have ended the command or a check
         if self._watchdog.events in ready:
-            if events := os.read(self._watchdog.events, 4096):
-                for event in events.decode().splitlines():
-                    self._handle_event(*event.split())
-            else:
-                self._end_without_watchdog(orphans)
+            self._read_events(orphans)
         if self._checker is not None and self._checker.results in ready:
             self._holder.on_checks(self._checker.read(), boottime_s())
         if self._failure:
@@ -187,14 +191,34 @@ class Runner:
         elif orphans.may_be_unrelated and processes.state_of(self._watchdog.pid) not in ("", "Z"):
             orphans.note_unrelated()
 
+    def _sleep_s(self, orphans: Orphans, *, has_confirmer: bool) -> float:
+        """Return how long the runner has nothing to do, unless an event comes."""
+        wake_s = self._latest_end_s() if self._holder.is_stopping else self._holder.wake_s
+        left_s = wake_s - boottime_s()
+        if left_s <= 0:
+            return POLL_S
+        if not has_confirmer or orphans.may_be_unrelated:
+            return min(left_s, _INSPECT_EVERY_S)
+        return left_s
+
+    def _read_events(self, orphans: Orphans) -> None:
+        events = os.read(self._watchdog.events, 4096)
+        if not events:
+            self._end_without_watchdog(orphans)
+        for event in events.decode().splitlines():
+            self._handle_event(*event.split())
+
     def _obey(self) -> Order:
         """Pass the holder's order on to the watchdog."""
-        holder, order = self._holder, self._renewals.step()
-        if not holder.lost:
+        holder = self._holder
+        order = self._renewals.step()
+        is_new_loss = False
+        if holder.lost:
+            is_new_loss = self._order("stop")
+        else:
             self._order(f"until {holder.deadline_s}")
             if order is not Order.GO_ON and self._pid:
                 self._order("end")
-        is_new_loss = bool(holder.lost) and self._order("stop")
         if order is not Order.GO_ON:
             self._stop_checks()
         if holder.is_stopping or self._stopped_by:
@@ -209,20 +233,23 @@ class Runner:
     def _order(self, line: str) -> bool:
         """Send an order to the watchdog. Returns False if the watchdog has that order already."""
         word = line.partition(" ")[0]
-        if is_new := self._orders.get(word) != line:
-            self._watchdog.order(line)
-            self._orders[word] = line
-        return is_new
+        if self._orders.get(word) == line:
+            return False
+        self._watchdog.order(line)
+        self._orders[word] = line
+        return True
 
     def _start_checks(self) -> None:
-        held, job = self._held, self._held.job
+        held = self._held
+        job = held.job
         if job.health is not None:
             environment = environment_of(job, held.node) | {"POLITY_TERM": str(held.tenure.term)}
             self._checker = Checker(job.health, environment)
             self._ready.register(self._checker.results, select.POLLIN)
 
     def _stop_checks(self) -> None:
-        if (checker := self._checker) is not None:
+        checker = self._checker
+        if checker is not None:
             self._checker = None
             self._ready.unregister(checker.results)
             checker.close()
@@ -236,7 +263,7 @@ class Runner:
         logger.error("%s %s. The command is being stopped", job.role, why)
 
     def _start_confirmer(self) -> bool:
-        """Returns False if this user has reached the limit of threads."""
+        """Start the confirmer unless it runs. Returns False if this user has too many threads."""
         with suppress(RuntimeError):
             if not self._renewals.confirmer.is_started:
                 self._renewals.confirmer.start()
@@ -255,7 +282,8 @@ class Runner:
 
     def _note_signal(self, number: int) -> None:
         if number in (signal.SIGHUP, signal.SIGQUIT) and number != self._held.job.stop_signal:
-            self._maybe_stopped = number, boottime_s()
+            self._unclear_signal = number
+            self._unclear_signal_s = boottime_s()
         elif number in STOP_SIGNALS:
             self._stopped_by = self._stopped_by or number
             self._stop_checks()  # a server that shuts down may fail them
@@ -289,31 +317,37 @@ class Runner:
             case "ending":
                 self._is_ending = True
                 self._report_ending()
-            case "left" if self._held.job.slot:
-                self._has_cut_children = self._held.job.linger_s > 0
-                logger.warning(
-                    "the command of %s has ended, and polity stops the processes that it has left behind: "
-                    "%s. They get %.10g s at most, by --linger",
-                    self._held.job.role,
-                    " ".join(rest),
-                    self._held.job.linger_s,
-                )
             case "left":
-                use = use_of(self._held.job)
-                self._has_detached = use is not None and use.kind is Kind.SERVICE
-                logger.warning(
-                    "%s has ended, and polity stops the processes that it has left behind: %s. "
-                    "Run servers in the foreground, such as `nginx -g 'daemon off;'`",
-                    self._held.job.argv[0],
-                    " ".join(rest),
-                )
+                self._on_left_behind(" ".join(rest))
             case "survivors":
                 self._has_survivors = True
                 logger.error("%s", cannot_end(map(int, rest)))
             case "ended":
                 self._ended = self._ended_with(exit_code_of(int(rest[0])))
 
+    def _on_left_behind(self, names: str) -> None:
+        """Note that the watchdog stops these processes, which have outlived the command."""
+        job = self._held.job
+        if job.slot:
+            self._has_cut_children = job.linger_s > 0
+            logger.warning(
+                "the command of %s has ended, and polity stops the processes that it has left behind: "
+                "%s. They get %.10g s at most, by --linger",
+                job.role,
+                names,
+                job.linger_s,
+            )
+            return
+        self._has_detached = is_service(job)
+        logger.warning(
+            "%s has ended, and polity stops the processes that it has left behind: %s. "
+            "Run servers in the foreground, such as `nginx -g 'daemon off;'`",
+            job.argv[0],
+            names,
+        )
+
     def _ended_with(self, code: int) -> Ended:
+        """Combine the command's exit code with the reason for which it was stopped, if it was."""
         ended = Ended(
             code,
             self._holder.lost,
@@ -326,9 +360,9 @@ class Runner:
             return ended._replace(unhealthy=self._holder.unhealthy)
         if self._is_ending:
             return ended._replace(code=TIMED_OUT_CODE, timed_out_s=self._held.job.max_runtime_s)
-        number, sent_s = self._maybe_stopped
-        if not (self._stopped_by or self._holder.lost) and boottime_s() < sent_s + _OBEYS_S:
-            return ended._replace(stopped_by=number)
+        has_obeyed = boottime_s() < self._unclear_signal_s + _OBEYS_S
+        if has_obeyed and not self._stopped_by and not self._holder.lost:
+            return ended._replace(stopped_by=self._unclear_signal)
         return ended
 
     def _unstarted(self, number: int) -> Ended:
@@ -342,19 +376,19 @@ class Runner:
         self._obey()
 
     def _report_loss(self) -> None:
-        held, why = self._held, self._holder.lost
+        held = self._held
         fate = "is being stopped" if self._ended is None else "was not started"
         logger.error(
             "%s has lost %s (term %d): %s. The command %s",
             held.node,
             held.job.role,
             held.tenure.term,
-            why,
+            self._holder.lost,
             fate,
         )
 
     def _latest_end_s(self) -> float:
-        """When a working watchdog has killed the command at the latest."""
+        """Return when a working watchdog has killed the command at the latest."""
         late_s = min(_WATCHDOG_LATE_S, _WATCHDOG_LATE_SHARE * self._bounds.lease_s)
         return self._holder.kill_at_s + late_s
 
@@ -367,14 +401,19 @@ class Runner:
         # A working watchdog may still wait for killed processes to disappear.
         is_frozen = processes.state_of(pid) == "T" or late_s >= KILL_TAKES_S
         command = [member for member in processes.family(pid) if member != pid] if self._pid else []
-        processes.signal_all([pid, *command] if is_frozen else command, signal.SIGKILL)
         if is_frozen:
+            processes.signal_all([pid, *command], signal.SIGKILL)
             self._end_without_watchdog(orphans)
+        else:
+            processes.signal_all(command, signal.SIGKILL)
 
     def _end_without_watchdog(self, orphans: Orphans) -> None:
-        """The kernel killed the command with its watchdog, but nothing confirms that all of it has ended."""
+        """Give up the role, and kill what is left of the command, because the watchdog is dead.
+
+        The kernel has killed the command with its watchdog, but nothing confirms that all of it has ended.
+        """
         self._watchdog.wait()  # only then this process adopts the watchdog's children
-        self._lose("the watchdog of its command was killed")
+        self._lose(WATCHDOG_KILLED)
         left = orphans.kill()
         if left:
             logger.error("%s", cannot_end(left))

@@ -41,7 +41,7 @@ class Checker:
             os.close(theirs)
 
     def read(self) -> list[str] | None:
-        """Why each of the latest checks has failed, with "" for a success. None if the checker is dead."""
+        """Return why each of the latest checks has failed, or "" for a success. None: the checker is dead."""
         return os.read(self.results, PIPE_BYTES).decode().splitlines() or None
 
     def close(self) -> None:
@@ -50,6 +50,7 @@ class Checker:
 
 
 def _serve(check: HealthCheck, environment: Mapping[str, str], results: int, mask: Mask) -> NoReturn:
+    """Run the check at its interval until the runner is gone. This is the checker's process."""
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if ignored, waitpid(2) would not return the exit status
     for number in STOP_SIGNALS:  # systemd may send them to all processes of a unit
         signal.signal(number, signal.SIG_IGN)
@@ -88,19 +89,22 @@ def _run(check: HealthCheck, results: int) -> str:
     if has_ended and not code:
         return ""
     how = f"ended with {code}" if has_ended else f"took over {check.timeout_s:g} s"
-    line = last_line(text)
-    return f"the check {how}{line and f': {line}'}"
+    if line := last_line(text):
+        return f"the check {how}: {line}"
+    return f"the check {how}"
 
 
 def _watch(command: RunningCommand, output: int, results: int, until_s: float) -> bytes:
     """Wait until the check ends, its time is up, or the runner is gone. Returns the end of its output."""
-    ready, text = select.poll(), b""
+    text = b""
+    ready = select.poll()
     ready.register(results, 0)
     for fd in (output, command.end_fd):
         if fd is not None:
             ready.register(fd, select.POLLIN)
     while not command.has_ended() and (left_s := until_s - boottime_s()) > 0:
-        events = dict(ready.poll(ceil(1000 * (min(left_s, POLL_S) if command.end_fd is None else left_s))))
+        pause_s = min(left_s, POLL_S) if command.end_fd is None else left_s
+        events = dict(ready.poll(ceil(1000 * pause_s)))
         if results in events:
             break
         if output in events:

@@ -38,17 +38,19 @@ class RunningCommand:
         self.was_asked_to_end = False
 
     def has_ended(self) -> bool:
-        """Whether the command's first process has ended.
+        """Say whether the command's first process has ended.
 
         That process is left unreaped, so that the kernel gives its ID to no other process or group.
         """
         return os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
 
     def running(self) -> list[int]:
-        """All processes of the command that still run."""
+        """Return all processes of the command that still run."""
         while True:
             children = set(processes.children(os.getpid()))
-            found = set(processes.members(self.pid)).union(*map(processes.family, children))
+            found = set(processes.members(self.pid))
+            for child in children:
+                found.update(processes.family(child))
             if self.has_ended():
                 found.discard(self.pid)  # /proc may hide from this user that it is a zombie
             running = [pid for pid in found if processes.is_running(pid)]
@@ -110,7 +112,7 @@ class RunningCommand:
 
 
 def exit_code_of(status: int) -> int:
-    """The exit code that a shell gives for a status of waitpid(2)."""
+    """Return the exit code that a shell gives for a status of waitpid(2)."""
     code = os.waitstatus_to_exitcode(status)
     return 128 - code if code < 0 else code
 

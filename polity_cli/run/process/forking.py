@@ -40,6 +40,7 @@ def fork(serve: Callable[[Mask], object], keep: Collection[int], drop: int) -> i
 
 
 def _close_others(mine: Collection[int]) -> None:
+    """Close the descriptors that exec(2) would close, except these."""
     for fd in map(int, os.listdir("/proc/self/fd")):
         with suppress(OSError):  # the descriptor that listed the folder is closed by now
             if fd not in mine and not os.get_inheritable(fd):

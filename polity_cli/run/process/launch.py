@@ -26,7 +26,8 @@ def launch(
         # A shell starts background jobs with INT and QUIT ignored, and a script cannot trap such a signal.
         ignored = set(ignored) - {stop_signal}
     words = (ctypes.c_char_p * (len(argv) + 1))(*map(os.fsencode, argv), None)
-    parent, parent_death = os.getpid(), ParentDeathSignal()
+    parent = os.getpid()
+    parent_death = ParentDeathSignal()
     failure_r, failure_w = os.pipe()
     pid = os.fork()
     if pid == 0:
@@ -48,6 +49,7 @@ def _exec(
     ignored: Collection[int],
     failure: int,
 ) -> NoReturn:
+    """Become the command, or write the errno to the descriptor `failure`. This is the forked child."""
     libc = ctypes.CDLL(None, use_errno=True)
     try:
         # prctl covers the time until `arm` is called. It is the only protection in a service that may not use

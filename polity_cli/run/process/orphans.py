@@ -35,7 +35,8 @@ class Orphans:
 
     def kill(self) -> list[int] | None:
         """Kill the command's processes. Return the survivors, or None if there was no process to kill."""
-        until_s, orphans = boottime_s() + KILL_TAKES_S, list[int]()
+        until_s = boottime_s() + KILL_TAKES_S
+        orphans: list[int] = []
         while boottime_s() < until_s:
             found = list(set(processes.children(os.getpid())) - self._unrelated)
             if not found:

@@ -53,7 +53,7 @@ _CHECK_STOPPED_S = 0.5
 """Neither a stopped command nor the end of a suspend wakes the watchdog."""
 _MOST_NAMED = 5
 """How many processes a message names at most."""
-_LINGER_S = 0.3
+_LAST_WORDS_S = 0.3
 """How long processes that outlive the command, such as a `tee`, may take to end by themselves.
 
 They get half of the kill grace at most, so that the stop signal reaches them before KILL.
@@ -78,7 +78,7 @@ class Duty(NamedTuple):
     """How long the processes that the command leaves behind may work on, as long as the role is held."""
 
     def give_back(self, term: str) -> list[str]:
-        """The program that gives the role back if the runner is dead."""
+        """Return the command that gives the role back if the runner is dead."""
         return [*self.resign, "--term", term, "--", self.role]
 
 
@@ -101,16 +101,22 @@ def serve(duty: Duty, orders: int, events: int, mask: Collection[int] = ()) -> N
     if watchdog.is_orphan and watchdog.survivors:
         _warn(cannot_end(watchdog.survivors))
     elif watchdog.is_orphan and watchdog.term:
-        # The program that gives the role back inherits the locks, so that no other run of the role starts on
-        # this node until that program has finished.
-        for lock in duty.locks:
-            os.set_inheritable(lock, True)
-        with suppress(OSError):  # stdout or stderr may be closed
-            os.close(1)  # stdout belongs to the command
-            os.dup2(2, 1)
-        restore_signals(ignored)
-        os.execv(duty.resign[0], duty.give_back(watchdog.term))
+        _give_back(duty, watchdog.term, ignored)
     os._exit(0)
+
+
+def _give_back(duty: Duty, term: str, ignored: Collection[int]) -> NoReturn:
+    """Become the program that gives the role back.
+
+    It inherits the locks, so that no other run of the role starts on this node until it has finished.
+    """
+    for lock in duty.locks:
+        os.set_inheritable(lock, True)
+    with suppress(OSError):  # stdout or stderr may be closed
+        os.close(1)  # stdout belongs to the command
+        os.dup2(2, 1)
+    restore_signals(ignored)
+    os.execv(duty.resign[0], duty.give_back(term))
 
 
 class _Watchdog:
@@ -145,7 +151,8 @@ class _Watchdog:
 
     def _supervise(self) -> int | None:
         """Return the command's status once all of its processes have ended; None if it cannot be started."""
-        if (command := self._start()) is None:
+        command = self._start()
+        if command is None:
             return None
         self._let_run(command)
         ended_by_itself = command.has_ended() and not command.was_asked_to_end
@@ -163,18 +170,19 @@ class _Watchdog:
             # Also read the orders that follow `go` in the pipe.
             for word, *rest in self._next_orders():
                 if word == "go":
-                    self.term = os.environ["POLITY_TERM"] = rest[0]
+                    self.term = rest[0]
+                    os.environ["POLITY_TERM"] = self.term
                 elif word == "signal" and int(rest[0]) in STOP_SIGNALS:
                     cancelled_by = rest[0]
             if self._is_done or self.is_orphan:
                 return False
         if cancelled_by:
             self._report(f"cancelled {cancelled_by}")
-        elif boottime_s() >= self._deadline_s:
+            return False
+        if boottime_s() >= self._deadline_s:
             self._report("late")
-        else:
-            return True
-        return False
+            return False
+        return True
 
     def _start(self) -> RunningCommand | None:
         try:
@@ -226,36 +234,45 @@ class _Watchdog:
         # until after the kill grace, the command gets KILL at once, with no TERM or CONT before it.
         started_s = boottime_s()
         kill_at_s = min(started_s, self._deadline_s) + self._duty.kill_grace_s
-        linger_until_s = started_s + min(_LINGER_S, self._duty.kill_grace_s / 2) if names_rest else 0.0
-        is_signalled, killed_at_s = False, 0.0
+        ask_at_s = started_s + min(_LAST_WORDS_S, self._duty.kill_grace_s / 2) if names_rest else 0.0
+        was_asked = False
         while not self._is_done:
-            search_started_s = boottime_s()
-            command.reap_orphans()
-            running = command.running()
+            running, search_s = _search(command)
             now_s = boottime_s()
             if not running:
                 break
-            # Most processes end at once, and the next holder is waiting, so the first pauses are short.
-            pause_s = min(POLL_S, max(EXIT_POLL_S, now_s - started_s))
-            # If the command has thousands of processes, the search for them is slow, so search less often.
-            pause_s = min(max(pause_s, 10 * (now_s - search_started_s)), kill_at_s - now_s)
             if now_s >= kill_at_s:
-                if killed_at_s and now_s >= killed_at_s + KILL_TAKES_S:
-                    self.survivors = running
-                    self._report(f"survivors {' '.join(map(str, running))}")
-                    break
-                command.kill(running)
-                killed_at_s = killed_at_s or now_s
-                pause_s = max(EXIT_POLL_S, now_s - search_started_s)
-            elif now_s < linger_until_s:
-                pause_s = min(pause_s, linger_until_s - now_s)
-            elif not is_signalled:
+                self._kill(command, running, search_s)
+                break
+            pause_s = min(_pause_s(now_s - started_s, search_s), kill_at_s - now_s)
+            if now_s < ask_at_s:
+                pause_s = min(pause_s, ask_at_s - now_s)
+            elif not was_asked:
                 if names_rest:
                     self._report(f"left {processes.describe(running[:_MOST_NAMED])}")
                 command.ask_to_end(self._duty.kill_grace_s)
-                is_signalled = True
-            self._follow_orders(command, pause_s, None if command.has_ended() else command.end_fd)
+                was_asked = True
+            self._wait_for_end(command, pause_s)
         hand_terminal(command.pid, self._runner_group)
+
+    def _kill(self, command: RunningCommand, running: list[int], search_s: float) -> None:
+        """Kill until no process of the command is left, and report those that outlast KILL."""
+        give_up_at_s = boottime_s() + KILL_TAKES_S
+        while running:
+            command.kill(running)
+            self._wait_for_end(command, max(EXIT_POLL_S, search_s))
+            if self._is_done:
+                return
+            running, search_s = _search(command)
+            if running and boottime_s() >= give_up_at_s:
+                self.survivors = running
+                self._report(f"survivors {' '.join(map(str, running))}")
+                return
+
+    def _wait_for_end(self, command: RunningCommand, limit_s: float) -> None:
+        """Follow orders for a while. The end of the command's first process cuts the wait short."""
+        end_fd = None if command.has_ended() else command.end_fd
+        self._follow_orders(command, limit_s, end_fd)
 
     def _follow_orders(
         self, command: RunningCommand | None = None, limit_s: float | None = None, end_fd: int | None = None
@@ -268,10 +285,13 @@ class _Watchdog:
                 self._must_stop = True
                 if not command.has_ended():
                     self._report("ending")
-            elif word == "signal" and command is not None and not command.signal(int(rest[0])):
-                self._report(f"refused {rest[0]}")
+            elif word == "signal" and command is not None:
+                is_allowed = command.signal(int(rest[0]))
+                if not is_allowed:
+                    self._report(f"refused {rest[0]}")
 
     def _next_orders(self, limit_s: float | None = None, end_fd: int | None = None) -> Iterator[list[str]]:
+        """Wait for orders, and yield the words of each. This also notes `until`, `done` and a dead runner."""
         wake = [] if self.is_orphan else [self._orders]
         if end_fd is not None:
             wake.append(end_fd)
@@ -279,13 +299,15 @@ class _Watchdog:
             return
         data = os.read(self._orders, 4096)
         if not data:
-            self.is_orphan = self._must_stop = True
+            self.is_orphan = True
+            self._must_stop = True
         *lines, self._buffer = (self._buffer + data).split(b"\n")
         for line in lines:
             order = line.decode().split()
             if order[0] == "until":
                 self._deadline_s = float(order[1])
-            self._is_done |= order[0] == "done"
+            elif order[0] == "done":
+                self._is_done = True
             yield order
 
     def _report(self, event: str) -> None:
@@ -293,8 +315,24 @@ class _Watchdog:
             os.write(self._events, event.encode() + b"\n")
 
 
+def _search(command: RunningCommand) -> tuple[list[int], float]:
+    """Return the command's running processes, and how long it took to find them."""
+    started_s = boottime_s()
+    command.reap_orphans()
+    running = command.running()
+    return running, boottime_s() - started_s
+
+
+def _pause_s(waited_s: float, search_s: float) -> float:
+    """Return the time until the next search for the processes of a command that is ending."""
+    # Most processes end at once, and the next holder is waiting, so the first pauses are short.
+    pause_s = min(POLL_S, max(EXIT_POLL_S, waited_s))
+    # If the command has thousands of processes, the search for them is slow, so search less often.
+    return max(pause_s, 10 * search_s)
+
+
 def cannot_end(pids: Iterable[int]) -> str:
-    """The message about processes of the command that could not be killed."""
+    """Return the message about processes of the command that could not be killed."""
     return (
         f"cannot end {processes.describe(pids)}. Another node that takes the role waits no longer than "
         "--grace and --kill-grace, and may then start its command while this still runs"

@@ -7,7 +7,7 @@ stands for the role, and learns the term with the order to start.
 import os
 import signal
 import sys
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 
 from polity_cli.run.job import Job
@@ -22,23 +22,25 @@ class WatchdogLink:
 
     def __init__(self) -> None:
         self.pid = 0
-        self.orders = self.events = -1
+        self.orders = -1
+        self.events = -1
         self._duty: watchdog.Duty | None = None
 
     def prepare(self, job: Job, node: str, lock: RunLock) -> None:
         """Fork a watchdog for this job, unless one is already waiting. Raises OSError."""
         duty = duty_of(job, node, lock)
-        if duty != self._duty or self._has(os.WEXITED | os.WSTOPPED):
+        if duty != self._duty or self._is_in_state(os.WEXITED | os.WSTOPPED):
             self.dismiss()
             self._fork(duty)
 
     def order(self, line: str) -> None:
+        """Send an order. A watchdog that is dead or frozen misses it."""
         with suppress(BrokenPipeError, BlockingIOError):
             os.write(self.orders, line.encode() + b"\n")
 
     def dismiss(self) -> None:
         """Kill a watchdog that has received no order. It shares the lock, and must not outlive the run."""
-        if self.pid and not self._has(os.WEXITED):
+        if self.pid and not self._is_in_state(os.WEXITED):
             os.kill(self.pid, signal.SIGKILL)
         self.close()
 
@@ -49,38 +51,41 @@ class WatchdogLink:
             os.close(self.orders)
             os.close(self.events)
             self.wait()
-            self.pid, self._duty = 0, None
+            self.pid = 0
+            self._duty = None
 
     def wait(self) -> None:
         """Wait until the watchdog has exited."""
         with suppress(ChildProcessError):  # it was waited for already
             os.waitpid(self.pid, 0)
 
-    def _has(self, changes: int) -> bool:
-        """Whether the watchdog is in one of the states that these flags of waitid(2) select."""
+    def _is_in_state(self, flags: int) -> bool:
+        """Say whether the watchdog is in one of the states that these flags of waitid(2) select."""
         try:
-            return os.waitid(os.P_PID, self.pid, changes | os.WNOHANG | os.WNOWAIT) is not None
+            return os.waitid(os.P_PID, self.pid, flags | os.WNOHANG | os.WNOWAIT) is not None
         except ChildProcessError:  # if SIGCHLD is ignored, the kernel reaps children at once
             return True
 
     def _fork(self, duty: watchdog.Duty) -> None:
-        pipes: list[int] = []
-        try:
-            pipes += os.pipe()
-            pipes += os.pipe()
-            orders_r, orders_w, events_r, events_w = pipes
+        with ExitStack() as watchdogs_ends, ExitStack() as own_ends:
+            orders_r, orders_w = os.pipe()
+            watchdogs_ends.callback(os.close, orders_r)
+            own_ends.callback(os.close, orders_w)
+            events_r, events_w = os.pipe()
+            watchdogs_ends.callback(os.close, events_w)
+            own_ends.callback(os.close, events_r)
             serve = partial(watchdog.serve, duty, orders_r, events_w)
             pid = fork(serve, {orders_r, events_w, *duty.locks}, drop=orders_w)
             os.set_blocking(orders_w, False)  # a frozen watchdog does not read
-            self.pid, self.orders, self.events, self._duty = pid, orders_w, events_r, duty
-            pipes = [orders_r, events_w]
-        finally:
-            for fd in pipes:
-                os.close(fd)
+            own_ends.pop_all()  # they are closed only after a failure
+        self.pid = pid
+        self.orders = orders_w
+        self.events = events_r
+        self._duty = duty
 
 
 def environment_of(job: Job, node: str) -> dict[str, str]:
-    """The variables of a command and of its health check, except POLITY_TERM."""
+    """Return the variables of a command and of its health check, except POLITY_TERM."""
     return {
         "POLITY_ROLE": job.role,
         "POLITY_NODE": node,

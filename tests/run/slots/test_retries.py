@@ -38,7 +38,7 @@ def test_only_a_reason_of_failure_is_proof(reason: str, is_proof: bool) -> None:
 
 
 def test_the_reasons_of_a_loss_are_still_written_like_that() -> None:
-    assert f'"{reasons.WATCHDOG_KILLED}"' in inspect.getsource(runner)
+    assert "self._lose(WATCHDOG_KILLED)" in inspect.getsource(runner)
     assert f'"{reasons.LOCK_LOST}' in inspect.getsource(term)
 
 
