@@ -8,10 +8,10 @@ from polity_cli.errors import BadInput, NotStarted
 from polity_cli.jobs import output, program
 from polity_cli.jobs.capture import Capture
 from polity_cli.jobs.definition import Definition
-from polity_cli.jobs.with_service import OwnService, unfit
+from polity_cli.jobs.with_service import OwnService
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
-from polity_cli.run.only_if import CheckFailed
+from polity_cli.run.only_if import CheckFailed, check_failed
 from polity_cli.run.runner import SupervisedCommand
 from polity_cli.run.work import Ended
 from polity_cli.system.log import logger
@@ -41,7 +41,7 @@ class CapturedCommand(SupervisedCommand):
             if job.wait and str(error) != self._why_waiting:
                 logger.info("%s does not start here for now: %s", job.role, error)
             self._why_waiting = str(error)
-            raise unfit(str(error), error.hint) from None
+            raise check_failed(str(error), str(error), error.hint) from None
 
     def run(self, held: HeldRole) -> Ended:
         save = partial(output.save, self._definition, self._state_dir, held.job.slot)

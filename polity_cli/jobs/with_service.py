@@ -13,7 +13,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import PolityError
 from polity_cli.run.job import QUERY_TIMEOUT_S
-from polity_cli.run.only_if import CheckFailed
+from polity_cli.run.only_if import check_failed
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
@@ -45,7 +45,7 @@ class OwnService:
         hint = f"the job runs only where {self._role} is up; see `polity status`"
         if names_other_nodes and (nodes := self._nodes_where_up(session)):
             hint = f"run this command on {' or '.join(nodes)}, where {self._role} is up"
-        raise unfit(why, hint)
+        raise check_failed(why, why, hint)
 
     def why_gone(self, client: Client) -> str:
         """Say that the service has left this node, or return "". A silent agent proves nothing."""
@@ -79,13 +79,6 @@ class OwnService:
     def _nodes_where_up(self, session: Session) -> list[str]:
         reports = read_reports(session, roles=[self._role], fresh_s=None)
         return [node for node, report in reports.items() if Phase.UP in _phases_in(report)]
-
-
-def unfit(why: str, hint: str) -> CheckFailed:
-    """Return the error with which a run leaves the queue and looks again later, as after a failed only_if."""
-    error = CheckFailed(why, hint=hint)
-    error.why = why
-    return error
 
 
 def _phases_in(report: NodeReport) -> set[str]:

@@ -32,16 +32,16 @@ class Bounds(NamedTuple):
 
     @staticmethod
     def of_lease(lease_s: int) -> "Bounds":
-        """The bounds that fit into a lease. On the worst clocks, 0.13 of it is left for the watchdog."""
+        """Return bounds that fit into a lease. On the worst clocks, 0.13 of it is left for the watchdog."""
         return Bounds(lease_s / 10, 6 * lease_s / 10, lease_s / 10, lease_s)
 
     @staticmethod
     def of(
         lease_s: float | None, check_s: float | None, grace_s: float | None, kill_grace_s: float | None
     ) -> "Bounds":
-        """The bounds for the arguments of the library, of which None means the default. Raises BadInput."""
-        values = zip(Bounds._fields, (check_s, grace_s, kill_grace_s), strict=False)
-        given = {name: value for name, value in values if value is not None}
+        """Return the bounds for the library's arguments, where None means the default. Raises BadInput."""
+        values = {"check_s": check_s, "grace_s": grace_s, "kill_grace_s": kill_grace_s}
+        given = {name: value for name, value in values.items() if value is not None}
         for name, value in given.items():
             if not 0 < value <= DAY_S:
                 raise BadInput(f"{name} must be above 0 and at most {DAY_S} seconds, not {value!r}")
@@ -63,7 +63,10 @@ class Bounds(NamedTuple):
     @property
     def beat_s(self) -> float:
         """The time between two confirmations by beats. The shortest lease needs more room for a `Renew`."""
-        return self.given_lease_s / (4 if self.given_lease_s > 1 else 8) or self.check_s
+        if not self.given_lease_s:
+            return self.check_s
+        beats_per_lease = 4 if self.given_lease_s > 1 else 8
+        return self.given_lease_s / beats_per_lease
 
     @property
     def patience_s(self) -> float:
@@ -78,7 +81,9 @@ class Bounds(NamedTuple):
     @property
     def lease_s(self) -> int:
         """How long other nodes wait for the command. Their clocks may run faster than this one."""
-        return (self.given_lease_s or ceil(self.longest_s * CLOCKS_DIFFER) + 2) + self.added_lease_s
+        if self.given_lease_s:
+            return self.given_lease_s + self.added_lease_s
+        return ceil(self.longest_s * CLOCKS_DIFFER) + 2 + self.added_lease_s
 
     def check(self) -> None:
         """Raise BadInput if these bounds would stop a healthy command."""
@@ -162,12 +167,15 @@ class Job(NamedTuple):
         return bool(self.line)
 
     def is_skipped_in(self, tenure: Tenure) -> bool:
-        """Whether a pause ends this run, so that no slots pile up. A retry waits for the pause to end."""
-        is_first = bool(self.slot) and (self.attempt == 1 or self.is_rerun)
-        return tenure.is_paused and is_first and (self.is_cron_slot or not self.wait)
+        """Say whether a pause ends this run, so that no slots pile up. A retry waits for the pause to end."""
+        if not tenure.is_paused or not self.slot:
+            return False
+        if self.attempt > 1 and not self.is_rerun:
+            return False
+        return self.is_cron_slot or not self.wait
 
     def ends_in(self, tenure: Tenure) -> bool:
-        """Whether this run has nothing to wait for in this tenure."""
+        """Say whether this run has nothing to wait for in this tenure."""
         return tenure.has_had(self.slot) or self.is_skipped_in(tenure)
 
     @property

@@ -4,6 +4,7 @@ import os
 from collections.abc import Container
 from contextlib import suppress
 from time import monotonic
+from typing import NamedTuple
 
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
@@ -21,6 +22,13 @@ _FIRST_RETRY_S, _LONGEST_RETRY_S = 1.0, 10.0
 """The agent looks once a second, and a waiter on another node should not wait long after an outage."""
 
 
+class _Attempts(NamedTuple):
+    """How often the agent has tried to give a role back, and when it tries next."""
+
+    made: int
+    next_s: float
+
+
 class AbandonedRoles:
     """Tells an agent which roles to give back now.
 
@@ -31,29 +39,31 @@ class AbandonedRoles:
     def __init__(self, settings: Settings, node: str, delay_s: float) -> None:
         self._place = settings.state_dir, settings.namespace, node
         self._delay_s = delay_s
-        self._attempts: dict[RunRecord | None, tuple[float, int]] = {}
-        """For each file: when the next attempt is due, and how many attempts were made."""
+        self._attempts: dict[RunRecord | None, _Attempts] = {}
+        """By the content of each file that a killed run has left."""
 
     def due(self) -> set[str]:
-        """Raises OSError."""
-        earlier, self._attempts = self._attempts, {}
+        """Return the roles to give back now, and count that as an attempt for each. Raises OSError."""
+        earlier = self._attempts
+        self._attempts = {}
         roles = set()
         for role, _, lock in orphans(*self._place):
             record = lock.record()
             delay_s = 0.0 if record and (record.is_block or record.is_lent) else self._delay_s
-            due_s, attempts = earlier.get(record, (monotonic() + delay_s, 0))
-            if monotonic() >= due_s:
+            attempts = earlier.get(record, _Attempts(0, monotonic() + delay_s))
+            if monotonic() >= attempts.next_s:
                 roles.add(role)
-                attempts += 1
-                due_s = monotonic() + backoff_s(attempts, _FIRST_RETRY_S, _LONGEST_RETRY_S)
-            self._attempts[record] = due_s, attempts
+                made = attempts.made + 1
+                attempts = _Attempts(made, monotonic() + backoff_s(made, _FIRST_RETRY_S, _LONGEST_RETRY_S))
+            self._attempts[record] = attempts
         return roles
 
 
 def give_back(session: Session, settings: Settings, roles: Container[str] | None = None) -> None:
     """Give back the `roles` of killed runs, or all of them, for an agent or a hook. Raises PolityError."""
     for role, _, lock in orphans(settings.state_dir, settings.namespace, session.node):
-        if (record := lock.record()) is None or (roles is not None and role not in roles):
+        record = lock.record()
+        if record is None or (roles is not None and role not in roles):
             continue
         try:
             with session.ignoring_other_polities():
@@ -79,21 +89,28 @@ def clear(session: Session, lock: RunLock, deadline: Deadline) -> int:
     with suppress(NotFounded):
         _recall(session, record, deadline)
         has_ended = _is_ended_block(session, record, deadline)
-    # Only root can read the environment of all processes. And the command of another user may have called
-    # sudo(8), which removes these variables. So the search proves something only for root's own runs. A run
-    # that borrows the file may be in a container, and a block has no such variables.
-    is_roots = os.geteuid() == os.fstat(lock.fd).st_uid == 0 and not (lock.is_lent or record.is_lent)
-    if is_roots and not record.is_block:
+    if _can_search_for_command(lock, record):
         has_ended = not of_environment(f"POLITY_ROLE={record.role}", f"POLITY_NODE={session.node}")
     lock.clear()
     return record.term if has_ended else 0
 
 
+def _can_search_for_command(lock: RunLock, record: RunRecord) -> bool:
+    """Say whether a search for the variables of a run would find all processes of the earlier command.
+
+    Only root can read the environment of all processes. And the command of another user may have called
+    sudo(8), which removes these variables. A run that borrows the file may be in a container, and a block
+    has no such variables.
+    """
+    are_both_roots = os.geteuid() == 0 and os.fstat(lock.fd).st_uid == 0
+    return are_both_roots and not (lock.is_lent or record.is_lent or record.is_block)
+
+
 def _is_ended_block(session: Session, record: RunRecord, deadline: Deadline) -> bool:
-    """Whether the free lock proves that no work runs in the record's term, or in an earlier term."""
-    return bool(record.free_in and record.term) and (
-        record.free_in == session.electorate(deadline=deadline).polity  # each polity counts its own terms
-    )
+    """Say whether the free lock proves that no work runs in the record's term, or in an earlier term."""
+    if not record.free_in or not record.term:
+        return False
+    return record.free_in == session.electorate(deadline=deadline).polity  # each polity counts its own terms
 
 
 def _recall(session: Session, record: RunRecord, deadline: Deadline) -> bool:

@@ -2,7 +2,6 @@
 
 import os
 import signal
-from contextlib import ExitStack
 from tempfile import TemporaryDirectory
 from threading import current_thread, main_thread
 
@@ -15,33 +14,60 @@ from polity_cli.system.stop import Stop
 
 
 class CheckFailed(NotFit):
-    """`why` is the result of `FitnessCheck.poll`."""
+    """The node is unfit for now. `why` is the result of `FitnessCheck.poll`, or a work's own reason."""
 
     why = ""
+
+
+def check_failed(text: str, why: str, hint: str) -> CheckFailed:
+    error = CheckFailed(text, hint=hint)
+    error.why = why
+    return error
 
 
 def check_fit(policy: FailoverPolicy | None, node: str, stop: Stop) -> None:
     """Run the table's `only_if`, if there is one. Raises NotFit unless the command succeeds."""
     if policy is None or not policy.only_if:
         return
-    with ExitStack() as undo:
-        # If SIGCHLD is ignored, the exit code is lost and `subprocess` reports success.
-        is_ignored, proof = signal.getsignal(signal.SIGCHLD) is signal.SIG_IGN, ""
-        if is_ignored and current_thread() is main_thread():
-            undo.callback(signal.signal, signal.SIGCHLD, signal.signal(signal.SIGCHLD, signal.SIG_DFL))
-        elif is_ignored:  # other threads cannot change that, so a shell records the success
-            proof = os.path.join(undo.enter_context(TemporaryDirectory()), "fit")
-            policy = policy._replace(only_if=("/bin/sh", "-c", '"$@" && : >"$0"', proof, *policy.only_if))
-        check = FitnessCheck(policy, node)
-        undo.callback(check.kill)
-        while (why := check.poll()) is None and not stop.is_set():
-            sleep(EXIT_POLL_S)
-        if why == "" and proof and not os.path.exists(proof):
-            why = "only_if has failed"
+    why = _why_unfit(policy, node, stop)
     if why != "":
-        error = CheckFailed(
+        raise check_failed(
             f"{node} is not fit for {policy.role}: {why or 'interrupted'}",
+            why or "",
             hint=f"see only_if in the table [roles.{policy.role}] of this node's configuration",
         )
-        error.why = why or ""
-        raise error
+
+
+def _why_unfit(policy: FailoverPolicy, node: str, stop: Stop) -> str | None:
+    """Run the check like `_poll`. If SIGCHLD is ignored, `subprocess` would take any end for a success."""
+    if signal.getsignal(signal.SIGCHLD) is not signal.SIG_IGN:
+        return _poll(policy, node, stop)
+    if current_thread() is not main_thread():  # only the main thread can change a handler
+        return _poll_with_proof(policy, node, stop)
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    try:
+        return _poll(policy, node, stop)
+    finally:
+        signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+
+
+def _poll_with_proof(policy: FailoverPolicy, node: str, stop: Stop) -> str | None:
+    """Run the check through a shell, which creates a file after a success."""
+    with TemporaryDirectory() as folder:
+        proof = os.path.join(folder, "fit")
+        only_if = "/bin/sh", "-c", '"$@" && : >"$0"', proof, *policy.only_if
+        why = _poll(policy._replace(only_if=only_if), node, stop)
+        if why == "" and not os.path.exists(proof):
+            return "only_if has failed"
+        return why
+
+
+def _poll(policy: FailoverPolicy, node: str, stop: Stop) -> str | None:
+    """Run the check, and return why it has failed, "" after a success, or None after `stop`."""
+    check = FitnessCheck(policy, node)
+    try:
+        while (why := check.poll()) is None and not stop.is_set():
+            sleep(EXIT_POLL_S)
+        return why
+    finally:
+        check.kill()
